@@ -13,7 +13,7 @@ import { built } from "../test/support/build.ts";
 import { machineLine } from "./support/machine.ts";
 import { Progress } from "./support/progress.ts";
 import { Scratch } from "./support/scratch.ts";
-import { median, shown } from "./support/statistics.ts";
+import { formatNumber, median } from "./support/statistics.ts";
 
 const { values } = flags({
   options: {
@@ -82,9 +82,9 @@ const importing = {
 };
 console.log(machineLine());
 const table = new Table({ head: ["embedded", "ops/s"], style: { head: [], border: [], compact: true } });
-for (const { what, opsPerSecond } of rows) table.push([what, shown(opsPerSecond)]);
+for (const { what, opsPerSecond } of rows) table.push([what, formatNumber(opsPerSecond)]);
 console.log(table.toString());
-console.log(`importing the library: ${shown(importing.ms)} ms, ${shown(importing.mb)} MB`);
+console.log(`importing the library: ${formatNumber(importing.ms)} ms, ${formatNumber(importing.mb)} MB`);
 if (values.json !== undefined) {
   writeFileSync(values.json, `${JSON.stringify({ machine: machineLine(), rows, importing }, undefined, 1)}\n`);
 }
@@ -122,7 +122,7 @@ async function measure(what: string, inFlight: number, get: (key: string) => Pro
   const ops = (await all(begun + seconds * 1_000)).reduce((sum, own) => sum + own, 0);
   const opsPerSecond = ops / ((performance.now() - begun) / 1_000);
   rows.push({ what, opsPerSecond });
-  progress.done(seconds, `${what}: ${shown(opsPerSecond)}/s`);
+  progress.done(seconds, `${what}: ${formatNumber(opsPerSecond)}/s`);
 }
 
 /** Returns the leader's client. */

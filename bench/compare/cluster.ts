@@ -41,7 +41,7 @@ export interface Contender {
   /** Its CLI, if one is available. */
   readonly command?: readonly string[];
   /** The loads that it does not support, with the reason. */
-  readonly cannot: Partial<Readonly<Record<LoadKind, string>>>;
+  readonly unsupported: Partial<Readonly<Record<LoadKind, string>>>;
   /** Whether it also supports failover, growth and member replacement. */
   readonly isFull: boolean;
   start(scratch: Scratch, name: string, nodes: number): Promise<Cluster>;

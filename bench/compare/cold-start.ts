@@ -1,12 +1,12 @@
 /** Cold start: the first calls to a member, before V8 has optimized its code. */
-import type { Question } from "./comparison.ts";
+import type { Benchmark } from "./comparison.ts";
 import { LOAD_COLUMNS, oneRound, roundSeconds } from "./loads.ts";
 
 const TITLE = "put, 256 B, members that have just started";
 const CLIENTS = [1, 10];
 const START_SECONDS = 5;
 
-export const young: Question = {
+export const coldStart: Benchmark = {
   name: "young",
   title: TITLE,
   columns: LOAD_COLUMNS,
@@ -14,7 +14,7 @@ export const young: Question = {
     const full = contenders.filter(({ isFull }) => isFull).length;
     return full * CLIENTS.length * sizes.rounds * (START_SECONDS + roundSeconds(sizes));
   },
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const full = comparison.contenders.filter(({ isFull }) => isFull);
     for (const clients of CLIENTS) {
       const of = clients === 1 ? "1 client" : `${clients} clients`;

@@ -30,17 +30,17 @@ export interface Sample {
 
 /** A metric in the table. */
 export interface Column {
-  readonly figure: string;
+  readonly metric: string;
   readonly title: string;
 }
 
-export interface Question {
+export interface Benchmark {
   readonly name: string;
   readonly title: string;
   readonly columns: readonly Column[];
   /** How long it is expected to take with these contenders. */
   seconds(comparison: Comparison): number;
-  ask(comparison: Comparison): Promise<void>;
+  run(comparison: Comparison): Promise<void>;
 }
 
 export class Comparison {
@@ -120,25 +120,25 @@ export function summary(
   question: string,
   of: string,
   contender: string,
-  figure: string,
+  metric: string,
 ): Summary | undefined {
   const own = samples.filter(
-    (each) => each.question === question && each.of === of && each.contender === contender && figure in each.figures,
+    (each) => each.question === question && each.of === of && each.contender === contender && metric in each.figures,
   );
   if (own.length === 0) return undefined;
-  const numbers = own.map(({ figures }) => figures[figure]!);
+  const numbers = own.map(({ figures }) => figures[metric]!);
   return { median: median(numbers), spread: spread(numbers), rounds: numbers.length };
 }
 
 /** quorate's result divided by another contender's, per round, so that both saw the same machine state. */
 export function ratios(
   samples: readonly Sample[],
-  { question, of, figure, base }: { question: string; of: string; figure: string; base: string },
+  { question, of, metric, base }: { question: string; of: string; metric: string; base: string },
 ): readonly number[] {
   const [ours, theirs] = ["quorate", base].map((contender) =>
     samples
       .filter((each) => each.question === question && each.of === of && each.contender === contender)
-      .map(({ figures }) => figures[figure]!),
+      .map(({ figures }) => figures[metric]!),
   );
   // A contender that was stopped has fewer rounds.
   return ours!.slice(0, theirs!.length).map((value, round) => value / theirs![round]!);

@@ -3,19 +3,19 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
-import { shown } from "../support/statistics.ts";
-import type { Question } from "./comparison.ts";
+import { formatNumber } from "../support/statistics.ts";
+import type { Benchmark } from "./comparison.ts";
 
 const BENCH = fileURLToPath(new URL("../embedded.ts", import.meta.url));
 const SECONDS = 20;
 export const EMBEDDED_GET = "serializable get, one after the other";
 
-export const embedded: Question = {
+export const embedded: Benchmark = {
   name: "embedded",
   title: "gets in process (bench/embedded.ts)",
-  columns: [{ figure: "opsPerSecond", title: "ops/s" }],
+  columns: [{ metric: "opsPerSecond", title: "ops/s" }],
   seconds: () => SECONDS,
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const dir = join(scratch.dir, "embedded");
     mkdirSync(dir);
@@ -26,6 +26,9 @@ export const embedded: Question = {
     if (code !== 0) throw new Error(`bench/embedded.ts ended with ${code}`);
     const { rows } = JSON.parse(readFileSync(json, "utf8")) as { rows: { what: string; opsPerSecond: number }[] };
     for (const { what, opsPerSecond } of rows) comparison.add("embedded", what, "quorate", { opsPerSecond });
-    progress?.done(SECONDS, rows.map(({ what, opsPerSecond }) => `${what}: ${shown(opsPerSecond)}/s`).join("; "));
+    progress?.done(
+      SECONDS,
+      rows.map(({ what, opsPerSecond }) => `${what}: ${formatNumber(opsPerSecond)}/s`).join("; "),
+    );
   },
 };

@@ -27,7 +27,7 @@ export function etcd(scratch: Scratch): Contender {
     name: "etcd",
     note: `etcd ${version}`,
     loader: [buildLoader(scratch)],
-    cannot: {},
+    unsupported: {},
     isFull: true,
     start: (own, name, nodes) => start(own, binary, name, nodes),
   };

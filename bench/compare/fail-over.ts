@@ -4,8 +4,8 @@
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { stop } from "../support/scratch.ts";
-import { shown } from "../support/statistics.ts";
-import type { Question } from "./comparison.ts";
+import { formatNumber } from "../support/statistics.ts";
+import type { Benchmark } from "./comparison.ts";
 import { loadFlags } from "./load.ts";
 
 export const FAIL_OVER_CASE = "leader killed";
@@ -17,16 +17,16 @@ const LIMIT_MS = 60_000;
 /** The pause with a complete cluster before the leader is killed again. */
 const REST_MS = 1_000;
 
-export const failOver: Question = {
+export const failOver: Benchmark = {
   name: "fail-over",
   title: "leader killed until a put is acknowledged",
   columns: [
-    { figure: "failOverMs", title: "ms" },
-    { figure: "worstMs", title: "worst ms" },
+    { metric: "failOverMs", title: "ms" },
+    { metric: "worstMs", title: "worst ms" },
   ],
   seconds: ({ sizes, contenders }) =>
     contenders.filter(({ isFull }) => isFull).length * (START_SECONDS + sizes.rounds * ROUND_SECONDS),
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const full = comparison.contenders.filter(({ isFull }) => isFull);
     await comparison.withClusters(full, 3, async (running) => {
@@ -53,7 +53,7 @@ export const failOver: Question = {
             comparison.add("fail-over", FAIL_OVER_CASE, contender.name, { failOverMs: ms });
             leader.start();
             await leader.ready();
-            progress?.done(ROUND_SECONDS, `${contender.name}: fail-over ${shown(ms)} ms`);
+            progress?.done(ROUND_SECONDS, `${contender.name}: fail-over ${formatNumber(ms)} ms`);
           } finally {
             clearTimeout(limit);
             await stop(loader);

@@ -4,9 +4,9 @@
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { residentMb } from "../../test/support/process-stats.ts";
-import { median, shown } from "../support/statistics.ts";
+import { formatNumber, median } from "../support/statistics.ts";
 import { stopAll } from "./cluster.ts";
-import type { Question, Running } from "./comparison.ts";
+import type { Benchmark, Running } from "./comparison.ts";
 import { runLoad } from "./load.ts";
 import { LOAD_COLUMNS, oneRound, roundSeconds } from "./loads.ts";
 
@@ -18,17 +18,17 @@ const RESTARTS_SECONDS = 15;
 
 export const keysCase = (keys: number): string => `${keys.toLocaleString("en-US")} keys`;
 
-export const growth: Question = {
+export const growth: Benchmark = {
   name: "growth",
   title: "growth: puts over existing keys, 100 clients",
   columns: [
     ...LOAD_COLUMNS.slice(0, 3),
-    { figure: "filledMbPerNode", title: "MB/node filled" },
-    { figure: "restedMbPerNode", title: "after a rest" },
-    { figure: "mbPerNode", title: "under load" },
-    { figure: "restartMs", title: "restart ms" },
-    { figure: "catchUpMs", title: "catch-up ms" },
-    { figure: "membersCpuUsPerOp", title: "members µs/op" },
+    { metric: "filledMbPerNode", title: "MB/node filled" },
+    { metric: "restedMbPerNode", title: "after a rest" },
+    { metric: "mbPerNode", title: "under load" },
+    { metric: "restartMs", title: "restart ms" },
+    { metric: "catchUpMs", title: "catch-up ms" },
+    { metric: "membersCpuUsPerOp", title: "members µs/op" },
   ],
   seconds: ({ sizes, contenders }) => {
     const full = contenders.filter(({ isFull }) => isFull).length;
@@ -37,7 +37,7 @@ export const growth: Question = {
       sizes.idleSeconds,
     );
   },
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const contenders = comparison.contenders.filter(({ isFull }) => isFull);
     const grown: (Running & { readonly keys: number })[] = [];
@@ -52,7 +52,7 @@ export const growth: Question = {
           comparison.add("growth", keysCase(keys), contender.name, { filledMbPerNode });
           progress?.done(
             keys / FILL_PER_SECOND,
-            `${contender.name}: ${keysCase(keys)}, ${shown(filledMbPerNode)} MB/node`,
+            `${contender.name}: ${keysCase(keys)}, ${formatNumber(filledMbPerNode)} MB/node`,
           );
         }
       }
@@ -77,23 +77,23 @@ export const growth: Question = {
       for (const { contender, cluster, keys } of grown) {
         const leader = await cluster.leader();
         const [member, another] = cluster.members.filter((each) => each !== leader);
-        const figures: Record<string, number> = {};
+        const metrics: Record<string, number> = {};
         for (let round = 1; round <= sizes.rounds; round++) {
           await member!.stop();
           const begun = performance.now();
           member!.start();
           await member!.ready();
-          figures.restartMs = performance.now() - begun;
-          comparison.add("growth", keysCase(keys), contender.name, { restartMs: figures.restartMs });
+          metrics.restartMs = performance.now() - begun;
+          comparison.add("growth", keysCase(keys), contender.name, { restartMs: metrics.restartMs });
         }
         await cluster.replace(another!);
         const begun = performance.now();
         await another!.ready();
-        figures.catchUpMs = performance.now() - begun;
-        comparison.add("growth", keysCase(keys), contender.name, { catchUpMs: figures.catchUpMs });
+        metrics.catchUpMs = performance.now() - begun;
+        comparison.add("growth", keysCase(keys), contender.name, { catchUpMs: metrics.catchUpMs });
         progress?.done(
           RESTARTS_SECONDS,
-          `${contender.name}, ${keysCase(keys)}: restart ${shown(figures.restartMs!)} ms, a new member catches up in ${shown(figures.catchUpMs)} ms`,
+          `${contender.name}, ${keysCase(keys)}: restart ${formatNumber(metrics.restartMs!)} ms, a new member catches up in ${formatNumber(metrics.catchUpMs)} ms`,
         );
       }
     } finally {

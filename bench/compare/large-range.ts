@@ -4,7 +4,7 @@
  */
 import { type Client, connect, op } from "../../src/index.ts";
 import { type Cluster, stopAll } from "./cluster.ts";
-import type { Comparison, Question } from "./comparison.ts";
+import type { Benchmark, Comparison } from "./comparison.ts";
 
 const PREFIX = "queue/";
 /** etcd's default limit of operations in a transaction is 128. */
@@ -68,14 +68,14 @@ async function measure(comparison: Comparison, clients: ReadonlyMap<string, Clie
   }
 }
 
-export const largeRange: Question = {
+export const largeRange: Benchmark = {
   name: "large-range",
   title: "the first key and the count of the largest range of --keys",
-  columns: [{ figure: "meanMs", title: "mean ms" }],
+  columns: [{ metric: "meanMs", title: "mean ms" }],
   seconds: ({ sizes, contenders }) =>
     contenders.filter(({ isFull }) => isFull).length *
     (Math.max(...sizes.keys) / FILL_PER_SECOND + LARGE_RANGE_CASES.length * sizes.rounds * sizes.seconds),
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const keys = Math.max(...sizes.keys);
     const clusters: Cluster[] = [];

@@ -23,7 +23,7 @@ export interface Load {
   readonly warmup?: number;
 }
 
-export interface Figures {
+export interface LoadResult {
   readonly ops: number;
   readonly seconds: number;
   readonly opsPerSecond: number;
@@ -64,7 +64,12 @@ export function loadFlags(cluster: Cluster, load: Load): string[] {
   return Object.entries(flags).flatMap(([name, value]) => (value === undefined ? [] : [`--${name}`, String(value)]));
 }
 
-export async function runLoad(scratch: Scratch, contender: Contender, cluster: Cluster, load: Load): Promise<Figures> {
+export async function runLoad(
+  scratch: Scratch,
+  contender: Contender,
+  cluster: Cluster,
+  load: Load,
+): Promise<LoadResult> {
   const [command, ...args] = contender.loader;
   const child = scratch.run(command!, [...args, ...loadFlags(cluster, load)], { stdio: ["ignore", "pipe", "inherit"] });
   const limit = setTimeout(() => child.kill("SIGKILL"), ((load.seconds ?? 600) + SLACK_SECONDS) * 1_000);
@@ -72,7 +77,7 @@ export async function runLoad(scratch: Scratch, contender: Contender, cluster: C
   try {
     for await (const line of createInterface({ input: child.stdout! })) {
       await ended;
-      return JSON.parse(line) as Figures;
+      return JSON.parse(line) as LoadResult;
     }
     throw new Error(`the load generator of ${contender.name} ended without its figures (${load.kind})`);
   } finally {
@@ -81,7 +86,7 @@ export async function runLoad(scratch: Scratch, contender: Contender, cluster: C
 }
 
 /** Whether the generator was the bottleneck. */
-export function isSaturated({ cpuShare, threads }: Figures): boolean {
+export function isSaturated({ cpuShare, threads }: LoadResult): boolean {
   const cores = availableParallelism();
   return cpuShare * cores > SATURATED * Math.min(cores, threads ?? cores);
 }

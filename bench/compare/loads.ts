@@ -1,22 +1,22 @@
 /** The benchmarks that use a load generator: throughput and latency of one kind of call. */
 import { residentMb } from "../../test/support/process-stats.ts";
-import { median, shown } from "../support/statistics.ts";
+import { formatNumber, median } from "../support/statistics.ts";
 import { type Contender, stopAll } from "./cluster.ts";
-import type { Column, Comparison, Question, Running, Sizes } from "./comparison.ts";
-import { type Figures, isSaturated, type Load, runLoad } from "./load.ts";
+import type { Benchmark, Column, Comparison, Running, Sizes } from "./comparison.ts";
+import { isSaturated, type Load, type LoadResult, runLoad } from "./load.ts";
 
 export const LOAD_COLUMNS: readonly Column[] = [
-  { figure: "opsPerSecond", title: "ops/s" },
-  { figure: "p50Ms", title: "p50 ms" },
-  { figure: "p99Ms", title: "p99 ms" },
-  { figure: "p999Ms", title: "p99.9 ms" },
-  { figure: "maxMs", title: "max ms" },
-  { figure: "membersCpuUsPerOp", title: "members µs/op" },
-  { figure: "writtenPerByte", title: "written x" },
-  { figure: "cpuUsPerOp", title: "load µs/op" },
-  { figure: "cpuShare", title: "load CPU %" },
-  { figure: "mbPerNode", title: "MB/node" },
-  { figure: "errors", title: "errors" },
+  { metric: "opsPerSecond", title: "ops/s" },
+  { metric: "p50Ms", title: "p50 ms" },
+  { metric: "p99Ms", title: "p99 ms" },
+  { metric: "p999Ms", title: "p99.9 ms" },
+  { metric: "maxMs", title: "max ms" },
+  { metric: "membersCpuUsPerOp", title: "members µs/op" },
+  { metric: "writtenPerByte", title: "written x" },
+  { metric: "cpuUsPerOp", title: "load µs/op" },
+  { metric: "cpuShare", title: "load CPU %" },
+  { metric: "mbPerNode", title: "MB/node" },
+  { metric: "errors", title: "errors" },
 ];
 const START_SECONDS = 5;
 /** The generator's startup time. */
@@ -30,7 +30,7 @@ interface Case {
   readonly load: (sizes: Sizes) => Load;
 }
 
-interface LoadQuestion {
+interface LoadBenchmark {
   readonly name: string;
   readonly title: string;
   readonly cases: readonly Case[];
@@ -57,7 +57,7 @@ function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
 export const LAST_WATCHER = "put until the last watcher knows";
 const named = (of: string, load: (sizes: Sizes) => Load): Case => ({ of, load });
 
-const LOADS: readonly LoadQuestion[] = [
+const LOADS: readonly LoadBenchmark[] = [
   {
     name: "put",
     title: "put, 256 B",
@@ -132,29 +132,29 @@ const LOADS: readonly LoadQuestion[] = [
 
 const everybody = ({ contenders }: Comparison): readonly Contender[] => contenders;
 
-export const loadQuestions: readonly Question[] = LOADS.map(({ name, title, cases, fill, among = everybody }) => ({
+export const loadBenchmarks: readonly Benchmark[] = LOADS.map(({ name, title, cases, fill, among = everybody }) => ({
   name,
   title,
   columns: LOAD_COLUMNS,
   seconds: (comparison) => {
     const { sizes } = comparison;
-    const able = among(comparison).filter(({ cannot }) =>
+    const able = among(comparison).filter(({ unsupported: cannot }) =>
       cases.every(({ load }) => cannot[load(sizes).kind] === undefined),
     );
     return able.length * (startSeconds(cases, sizes) + cases.length * sizes.rounds * roundSeconds(sizes));
   },
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { sizes, scratch, progress } = comparison;
     const able = among(comparison).filter((contender) => canAll(comparison, contender, title, cases));
     await comparison.withClusters(able, 3, async (running) => {
-      const standing = new Set(running);
+      const active = new Set(running);
       for (const one of running) {
         const { contender, cluster } = one;
         const filled = await comparison.attempt(`${title}, ${contender.name}`, async () => {
           if (fill !== undefined) await runLoad(scratch, contender, cluster, { kind: fill, clients: 100, keys: KEYS });
           for (const load of kindsOf(cases, sizes)) await warmUp(comparison, one, load);
         });
-        if (!filled) standing.delete(one);
+        if (!filled) active.delete(one);
         progress?.done(
           startSeconds(cases, sizes),
           `${contender.name}: a cluster of ${cluster.members.length} for ${title}`,
@@ -163,7 +163,7 @@ export const loadQuestions: readonly Question[] = LOADS.map(({ name, title, case
       // Interleave the contenders (A B C A B C), so that machine noise affects all of them.
       for (const { of, load } of cases) {
         for (let round = 1; round <= sizes.rounds; round++) {
-          for (const one of standing) {
+          for (const one of active) {
             const who = `${title}, ${of}, ${one.contender.name}`;
             let silent = false;
             const part = async (): Promise<void> => {
@@ -171,7 +171,7 @@ export const loadQuestions: readonly Question[] = LOADS.map(({ name, title, case
               silent = opsPerSecond === 0 && sizes.seconds >= SILENCE_SECONDS;
             };
             if ((await comparison.attempt(who, part)) && !silent) continue;
-            standing.delete(one);
+            active.delete(one);
             if (!silent) continue;
             // Stop it, or it would take CPU time from the others.
             comparison.notes.add(`${who}: answered nothing in round ${round}, and was ended`);
@@ -198,7 +198,7 @@ export function roundSeconds({ seconds, warmup }: Sizes): number {
 
 function canAll(comparison: Comparison, contender: Contender, title: string, cases: readonly Case[]): boolean {
   for (const { load } of cases) {
-    const why = contender.cannot[load(comparison.sizes).kind];
+    const why = contender.unsupported[load(comparison.sizes).kind];
     if (why === undefined) continue;
     comparison.notes.add(`${title}: without ${contender.name} (${why})`);
     return false;
@@ -219,21 +219,21 @@ export async function oneRound(
   comparison: Comparison,
   { contender, cluster }: Running,
   { name, title, of, load }: { name: string; title: string; of: string; load: Load },
-): Promise<Figures> {
+): Promise<LoadResult> {
   const { scratch, sizes, progress, notes } = comparison;
-  const figures = await runLoad(scratch, contender, cluster, { seconds: sizes.seconds, warmup: sizes.warmup, ...load });
+  const result = await runLoad(scratch, contender, cluster, { seconds: sizes.seconds, warmup: sizes.warmup, ...load });
   const mbPerNode = median(cluster.members.map(({ pid }) => residentMb(pid)));
-  const { cpuShare, threads: _, ...rest } = figures;
+  const { cpuShare, threads: _, ...rest } = result;
   comparison.add(name, of, contender.name, { ...rest, cpuShare: 100 * cpuShare, mbPerNode });
-  if (isSaturated(figures)) {
+  if (isSaturated(result)) {
     notes.add(
       `${title}, ${of}: the load generator of ${contender.name} was the bottleneck (${Math.round(100 * cpuShare)} % of the machine)`,
     );
   }
-  if (figures.errors > 0) notes.add(`${title}, ${of}: ${contender.name} refused ${figures.errors} calls`);
+  if (result.errors > 0) notes.add(`${title}, ${of}: ${contender.name} refused ${result.errors} calls`);
   progress?.done(
     roundSeconds(sizes),
-    `${contender.name}, ${title}, ${of}: ${shown(figures.opsPerSecond)}/s, p99 ${shown(figures.p99Ms)} ms`,
+    `${contender.name}, ${title}, ${of}: ${formatNumber(result.opsPerSecond)}/s, p99 ${formatNumber(result.p99Ms)} ms`,
   );
-  return figures;
+  return result;
 }

@@ -18,15 +18,15 @@ import { Scratch } from "../support/scratch.ts";
 import { verdicts } from "./budgets.ts";
 import { writeCharts } from "./charts.ts";
 import type { Contender } from "./cluster.ts";
-import { young } from "./cold-start.ts";
-import { Comparison, type Question, type Sizes } from "./comparison.ts";
+import { coldStart } from "./cold-start.ts";
+import { type Benchmark, Comparison, type Sizes } from "./comparison.ts";
 import { embedded } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
 import { growth } from "./growth.ts";
 import { kubernetes } from "./kubernetes.ts";
 import { largeRange } from "./large-range.ts";
-import { loadQuestions } from "./loads.ts";
+import { loadBenchmarks } from "./loads.ts";
 import { memory } from "./memory.ts";
 import { nodes } from "./nodes.ts";
 import { baseline, encrypted, QUORATE } from "./quorate.ts";
@@ -34,10 +34,10 @@ import { report } from "./report.ts";
 import { start } from "./start.ts";
 import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
 
-const QUESTIONS: readonly Question[] = [
-  ...loadQuestions,
+const BENCHMARKS: readonly Benchmark[] = [
+  ...loadBenchmarks,
   kubernetes,
-  young,
+  coldStart,
   start,
   embedded,
   memory,
@@ -67,7 +67,7 @@ const { values } = flags({
 });
 
 if (values.list) {
-  for (const { name, title } of QUESTIONS) console.log(`${name.padEnd(18)}${title}`);
+  for (const { name, title } of BENCHMARKS) console.log(`${name.padEnd(18)}${title}`);
   process.exit(0);
 }
 
@@ -83,7 +83,7 @@ const sizes: Sizes = {
   leases: Number(values.leases),
   idleSeconds: Number(values["idle-seconds"]),
 };
-const questions = chosen(values.only);
+const benchmarks = chosen(values.only);
 
 built();
 const failed: string[] = [];
@@ -92,19 +92,19 @@ const failed: string[] = [];
   const missing: string[] = [];
   const comparison = new Comparison(scratch, contendersOf(scratch, missing), sizes);
   for (const what of missing) comparison.notes.add(what);
-  const seconds = questions.reduce((sum, question) => sum + question.seconds(comparison), 0);
+  const seconds = benchmarks.reduce((sum, question) => sum + question.seconds(comparison), 0);
   const progress = new Progress(seconds);
   comparison.progress = progress;
   progress.say(`${machineLine()}: about ${duration(seconds)}`);
   for (const note of comparison.notes) progress.say(note);
-  for (const question of questions) {
-    await comparison.attempt(question.name, () => question.ask(comparison));
+  for (const question of benchmarks) {
+    await comparison.attempt(question.name, () => question.run(comparison));
   }
   progress.end();
   const budgets = verdicts(comparison.samples);
   console.log(machineLine());
   console.log(`${sizes.rounds} rounds of ${sizes.seconds} s, one contender after the other`);
-  console.log(report(comparison, questions, budgets));
+  console.log(report(comparison, benchmarks, budgets));
   const { samples, contenders, notes, failures } = comparison;
   failed.push(...failures);
   if (values.json !== undefined) {
@@ -124,10 +124,10 @@ const failed: string[] = [];
 for (const what of failed) console.log(`FAILED: ${what}`);
 process.exit(failed.length === 0 ? 0 : 1);
 
-function chosen(only: string | undefined): readonly Question[] {
-  if (only === undefined) return QUESTIONS;
+function chosen(only: string | undefined): readonly Benchmark[] {
+  if (only === undefined) return BENCHMARKS;
   return only.split(",").map((name) => {
-    const found = QUESTIONS.find((question) => question.name === name);
+    const found = BENCHMARKS.find((question) => question.name === name);
     if (found === undefined) throw new Error(`no question is called ${name} (--list names them)`);
     return found;
   });

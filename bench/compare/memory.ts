@@ -1,8 +1,8 @@
 /** A node's memory after a fixed number of puts of distinct keys and an idle period, on a new cluster. */
 import { setTimeout as delay } from "node:timers/promises";
 import { residentMb } from "../../test/support/process-stats.ts";
-import { median, shown } from "../support/statistics.ts";
-import type { Question } from "./comparison.ts";
+import { formatNumber, median } from "../support/statistics.ts";
+import type { Benchmark } from "./comparison.ts";
 import { runLoad } from "./load.ts";
 
 const PUTS = 10_000;
@@ -10,15 +10,15 @@ export const MEMORY_CASE = `${PUTS.toLocaleString("en-US")} puts of 256 B`;
 const CLIENTS = 100;
 const FILL_SECONDS = 8;
 
-export const memory: Question = {
+export const memory: Benchmark = {
   name: "memory",
   title: "memory per node, median of three nodes, after a rest",
-  columns: [{ figure: "mbPerNode", title: "MB/node" }],
+  columns: [{ metric: "mbPerNode", title: "MB/node" }],
   seconds: ({ sizes, contenders }) => sizes.rounds * (sizes.idleSeconds + contenders.length * FILL_SECONDS),
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { sizes, scratch, progress } = comparison;
     // The raw pipe stores almost nothing.
-    const stores = comparison.contenders.filter(({ cannot }) => cannot.get === undefined);
+    const stores = comparison.contenders.filter(({ unsupported: cannot }) => cannot.get === undefined);
     for (let round = 1; round <= sizes.rounds; round++) {
       await comparison.withClusters(stores, 3, async (running) => {
         for (const { contender, cluster } of running) {
@@ -30,7 +30,7 @@ export const memory: Question = {
         for (const { contender, cluster } of running) {
           const mbPerNode = median(cluster.members.map(({ pid }) => residentMb(pid)));
           comparison.add("memory", MEMORY_CASE, contender.name, { mbPerNode });
-          said.push(`${contender.name} ${shown(mbPerNode)} MB`);
+          said.push(`${contender.name} ${formatNumber(mbPerNode)} MB`);
         }
         progress?.done(sizes.idleSeconds + running.length * FILL_SECONDS, `memory per node: ${said.join(", ")}`);
       });

@@ -1,7 +1,7 @@
 /** How the cluster size affects the cost per node and per put. */
 
 import { stopAll } from "./cluster.ts";
-import type { Question, Running } from "./comparison.ts";
+import type { Benchmark, Running } from "./comparison.ts";
 import { LOAD_COLUMNS, oneRound, roundSeconds, warmUp } from "./loads.ts";
 
 const LOAD = { kind: "put", clients: 100 } as const;
@@ -9,7 +9,7 @@ const START_SECONDS = 5;
 
 const nodesCase = (nodes: number): string => `${nodes} nodes`;
 
-export const nodes: Question = {
+export const nodes: Benchmark = {
   name: "nodes",
   title: "members: put, 256 B, 100 clients",
   columns: LOAD_COLUMNS,
@@ -17,7 +17,7 @@ export const nodes: Question = {
     const full = contenders.filter(({ isFull }) => isFull).length;
     return full * sizes.nodes.length * (START_SECONDS + (1 + sizes.rounds) * roundSeconds(sizes));
   },
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const clusters: Running[] = [];
     try {

@@ -52,7 +52,7 @@ function contenderAt(name: string, root: string): Contender {
     name,
     loader: [process.execPath, ...RUN_TS, join(root, "bench/load/quorate.ts")],
     command: [process.execPath, mainOf(root)],
-    cannot: {},
+    unsupported: {},
     isFull: true,
     start: (scratch, name, nodes) => start(scratch, name, nodes, { root }),
   };

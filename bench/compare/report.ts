@@ -1,8 +1,8 @@
 /** The result tables of a comparison. */
 import Table from "cli-table3";
-import { medianInterval, shown } from "../support/statistics.ts";
+import { formatNumber, medianInterval } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
-import { type Comparison, type Question, ratios, summary } from "./comparison.ts";
+import { type Benchmark, type Comparison, ratios, summary } from "./comparison.ts";
 import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
 
 /** The contenders that quorate is compared with, if they take part. */
@@ -10,8 +10,8 @@ const BASES = ["etcd", "baseline", PIPE.name, PIPE_WITH_KEYS.name];
 /** Above this spread, the medians of so few rounds are unreliable. */
 const SPREAD_SHOWN = 0.1;
 
-export function report(comparison: Comparison, questions: readonly Question[], budgets: readonly Verdict[]): string {
-  const parts = questions.map((question) => questionTable(comparison, question)).filter((part) => part !== undefined);
+export function report(comparison: Comparison, benchmarks: readonly Benchmark[], budgets: readonly Verdict[]): string {
+  const parts = benchmarks.map((question) => benchmarkTable(comparison, question)).filter((part) => part !== undefined);
   const notes = [
     ...comparison.contenders.flatMap(({ note }) => (note === undefined ? [] : [note])),
     ...comparison.notes,
@@ -26,11 +26,11 @@ export function report(comparison: Comparison, questions: readonly Question[], b
   ].join("\n");
 }
 
-function questionTable(comparison: Comparison, { name, title, columns }: Question): string | undefined {
+function benchmarkTable(comparison: Comparison, { name, title, columns }: Benchmark): string | undefined {
   const { samples } = comparison;
   const own = samples.filter(({ question }) => question === name);
   if (own.length === 0) return undefined;
-  const present = columns.filter(({ figure }) => own.some(({ figures }) => figure in figures));
+  const present = columns.filter(({ metric: figure }) => own.some(({ figures }) => figure in figures));
   const table = new Table({
     head: ["", "", ...present.map((column) => column.title)],
     style: { head: [], border: [], compact: true },
@@ -41,11 +41,11 @@ function questionTable(comparison: Comparison, { name, title, columns }: Questio
       table.push([
         of,
         contender,
-        ...present.map(({ figure }) => {
+        ...present.map(({ metric: figure }) => {
           const found = summary(samples, name, of, contender, figure);
           if (found === undefined) return "";
           const wide = found.rounds > 1 && found.spread / 2 > SPREAD_SHOWN && found.median > 0;
-          return `${shown(found.median)}${wide ? ` ±${Math.round((100 * found.spread) / 2)}%` : ""}`;
+          return `${formatNumber(found.median)}${wide ? ` ±${Math.round((100 * found.spread) / 2)}%` : ""}`;
         }),
       ]);
     }
@@ -54,11 +54,11 @@ function questionTable(comparison: Comparison, { name, title, columns }: Questio
       table.push([
         of,
         `quorate / ${base}`,
-        ...present.map(({ figure }) => {
+        ...present.map(({ metric: figure }) => {
           const [ours, theirs] = ["quorate", base].map((each) => summary(samples, name, of, each, figure)?.median);
           if (ours === undefined || theirs === undefined || theirs === 0) return "";
-          const certain = medianInterval(ratios(samples, { question: name, of, figure, base }));
-          return `${shown(ours / theirs)} x${certain === undefined ? "" : ` (${certain.map(shown).join(" to ")})`}`;
+          const certain = medianInterval(ratios(samples, { question: name, of, metric: figure, base }));
+          return `${formatNumber(ours / theirs)} x${certain === undefined ? "" : ` (${certain.map(formatNumber).join(" to ")})`}`;
         }),
       ]);
     }
@@ -75,7 +75,7 @@ function budgetTable(budgets: readonly Verdict[]): string {
     table.push([
       budget,
       `${wanted} ${unit}`,
-      measured === undefined ? "-" : `${shown(measured)} ${unit}`,
+      measured === undefined ? "-" : `${formatNumber(measured)} ${unit}`,
       met === undefined ? "not measured" : met ? "met" : "NOT MET",
     ]);
   }

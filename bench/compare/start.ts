@@ -2,7 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { childrenSeconds, threadsSeconds } from "../../test/support/process-stats.ts";
 import { cleanEnvironment, type Member } from "./cluster.ts";
-import type { Question } from "./comparison.ts";
+import type { Benchmark } from "./comparison.ts";
 
 const START_SECONDS = 2;
 const STARTS = 5;
@@ -12,15 +12,15 @@ const NEW_MEMBER = "a member without data";
 const RESTART = "a member, again";
 const COMMAND = "the command `get`";
 
-export const start: Question = {
+export const start: Benchmark = {
   name: "start",
   title: "from the start of a process to its answer",
   columns: [
-    { figure: "startMs", title: "ms" },
-    { figure: "startCpuMs", title: "processor ms" },
+    { metric: "startMs", title: "ms" },
+    { metric: "startCpuMs", title: "processor ms" },
   ],
   seconds: ({ sizes, contenders }) => sizes.rounds * contenders.length * STARTS * START_SECONDS,
-  ask: async (comparison) => {
+  run: async (comparison) => {
     const stores = comparison.contenders.filter(({ isFull }) => isFull);
     for (let i = 0; i < comparison.sizes.rounds * STARTS; i++) {
       for (const contender of stores) {

@@ -20,7 +20,7 @@ const pipe = (title: string, note: string, flags: readonly string[]): Contender 
   name: title,
   note: `${title}: ${note}`,
   loader: [process.execPath, ...RUN_TS, LOADER],
-  cannot: Object.fromEntries(OTHERS.map((kind) => [kind, "it knows puts alone"])),
+  unsupported: Object.fromEntries(OTHERS.map((kind) => [kind, "it knows puts alone"])),
   isFull: false,
   start: async (scratch, name, nodes) => {
     const base = await freeBlock(nodes);
@@ -30,7 +30,7 @@ const pipe = (title: string, note: string, flags: readonly string[]): Contender 
         new Member(scratch, `p${i + 1}`, {
           // All clients connect to the leader.
           endpoint: `127.0.0.1:${base}`,
-          isReady: () => answers(port),
+          isReady: () => isListening(port),
           logFile: logFile(scratch, `${name}-p${i + 1}`),
           command: [
             ...[process.execPath, ...RUN_TS, MEMBER, "--index", String(i), ...flags],
@@ -59,7 +59,7 @@ export const PIPE_WITH_KEYS: Contender = pipe(
 );
 
 /** A WebSocket server responds to a plain request with "upgrade required", which shows that it listens. */
-function answers(port: number): Promise<boolean> {
+function isListening(port: number): Promise<boolean> {
   return fetch(`http://127.0.0.1:${port}`).then(
     async (response) => {
       await response.arrayBuffer();

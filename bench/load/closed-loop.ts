@@ -8,7 +8,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { cpuSeconds, writtenBytes } from "../../test/support/process-stats.ts";
 import type { LoadKind } from "../compare/cluster.ts";
-import type { Figures } from "../compare/load.ts";
+import type { LoadResult } from "../compare/load.ts";
 import { directoryKeyOf, directoryOf, generator, keyOf } from "../support/keys.ts";
 
 /** One connection. */
@@ -174,12 +174,12 @@ function newValues(i: number): () => Uint8Array {
 async function watchOne(of: (i: number) => Store): Promise<(i: number) => Operation> {
   const key = keyOf(fresh++);
   const count = Number(values.watchers);
-  let told = 0;
+  let notified = 0;
   let all: () => void = () => {};
   await many(count, (i) =>
     of(i).watch!(key, () => {
-      told += 1;
-      if (told % count === 0) all();
+      notified += 1;
+      if (notified % count === 0) all();
     }),
   );
   return (i) => {
@@ -244,20 +244,20 @@ async function repeat(operation: Operation): Promise<void> {
   }
 }
 
-async function loop(operationOf: (i: number) => Operation): Promise<Figures> {
+async function loop(operationOf: (i: number) => Operation): Promise<LoadResult> {
   const loops = Array.from({ length: clients }, (_, i) => repeat(operationOf(i)));
   await delay(Number(values.warmup) * 1_000);
   const window = new Window();
   measuring = true;
   await delay(Number(values.seconds) * 1_000);
   stopped = true;
-  const figures = window.end();
+  const result = window.end();
   // A stuck operation, such as one whose watcher was lost, must not delay the results.
   await Promise.race([Promise.all(loops), delay(5_000, undefined, { ref: false })]);
-  return figures;
+  return result;
 }
 
-async function fill(of: (i: number) => Store): Promise<Figures> {
+async function fill(of: (i: number) => Store): Promise<LoadResult> {
   const window = new Window();
   const name = kind === "fill" ? keyOf : directoryKeyOf;
   const value = newValues(0);
@@ -295,7 +295,7 @@ class Window {
   readonly #own = process.cpuUsage();
   readonly #begun = performance.now();
 
-  end(): Figures {
+  end(): LoadResult {
     const seconds = (performance.now() - this.#begun) / 1_000;
     const { user, system } = process.cpuUsage(this.#own);
     const own = (user + system) / 1e6;
@@ -362,6 +362,6 @@ async function failOver(of: (i: number) => Store): Promise<void> {
   }
 }
 
-function say(figures: Figures): void {
-  process.stdout.write(`${JSON.stringify(figures)}\n`);
+function say(result: LoadResult): void {
+  process.stdout.write(`${JSON.stringify(result)}\n`);
 }

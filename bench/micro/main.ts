@@ -9,7 +9,7 @@ import { fileURLToPath } from "node:url";
 import Table from "cli-table3";
 import { flags } from "../../scripts/arguments.ts";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
-import { shown } from "../support/statistics.ts";
+import { formatNumber } from "../support/statistics.ts";
 import { hotPaths } from "./hot-paths.ts";
 import { type Costs, exceeded, type Limits } from "./judge.ts";
 import { allocated, timed } from "./measure.ts";
@@ -59,8 +59,8 @@ const table = new Table({
 });
 for (const [name, cost] of Object.entries(costs())) {
   const was = limits()[name];
-  const [wasBytes, wasRatio] = was === undefined ? ["-", "-"] : [shown(was.bytes), shown(was.ratio)];
-  table.push([name, shown(cost.bytes), wasBytes, shown(cost.ratio), wasRatio]);
+  const [wasBytes, wasRatio] = was === undefined ? ["-", "-"] : [formatNumber(was.bytes), formatNumber(was.ratio)];
+  table.push([name, formatNumber(cost.bytes), wasBytes, formatNumber(cost.ratio), wasRatio]);
 }
 console.log(table.toString());
 console.log("bytes: allocated for each call; time: as a multiple of the reference");

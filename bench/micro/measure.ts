@@ -30,8 +30,8 @@ export async function allocated(call: () => unknown): Promise<number> {
     const idle = usedBytes();
     const before = usedBytes();
     // Awaiting a non-promise allocates too, so await only promises.
-    const answer = call();
-    if (answer instanceof Promise) await answer;
+    const result = call();
+    if (result instanceof Promise) await result;
     // Reading the memory usage allocates a little too.
     grew.push(usedBytes() - before - (before - idle));
   }

@@ -7,7 +7,7 @@
 import { writeFileSync } from "node:fs";
 import Table from "cli-table3";
 import { flags } from "../../scripts/arguments.ts";
-import { shown } from "../support/statistics.ts";
+import { formatNumber } from "../support/statistics.ts";
 import { hotPaths } from "./hot-paths.ts";
 import { batchOf, latencyOf } from "./measure.ts";
 
@@ -36,7 +36,7 @@ const table = new Table({
   style: { head: [], border: [], compact: true },
 });
 for (const { name, minNs, medianNs, meanNs, marginPercent, opsPerSecond, samples } of rows) {
-  table.push([name, ...[minNs, medianNs, meanNs, marginPercent, opsPerSecond].map(shown), samples]);
+  table.push([name, ...[minNs, medianNs, meanNs, marginPercent, opsPerSecond].map(formatNumber), samples]);
 }
 console.log(table.toString());
 console.log("Times are per operation. A sample is a batch of about 1 ms. ± is the 95 % margin of error of the mean.");

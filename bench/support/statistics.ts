@@ -30,7 +30,7 @@ export function medianInterval(samples: readonly number[]): readonly [low: numbe
 }
 
 /** Formats with three significant digits. */
-export function shown(value: number): string {
+export function formatNumber(value: number): string {
   if (!Number.isFinite(value)) return "-";
   const size = Math.abs(value);
   const digits = size >= 100 || value === 0 ? 0 : size >= 10 ? 1 : size >= 1 ? 2 : 3;

@@ -145,7 +145,7 @@ export class Admission {
       waiting.resolve(waiting.deadline);
     }
     if (this.#queue.length <= 2 * this.#waitingCalls) return;
-    this.#queue = this.#queue.filter(({ isSettled: isOver }) => !isOver);
+    this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
     this.#head = 0;
     if (this.#waitingCalls === 0) this.#deadlines.stop();
   }

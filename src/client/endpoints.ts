@@ -283,8 +283,8 @@ export class Endpoints implements Route {
     if (this.#closed) return Promise.reject(closedError());
     if (target.dialing !== undefined) return target.dialing;
     const { clock, dial, dialTimeoutMs } = this.#o;
-    const { authError: refusal } = target;
-    if (refusal !== undefined && clock.now() < refusal.until) return Promise.reject(refusal.error);
+    const { authError } = target;
+    if (authError !== undefined && clock.now() < authError.until) return Promise.reject(authError.error);
     const dialing = dial(target.endpoint, dialTimeoutMs, this.#closing.signal).then(
       (channel) => {
         target.dialing = undefined;

@@ -339,12 +339,12 @@ export function rangeRequest(key: string | Uint8Array, options: GetOptions): Ran
 }
 
 export function childrenRequest(prefix: string | Uint8Array, options: ChildrenOptions): ChildrenRequest {
-  const { separator = "/", startAfter: after = EMPTY, limit, revision, serializable } = options;
+  const { separator = "/", startAfter = EMPTY, limit, revision, serializable } = options;
   return {
     kind: "children",
     prefix: bytesOf(prefix, "prefix"),
     separator: bytesOf(separator, "separator"),
-    startAfter: bytesOf(after, "key"),
+    startAfter: bytesOf(startAfter, "key"),
     limit,
     revision,
     serializable,

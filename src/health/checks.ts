@@ -114,7 +114,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "no member of {cluster} responds",
     action: "Start the members. If they are running, check the network and their certificates.",
-    find: ({ responding: answering }) => once(answering.length === 0, START),
+    find: ({ responding }) => once(responding.length === 0, START),
   },
   NoLeader: {
     severity: "critical",
@@ -122,11 +122,11 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{cluster} has no leader, so writes are unavailable",
     action:
       "Start the members that are down. A quorum of members must be running and able to reach each other. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss",
-    find: ({ all, responding: answering }) => {
+    find: ({ all, responding }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
       const isLost = 2 * voters.filter(({ now }) => now !== undefined).length <= voters.length;
-      return once(answering.length > 0 && (isLost || answering.every(({ now }) => now.isLeaderless === 1)), START);
+      return once(responding.length > 0 && (isLost || responding.every(({ now }) => now.isLeaderless === 1)), START);
     },
   },
   StateHashMismatch: {
@@ -135,10 +135,10 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{member} has a different state hash from the other members, so its data may differ",
     action:
       "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
-    find: ({ responding: answering }) =>
-      answering.flatMap((member) => {
+    find: ({ responding }) =>
+      responding.flatMap((member) => {
         // As in Raft, learners have no vote.
-        const voters = answering.filter((one) => !one.member.isLearner);
+        const voters = responding.filter((one) => !one.member.isLearner);
         const peers = voters.filter(({ now }) => isSame(now, member.now) !== undefined);
         const others = peers.filter(({ now }) => isSame(now, member.now) === false);
         // The majority's hash counts as correct. The leader breaks a tie.
@@ -210,8 +210,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{cluster} had more than one leader change in the last hour",
     action:
       "This is normal during a rolling upgrade. Otherwise check for slow disks, packet loss, and members that are short of CPU time.",
-    find: ({ responding: answering }, limit) =>
-      once(Math.max(0, ...answering.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
+    find: ({ responding }, limit) =>
+      once(Math.max(0, ...responding.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
   },
   HighFsyncDurations: {
     severity: "warning",
@@ -255,9 +255,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0.001,
     text: "more than 0.1 % of lease renewals fail in {cluster}",
     action: "Clients lose locks and sessions. Check the leader, and look for clients that renew too late.",
-    find: ({ responding: answering }, limit) => {
-      const failed = answering.reduce((sum, { now }) => sum + now.leaseRenewalFailures5m, 0);
-      const renewed = answering.reduce((sum, { now }) => sum + now.leaseRenewals5m, 0);
+    find: ({ responding }, limit) => {
+      const failed = responding.reduce((sum, { now }) => sum + now.leaseRenewalFailures5m, 0);
+      const renewed = responding.reduce((sum, { now }) => sum + now.leaseRenewals5m, 0);
       return once(isAbove(failed, failed + renewed, limit), "quorate top");
     },
   },
@@ -276,9 +276,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 14,
     text: "the certificate that {member} presents to {shown_to} expires within 14 days",
     action: "Run `quorate certs init` again and copy the directories. No restart is needed.",
-    find: ({ all, responding: answering }, limit) => {
+    find: ({ all, responding }, limit) => {
       const command = `quorate certs init certs --hosts ${[...new Set(all.flatMap(hostsOf))].join(",")}`;
-      return answering.flatMap((member) => {
+      return responding.flatMap((member) => {
         const { time, clientCertificateExpiresAt: clients, peerCertificateExpiresAt: peers } = member.now;
         return Object.entries({ clients, peers })
           .filter(([, expiresAt]) => expiresAt > 0 && expiresAt - time < limit * DAY_MS)
@@ -294,9 +294,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       "Run `systemctl status quorate-backup` to see why. If authentication is enabled, the backup needs a user with the root role.",
     // Members forget earlier backups when they restart, and some clusters need none. So report only that backups have
     // stopped.
-    find: ({ responding: answering }, limit) => {
-      const last = Math.max(0, ...answering.map(({ now }) => now.lastBackupAt ?? 0));
-      const isOld = answering.some(({ now }) => now.time - last > limit * 1_000);
+    find: ({ responding }, limit) => {
+      const last = Math.max(0, ...responding.map(({ now }) => now.lastBackupAt ?? 0));
+      const isOld = responding.some(({ now }) => now.time - last > limit * 1_000);
       return once(last > 0 && isOld, "quorate snapshot save backup.snap");
     },
   },
@@ -306,10 +306,10 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "the clocks of {cluster} differ by more than a second",
     action:
       "Synchronize the clock of each machine with NTP. Locks and leases do not depend on it, but certificates and logs do.",
-    find: ({ responding: answering }, limit) => {
-      const ahead = answering.map(({ clockAheadMs }) => clockAheadMs).sort((a, b) => a - b);
+    find: ({ responding }, limit) => {
+      const ahead = responding.map(({ clockAheadMs }) => clockAheadMs).sort((a, b) => a - b);
       const middle = ahead[ahead.length >> 1] ?? 0;
-      const far = answering.filter(({ clockAheadMs }) => Math.abs(clockAheadMs - middle) > limit * 1_000);
+      const far = responding.filter(({ clockAheadMs }) => Math.abs(clockAheadMs - middle) > limit * 1_000);
       const [member] = far;
       return once(member !== undefined, "timedatectl set-ntp true", { member, runOnMember: true });
     },
@@ -338,10 +338,10 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     action:
       "Check the network and the firewall between the two. If the third member fails, the cluster loses its quorum.",
     hasNoAlert: true,
-    find: ({ responding: answering }) =>
-      answering.flatMap((member) =>
+    find: ({ responding }) =>
+      responding.flatMap((member) =>
         member.peers.flatMap(({ id, isConnected }) => {
-          const other = answering.find((one) => one.member.id === id);
+          const other = responding.find((one) => one.member.id === id);
           // Both members lack this connection. Report it once.
           if (isConnected || other === undefined || member.member.id > id) return [];
           const { hostname, port } = addressOf(other.member.peerUrls[0]);
@@ -383,12 +383,12 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{member} runs version {its}, and others run {newest}",
     action: "Finish the rolling upgrade, one member at a time.",
     hasNoAlert: true,
-    find: ({ responding: answering }) => {
+    find: ({ responding }) => {
       // If two builds have the same release, the member that started last has the newer one.
       const byBuild = (a: Responding, b: Responding): number =>
         byRelease(a.version, b.version) || a.now.startedAt - b.now.startedAt;
-      const newest = [...answering].sort(byBuild).at(-1)?.version ?? "";
-      return answering
+      const newest = [...responding].sort(byBuild).at(-1)?.version ?? "";
+      return responding
         .filter(({ version }) => version !== newest)
         .map((member) => ({
           ...{ member, runOnMember: true, placeholders: { its: member.version, newest } },

@@ -33,7 +33,7 @@ export function withRetries(context: CallContext, send: Send): RetryingSend {
     let isRetried = false;
     return context.retry(async (call) => {
       try {
-        return { ...(await send(request, call)), isRetried: isRetried };
+        return { ...(await send(request, call)), isRetried };
       } catch (error) {
         isRetried ||= StoreError.is(error) && error.outcome !== "rejected";
         throw error;

@@ -83,7 +83,7 @@ export class CallContext implements Disposable {
    * outcome of the error is "unknown".
    */
   async retry<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
-    const { clock, isRetryable, backoffMs: pauseMs, retryTimeoutMs = Infinity } = this.#policy;
+    const { clock, isRetryable, backoffMs, retryTimeoutMs = Infinity } = this.#policy;
     const giveUpAt = clock.now() + retryTimeoutMs;
     let isUncertain = false;
     for (let attempts = 1; ; attempts++) {
@@ -100,16 +100,16 @@ export class CallContext implements Disposable {
         }
         if (this.ended !== undefined) continue;
       }
-      await this.pause(pauseMs(attempts));
+      await this.pause(backoffMs(attempts));
     }
   }
 
   /** Backs off before the retry of a step that failed with `error`. Throws the error if it is not retryable. */
   async backoffAfter(error: unknown): Promise<void> {
-    const { isRetryable, backoffMs: pauseMs } = this.#policy;
+    const { isRetryable, backoffMs } = this.#policy;
     this.throwIfEnded();
     if (!isRetryable(error)) throw error;
-    await this.pause(pauseMs(1));
+    await this.pause(backoffMs(1));
     this.throwIfEnded();
   }
 

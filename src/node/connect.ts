@@ -72,8 +72,8 @@ async function checkForEtcd(endpoints: readonly string[], options: ConnectOption
   if (foreign !== undefined) {
     throw badConfig(`${foreign} is an address for quorate's own protocol: etcd's begin with http://`);
   }
-  const { checkEtcdOptions: refuseForEtcd } = await import("./connect-etcd.ts");
-  refuseForEtcd(options);
+  const { checkEtcdOptions } = await import("./connect-etcd.ts");
+  checkEtcdOptions(options);
 }
 
 const isWebSocket = (endpoint: string): boolean => /^wss?:/i.test(endpoint);

@@ -225,7 +225,7 @@ export class Node implements AsyncDisposable {
       dir,
       name,
       peers,
-      clusterToken: token,
+      clusterToken,
       skipWaitForPeers,
       join,
       log = warningsOnly(name ?? "default"),
@@ -261,7 +261,12 @@ export class Node implements AsyncDisposable {
         ? { kind: "alone", hasJoined: true }
         : { ...(await joinCluster({ ...options, ...addresses })), skipWaitForPeers };
     } else if (peers !== undefined) {
-      bootstrap = { kind: "static", clusterToken: token ?? DEFAULT_CLUSTER_TOKEN, members: peers, skipWaitForPeers };
+      bootstrap = {
+        kind: "static",
+        clusterToken: clusterToken ?? DEFAULT_CLUSTER_TOKEN,
+        members: peers,
+        skipWaitForPeers,
+      };
     } else {
       bootstrap = { kind: "alone" };
     }

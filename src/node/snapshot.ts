@@ -161,22 +161,14 @@ export interface RestoredMember {
  */
 export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<RestoredMember> {
   check(RESTORE_OPTIONS, options, "", "BAD_CONFIG");
-  const {
-    file,
-    dir,
-    name = "default",
-    peers,
-    clusterToken: token,
-    bumpRevision,
-    markCompacted,
-    withoutUsers,
-  } = options;
-  if (peers !== undefined && token === undefined) {
+  const { file, dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
+  if (peers !== undefined && clusterToken === undefined) {
     throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
   }
   const restored = await restoreDataDir(nodeWorld({ dir }), () => readFileChunks(file), {
     name,
-    bootstrap: peers === undefined ? { kind: "alone" } : { kind: "static", clusterToken: token!, members: peers },
+    bootstrap:
+      peers === undefined ? { kind: "alone" } : { kind: "static", clusterToken: clusterToken!, members: peers },
     bumpRevision,
     markCompacted,
     withoutUsers,

@@ -10,12 +10,12 @@ import type { ChildrenRequest } from "./requests.ts";
 export const CHILD_ENTRIES_MAX = 1_000;
 
 /** The keys that the request selects: those under the prefix, and after the caller's last entry. */
-export function childrenSpan({ prefix, separator, startAfter: after }: ChildrenRequest): Span {
+export function childrenSpan({ prefix, separator, startAfter }: ChildrenRequest): Span {
   const all = spanOf(prefix, prefixEnd(prefix));
-  if (after.length === 0) return all;
-  const isBelow = equalBytes(after.subarray(0, prefix.length), prefix);
-  const folder = isBelow ? folderOf(after, separator, prefix.length) : undefined;
-  const low = lowOf(folder === undefined ? following(after) : endOf(folder));
+  if (startAfter.length === 0) return all;
+  const isBelow = equalBytes(startAfter.subarray(0, prefix.length), prefix);
+  const folder = isBelow ? folderOf(startAfter, separator, prefix.length) : undefined;
+  const low = lowOf(folder === undefined ? following(startAfter) : endOf(folder));
   return low > all.low ? { ...all, low } : all;
 }
 

@@ -201,11 +201,11 @@ export class Applier {
   #begin(entry: Entry): void {
     this.#current = entry;
     const { index, term } = entry;
-    const { isAwaited: wanted } = this.#host;
+    const { isAwaited } = this.#host;
     if (entry.kind === "confChange") {
       const change = decodeConfChange(entry.data);
       this.#currentChange = change;
-      this.machine.begin({ index, term, data: change.context, isAwaited: wanted });
+      this.machine.begin({ index, term, data: change.context, isAwaited });
       return;
     }
     this.#currentChange = undefined;
@@ -213,7 +213,7 @@ export class Applier {
     // log), and need not store them again.
     const isLarge = entry.data.length >= LARGE_VALUE * requestsIn(entry);
     const envelopes = isLarge ? undefined : this.#host.decoded(index, term);
-    this.machine.begin({ index, term, data: entry.data, envelopes, isAwaited: wanted });
+    this.machine.begin({ index, term, data: entry.data, envelopes, isAwaited });
   }
 
   #runBoundaryCallbacks(): void {

@@ -84,9 +84,9 @@ class BootstrapCheck {
   async wait(aborted: Promise<void>): Promise<FinalStep> {
     const { clock, log } = this.#world;
     const report = clock.every(REPORT_INTERVAL_MS, () => {
-      const { waitingFor: waitsFor } = this.#start;
+      const { waitingFor } = this.#start;
       log.warn(
-        { waitingFor: waitsFor },
+        { waitingFor },
         "this member is new: it waits until every other member has responded once (docs/operations/troubleshooting.md#a-new-member-waits-for-a-lost-one)",
       );
       this.#execute(this.#skipsWaitForPeers ? this.#start.skipWait() : this.#start.recheck());

@@ -108,11 +108,11 @@ export class FirstStart {
   }
 
   onMemberList(clusterId: ClusterId, members: readonly Member[]): FirstStartStep {
-    const { rejection: refusal } = this.#pendingRequest!;
+    const { rejection } = this.#pendingRequest!;
     this.#isRejected = false;
     const self = members.find(({ id }) => id === this.#initial.memberId);
     if (self !== undefined && this.#dataLostError !== undefined) return this.onMemberListError(this.#dataLostError);
-    const isRemoved = this.#dataLostError !== undefined || refusal?.code === "MEMBER_REMOVED";
+    const isRemoved = this.#dataLostError !== undefined || rejection?.code === "MEMBER_REMOVED";
     try {
       const { id } = self ?? findSelfIn(this.#name, this.#peerUrl, members, isRemoved);
       this.#pendingRequest = undefined;

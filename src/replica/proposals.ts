@@ -203,10 +203,10 @@ export class Proposals {
     for (const proposal of this.#all()) {
       const { group } = proposal;
       if (group === undefined) continue;
-      const { appended: placed, forwardedInTerm: forwardedIn } = group;
-      if (placed !== undefined && placed.term < term) {
+      const { appended, forwardedInTerm } = group;
+      if (appended !== undefined && appended.term < term) {
         this.#reject(proposal, new StoreError("LEADER_CHANGED", { outcome: "rejected" }));
-      } else if (placed === undefined && forwardedIn !== undefined && forwardedIn < term) {
+      } else if (appended === undefined && forwardedInTerm !== undefined && forwardedInTerm < term) {
         this.#reject(proposal, new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
       }
     }
@@ -221,8 +221,8 @@ export class Proposals {
     for (const proposal of this.#all()) {
       const { group } = proposal;
       if (group === undefined) continue;
-      const { appended: placed, forwardedInTerm: forwardedIn } = group;
-      if (placed === undefined ? forwardedIn === undefined : placed.index > index) continue;
+      const { appended, forwardedInTerm } = group;
+      if (appended === undefined ? forwardedInTerm === undefined : appended.index > index) continue;
       this.#reject(proposal, new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
     }
     for (const at of this.#byIndex.keys()) if (at <= index) this.#byIndex.delete(at);
@@ -288,9 +288,9 @@ export class Proposals {
   #notifyCallers(): void {
     const settled = this.#settled;
     this.#settled = [];
-    for (const { caller, settlement: end } of settled) {
-      if (end instanceof StoreError) caller.reject(end);
-      else caller.resolve(end!);
+    for (const { caller, settlement } of settled) {
+      if (settlement instanceof StoreError) caller.reject(settlement);
+      else caller.resolve(settlement!);
     }
   }
 }

@@ -68,12 +68,12 @@ export class Removal {
   }
 
   #maybeStop(): void {
-    const { self, clock, log, heartbeatIntervalMs, conf, isLeader: leads, isRunning, stop: end } = this.#o;
+    const { self, clock, log, heartbeatIntervalMs, conf, isLeader, isRunning, stop } = this.#o;
     if (!isRunning()) return;
     const { voters } = conf();
-    const isNeededByWal = isVoter(conf(), self) || leads() || voters.length < 2;
+    const isNeededByWal = isVoter(conf(), self) || isLeader() || voters.length < 2;
     if (this.#removed === "informed" || !isNeededByWal) {
-      end(this.#removedError(DELETE_HINT));
+      stop(this.#removedError(DELETE_HINT));
       return;
     }
     this.rejectsCallers = true;

@@ -73,7 +73,7 @@ export interface ProposeOptions {
 }
 
 export interface SubmitOptions extends ProposeOptions {
-  /** The user whose permissions apply: a user's number, `NOBODY` or `SYSTEM_USER`. */
+  /** The user whose permissions apply: a user's number, `JOIN_FAILED` or `SYSTEM_USER`. */
   readonly user: number;
 }
 

@@ -456,7 +456,7 @@ export class StateMachine {
     if (this.#slices === undefined) {
       const envelope = this.#envelopes[this.#position];
       if (envelope === undefined) return { kind: "members", members: this.#members.list() };
-      const { index, term, isAwaited: wanted } = this.#current!;
+      const { index, term, isAwaited } = this.#current!;
       const denied = this.users.isEnabled ? this.access.authorize(envelope.user, envelope.command) : undefined;
       if (denied !== undefined) {
         this.#isDenied = true;
@@ -471,7 +471,7 @@ export class StateMachine {
         if (cached !== undefined) return cached;
         this.#isFresh = true;
       }
-      this.#resultLimit = resultLimitFor(envelope, wanted(envelope));
+      this.#resultLimit = resultLimitFor(envelope, isAwaited(envelope));
       const started = startCommand(this.#context, envelope, index, term, this.#resultLimit, this.budget);
       if ("result" in started) return started.result;
       this.#slices = started.slices;
@@ -547,7 +547,7 @@ export class StateMachine {
    * Starts a read of the children (folders and keys) of a prefix. Omits keys that the user may not read. Throws the
    * errors of `startRange`.
    */
-  startLevel(request: ChildrenRequest, user: number): SlicedRead<ChildrenResult> {
+  startChildren(request: ChildrenRequest, user: number): SlicedRead<ChildrenResult> {
     const store = this.store;
     const current = store.revision;
     const at = store.readRevision(request.revision, current);

@@ -258,8 +258,8 @@ export class StateBackend {
 
   /** `recordBytes` plus the dropped revisions that blocks and value log segments still hold. */
   get keptBytes(): number {
-    const { bytes = 0, liveBytes: living = 0 } = this.#values ?? {};
-    return this.recordBytes + this.#deadBytes + bytes - living;
+    const { bytes = 0, liveBytes = 0 } = this.#values ?? {};
+    return this.recordBytes + this.#deadBytes + bytes - liveBytes;
   }
 
   /** This state, which came as a snapshot, replaces `old`. It has its large values in its own database. */

@@ -260,7 +260,7 @@ export class ValueLog implements SegmentObserver {
 
   /** Bytes of the live values in these segments. */
   get liveBytes(): number {
-    return this.#sum(({ isNeededByWal, liveBytes: living }) => (isNeededByWal ? 0 : living));
+    return this.#sum(({ isNeededByWal, liveBytes }) => (isNeededByWal ? 0 : liveBytes));
   }
 
   /** `undefined` if the value is missing or corrupt. Throws `DISK_FAILED` if it cannot be read now. */
@@ -347,10 +347,10 @@ export class ValueLog implements SegmentObserver {
     if (!this.#isCounted) return undefined;
     // Without live values, there is nothing to relocate. Such a segment stays only while a snapshot of an older state
     // is open.
-    const dead = this.#sum(({ isNeededByWal, liveBytes: living, bytes }) =>
-      isNeededByWal || living === 0 ? 0 : bytes - living,
+    const dead = this.#sum(({ isNeededByWal, liveBytes, bytes }) =>
+      isNeededByWal || liveBytes === 0 ? 0 : bytes - liveBytes,
     );
-    const isWasteful = dead > this.#sum(({ liveBytes: living }) => living);
+    const isWasteful = dead > this.#sum(({ liveBytes }) => liveBytes);
     const current = this.#isFull ? undefined : this.#current?.segment;
     let best: ValueSegment | undefined;
     for (const segment of this.#segments.values()) {

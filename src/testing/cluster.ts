@@ -265,15 +265,15 @@ export class SimulatedCluster implements FaultControls {
   }
 
   /** Drops, duplicates, reorders or delays messages between all members. `undefined` removes all these link faults. */
-  setLinkFaults(trouble: Partial<LinkFaults> | undefined): void {
+  setLinkFaults(faults: Partial<LinkFaults> | undefined): void {
     const { network } = this.world;
     for (const from of this.names) {
       for (const to of this.names) {
         if (from === to) continue;
-        network.loss(from, to, trouble?.loss ?? 0);
-        network.duplicate(from, to, trouble?.duplicate ?? 0);
-        network.reorder(from, to, trouble?.reorder ?? 0);
-        network.delay(from, to, trouble?.delayMs ?? 0);
+        network.loss(from, to, faults?.loss ?? 0);
+        network.duplicate(from, to, faults?.duplicate ?? 0);
+        network.reorder(from, to, faults?.reorder ?? 0);
+        network.delay(from, to, faults?.delayMs ?? 0);
       }
     }
   }

@@ -220,7 +220,7 @@ export class Nemesis {
     const end = (detail: string): void => onFault({ fault: drawn, id, phase: "end", detail });
     const custom = this.#options.custom?.[drawn];
     if (custom !== undefined) {
-      await custom({ random, durationMs: durationMs, begin, end, wait: (ms) => this.#wait(ms) });
+      await custom({ random, durationMs, begin, end, wait: (ms) => this.#wait(ms) });
       return;
     }
     const kind = drawn as FaultKind;
@@ -279,14 +279,14 @@ export class Nemesis {
       case "reordering":
       case "slow links": {
         const intensity = random();
-        const trouble = {
+        const faults = {
           loss: { loss: intensity * 0.3 },
           duplication: { duplicate: intensity * 0.3 },
           reordering: { reorder: intensity * 0.5 },
           "slow links": { delayMs: intensity * 800 },
         }[kind];
         const heal = (): void => controls.setLinkFaults(undefined);
-        return strike(intensity.toFixed(3), () => controls.setLinkFaults(trouble), heal, { ended: "" });
+        return strike(intensity.toFixed(3), () => controls.setLinkFaults(faults), heal, { ended: "" });
       }
       case "kill":
       case "power loss":

@@ -478,7 +478,10 @@ class SocketChannel implements ClientChannel {
       return;
     }
     const isEvents = type === FROM_SERVER.events;
-    if ((type !== FROM_SERVER.answer && type !== FROM_SERVER.error && !isEvents) || message.length < RESPONSE_HEADER) {
+    if (
+      (type !== FROM_SERVER.response && type !== FROM_SERVER.error && !isEvents) ||
+      message.length < RESPONSE_HEADER
+    ) {
       throw new RangeError("unknown message");
     }
     const call = get32(message, 1);

@@ -44,7 +44,7 @@ export const FROM_CLIENT = {
   credit: 7,
   login: 8,
 } as const;
-export const FROM_SERVER = { hello: 1, answer: 2, error: 3, pong: 4, events: 5, leader: 6 } as const;
+export const FROM_SERVER = { hello: 1, response: 2, error: 3, pong: 4, events: 5, leader: 6 } as const;
 
 /** The header size of a call in bytes, without its operation id. */
 export const CALL_HEADER = 10;

@@ -52,8 +52,8 @@ async function readChildren(
   let children = await client.children(folder, { limit: count, ...options });
   const entries = [...children.entries];
   while (children.more && entries.length < count) {
-    const after = entries.at(-1)!.key;
-    children = await client.children(folder, { startAfter: after, limit: count - entries.length, ...options });
+    const startAfter = entries.at(-1)!.key;
+    children = await client.children(folder, { startAfter, limit: count - entries.length, ...options });
     entries.push(...children.entries);
   }
   return { ...children, entries };

@@ -30,11 +30,11 @@ async function find(
   const wanted = part.toLowerCase();
   const keys: Uint8Array[] = [];
   let scanned = 0;
-  let after: Uint8Array = EMPTY;
+  let startAfter: Uint8Array = EMPTY;
   for (let more = true; more && keys.length < MAX_RESULTS; ) {
     const page = await client.children("", {
       separator: NO_KEY,
-      startAfter: after,
+      startAfter,
       revision,
       serializable: true,
       signal,
@@ -45,7 +45,7 @@ async function find(
       if (name.toLowerCase().includes(wanted) && !name.startsWith(part)) keys.push(key);
     }
     scanned += page.entries.length;
-    after = page.entries.at(-1)?.key ?? after;
+    startAfter = page.entries.at(-1)?.key ?? startAfter;
     more = page.more;
     report({
       keys: keys.slice(0, MAX_RESULTS),

@@ -19,11 +19,11 @@ const OUTPUT: Readonly<Record<string, string>> = {
   "job-queue.ts": "20 jobs done, each once; 1 left after 10 tries\n",
 };
 /** The long-running examples. Each has its own test below. */
-const STORIES = ["config-watcher.ts", "growing.ts", "leader-election.ts"];
+const LONG_RUNNING = ["config-watcher.ts", "growing.ts", "leader-election.ts"];
 
 test("every example is tested here, is short, and is listed in the README", () => {
   const names = readdirSync("examples").filter((name) => name.endsWith(".ts"));
-  expect(names.toSorted()).toEqual([...Object.keys(OUTPUT), ...STORIES].toSorted());
+  expect(names.toSorted()).toEqual([...Object.keys(OUTPUT), ...LONG_RUNNING].toSorted());
   for (const name of names) {
     const most = { "job-queue.ts": 90, "shop.ts": 150 }[name] ?? 40;
     expect(readFileSync(`examples/${name}`, "utf8").split("\n").length, name).toBeLessThan(most);

@@ -20,7 +20,7 @@ import { FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
 
 /** One error, and what docs/reference/errors.md says to do about it. */
-export interface Walk<At> {
+export interface AdviceCase<At> {
   /** A phrase from the error's row. */
   readonly advice: string;
   readonly provoke: (at: At) => Promise<unknown>;
@@ -91,7 +91,7 @@ export class Stage {
   }
 
   /** Partitions a member from its peers. Clients still reach it. */
-  cut(name: string): void {
+  isolate(name: string): void {
     for (const other of this.cluster.names) {
       if (other === name) continue;
       this.cluster.partition(name, other);
@@ -122,8 +122,8 @@ export class Stage {
 
 /** After `rejected`, send the request again. After `unknown`, read the data first. */
 async function putAgain(client: Client, error: StoreError): Promise<void> {
-  const runOnMember = error.outcome === "unknown" && (await client.get("a")).kvs.length > 0;
-  if (!runOnMember) await client.put("a", "1");
+  const wasApplied = error.outcome === "unknown" && (await client.get("a")).kvs.length > 0;
+  if (!wasApplied) await client.put("a", "1");
   expect((await client.get("a")).kvs.map((kv) => [kv.text(), kv.version])).toEqual([["1", 1]]);
 }
 
@@ -143,7 +143,7 @@ function nth(clientId: number, sequence: number, lowestUnacknowledged: number): 
 }
 
 /** Makes the random source return the same ids while `isStuck()`. */
-function stuckChance(world: ProcessWorld, isStuck: () => boolean): ProcessWorld {
+function withStuckRandom(world: ProcessWorld, isStuck: () => boolean): ProcessWorld {
   const { random } = world;
   let last = random.bytes(8);
   const bytes = (length: number): Uint8Array => {
@@ -164,7 +164,7 @@ let isStuck = false;
 let later: Client;
 let alone: Server;
 
-export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
+export const SIMULATED: Partial<Record<ErrorCode, AdviceCase<Stage>>> = {
   UNHEALTHY: {
     advice: "Start the members that are down",
     provoke: (at) => {
@@ -202,7 +202,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     advice: "Retry: each new member gets a random id",
     provoke: async (at) => {
       isStuck = false;
-      alone = await at.open("alone", {}, (world) => stuckChance(world, () => isStuck));
+      alone = await at.open("alone", {}, (world) => withStuckRandom(world, () => isStuck));
       await alone.handle(learner("second"), { timeoutMs: 5_000 });
       isStuck = true;
       return alone.handle(voter("third"), { timeoutMs: 5_000 });
@@ -233,7 +233,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     advice: OUTCOME,
     provoke: async (at) => {
       const old = at.leader;
-      at.cut(old);
+      at.isolate(old);
       // Call the member directly, because the client would retry a rejected request.
       const call = at.cluster.server(old)!.handle(put(), { timeoutMs: 60_000 });
       call.catch(() => {});
@@ -247,7 +247,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     advice: "Ask another member, or start this member again",
     provoke: async (at) => {
       const old = at.leader;
-      at.cut(old);
+      at.isolate(old);
       const call = at.cluster.server(old)!.handle(put(), { timeoutMs: 60_000 });
       call.catch(() => {});
       await at.cluster.server(old)!.close();
@@ -260,7 +260,7 @@ export const SIMULATED: Partial<Record<ErrorCode, Walk<Stage>>> = {
     provoke: async (at) => {
       const client = await at.client(at.leader);
       await client.get("a");
-      at.cut(at.leader);
+      at.isolate(at.leader);
       return client.put("a", "1", { timeoutMs: 1_000 });
     },
     follow: async (at, error) => {

@@ -29,7 +29,7 @@ import {
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { listen } from "../support/listen.ts";
 import { services } from "../support/queue-services.ts";
-import { SIMULATED, Stage, until, type Walk } from "./advice-simulated.ts";
+import { type AdviceCase, SIMULATED, Stage, until } from "./advice-simulated.ts";
 
 interface Place {
   readonly root: string;
@@ -75,7 +75,7 @@ const FROM_A_TO_B = { type: "readwrite", key: ANY_KEY, rangeEnd: Uint8Array.of(9
 const gets = (count: number) => Array.from({ length: count }, () => op.get("a"));
 const added: { id?: Parameters<Client["members"]["remove"]>[0] } = {};
 
-const WALKS: Partial<Record<ErrorCode, Walk<Place>>> = {
+const CASES: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
   EMPTY_KEY: {
     advice: "Correct the request",
     provoke: ({ client }) => client.put("", "1"),
@@ -455,7 +455,7 @@ async function putThrough(url: string): Promise<void> {
 }
 
 /** The order matters: each case uses the users and roles of the earlier ones. */
-const USERS: Partial<Record<ErrorCode, Walk<Place>>> = {
+const USERS: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
   AUTH_NOT_ENABLED: {
     advice: "everybody may do everything",
     provoke: ({ client }) => client.request({ kind: "authenticate", name: "root", password: "secret" }),
@@ -558,7 +558,7 @@ async function provoked(code: string, attempt: () => Promise<unknown>): Promise<
   return expect.fail(`no ${code}`);
 }
 
-test.each(Object.entries({ ...WALKS, ...USERS }))(
+test.each(Object.entries({ ...CASES, ...USERS }))(
   "the advice for %s works",
   async (code, { advice, provoke, follow }) => {
     requireAdvice(code, advice);
@@ -611,7 +611,7 @@ const ELSEWHERE: Partial<Record<ErrorCode, readonly [file: string, title: string
 };
 
 test("every error's advice is followed by a test", () => {
-  const walked = [WALKS, USERS, SIMULATED, ELSEWHERE].flatMap((table) => Object.keys(table));
+  const walked = [CASES, USERS, SIMULATED, ELSEWHERE].flatMap((table) => Object.keys(table));
   expect(walked.sort()).toEqual(Object.keys(ERRORS).sort());
   for (const [file, title] of Object.values(ELSEWHERE)) {
     // Match only the prefix, because a title may end with its case.

@@ -90,7 +90,7 @@ describe("a bad request", () => {
 });
 
 /** Connects as an untrusted client, sends the frames, and waits for the close. */
-function stranger(
+function sendRaw(
   url: string,
   frames: readonly (Uint8Array | string)[],
   headers: Record<string, string> = {},
@@ -118,22 +118,22 @@ describe("a hostile connection", () => {
 
   test.each(hostile)("%s on the client port closes only that connection", async (_, frames) => {
     const before = await revision();
-    expect(await stranger(node.clientUrl!, frames)).toMatch(/^\d{4} /);
+    expect(await sendRaw(node.clientUrl!, frames)).toMatch(/^\d{4} /);
     await client.get("k");
     expect(await revision()).toBe(before);
   });
 
   test.each(hostile)("%s on the peer port closes only that connection", async (_, frames) => {
     const before = await revision();
-    expect(await stranger(node.peerUrl!, frames)).toMatch(/^\d{4} /);
+    expect(await sendRaw(node.peerUrl!, frames)).toMatch(/^\d{4} /);
     await client.get("k");
     expect(await revision()).toBe(before);
   });
 
   test("a foreign origin is rejected on both ports", async () => {
     const headers = { origin: "https://evil.example" };
-    expect(await stranger(node.clientUrl!, [], headers)).toBe("HTTP 403");
-    expect(await stranger(node.peerUrl!, [], headers)).toBe("HTTP 403");
+    expect(await sendRaw(node.clientUrl!, [], headers)).toBe("HTTP 403");
+    expect(await sendRaw(node.peerUrl!, [], headers)).toBe("HTTP 403");
   });
 });
 

@@ -5,7 +5,7 @@
 import { describe, expect, test, vi } from "vitest";
 import type { Op } from "../../src/client/txn.ts";
 import { type Client, type Compare, compare, op } from "../../src/index.ts";
-import { bytes, expectSame, expectSameOrRefused, trio, untyped } from "../support/trio.ts";
+import { bytes, expectSame, expectSameOrRejected, sharedCluster, untyped } from "../support/trio.ts";
 
 const put = (more: object) => ({ kind: "put", key: bytes("odd"), value: bytes("2"), ...more });
 
@@ -79,7 +79,7 @@ describe("a caller without types", () => {
     ["a request of no kind", (client) => client.request(untyped({ kind: "__proto__" }))],
   ];
 
-  test.each(CASES)("%s has the same effect on all members, or is rejected", (_, call) => expectSameOrRefused(call));
+  test.each(CASES)("%s has the same effect on all members, or is rejected", (_, call) => expectSameOrRejected(call));
 });
 
 describe("an application that mutates arguments and results", () => {
@@ -100,7 +100,7 @@ describe("an application that mutates arguments and results", () => {
   });
 
   test("mutating peer URLs right after the call has no effect", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const [, , third] = members.nodes;
     const peerUrls = [third!.peerUrl!, "ws://127.0.0.1:1"];
     const updated = members.leading.request({ kind: "memberUpdate", id: third!.id, peerUrls });
@@ -109,7 +109,7 @@ describe("an application that mutates arguments and results", () => {
     await expectSame(members);
   });
   test("mutating events and previous values affects no other reader", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const { leading } = members;
     await leading.put("event", "old");
     const { revision } = (await leading.get("event")).header;

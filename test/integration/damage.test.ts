@@ -16,7 +16,7 @@ import { testSeed } from "../support/seed.ts";
 const seed = testSeed();
 const KEYS = 150;
 const FLIPS_PER_FILE = 3;
-const REFUSALS = ["WAL_CORRUPT", "STATE_CORRUPT", "MEMBER_DATA_LOST"];
+const CORRUPTION_CODES = ["WAL_CORRUPT", "STATE_CORRUPT", "MEMBER_DATA_LOST"];
 
 const root = temporaryDir(afterAll);
 let image = join(root, "image");
@@ -57,7 +57,7 @@ async function start(dir: string): Promise<string | undefined> {
   try {
     node = await Node.open({ dir });
   } catch (error) {
-    if (StoreError.is(error) && REFUSALS.includes(error.code)) return error.code;
+    if (StoreError.is(error) && CORRUPTION_CODES.includes(error.code)) return error.code;
     throw error;
   }
   try {
@@ -74,7 +74,7 @@ async function start(dir: string): Promise<string | undefined> {
   }
 }
 
-async function withDamage(damage: (dir: string) => Promise<void>): Promise<string | undefined> {
+async function withCorruption(damage: (dir: string) => Promise<void>): Promise<string | undefined> {
   copies += 1;
   const dir = join(root, `copy${copies}`);
   await cp(image, dir, { recursive: true });
@@ -90,18 +90,18 @@ async function withDamage(damage: (dir: string) => Promise<void>): Promise<strin
 }
 
 test("the intact directory opens", async () => {
-  expect(await withDamage(async () => {})).toBeUndefined();
+  expect(await withCorruption(async () => {})).toBeUndefined();
   expect(files.map(({ path }) => path).filter((path) => path.startsWith("wal/")).length).toBeGreaterThan(2);
 });
 
 test(`a flipped byte in any file is recovered from or detected (seed ${seed})`, async () => {
   const random = prng(seed);
-  const refused = new Set<string>();
+  const rejected = new Set<string>();
   for (const { path, size } of files) {
     for (let i = 0; i < Math.min(FLIPS_PER_FILE, size); i++) {
       const offset = randomInt(random, 0, size - 1);
       const bit = 1 << randomInt(random, 0, 7);
-      const code = await withDamage(async (dir) => {
+      const code = await withCorruption(async (dir) => {
         const bytes = await readFile(join(dir, path));
         bytes[offset]! ^= bit;
         await writeFile(join(dir, path), bytes);
@@ -111,10 +111,10 @@ test(`a flipped byte in any file is recovered from or detected (seed ${seed})`, 
           { cause: error },
         );
       });
-      if (code !== undefined) refused.add(code);
+      if (code !== undefined) rejected.add(code);
     }
   }
-  expect([...refused].sort()).toEqual(["STATE_CORRUPT", "WAL_CORRUPT"]);
+  expect([...rejected].sort()).toEqual(["STATE_CORRUPT", "WAL_CORRUPT"]);
 }, 240_000);
 
 test("a missing or truncated file is recovered from or detected", async () => {
@@ -125,7 +125,7 @@ test("a missing or truncated file is recovered from or detected", async () => {
     ];
     for (const [what, how] of ways) {
       if (size === 0 && what !== "gone") continue;
-      await withDamage((dir) => how(join(dir, path))).catch((error: unknown) => {
+      await withCorruption((dir) => how(join(dir, path))).catch((error: unknown) => {
         throw new Error(`${path} ${what}: ${error instanceof Error ? error.message : String(error)}`, { cause: error });
       });
     }
@@ -136,11 +136,9 @@ test("the error of a single member does not advise deleting the only copy", asyn
   const dir = join(root, "alone");
   await cp(image, dir, { recursive: true });
   await truncate(join(dir, "tail"), 0);
-  const refusal = await Node.open({ dir }).then(
+  const error = await Node.open({ dir }).then(
     () => "",
     (error: Error) => error.message,
   );
-  expect(refusal).toMatch(
-    /: restore a snapshot into another directory, and keep this one until then\. If it has other/,
-  );
+  expect(error).toMatch(/: restore a snapshot into another directory, and keep this one until then\. If it has other/);
 });

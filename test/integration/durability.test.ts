@@ -79,7 +79,7 @@ needsStrace(
   async () => {
     const member = await traced(source("../support/member.ts"), (dir) => [join(dir, "data"), "synced"]);
     await putMarkers([member.firstLine]);
-    const { answers, early } = checkDurability(await member.finish(), 1);
+    const { responses: answers, early } = checkDurability(await member.finish(), 1);
     expect(early).toEqual([]);
     expect(answers).toBe(PUTS - 1);
   },
@@ -91,7 +91,7 @@ needsStrace(
   async () => {
     const member = await traced(source("../support/member.ts"), (dir) => [join(dir, "data"), "unsynced"]);
     await putMarkers([member.firstLine]);
-    const { answers, early } = checkDurability(await member.finish(), 1);
+    const { responses: answers, early } = checkDurability(await member.finish(), 1);
     expect(answers).toBe(PUTS - 1);
     expect(early).toHaveLength(PUTS - 1);
   },
@@ -111,7 +111,7 @@ needsStrace(
     ]);
     const { members } = JSON.parse(cluster.firstLine) as ClusterReady;
     await putMarkers(members.map((member) => member.clientUrl));
-    const { answers, early } = checkDurability(await cluster.finish(), 2);
+    const { responses: answers, early } = checkDurability(await cluster.finish(), 2);
     expect(early).toEqual([]);
     expect(answers).toBe(PUTS - 1);
   },

@@ -35,19 +35,19 @@ async function as(username?: string, password?: string): Promise<Client> {
   return openClient({ endpoints: new URL(node.clientUrl!).host, timeoutMs: 20_000, ...user });
 }
 
-async function loginsFailed(): Promise<number> {
+async function authFailures(): Promise<number> {
   const metrics = await fetch(`${node.clientUrl!.replace("ws:", "http:")}/metrics`);
   return Number(/^quorate_auth_failures_total (.*)$/m.exec(await metrics.text())![1]);
 }
 
 test("when authentication is enabled, a client with credentials keeps working and an anonymous one does not", async () => {
-  const [ann, stranger] = [await as("ann"), await as()];
+  const [ann, anonymous] = [await as("ann"), await as()];
   const watch = ann.watch("app/", { prefix: true });
   await watch.opened();
-  for (const client of [ann, stranger]) await client.put("app/1", "before");
+  for (const client of [ann, anonymous]) await client.put("app/1", "before");
   await ask({ kind: "authEnable" });
   await ann.put("app/1", "after");
-  await expect(stranger.put("app/1", "after")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+  await expect(anonymous.put("app/1", "after")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   await expect(ann.get("other")).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
   const told: string[] = [];
   while (told.length < 3) for (const { kv } of (await watch.next()).value!.events) told.push(kv.text());
@@ -58,7 +58,7 @@ test("a wrong password fails the first call, and a new password applies from the
   await ask({ kind: "authEnable" });
   const wrong = await as("ann", "wrong");
   await expect(wrong.get("app/1")).rejects.toMatchObject({ code: "UNAUTHENTICATED", outcome: "rejected" });
-  expect(await loginsFailed()).toBeGreaterThan(0);
+  expect(await authFailures()).toBeGreaterThan(0);
   const ann = await as("ann");
   await ann.put("app/1", "x");
   await ask({ kind: "userChangePassword", name: "ann", password: "new" });
@@ -73,14 +73,14 @@ test("a password that changes during authentication is not counted as a failure"
   const login = root.request({ kind: "authenticate", name: "ann", password: "new" });
   await ask({ kind: "userChangePassword", name: "ann", password: "", hashedPassword });
   expect((await login).result.token).not.toBe("");
-  expect(await loginsFailed()).toBe(0);
+  expect(await authFailures()).toBe(0);
 });
 
 test("a hundred concurrent authentications of one user cost one password hash", async () => {
   await ask({ kind: "authEnable" });
   const login = { kind: "authenticate", name: "ann", password: "ann" } as const;
-  const answers = await Promise.all(Array.from({ length: 100 }, () => root.request(login)));
-  expect(new Set(answers.map(({ result }) => result.token)).size).toBe(1);
+  const responses = await Promise.all(Array.from({ length: 100 }, () => root.request(login)));
+  expect(new Set(responses.map(({ result }) => result.token)).size).toBe(1);
 });
 
 test("a watch fails with the reason when its user loses the permission", async () => {
@@ -109,7 +109,7 @@ test("the role root may save a snapshot, others may not", async () => {
 });
 
 /** A member with users: `root`, whose password is "root". */
-async function closed(options: NodeOptions): Promise<Node> {
+async function openWithAuth(options: NodeOptions): Promise<Node> {
   const member = await openNode(options);
   const own = member.client();
   await own.request({ kind: "userAdd", name: "root", password: "root" });
@@ -125,7 +125,7 @@ async function statusWith(token: string, { clientUrl }: Node): Promise<number> {
 }
 
 test("a token expires after the configured TTL, and the client authenticates again", async () => {
-  const member = await closed({ authTokenTtlMs: 200 });
+  const member = await openWithAuth({ authTokenTtlMs: 200 });
   const { result } = await member.client().request({ kind: "authenticate", name: "root", password: "root" });
   await expect.poll(() => statusWith(result.token, member)).toBe(401);
   await using client = await connect({ endpoints: [member.clientUrl!], username: "root", password: "root" });
@@ -135,7 +135,7 @@ test("a token expires after the configured TTL, and the client authenticates aga
 });
 
 test("a client that waits for a lock keeps working after its token expires", async () => {
-  const member = await closed({ authTokenTtlMs: 200 });
+  const member = await openWithAuth({ authTokenTtlMs: 200 });
   const own = member.client();
   const { id } = await own.lease.grant(60);
   const name = new TextEncoder().encode("jobs");
@@ -151,7 +151,7 @@ test("a client that waits for a lock keeps working after its token expires", asy
 });
 
 /** A member that accepts the tokens of `tokenOf`. */
-const trusting = (): Promise<Node> => closed({ jwtKeyFile: jwtKeyFile(), authTokenTtlMs: Number.MAX_VALUE });
+const trusting = (): Promise<Node> => openWithAuth({ jwtKeyFile: jwtKeyFile(), authTokenTtlMs: Number.MAX_VALUE });
 
 describe.each(["quorate", "etcd"] as const)(
   "a client with externally issued tokens, over the %s protocol",
@@ -189,9 +189,9 @@ describe.each(["quorate", "etcd"] as const)(
     test("fails at once if its static token is rejected", async () => {
       const member = await trusting();
       await (await holding(tokenOf("root"), member)).put("a", "1");
-      const refused = { code: "UNAUTHENTICATED", outcome: "rejected" };
-      await expect((await holding(tokenOf("ann"), member)).put("a", "2")).rejects.toMatchObject(refused);
-      await expect((await holding("x", member)).get("a")).rejects.toMatchObject(refused);
+      const rejected = { code: "UNAUTHENTICATED", outcome: "rejected" };
+      await expect((await holding(tokenOf("ann"), member)).put("a", "2")).rejects.toMatchObject(rejected);
+      await expect((await holding("x", member)).get("a")).rejects.toMatchObject(rejected);
     });
 
     test("retries if the token provider fails the first time", async () => {
@@ -213,9 +213,9 @@ describe.each(["quorate", "etcd"] as const)(
       const own = member.client();
       await own.request({ kind: "userAdd", name: "ann", password: "", options: { noPassword: true } });
       await own.request({ kind: "userGrantRole", name: "ann", role: "root" });
-      const answers = [tokenOf("ann"), new Error("the issuer is down"), tokenOf("root")];
+      const responses = [tokenOf("ann"), new Error("the issuer is down"), tokenOf("root")];
       const client = await holding(() => {
-        const answer = answers.length > 1 ? answers.shift()! : answers[0]!;
+        const answer = responses.length > 1 ? responses.shift()! : responses[0]!;
         if (typeof answer === "string") return answer;
         throw answer;
       }, member);
@@ -232,11 +232,11 @@ describe.each(["quorate", "etcd"] as const)(
 
     test("reports a token with characters that cannot be sent", async () => {
       const member = await trusting();
-      const refused = {
+      const rejected = {
         code: "UNAUTHENTICATED",
         message: expect.stringContaining("characters that are invalid in a token"),
       };
-      await expect((await holding("to\nken", member)).get("a")).rejects.toMatchObject(refused);
+      await expect((await holding("to\nken", member)).get("a")).rejects.toMatchObject(rejected);
     });
 
     test("rejects a token combined with a password", async () => {
@@ -250,12 +250,12 @@ test("a token that is too long is rejected at once", async () => {
   const member = await trusting();
   const token = signed({ username: "root", exp: Date.now() / 1_000 + 600, groups: "g".repeat(15_000) });
   await using client = await connect({ endpoints: [member.clientUrl!], token, timeoutMs: 20_000 });
-  const refused = { code: "UNAUTHENTICATED", message: expect.stringMatching(/^quorate: the token has \d+ bytes/) };
-  await expect(client.get("a")).rejects.toMatchObject(refused);
+  const rejected = { code: "UNAUTHENTICATED", message: expect.stringMatching(/^quorate: the token has \d+ bytes/) };
+  await expect(client.get("a")).rejects.toMatchObject(rejected);
 });
 
 test("a learner reports its status to clients with a password or a token", async () => {
-  const voter = await closed({ jwtKeyFile: jwtKeyFile(), listenPeerUrl: "ws://127.0.0.1:0" });
+  const voter = await openWithAuth({ jwtKeyFile: jwtKeyFile(), listenPeerUrl: "ws://127.0.0.1:0" });
   const peerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;
   await voter.client().members.add([peerUrl], { isLearner: true });
   const learner = await openNode({
@@ -280,7 +280,7 @@ test("an externally signed token authenticates its user until it expires", async
   const good = { username: "root", exp: now + 600 };
   expect(await status(good)).toBe(200);
   expect(await status({ ...good, revision: 1, nbf: now - 1 })).toBe(200);
-  const refused = {
+  const rejected = {
     "another secret": status(good, "another secret of thirty-two bytes"),
     "an unknown user": status({ ...good, username: "ann" }),
     "no user": status({ exp: good.exp }),
@@ -288,11 +288,11 @@ test("an externally signed token authenticates its user until it expires", async
     "an end that is over": status({ ...good, exp: now - 1 }),
     "a time that has not begun": status({ ...good, nbf: now + 300 }),
   };
-  for (const [what, answer] of Object.entries(refused)) expect(await answer, what).toBe(401);
+  for (const [what, answer] of Object.entries(rejected)) expect(await answer, what).toBe(401);
 });
 
 test("a token needs the configured audience and issuer", async () => {
-  const member = await closed({ jwtKeyFile: jwtKeyFile(), jwtAudience: "quorate", jwtIssuer: "login" });
+  const member = await openWithAuth({ jwtKeyFile: jwtKeyFile(), jwtAudience: "quorate", jwtIssuer: "login" });
   const good = { username: "root", exp: Date.now() / 1_000 + 600, aud: "quorate", iss: "login" };
   const tokens = [good, { ...good, aud: "shop" }, { ...good, iss: "other" }].map((claims) => signed(claims));
   expect(await Promise.all(tokens.map((token) => statusWith(token, member)))).toEqual([200, 401, 401]);
@@ -309,7 +309,7 @@ test.each(["jwtAudience", "jwtIssuer"])("%s needs a key file, and must not be em
 
 test("without a quorum, users can authenticate, save a backup and start the missing member, and anonymous clients learn no name", async () => {
   const listening = { listenClientUrl: "ws://127.0.0.1:0", listenPeerUrl: "ws://127.0.0.1:0" };
-  const first = await closed({ ...listening, name: "first", requestTimeoutMs: 1_000 });
+  const first = await openWithAuth({ ...listening, name: "first", requestTimeoutMs: 1_000 });
   const peerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;
   await first.client().members.add([peerUrl]);
   // Now there are two members, and one of them does not run yet.
@@ -317,11 +317,11 @@ test("without a quorum, users can authenticate, save a backup and start the miss
   await using client = await connect(join);
   await client.get("a", { serializable: true });
   for await (const _ of client.snapshot()) break;
-  await using stranger = await connect({ endpoints: join.endpoints });
-  const refused = { code: "UNAUTHENTICATED", message: expect.not.stringContaining("first") };
-  await expect(stranger.get("a")).rejects.toMatchObject(refused);
+  await using anonymous = await connect({ endpoints: join.endpoints });
+  const rejected = { code: "UNAUTHENTICATED", message: expect.not.stringContaining("first") };
+  await expect(anonymous.get("a")).rejects.toMatchObject(rejected);
   await expect(Node.open({ listenPeerUrl: peerUrl, join: { endpoints: join.endpoints } })).rejects.toMatchObject(
-    refused,
+    rejected,
   );
   await using _second = await Node.open({ name: "second", listenPeerUrl: peerUrl, join });
   await client.put("a", "both run");

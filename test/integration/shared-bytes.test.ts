@@ -6,21 +6,21 @@ import { connect } from "../../src/node/connect.ts";
 import { openNode } from "../support/node.ts";
 import { services } from "../support/queue-services.ts";
 
-const WAYS = ["in process", "over a socket"] as const;
+const TRANSPORTS = ["in process", "over a socket"] as const;
 
-async function open(way: (typeof WAYS)[number]): Promise<Client> {
+async function open(transport: (typeof TRANSPORTS)[number]): Promise<Client> {
   const node = await openNode();
-  const client = way === "in process" ? node.client() : await connect({ endpoints: [node.clientUrl!] });
+  const client = transport === "in process" ? node.client() : await connect({ endpoints: [node.clientUrl!] });
   onTestFinished(() => client.close());
   return client;
 }
 
-describe.each(WAYS)("returned bytes, %s", (way) => {
+describe.each(TRANSPORTS)("returned bytes, %s", (transport) => {
   test.each([
     ["a value", { serializable: true }],
     ["a value read through the leader", {}],
   ])("transferring %s to another thread detaches no other bytes", async (_, options) => {
-    const client = await open(way);
+    const client = await open(transport);
     await client.put("a", "x".repeat(100));
     const [[kv], [other]] = [(await client.get("a", options)).kvs, (await client.get("a", options)).kvs];
     const key = new Uint8Array(100).fill(1);
@@ -37,7 +37,7 @@ describe.each(WAYS)("returned bytes, %s", (way) => {
   });
 
   test("mutating a leader's value does not change the election", async () => {
-    const client = await open(way);
+    const client = await open(transport);
     await services(client).campaign("e", "me");
     const { kv } = await services(client).leader("e");
     kv.value.fill(0);

@@ -104,21 +104,21 @@ test("three members restored from one file are one cluster, and agree", async ()
   const saved = await saveSnapshot(client, file);
   const port = await freeBlock(3);
   const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
-  const token = "after the fire";
+  const clusterToken = "after the fire";
   for (const { name } of peers) {
     const { revision } = await restoreSnapshot({
       file,
       dir: join(root, name),
       name,
       peers,
-      clusterToken: token,
+      clusterToken,
       bumpRevision: 500,
     });
     expect(revision).toBe(saved.revision + 500);
   }
   // Restored members do not wait for each other: two are a quorum.
   const listenClientUrl = "ws://127.0.0.1:0";
-  const start = (name: string) => open({ name, peers, clusterToken: token, dir: join(root, name), listenClientUrl });
+  const start = (name: string) => open({ name, peers, clusterToken, dir: join(root, name), listenClientUrl });
   const two = [await start("n1"), await start("n2")];
   expect((await two[0]!.client.put("while two", "1", { timeoutMs: 20_000 })).revision).toBe(saved.revision + 501);
   const nodes = [...two, await start("n3")].map(({ node }) => node);

@@ -15,7 +15,7 @@ afterAll(() => certs.remove());
 const URL = "wss://127.0.0.1:0";
 
 /** Returns a function that opens one of three members with their data under `root`. */
-async function trioIn(root: string): Promise<(i: number) => Promise<Node>> {
+async function threeMembersIn(root: string): Promise<(i: number) => Promise<Node>> {
   const port = await freeBlock(6);
   const peers: StaticMember[] = [0, 2, 4].map((at, i) => ({
     name: `n${i + 1}`,
@@ -46,7 +46,7 @@ async function pageOf(node: Node, path: string): Promise<string> {
 
 test("rotating certificates while clients write and a member restarts causes no error", async () => {
   const root = temporaryDir();
-  const open = await trioIn(root);
+  const open = await threeMembersIn(root);
   const nodes = await Promise.all([0, 1, 2].map(open));
   const endpoints = nodes.map(({ clientUrl }) => clientUrl!);
   // A busy machine may need longer than a call's usual time.

@@ -15,7 +15,8 @@ export function checkAll(cases: readonly Case[]): void {
       async () => {
         const built = await model();
         const found = await search(built);
-        if (found.broken !== undefined) expect.fail([found.broken.promise, ...found.broken.story].join("\n  "));
+        if (found.violation !== undefined)
+          expect.fail([found.violation.invariant, ...found.violation.trace].join("\n  "));
         expect(found.complete).toBe(true);
         expect(found.worlds).toBeGreaterThanOrEqual(worlds!);
         await built.check?.(100);

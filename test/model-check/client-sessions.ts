@@ -21,7 +21,7 @@ import { type Entry, Logs } from "./log.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";
 import { type Model, Numbered, type World } from "./search.ts";
 
-type Answer = Applied | StoreError;
+type Reply = Applied | StoreError;
 
 // -- the client ------------------------------------------------------------------------------------------------------
 
@@ -36,27 +36,27 @@ interface Attempt {
 type ToClient =
   | { readonly kind: "write"; readonly call: number }
   | { readonly kind: "giveUp"; readonly call: number }
-  | { readonly kind: "answer"; readonly call: number; readonly answer: Answer };
+  | { readonly kind: "answer"; readonly call: number; readonly reply: Reply };
 
-type Told = "ok" | StoreError["outcome"];
+type CallOutcome = "ok" | StoreError["outcome"];
 
 interface FromClient {
   readonly sent: readonly Attempt[];
-  readonly ended: readonly { readonly call: number; readonly told: Told }[];
+  readonly ended: readonly { readonly call: number; readonly told: CallOutcome }[];
 }
 
 /** The client's maximum backoff before a retry. */
-const PAUSE_MS = 1_000;
+const MAX_BACKOFF_MS = 1_000;
 
 class LiveClient implements Live<ToClient, FromClient> {
   readonly #clock = new VirtualClock();
   #client!: Client;
   /** The state of the calls in flight is hidden in closures, so record their inputs. */
-  #told: string[] = [];
-  readonly #waiting = new Map<number, (answer: Answer) => void>();
+  #history: string[] = [];
+  readonly #waiting = new Map<number, (reply: Reply) => void>();
   readonly #given = new Map<number, AbortController>();
   #sent: Attempt[] = [];
-  #ended: { call: number; told: Told }[] = [];
+  #ended: { call: number; told: CallOutcome }[] = [];
 
   async open(): Promise<this> {
     this.#client = await Client.open({
@@ -77,26 +77,26 @@ class LiveClient implements Live<ToClient, FromClient> {
     if (input.kind === "write") void this.#write(call);
     else if (input.kind === "giveUp") this.#given.get(call)!.abort();
     else {
-      const answer = this.#waiting.get(call)!;
+      const reply = this.#waiting.get(call)!;
       this.#waiting.delete(call);
-      answer(input.answer);
+      reply(input.reply);
     }
     do await new Promise(setImmediate);
-    while ((this.#clock.nextTime() ?? Infinity) < this.#clock.now() + PAUSE_MS && this.#clock.runNext());
-    this.#told = this.#given.size === 0 ? [] : [...this.#told, nameOf(input)];
+    while ((this.#clock.nextTime() ?? Infinity) < this.#clock.now() + MAX_BACKOFF_MS && this.#clock.runNext());
+    this.#history = this.#given.size === 0 ? [] : [...this.#history, nameOf(input)];
     return { sent: this.#sent, ended: this.#ended };
   }
 
   state(): string {
-    return `${this.#told.join()} ${print(this.#client, ["_metrics", "_clock", "clock"])}`;
+    return `${this.#history.join()} ${print(this.#client, ["_metrics", "_clock", "clock"])}`;
   }
 
   async #write(call: number): Promise<void> {
     const abort = new AbortController();
     this.#given.set(call, abort);
     const told = await this.#client.put(`w${call}`, "", { signal: abort.signal }).then(
-      (): Told => "ok",
-      (error): Told => (error as StoreError).outcome,
+      (): CallOutcome => "ok",
+      (error): CallOutcome => (error as StoreError).outcome,
     );
     this.#given.delete(call);
     this.#ended.push({ call, told });
@@ -119,10 +119,10 @@ class LiveClient implements Live<ToClient, FromClient> {
         const call = request.kind === "put" ? Number(text(request.key).slice(1)) : 0;
         this.#sent.push({ call, member, request, operation: idOf(operation) });
         return new Promise<Response<ResultOf<Q>>>((resolve, reject) => {
-          this.#waiting.set(call, (answer) => {
-            if (answer instanceof StoreError) reject(answer);
-            else if (!answer.outcome.ok) reject(answer.outcome.error);
-            else resolve({ header: HEADER, result: answer.outcome.result } as Response<ResultOf<Q>>);
+          this.#waiting.set(call, (reply) => {
+            if (reply instanceof StoreError) reject(reply);
+            else if (!reply.outcome.ok) reject(reply.outcome.error);
+            else resolve({ header: HEADER, result: reply.outcome.result } as Response<ResultOf<Q>>);
           });
           const gone = (): void => reject(new StoreError("CANCELLED", { outcome: "unknown" }));
           signal?.addEventListener("abort", gone, { once: true });
@@ -143,25 +143,25 @@ const LOST = new StoreError("CONNECTION_LOST", { outcome: "unknown" });
 const HEADER = { clusterId: clusterId(1n), memberId: memberId(1), revision: revision(1), raftTerm: term(1) };
 
 const nameOf = (input: ToClient): string =>
-  input.kind === "answer" ? `${input.call}: ${textOf(input.answer)}` : `${input.kind} ${input.call}`;
+  input.kind === "answer" ? `${input.call}: ${textOf(input.reply)}` : `${input.kind} ${input.call}`;
 
 /** The part of a response that matters to the client. */
-function textOf(answer: Answer): string {
-  if (answer instanceof StoreError) return `${answer.code} ${answer.outcome}`;
-  if (!answer.outcome.ok) return textOf(answer.outcome.error);
-  const { result } = answer.outcome;
+function textOf(reply: Reply): string {
+  if (reply instanceof StoreError) return `${reply.code} ${reply.outcome}`;
+  if (!reply.outcome.ok) return textOf(reply.outcome.error);
+  const { result } = reply.outcome;
   return result.kind === "register" ? `client ${result.clientId}` : "ok";
 }
 
 // -- the callers that wait at a member ---------------------------------------------------------------------------------
 
 /** Where a proposal goes: into the member's own log, to the leader of a term, or nowhere yet. */
-type Way = { readonly index: number; readonly term: number } | { readonly forwardedIn: number };
+type Route = { readonly index: number; readonly term: number } | { readonly forwardedIn: number };
 
 type ToProposals =
-  | { readonly kind: "offer"; readonly attempt: Attempt; readonly way: Way }
+  | { readonly kind: "offer"; readonly attempt: Attempt; readonly way: Route }
   | { readonly kind: "refused"; readonly ref: number }
-  | { readonly kind: "offerAgain"; readonly way: Way }
+  | { readonly kind: "offerAgain"; readonly way: Route }
   | { readonly kind: "applied"; readonly applied: Applied; readonly isNewTerm: boolean }
   | { readonly kind: "late" }
   | { readonly kind: "replaced"; readonly index: number; readonly term: number }
@@ -171,7 +171,7 @@ interface FromProposals {
   /** The caller's number, if the input is an offer. */
   readonly caller: number;
   readonly offered: readonly { readonly ref: number; readonly data: Uint8Array }[];
-  readonly ended: readonly { readonly caller: number; readonly end: Answer }[];
+  readonly ended: readonly { readonly caller: number; readonly end: Reply }[];
 }
 
 class LiveProposals implements Live<ToProposals, FromProposals> {
@@ -179,7 +179,7 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
   #incarnation = 1;
   #proposals = new Proposals(1);
   #offered: { ref: number; data: Uint8Array }[] = [];
-  #ended: { caller: number; end: Answer }[] = [];
+  #ended: { caller: number; end: Reply }[] = [];
 
   constructor(member: number) {
     this.#member = member;
@@ -222,7 +222,7 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
     return `${this.#incarnation} ${print(this.#proposals, ["failed"])}`;
   }
 
-  #add({ request, operation }: Attempt, way: Way): number {
+  #add({ request, operation }: Attempt, way: Route): number {
     const ref = this.#proposals.nextRef++;
     const command: Command =
       request.kind === "register" ? { kind: "clientRegister", id: ref * 10 + this.#member } : (request as Command);
@@ -231,12 +231,12 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
       ...{ proposer: memberId(this.#member), incarnation: this.#incarnation },
       ...operation,
     });
-    const answer = (end: Answer): void => void this.#ended.push({ caller: ref, end });
-    this.#handOver(this.#proposals.add(sealed, 0, { resolve: answer, reject: answer as () => void }), way);
+    const reply = (end: Reply): void => void this.#ended.push({ caller: ref, end });
+    this.#handOver(this.#proposals.add(sealed, 0, { resolve: reply, reject: reply as () => void }), way);
     return ref;
   }
 
-  #handOver(proposal: Proposal, way: Way, after = 0): void {
+  #handOver(proposal: Proposal, way: Route, after = 0): void {
     const { ref } = this.#proposals.proposeBatch([proposal], "index" in way ? undefined : term(way.forwardedIn));
     if ("index" in way) this.#proposals.appended(ref, { index: logIndex(way.index + after), term: term(way.term) });
     this.#offered.push({ ref, data: proposal.data });
@@ -375,11 +375,11 @@ interface Packet {
 }
 
 // The layout of a world. Each member has two numbers from `OF_MEMBERS` on. Then come the calls, and the packets.
-const [USED, CLIENT, LOG, TOLD, OF_MEMBERS] = [0, 1, 2, 3, 4];
+const [USED, CLIENT, LOG, OUTCOMES, OF_MEMBERS] = [0, 1, 2, 3, 4];
 const [MACHINE, CALLERS] = [0, 1];
 const CALLS = OF_MEMBERS + 2 * MEMBERS.length;
 
-const TOLDS: readonly Told[] = ["unknown", "ok", "rejected", "applied"];
+const CALL_OUTCOMES: readonly CallOutcome[] = ["unknown", "ok", "rejected", "applied"];
 
 export class ClientSessionsModel implements Model {
   readonly start: World;
@@ -443,7 +443,7 @@ export class ClientSessionsModel implements Model {
     return whenKnown(() => this.#after(world, event));
   }
 
-  tell(world: World, event: number): string {
+  describe(world: World, event: number): string {
     const argument = event >>> 4;
     switch (event % 16) {
       case WRITE:
@@ -554,11 +554,11 @@ export class ClientSessionsModel implements Model {
 
   #cut(world: number[], call: number): void {
     world[CALLS + call] = 0;
-    this.#toClient(world, { kind: "answer", call, answer: LOST });
+    this.#toClient(world, { kind: "answer", call, reply: LOST });
   }
 
   #offerAgain(world: number[], member: number): void {
-    const way = this.#way(world, member);
+    const way = this.#route(world, member);
     this.#offered(
       world,
       member,
@@ -587,7 +587,7 @@ export class ClientSessionsModel implements Model {
     world[at(member, MACHINE)] = world[at(this.#logs.leader(world[LOG]!), MACHINE)]!;
     this.#toMachine(world, member, "flush", "flush");
     const { applied: index } = this.#toMachine(world, member, "restart", "restart").view;
-    this.#judge(world, member);
+    this.#checkInvariants(world, member);
     const inTerm = this.#logs.termAt(world[LOG]!, index);
     const input = { kind: "replaced", index, term: inTerm } as const;
     this.#answer(world, member, this.#toCallers(world, member, `replaced ${index} ${inTerm}`, input));
@@ -615,14 +615,14 @@ export class ClientSessionsModel implements Model {
     const entry = this.#logs.entry(number);
     const isNewTerm = entry.term > this.#logs.termAt(world[LOG]!, before);
     const { applied } = this.#toMachine(world, member, `apply ${number}`, entry);
-    this.#judge(world, member);
+    this.#checkInvariants(world, member);
     const name = `apply ${before + 1} ${number} ${textOf(applied!)}`;
     const input = { kind: "applied", applied: applied!, isNewTerm } as const;
     this.#answer(world, member, this.#toCallers(world, member, name, input));
   }
 
   /** Checks the invariants after a member has applied something. */
-  #judge(world: World, member: number): void {
+  #checkInvariants(world: World, member: number): void {
     const { applied, writes, content } = this.#view(world, member);
     writes.forEach((count, i) => {
       if (count > 1) throw new Error(`once-applied: write ${i + 1} is applied ${count} times`);
@@ -662,7 +662,7 @@ export class ClientSessionsModel implements Model {
     }
     for (const attempt of out.sent) {
       const { call, member, request, operation } = attempt;
-      const way = this.#way(world, member);
+      const way = this.#route(world, member);
       const name = `offer ${request.kind} ${call} ${Object.values(operation ?? {})} ${Object.values(way)}`;
       const step = this.#toCallers(world, member, name, { kind: "offer", attempt, way });
       world[CALLS + call] = codeOf(member, step.caller);
@@ -671,7 +671,7 @@ export class ClientSessionsModel implements Model {
   }
 
   /** Where a member sends the next command. */
-  #way(world: World, member: number): Way {
+  #route(world: World, member: number): Route {
     const { term: inTerm, leader } = this.#logs.known(world[LOG]!, member);
     if (leader !== member) return { forwardedIn: inTerm };
     return { index: this.#logs.next(world[LOG]!, member), term: inTerm };
@@ -691,16 +691,16 @@ export class ClientSessionsModel implements Model {
       const call = world.indexOf(codeOf(member, caller), CALLS) - CALLS;
       if (call < 0 || call > this.#budget.writes) continue;
       world[CALLS + call] = 0;
-      this.#toClient(world, { kind: "answer", call, answer: end });
+      this.#toClient(world, { kind: "answer", call, reply: end });
     }
   }
 }
 
 const at = (member: number, what: number): number => OF_MEMBERS + 2 * (member - 1) + what;
 const used = (world: World, kind: number): number => (world[USED]! >> (3 * kind)) & 7;
-const tell = (world: number[], call: number, how: Told): void =>
-  void (world[TOLD]! |= (1 + TOLDS.indexOf(how)) << (3 * call));
-const told = (world: World, call: number): number => (world[TOLD]! >> (3 * call)) & 7;
+const tell = (world: number[], call: number, how: CallOutcome): void =>
+  void (world[OUTCOMES]! |= (1 + CALL_OUTCOMES.indexOf(how)) << (3 * call));
+const told = (world: World, call: number): number => (world[OUTCOMES]! >> (3 * call)) & 7;
 /**
  * Identifies a caller that waits at a member. Each start of a member has its own 2^32 numbers, and fails the callers of
  * the previous start.

@@ -162,7 +162,7 @@ export interface Budget {
 const KINDS = ["kill", "lose", "cut", "write", "remove", "add"] as const;
 const [KILL, LOSE, CUT, WRITE, REMOVE, ADD] = KINDS.keys() as unknown as number[];
 /** The events without a budget. */
-const [START, CONNECT, ANSWER, CREATE, CATCH_UP, PUBLISH, REMIND, SKIP] = [6, 7, 8, 9, 10, 11, 12, 13] as const;
+const [START, CONNECT, RESPOND, CREATE, CATCH_UP, PUBLISH, REMIND, SKIP] = [6, 7, 8, 9, 10, 11, 12, 13] as const;
 
 const NAMES = ["A", "B", "C", "D"];
 const urlOf = (machine: number): string => `ws://${NAMES[machine]}:7401`;
@@ -222,7 +222,7 @@ export class FirstStartModel implements Model {
     for (const [kind, machine, argument = 0] of [...GROWN, ...losses]) {
       const next = await this.after(this.start, eventOf(kind, machine, argument));
       if (next === undefined)
-        throw new Error(`nothing happens: ${this.tell(this.start, eventOf(kind, machine, argument))}`);
+        throw new Error(`nothing happens: ${this.describe(this.start, eventOf(kind, machine, argument))}`);
       this.start = next;
     }
     this.start = this.start.with(USED, losses.length << (3 * LOSE!));
@@ -262,7 +262,7 @@ export class FirstStartModel implements Model {
       if (phase === "checks") {
         add(REMIND, i);
         if (this.#o.skipsWait === true && lives === 0) add(SKIP, i);
-        if (check!.asks !== undefined) for (const isConfirmed of [0, 1]) add(ANSWER, i, isConfirmed);
+        if (check!.asks !== undefined) for (const isConfirmed of [0, 1]) add(RESPOND, i, isConfirmed);
       }
       for (const [j, other] of all.entries()) {
         if (j === i || other.phase === "off" || isLinked(world, i, j)) continue;
@@ -318,7 +318,7 @@ export class FirstStartModel implements Model {
       case SKIP:
         this.#toStart(world, all, i, { kind: "skipWait" });
         break;
-      case ANSWER:
+      case RESPOND:
         this.#answer(world, all, i, argument === 1);
         break;
       case CREATE: {
@@ -439,7 +439,7 @@ export class FirstStartModel implements Model {
     const [from, to] = [this.#identityOf(all[i]!), this.#identityOf(all[j]!)];
     const target = this.#peersOf(world, all[i]!).find(({ urls }) => urls.includes(urlOf(j)));
     if (target === undefined) return;
-    const code = this.#refusalOf(world, all, i, j, target.id);
+    const code = this.#rejectionOf(world, all, i, j, target.id);
     if (code !== undefined) {
       this.#toStart(world, all, i, { kind: "refused", url: urlOf(j), code });
       return;
@@ -468,7 +468,7 @@ export class FirstStartModel implements Model {
   }
 
   /** The error with which member j rejects member i, which expects to reach `target`. */
-  #refusalOf(world: World, all: Machine[], i: number, j: number, target: MemberId): ErrorCode | undefined {
+  #rejectionOf(world: World, all: Machine[], i: number, j: number, target: MemberId): ErrorCode | undefined {
     const [from, to] = [this.#identityOf(all[i]!), this.#identityOf(all[j]!)];
     if (from.clusterId !== to.clusterId) return "CLUSTER_MISMATCH";
     if (target !== to.id) return "MEMBER_MISMATCH";
@@ -576,7 +576,7 @@ export class FirstStartModel implements Model {
     }
   }
 
-  tell(world: World, event: number): string {
+  describe(world: World, event: number): string {
     const kind = event % 16;
     const name = NAMES[(event >> 4) % 4]!;
     const argument = event >> 6;
@@ -592,7 +592,7 @@ export class FirstStartModel implements Model {
         const how = ["", ", and only the first one notices", ", and only the second one notices"][argument % 4];
         return `${name} connects to ${NAMES[argument >> 2]}${how}`;
       }
-      case ANSWER:
+      case RESPOND:
         return `${NAMES[check!.asks!]} answers ${name} ${argument === 1 ? "after a read" : "without a majority"}`;
       case CREATE:
         return `${name} creates its directory`;

@@ -142,10 +142,10 @@ class Member implements Live<Input & Moment, Output> {
   #revokes = new PendingRevokes((index) => this.#committed[index]);
   /** By index. */
   #committed: RaftEntry[] = [];
-  #keeper!: LeaseExpirer;
+  #expirer!: LeaseExpirer;
   /** The reads in flight, and the functions that wait for them. */
-  #asked: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
-  readonly #askers = new Set<{ readonly name: string; readonly round: number }>();
+  #pendingReads: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
+  readonly #readers = new Set<{ readonly name: string; readonly round: number }>();
   /** How many read rounds it has started. */
   #rounds = 0;
   /** The renewals in flight, each with its number and arrival time. */
@@ -183,8 +183,8 @@ class Member implements Live<Input & Moment, Output> {
       case "soft":
         this.#soft = input.soft;
         this.#reads.leaderChanged();
-        this.#asked = [];
-        this.#keeper.onRoleChange();
+        this.#pendingReads = [];
+        this.#expirer.onRoleChange();
         break;
       case "apply":
         this.#apply(input.entry, input.isNewTerm);
@@ -193,7 +193,7 @@ class Member implements Live<Input & Moment, Output> {
         void RENEWAL.run(`${input.number}`, () => this.#renew(input.number));
         break;
       case "answer":
-        for (const read of this.#asked) read.index ??= input.index;
+        for (const read of this.#pendingReads) read.index ??= input.index;
         if (input.committed !== undefined) this.#hear(input.committed);
         break;
       case "hear":
@@ -214,21 +214,21 @@ class Member implements Live<Input & Moment, Output> {
         lives: lessor.lookup(LEASE) !== undefined,
         hasKey: this.#machine.metrics.keys > 0,
         isAwaited: this.#holders.size > 0,
-        asks: this.#asked.some(({ index }) => index === undefined),
-        hears: this.#asked.some(({ index }) => index !== undefined),
+        asks: this.#pendingReads.some(({ index }) => index === undefined),
+        hears: this.#pendingReads.some(({ index }) => index !== undefined),
       },
     };
   }
 
   state(): string {
     const parts = [
-      this.#keeper,
+      this.#expirer,
       this.#proposals,
       this.#reads,
       this.#revokes,
       this.#soft,
-      this.#asked,
-      [...this.#askers].map(({ name, round }) => `${name} ${this.#rounds - round}`).sort(),
+      this.#pendingReads,
+      [...this.#readers].map(({ name, round }) => `${name} ${this.#rounds - round}`).sort(),
       this.#holders,
     ];
     const text = `${this.#clock} ${print(parts, WITHOUT)}`;
@@ -241,12 +241,12 @@ class Member implements Live<Input & Moment, Output> {
   #expire(): void {
     const now = this.#clock.time;
     this.#reads.expire(now);
-    this.#asked = this.#asked.filter(({ at }) => at === now);
+    this.#pendingReads = this.#pendingReads.filter(({ at }) => at === now);
   }
 
   #keep(): void {
     const member = this;
-    this.#keeper = new LeaseExpirer({
+    this.#expirer = new LeaseExpirer({
       clock: this.#clock,
       random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
       electionTimeoutMs: 1_000,
@@ -266,25 +266,25 @@ class Member implements Live<Input & Moment, Output> {
         linearizable: (deadline, lease) => {
           const name = `${RENEWAL.getStore()} ${lease} ${this.#soft.term} ${this.#machine.applied.term}`;
           const asker = { name, round: this.#rounds };
-          this.#askers.add(asker);
+          this.#readers.add(asker);
           const mayRevoke = (one: LeaseId, index: LogIndex): boolean =>
             this.#revokes.mayRevoke(one, this.#machine.applied.index, index);
           const overtakes = lease === undefined ? undefined : (index: LogIndex) => !mayRevoke(lease, index);
           // Its timers run again after a second or more, which is later than any deadline.
           return this.#reads
             .wait(deadline < Infinity ? 0 : deadline, overtakes)
-            .finally(() => this.#askers.delete(asker));
+            .finally(() => this.#readers.delete(asker));
         },
       },
     });
-    this.#keeper.start();
+    this.#expirer.start();
   }
 
   async #renew(number: number): Promise<void> {
     const holder = `${number} ${this.#clock.time}`;
     this.#holders.add(holder);
     try {
-      const answer = await this.#keeper.serve({ kind: "leaseKeepAlive", id: LEASE }, Infinity);
+      const answer = await this.#expirer.serve({ kind: "leaseKeepAlive", id: LEASE }, Infinity);
       const { ttl } = answer as LeaseKeepAliveResult;
       this.#renewals.push({ number, isDone: ttl > 0 });
     } catch (error) {
@@ -317,7 +317,7 @@ class Member implements Live<Input & Moment, Output> {
     const ref = this.#reads.begin(this.#clock.time);
     if (ref === undefined) return;
     this.#rounds += 1;
-    this.#asked.push({ ref, at: this.#clock.time, index: undefined });
+    this.#pendingReads.push({ ref, at: this.#clock.time, index: undefined });
   }
 
   #hear(committed: readonly Entry[]): void {
@@ -326,8 +326,8 @@ class Member implements Live<Input & Moment, Output> {
       const index = logIndex(applied + 1 + i);
       this.#committed[index] = { index, term: term(entry.term), kind: "normal", data: entry.data };
     }
-    const answered = this.#asked.filter(({ index }) => index !== undefined);
-    this.#asked = this.#asked.filter(({ index }) => index === undefined);
+    const answered = this.#pendingReads.filter(({ index }) => index !== undefined);
+    this.#pendingReads = this.#pendingReads.filter(({ index }) => index === undefined);
     for (const { ref, index } of answered) this.#reads.confirmed(ref, logIndex(index!), applied);
   }
 
@@ -339,21 +339,21 @@ class Member implements Live<Input & Moment, Output> {
     this.#proposals.applied(applied);
     if (isNewTerm) {
       this.#proposals.newTermApplied(term(inTerm));
-      this.#keeper.onTermApplied();
+      this.#expirer.onTermApplied();
     }
     this.#reads.applied(index);
   }
 
   #restart(): void {
     const stopped = new StoreError("STOPPED");
-    this.#keeper.stop();
+    this.#expirer.stop();
     this.#proposals.failAll("STOPPED", stopped);
     this.#reads.failAll(stopped);
     this.#machine.save();
     this.#machine = openMachine(this.#state, this.#machine.applied.index);
     this.#proposals = new Proposals(2);
     this.#reads = new Reads(2);
-    this.#asked = [];
+    this.#pendingReads = [];
     this.#keep();
   }
 }
@@ -405,7 +405,7 @@ const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart"] as const;
 type Kind = (typeof KINDS)[number];
 const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART] = [0, 1, 2, 3, 4, 5] as const;
 /** The events without a budget. */
-const [TURN, COMMIT, APPLY, LEARN, ANSWER, HEAR, END] = [6, 7, 8, 9, 10, 11, 12] as const;
+const [TURN, COMMIT, APPLY, LEARN, CONFIRM_READS, HEAR, END] = [6, 7, 8, 9, 10, 11, 12] as const;
 const MEMBERS = [1, 2] as const;
 
 // The layout of a world. Times are in seconds. `ENDED` is 0 while the lease lives. The lease has not been renewed since
@@ -450,7 +450,7 @@ export class LeasesModel implements Model {
       if (!leaders.includes(member) && !isAwaited) continue;
       if (logs.toApply(log, member, applied) !== undefined) add(APPLY, member);
       if (isBehind) add(LEARN, member);
-      if (asks && !isBehind && logs.commitOf(log, member) >= logs.first(log)) add(ANSWER, member);
+      if (asks && !isBehind && logs.commitOf(log, member) >= logs.first(log)) add(CONFIRM_READS, member);
       if (hears) add(HEAR, member);
     }
     for (const leader of leaders) if (world[at(leader, TURNED)]! < world[NOW]!) add(TURN, leader);
@@ -471,7 +471,7 @@ export class LeasesModel implements Model {
     return whenKnown(() => this.#after(world, event));
   }
 
-  tell(world: World, event: number): string {
+  describe(world: World, event: number): string {
     return `after ${world[NOW]} s ${this.#tell(world, event % 16, event >>> 4)}`;
   }
 
@@ -512,8 +512,8 @@ export class LeasesModel implements Model {
       case LEARN:
         this.#learn(world, argument);
         break;
-      case ANSWER:
-        this.#answer(world, argument);
+      case CONFIRM_READS:
+        this.#confirmReads(world, argument);
         break;
       case HEAR: {
         const { name, committed } = this.#committed(world, argument);
@@ -558,7 +558,7 @@ export class LeasesModel implements Model {
       }
       case LEARN:
         return `member ${argument} learns that another member leads`;
-      case ANSWER:
+      case CONFIRM_READS:
         return `a majority answers the read of member ${argument}`;
       case HEAR:
         return `the answers reach member ${argument}`;
@@ -624,7 +624,7 @@ export class LeasesModel implements Model {
     this.#take(world, member, `soft ${known} ${leader}`, () => ({ kind: "soft", soft: softOf(member, known, leader) }));
   }
 
-  #answer(world: number[], member: number): void {
+  #confirmReads(world: number[], member: number): void {
     const index = this.#logs.commitOf(world[LOG]!, member);
     const { name, committed } = this.#committed(world, member);
     // If no other member can be elected meanwhile, the responses arrive at once.

@@ -27,18 +27,18 @@ import { type Live, Part, print, whenKnown } from "./parts.ts";
 import { type Model, Numbered, type World } from "./search.ts";
 
 /** A request with a unique name. */
-interface Asked {
+interface NamedRequest {
   readonly name: string;
   readonly request: Request;
 }
 
 /** A response with a unique name. */
-interface Answer {
+interface NamedResponse {
   readonly name: string;
   readonly answer: Response | StoreError;
 }
 
-const asked = (request: Request): Asked => ({ name: print(request), request });
+const asked = (request: Request): NamedRequest => ({ name: print(request), request });
 
 // -- the state of the cluster ------------------------------------------------------------------------------------------
 
@@ -57,7 +57,7 @@ interface Queue {
 }
 
 interface FromStore {
-  readonly answer: Answer;
+  readonly answer: NamedResponse;
   readonly queue: Queue;
 }
 
@@ -81,7 +81,7 @@ class LiveStore implements Live<Request, FromStore> {
   }
 
   take(request: Request): FromStore {
-    let answer: Answer["answer"];
+    let answer: NamedResponse["answer"];
     try {
       const result = this.#ask(request);
       answer = { header: headerOf(this.#member.machine.revision), result };
@@ -139,14 +139,14 @@ const headerOf = (at: number): Response["header"] => ({
 
 type ToProgram =
   | { readonly kind: "lock" | "tryLock" | "giveUp" | "unlock" | "pass" | "oversleep" }
-  | { readonly kind: "answer"; readonly at: number; readonly answer: Answer }
+  | { readonly kind: "answer"; readonly at: number; readonly answer: NamedResponse }
   | { readonly kind: "tell"; readonly at: number; readonly response: Partial<WireWatchResponse> }
-  | { readonly kind: "applied"; readonly asked: Asked; readonly answer: Answer };
+  | { readonly kind: "applied"; readonly asked: NamedRequest; readonly answer: NamedResponse };
 
 /** What the search needs to know of a program. */
 interface View {
   /** The requests in flight. */
-  readonly calls: readonly { readonly id: number; readonly asked: Asked; readonly writes: boolean }[];
+  readonly calls: readonly { readonly id: number; readonly asked: NamedRequest; readonly writes: boolean }[];
   readonly sent: number;
   readonly watches: readonly { readonly key: string; readonly from: number }[];
   /** The fencing token, from acquiring the lock until unlocking begins. Otherwise 0. */
@@ -156,7 +156,7 @@ interface View {
   /**
    * The outcome of the error, if the program did not get the lock. With "unknown", its lease may hold the lock anyway.
    */
-  readonly told: StoreError["outcome"] | undefined;
+  readonly outcome: StoreError["outcome"] | undefined;
   /** The session lives, as far as the program knows. */
   readonly isAlive: boolean;
   /** The program also waits for a timeout. */
@@ -165,13 +165,13 @@ interface View {
 
 const DEAD = -1;
 const DEAD_VIEW: View = {
-  ...{ calls: [], sent: 0, watches: [], token: 0, waitsFor: undefined, told: undefined, isAlive: false },
+  ...{ calls: [], sent: 0, watches: [], token: 0, waitsFor: undefined, outcome: undefined, isAlive: false },
   hasLimit: false,
 };
 
 interface Call {
   readonly id: number;
-  readonly asked: Asked;
+  readonly asked: NamedRequest;
   readonly writes: boolean;
   readonly resolve: (answer: Response) => void;
   readonly reject: (error: StoreError) => void;
@@ -190,13 +190,13 @@ interface Lock {
   unlock(): Promise<unknown>;
   readonly isAlive: boolean;
   /** A request was applied although its response was lost. */
-  applied?(request: Request, answer: Answer["answer"]): void;
+  applied?(request: Request, answer: NamedResponse["answer"]): void;
   /** Everything that decides what happens next while the program waits for nothing. */
   state(): string;
 }
 
 /** The maximum backoff before a retry. Such waits end at once here. */
-const PAUSE_MS = 1_000;
+const MAX_BACKOFF_MS = 1_000;
 
 class LiveProgram implements Live<ToProgram, View> {
   readonly #clock = new VirtualClock();
@@ -207,10 +207,10 @@ class LiveProgram implements Live<ToProgram, View> {
   #sent = 0;
   #token = 0;
   #waitsFor: View["waitsFor"];
-  #told: View["told"];
+  #told: View["outcome"];
   #abort = new AbortController();
   /** The state of waiting functions is hidden in closures, so record the inputs that led there. */
-  #way: string[] = [];
+  #inputs: string[] = [];
 
   constructor(lease: number) {
     this.#lease = lease;
@@ -224,9 +224,9 @@ class LiveProgram implements Live<ToProgram, View> {
   async take(input: ToProgram): Promise<View> {
     this.#take(input);
     do await new Promise(setImmediate);
-    while ((this.#clock.nextTime() ?? Infinity) <= this.#clock.now() + PAUSE_MS && this.#clock.runNext());
+    while ((this.#clock.nextTime() ?? Infinity) <= this.#clock.now() + MAX_BACKOFF_MS && this.#clock.runNext());
     const isIdle = this.#calls.length === 0 && this.#watches.length === 0 && this.#waitsFor === undefined;
-    this.#way = isIdle ? [] : [...this.#way, nameOf(input)];
+    this.#inputs = isIdle ? [] : [...this.#inputs, nameOf(input)];
     if (isIdle) this.#sent = 0;
     return this.view;
   }
@@ -235,14 +235,14 @@ class LiveProgram implements Live<ToProgram, View> {
     return {
       calls: this.#calls.map(({ id, asked, writes }) => ({ id, asked, writes })),
       watches: this.#watches.map(({ key, from }) => ({ key: decodeUtf8(key), from })),
-      ...{ sent: this.#sent, token: this.#token, waitsFor: this.#waitsFor, told: this.#told },
+      ...{ sent: this.#sent, token: this.#token, waitsFor: this.#waitsFor, outcome: this.#told },
       isAlive: this.#lock.isAlive,
       hasLimit: (this.#clock.nextTime() ?? Infinity) < this.#clock.now() + TTL * 500,
     };
   }
 
   state(): string {
-    return `${this.#lock.isAlive} ${this.#token} ${this.#told} ${this.#lock.state()} ${this.#way.join(" ")}`;
+    return `${this.#lock.isAlive} ${this.#token} ${this.#told} ${this.#lock.state()} ${this.#inputs.join(" ")}`;
   }
 
   #take(input: ToProgram): void {
@@ -482,7 +482,7 @@ export interface Budget {
   readonly compact?: number;
 }
 
-const TOLD: Readonly<Record<keyof Budget, string>> = {
+const DESCRIPTIONS: Readonly<Record<keyof Budget, string>> = {
   lock: "begins to wait for the lock",
   tryLock: "tries to take the lock",
   giveUp: "gives up",
@@ -501,8 +501,8 @@ const [UNLOCK, ASK, TELL, ARRIVE, EXPIRE] = [9, 10, 11, 12, 13] as const;
 
 /** A delayed response, or a write that its program no longer waits for. */
 type Packet =
-  | { readonly program: number; readonly id: number; readonly answer: Answer }
-  | { readonly program: number; readonly before: number; readonly asked: Asked };
+  | { readonly program: number; readonly id: number; readonly answer: NamedResponse }
+  | { readonly program: number; readonly before: number; readonly asked: NamedRequest };
 
 /** The layout of a world. The packets follow the programs. */
 const [STORE, HIGHEST, USED, PROGRAMS] = [0, 1, 2, 3];
@@ -620,7 +620,7 @@ export class LockQueueModel implements Model {
         this.#toProgram(world, i, { kind: kind === UNLOCK ? "unlock" : (KINDS[kind] as "lock") });
     }
     world.push(...world.splice(this.#end).sort((a, b) => a - b));
-    this.#judge(world);
+    this.#checkInvariants(world);
     return world;
   }
 
@@ -642,7 +642,7 @@ export class LockQueueModel implements Model {
     world.push(this.#packets.of(name, () => packet));
   }
 
-  #toStore(world: number[], { name, request }: Asked): Answer {
+  #toStore(world: number[], { name, request }: NamedRequest): NamedResponse {
     const { next, out } = this.#store.step(world[STORE]!, name, () => request);
     world[STORE] = next;
     this.#queues[next] = out.queue;
@@ -650,7 +650,7 @@ export class LockQueueModel implements Model {
   }
 
   /** Applies a program's request. Its earlier writes can no longer arrive. */
-  #request(world: number[], i: number, at: number): Answer {
+  #request(world: number[], i: number, at: number): NamedResponse {
     const { id, asked, writes } = this.#view(world, i).calls[at]!;
     if (writes) {
       const left = world.splice(this.#end).filter((number) => {
@@ -669,7 +669,7 @@ export class LockQueueModel implements Model {
     this.#views[i]![next] = out;
     const isAnswered = input.kind === "answer" && input.answer !== LOST;
     this.#gone(world, i, before, out, isAnswered ? before.calls[input.at]!.id : -1);
-    const { token, waitsFor, told } = out;
+    const { token, waitsFor, outcome: told } = out;
     if (token !== 0 && before.token === 0) {
       if (token < world[HIGHEST]!)
         throw new Error(`lock-token: ${NAMES[i]} gets the token ${token} after ${world[HIGHEST]}`);
@@ -702,7 +702,7 @@ export class LockQueueModel implements Model {
     }
   }
 
-  #leave(world: number[], program: number, before: number, asked: Asked): void {
+  #leave(world: number[], program: number, before: number, asked: NamedRequest): void {
     this.#send(world, `late ${program} ${before} ${asked.name}`, { program, before, asked });
   }
 
@@ -721,7 +721,7 @@ export class LockQueueModel implements Model {
       this.#toProgram(world, program, { kind: "applied", asked: packet.asked, answer });
   }
 
-  #judge(world: World): void {
+  #checkInvariants(world: World): void {
     const { leases } = this.#o;
     const { keys, deletions } = this.#queues[world[STORE]!]!;
     const [first] = keys;
@@ -738,7 +738,7 @@ export class LockQueueModel implements Model {
     for (const { lease, created } of keys) {
       const users = programs.filter(({ isAlive }, i) => isAlive && leases[i] === lease);
       // The lease will expire soon. So will that of a program that does not know whether it has the lock.
-      if (users.length === 0 || users.some(({ told }) => told === "unknown")) return;
+      if (users.length === 0 || users.some(({ outcome: told }) => told === "unknown")) return;
       if (users.every(({ token, waitsFor }) => token !== created && waitsFor === undefined))
         throw new Error(`lock-free: nobody needs the key of lease ${lease}, and it stays in the queue`);
     }
@@ -748,7 +748,7 @@ export class LockQueueModel implements Model {
     }
   }
 
-  tell(world: World, event: number): string {
+  describe(world: World, event: number): string {
     const [kind, i, argument] = partsOf(event);
     const name = NAMES[i];
     const { calls, watches } = this.#view(world, i);
@@ -771,12 +771,12 @@ export class LockQueueModel implements Model {
       case UNLOCK:
         return `${name} unlocks`;
       default:
-        return `${name} ${TOLD[KINDS[kind]!]}`;
+        return `${name} ${DESCRIPTIONS[KINDS[kind]!]}`;
     }
   }
 }
 
-const LOST: Answer = { name: "lost", answer: new StoreError("TIMEOUT", { outcome: "unknown" }) };
+const LOST: NamedResponse = { name: "lost", answer: new StoreError("TIMEOUT", { outcome: "unknown" }) };
 const eventOf = (kind: number, program: number, argument: number): number => argument * 64 + program * 16 + kind;
 const partsOf = (event: number): [kind: number, program: number, argument: number] => [
   event % 16,

@@ -32,7 +32,7 @@ for (const { name, what, model } of cases) {
     onDepth: (progress) => console.log(`  ${inWords(progress)}`),
   });
   console.log(`  ${found.complete ? "complete" : "not complete"}, ${inWords(found)}`);
-  if (found.broken === undefined) continue;
-  console.log([`  BROKEN ${found.broken.promise}`, ...found.broken.story].join("\n    "));
+  if (found.violation === undefined) continue;
+  console.log([`  BROKEN ${found.violation.invariant}`, ...found.violation.trace].join("\n    "));
   process.exitCode = 1;
 }

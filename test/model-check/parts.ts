@@ -20,7 +20,7 @@ export interface Step<Out> {
 
 interface State<In, Out> {
   /** The inputs that lead to the state. */
-  readonly way: readonly In[];
+  readonly path: readonly In[];
   /** An object in this state. The next input consumes it, which saves a replay. */
   live: Live<In, Out> | undefined;
   readonly steps: Map<string, (Step<Out> | { readonly error: unknown }) & { readonly input: In }>;
@@ -34,8 +34,8 @@ export class Part<In, Out> {
   /** By their texts. */
   readonly #numbers = new Map<string, number>();
   /** Each object begins in state 0. */
-  readonly #states: State<In, Out>[] = [{ way: [], live: undefined, steps: new Map() }];
-  readonly #others: { readonly state: State<In, Out>; readonly way: readonly In[] }[] = [];
+  readonly #states: State<In, Out>[] = [{ path: [], live: undefined, steps: new Map() }];
+  readonly #others: { readonly state: State<In, Out>; readonly path: readonly In[] }[] = [];
 
   constructor(begin: () => Live<In, Out> | Promise<Live<In, Out>>) {
     this.#begin = begin;
@@ -55,11 +55,11 @@ export class Part<In, Out> {
    * incomplete.
    */
   async check(most: number): Promise<number> {
-    const inputs = this.#others.flatMap(({ state, way }) => [...state.steps].map((step) => ({ way, step })));
+    const inputs = this.#others.flatMap(({ state, path: way }) => [...state.steps].map((step) => ({ way, step })));
     const sample = inputs.filter((_, i) => i % Math.ceil(inputs.length / most) === 0);
-    for (const { way, step } of sample) {
+    for (const { way: path, step } of sample) {
       const [name, known] = step;
-      const live = await this.#after(way);
+      const live = await this.#after(path);
       const out = await Promise.resolve(live.take(known.input)).catch((error: unknown) => ({ error }));
       if ("error" in known || !isDeepStrictEqual(out, known.out) || this.#numbers.get(live.state()) !== known.next)
         throw new Error(`two objects look the same, and "${name}" makes a difference`);
@@ -69,10 +69,10 @@ export class Part<In, Out> {
 
   async #run(state: number, name: string, input: In): Promise<void> {
     const from = this.#states[state]!;
-    const live = from.live ?? (await this.#after(from.way));
+    const live = from.live ?? (await this.#after(from.path));
     from.live = undefined;
     if (state === 0) this.#numbers.set(live.state(), 0);
-    const way = [...from.way, input];
+    const path = [...from.path, input];
     try {
       const out = await live.take(input);
       const text = live.state();
@@ -80,19 +80,19 @@ export class Part<In, Out> {
       from.steps.set(name, { next, out, input });
       this.#numbers.set(text, next);
       const known = this.#states[next];
-      if (known === undefined) this.#states.push({ way, live, steps: new Map() });
+      if (known === undefined) this.#states.push({ path, live, steps: new Map() });
       else {
         known.live = live;
-        if (this.#others.length < OTHERS_MAX) this.#others.push({ state: known, way });
+        if (this.#others.length < OTHERS_MAX) this.#others.push({ state: known, path });
       }
     } catch (error) {
       from.steps.set(name, { error, input });
     }
   }
 
-  async #after(way: readonly In[]): Promise<Live<In, Out>> {
+  async #after(path: readonly In[]): Promise<Live<In, Out>> {
     const live = await this.#begin();
-    for (const input of way) await live.take(input);
+    for (const input of path) await live.take(input);
     return live;
   }
 }

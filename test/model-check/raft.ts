@@ -79,7 +79,7 @@ export interface RaftCase {
  */
 const USED = 0;
 const PAST = 1;
-const APART = 2;
+const PARTITIONED = 2;
 /** A bit for each member whose disk and state machine are delayed. */
 const SLOW = 3;
 const FIRST = 4;
@@ -130,7 +130,7 @@ interface Step {
 }
 
 /** A message in flight. */
-interface Letter {
+interface InFlightMessage {
   readonly from: number;
   readonly to: number;
   /** Messages with the same number share a connection. */
@@ -149,11 +149,11 @@ interface Past {
   /** The state at each index. */
   readonly states: readonly string[];
   /** For each read: the commit index when it was requested. */
-  readonly floors: readonly number[];
+  readonly readBounds: readonly number[];
 }
 
 /** Checks one member's local invariants, and records what it sends. The search checks those between members. */
-class Ear extends Oracle {
+class RecordingOracle extends Oracle {
   readonly sentNow: { readonly to: MemberId; readonly message: Message }[] = [];
 
   override sent(group: Group, node: SimNode, to: MemberId, message: Message): void {
@@ -210,7 +210,7 @@ interface OpenRaft {
 }
 
 /** Renumbers pure identifiers, so that equivalent states compare equal. */
-function tidy(node: SimNode): void {
+function canonicalize(node: SimNode): void {
   const { writes, peers } = (node.raft as unknown as OpenRaft)._core_raft;
   writes._lastSeq_inflight_writes = writes._inFlight_inflight_writes.length;
   writes._inFlight_inflight_writes.forEach((write, i) => {
@@ -231,11 +231,11 @@ export class RaftModel implements Model {
   readonly start: World;
   readonly #o: RaftCase;
   readonly #count: number;
-  readonly #ear = new Ear();
+  readonly #ear = new RecordingOracle();
   /** The engine for all members. Each step loads the one affected member into it. */
   readonly #group: Group;
   readonly #members = new Numbered<Member>();
-  readonly #letters = new Numbered<Letter>();
+  readonly #messages = new Numbered<InFlightMessage>();
   readonly #entries = new Numbered<Entry>();
   readonly #pasts = new Numbered<Past>();
   readonly #limits: readonly number[];
@@ -262,17 +262,17 @@ export class RaftModel implements Model {
     const { view } = this.#members.all[nodes[0]!]!;
     const led = options.fresh === true ? 0 : 1 << view.term;
     const committedIn = String.fromCharCode(view.term).repeat(view.log.length);
-    const past = { led, committed: view.log, committedIn, states: [], floors: [] };
+    const past = { led, committed: view.log, committedIn, states: [], readBounds: [] };
     this.start = [0, this.#past(past), 0, 0, ...nodes];
   }
 
   #past(past: Past): number {
-    const { led, committed, committedIn, states, floors } = past;
+    const { led, committed, committedIn, states, readBounds: floors } = past;
     return this.#pasts.of(`${led}|${committed}|${committedIn}|${states.join(";")}|${floors}`, () => past);
   }
 
   #intern(node: SimNode): number {
-    tidy(node);
+    canonicalize(node);
     return this.#members.of(print(node), () => ({ node, view: this.#view(node), steps: new Map() }));
   }
 
@@ -324,7 +324,7 @@ export class RaftModel implements Model {
     try {
       this.#happen(node, kind, arg);
       if (kind === "receive" || kind === "duplicate") {
-        const { packet, from, ended } = this.#letters.all[arg]!;
+        const { packet, from, ended } = this.#messages.all[arg]!;
         if (packet.data !== undefined && !ended) out.push(this.#letter(n + 1, from, packet, true));
       }
     } catch (error) {
@@ -346,8 +346,8 @@ export class RaftModel implements Model {
   }
 
   #letter(from: number, to: number, packet: Packet, ended: boolean): number {
-    const all = this.#letters.all;
-    return this.#letters.of(`${from}>${to}${ended}${print(packet.message)}${print(packet.data)}`, () => {
+    const all = this.#messages.all;
+    return this.#messages.of(`${from}>${to}${ended}${print(packet.message)}${print(packet.data)}`, () => {
       return { from, to, link: this.#o.anyOrder === true ? 64 + all.length : from * 8 + to, packet, ended };
     });
   }
@@ -402,7 +402,7 @@ export class RaftModel implements Model {
         break;
       case "receive":
       case "duplicate": {
-        const { packet, ended } = this.#letters.all[arg]!;
+        const { packet, ended } = this.#messages.all[arg]!;
         if (ended) {
           const { message } = packet;
           if (message.kind === "installSnapshot")
@@ -448,7 +448,7 @@ export class RaftModel implements Model {
       if (calm && !isLate && left("delay")) add("delay", letter.to - 1, at);
       if (left("duplicate") && letter.packet.data === undefined) add("duplicate", letter.to - 1, at);
     }
-    if (left("cut")) for (let id = 0; id <= this.#count; id++) if (id !== world[APART]) add("cut", 0, id);
+    if (left("cut")) for (let id = 0; id <= this.#count; id++) if (id !== world[PARTITIONED]) add("cut", 0, id);
     const isRestless = (n: number): boolean => this.#o.restless?.includes(n + 1) ?? true;
     if (left("crash"))
       views.forEach(({ writes }, n) => {
@@ -485,7 +485,7 @@ export class RaftModel implements Model {
     const at = LIMITED.indexOf(kind as Limited);
     if (at >= 0) next[USED]! += 1 << (2 * at);
     if (kind === "cut") {
-      next[APART] = arg;
+      next[PARTITIONED] = arg;
       for (let i = rest; i < world.length; i++) {
         const { from, to } = this.#letterAt(world, i);
         if (world[i]! < 0 || (from !== arg && to !== arg)) next.push(world[i]!);
@@ -526,24 +526,24 @@ export class RaftModel implements Model {
     for (const letter of step.out) this.#send(next, letter);
     if (step.plain && kind !== "read") return;
     const before = this.#members.all[world[FIRST + n]!]!.view;
-    next[PAST] = this.#judge(next, n, before, kind === "crash", kind === "read" ? arg : 0, step.reads);
+    next[PAST] = this.#checkInvariants(next, n, before, kind === "crash", kind === "read" ? arg : 0, step.reads);
   }
 
   /** Adds a message behind those of its connection. Connections are sorted, so that equal worlds look equal. */
   #send(world: number[], number: number): void {
-    const { from, to, link } = this.#letters.all[number]!;
-    if (from === world[APART] || to === world[APART]) return;
+    const { from, to, link } = this.#messages.all[number]!;
+    if (from === world[PARTITIONED] || to === world[PARTITIONED]) return;
     let at = world.length;
     for (; at > FIRST + this.#count; at--) {
       const before = world[at - 1]!;
-      if (before >= 0 && this.#letters.all[before]!.link <= link) break;
+      if (before >= 0 && this.#messages.all[before]!.link <= link) break;
       world[at] = before;
     }
     world[at] = number;
   }
 
-  #letterAt(world: World, at: number): Letter {
-    return this.#letters.all[numberOf(world[at]!)]!;
+  #letterAt(world: World, at: number): InFlightMessage {
+    return this.#messages.all[numberOf(world[at]!)]!;
   }
 
   #termOf(log: string, at: number): number {
@@ -551,11 +551,18 @@ export class RaftModel implements Model {
   }
 
   /** Checks the changed member against the others and the history. Returns the new history. */
-  #judge(world: World, n: number, before: View, restarted: boolean, read: number, reads: Step["reads"]): number {
+  #checkInvariants(
+    world: World,
+    n: number,
+    before: View,
+    restarted: boolean,
+    read: number,
+    reads: Step["reads"],
+  ): number {
     const views = Array.from({ length: this.#count }, (_, i) => this.#members.all[world[FIRST + i]!]!.view);
     const now = views[n]!;
     const id = n + 1;
-    let { led, committed, committedIn, states, floors } = this.#pasts.all[world[PAST]!]!;
+    let { led, committed, committedIn, states, readBounds: floors } = this.#pasts.all[world[PAST]!]!;
     /** The entries of a log from index 2 on. Those below its base are committed, and the state machine has them. */
     const whole = (base: number, log: string): string =>
       base === 0 ? "" : `${committed.slice(0, base - 1).padEnd(base - 1, "\0")}${log}`;
@@ -615,11 +622,12 @@ export class RaftModel implements Model {
         throw new Error(`O9: a read is served at ${index}, and ${floors[ref - 1]} was committed before it`);
     }
     const past = this.#pasts.all[world[PAST]!]!;
-    const isSame = led === past.led && committed === past.committed && states === past.states && floors === past.floors;
-    return isSame ? world[PAST]! : this.#past({ led, committed, committedIn, states, floors });
+    const isSame =
+      led === past.led && committed === past.committed && states === past.states && floors === past.readBounds;
+    return isSame ? world[PAST]! : this.#past({ led, committed, committedIn, states, readBounds: floors });
   }
 
-  tell(world: World, event: number): string {
+  describe(world: World, event: number): string {
     const kind = KINDS[event % 16]!;
     const n = (event >> 4) % 8;
     const arg = event >> 7;

@@ -10,7 +10,7 @@ const counters = (allowed: boolean): Model => ({
     if (!allowed && next[0] === 2 && next[1] === 3) throw new Error("2 and 3");
     return next;
   },
-  tell: (world, event) => `${event === 0 ? "left" : "right"} leaves ${world[event]}`,
+  describe: (world, event) => `${event === 0 ? "left" : "right"} leaves ${world[event]}`,
 });
 
 test("visits every world once", async () => {
@@ -18,10 +18,10 @@ test("visits every world once", async () => {
 });
 
 test("finds the shortest trace to a violated invariant", async () => {
-  const { complete, broken } = await search(counters(false));
+  const { complete, violation: broken } = await search(counters(false));
   expect(complete).toBe(false);
-  expect(broken?.promise).toBe("2 and 3");
-  expect(broken?.story).toHaveLength(5);
+  expect(broken?.invariant).toBe("2 and 3");
+  expect(broken?.trace).toHaveLength(5);
 });
 
 test("stops at its limits, and reports an incomplete search", async () => {

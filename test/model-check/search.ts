@@ -20,7 +20,7 @@ export interface Model {
    */
   after(world: World, event: number): number[] | undefined | Promise<number[] | undefined>;
   /** One line of a trace: the event, and what it did. */
-  tell(world: World, event: number): string;
+  describe(world: World, event: number): string;
   /** After a search: throws if worlds that look equal may differ. Tries about `most` paths into each part. */
   check?(most: number): Promise<void>;
 }
@@ -45,11 +45,11 @@ export interface Progress {
   readonly seconds: number;
 }
 
-export interface Found extends Progress {
+export interface SearchResult extends Progress {
   /** Every world within the budget was seen. */
   readonly complete: boolean;
   /** The violated invariant, and the shortest trace to it. */
-  readonly broken: { readonly promise: string; readonly story: readonly string[] } | undefined;
+  readonly violation: { readonly invariant: string; readonly trace: readonly string[] } | undefined;
 }
 
 /** Interns values: gives the same number to values with the same key, and keeps the first. */
@@ -67,7 +67,7 @@ export class Numbered<T> {
   }
 }
 
-export async function search(model: Model, limits: Limits = {}): Promise<Found> {
+export async function search(model: Model, limits: Limits = {}): Promise<SearchResult> {
   const { seconds = Number.POSITIVE_INFINITY, worlds = Number.POSITIVE_INFINITY, onDepth } = limits;
   const begun = process.cpuUsage();
   const used = (): number => {
@@ -83,14 +83,14 @@ export async function search(model: Model, limits: Limits = {}): Promise<Found> 
   const progress = (): Progress => ({ worlds: seen.count, events, depth, seconds: used() });
 
   /** Replays the path to world number `last`, and then the event `final`. */
-  const story = async (last: number, final: number): Promise<string[]> => {
-    const way = [final];
-    for (let at = last; at > 0; at = parents.at(at)) way.unshift(causes.at(at));
+  const trace = async (last: number, final: number): Promise<string[]> => {
+    const path = [final];
+    for (let at = last; at > 0; at = parents.at(at)) path.unshift(causes.at(at));
     const lines: string[] = [];
     let world = model.start;
-    for (const event of way) {
-      lines.push(model.tell(world, event));
-      if (lines.length < way.length) world = (await model.after(world, event)) ?? world;
+    for (const event of path) {
+      lines.push(model.describe(world, event));
+      if (lines.length < path.length) world = (await model.after(world, event)) ?? world;
     }
     return lines;
   };
@@ -106,7 +106,7 @@ export async function search(model: Model, limits: Limits = {}): Promise<Found> 
     const next = new Numbers();
     for (let at = 0; at < level.length; parent++) {
       if (seen.count >= worlds || ((parent & 1023) === 0 && used() > seconds)) {
-        return { ...progress(), complete: false, broken: undefined };
+        return { ...progress(), complete: false, violation: undefined };
       }
       const world: number[] = [];
       for (const end = at + level.at(at); at < end; ) world.push(level.at(++at));
@@ -118,8 +118,8 @@ export async function search(model: Model, limits: Limits = {}): Promise<Found> 
           const next = model.after(world, event);
           after = next instanceof Promise ? await next : next;
         } catch (error) {
-          const promise = error instanceof Error ? error.message : String(error);
-          return { ...progress(), complete: false, broken: { promise, story: await story(parent, event) } };
+          const invariant = error instanceof Error ? error.message : String(error);
+          return { ...progress(), complete: false, violation: { invariant, trace: await trace(parent, event) } };
         }
         if (after === undefined || !seen.add(after)) continue;
         parents.push(parent);
@@ -131,7 +131,7 @@ export async function search(model: Model, limits: Limits = {}): Promise<Found> 
     level = next;
     onDepth?.({ ...progress(), depth: depth + 1 });
   }
-  return { ...progress(), complete: true, broken: undefined };
+  return { ...progress(), complete: true, violation: undefined };
 }
 
 /** A long list of whole numbers, in 4 bytes each. */

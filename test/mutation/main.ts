@@ -9,8 +9,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../scripts/arguments.ts";
-import { plant, readSources } from "../support/mutate.ts";
-import type { HealthIssue, Probe } from "./probe.ts";
+import { applyMutant, readSources } from "../support/mutate.ts";
+import type { Probe, ProbeResult } from "./probe.ts";
 import { MUTANTS } from "./table.ts";
 
 const USAGE = `usage: npm run test:mutation -- [--only ID[,ID]] [--json] [--no-baseline]
@@ -43,7 +43,7 @@ function copyProject(): string {
 }
 
 /** A probe without a result within the limit is a failure too: it is too slow, or hangs. */
-function run(dir: string, probe: Probe): Promise<HealthIssue> {
+function run(dir: string, probe: Probe): Promise<ProbeResult> {
   return new Promise((resolve) => {
     const args = ["--import", "tsx", "test/mutation/probe.ts", JSON.stringify(probe)];
     const child = spawn(process.execPath, args, { cwd: dir, stdio: ["ignore", "pipe", "pipe"] });
@@ -59,7 +59,7 @@ function run(dir: string, probe: Probe): Promise<HealthIssue> {
     child.once("exit", (code, signal) => {
       clearTimeout(timer);
       try {
-        resolve(JSON.parse(out.trim().split("\n").at(-1) ?? "") as HealthIssue);
+        resolve(JSON.parse(out.trim().split("\n").at(-1) ?? "") as ProbeResult);
       } catch {
         const why = signal === null ? `ended with code ${code}: ${err.slice(-400)}` : "no verdict in time";
         resolve({ verdict: "crash", promise: "", message: why, seed: 0 });
@@ -93,9 +93,9 @@ async function main(): Promise<number> {
     });
   }
   const rows: Row[] = [];
-  const baselines: { readonly probe: Probe; readonly seconds: number; readonly finding: HealthIssue }[] = [];
+  const baselines: { readonly probe: Probe; readonly seconds: number; readonly finding: ProbeResult }[] = [];
   try {
-    for (const mutant of mutants) plant(mutant, sources);
+    for (const mutant of mutants) applyMutant(mutant, sources);
     if (!values["no-baseline"]) {
       const probes = new Map(mutants.map(({ probe }) => [JSON.stringify(probe), probe]));
       let done = 0;
@@ -110,7 +110,7 @@ async function main(): Promise<number> {
       }
     }
     for (const mutant of mutants) {
-      const planted = plant(mutant, sources);
+      const planted = applyMutant(mutant, sources);
       for (const [file, text] of planted) writeFileSync(join(dir, file), text);
       const begun = performance.now();
       const finding = await run(dir, mutant.probe);

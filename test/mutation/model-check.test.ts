@@ -4,7 +4,7 @@ import { CASES } from "../model-check/cases.ts";
 import { checkAll } from "../model-check/check.ts";
 import { raftModel } from "../model-check/raft-cases.ts";
 import { search } from "../model-check/search.ts";
-import { plant, readSources } from "../support/mutate.ts";
+import { applyMutant, readSources } from "../support/mutate.ts";
 import { MUTANTS } from "./table.ts";
 
 checkAll(CASES.filter(({ long }) => long));
@@ -53,10 +53,10 @@ describe("model checking detects mutants of the Raft core", () => {
   for (const [name, ids] of Object.entries(FOUND)) {
     test.each(ids)(`${name} finds %s`, async (id) => {
       const mutant = MUTANTS.find((one) => one.id === id)!;
-      const begun = raftModel(name, plant(mutant, sources)).then((model) => search(model, { seconds: 60 }));
+      const begun = raftModel(name, applyMutant(mutant, sources)).then((model) => search(model, { seconds: 60 }));
       // A mutant may violate an invariant in the first election, before the case begins.
       const promise = await begun.then(
-        ({ broken }) => broken?.promise,
+        ({ violation: broken }) => broken?.invariant,
         (error: Error) => error.message,
       );
       expect(promise).toMatch(/^(quorate: an invariant was violated: )?[A-Z]\d+: /);

@@ -10,7 +10,7 @@ import { search } from "../model-check/search.ts";
 import { type SimOptions, simulate } from "../robustness/simulation/simulate.ts";
 import { checkProperty, type PropertyName, Violation } from "../unit/concurrency/properties/run.ts";
 import { chaos } from "../unit/raft/chaos.ts";
-import { promiseOf } from "./promises.ts";
+import { guaranteeOf } from "./promises.ts";
 
 export type Probe =
   /** The Raft core alone, under the fault injection of test/unit/raft/chaos.ts. */
@@ -24,7 +24,7 @@ export type Probe =
   /** Whole clusters. */
   | { readonly kind: "sim"; readonly seeds: readonly number[]; readonly options: Omit<SimOptions, "seed"> };
 
-export interface HealthIssue {
+export interface ProbeResult {
   readonly verdict: "ok" | "violation" | "crash";
   readonly promise: string;
   readonly message: string;
@@ -38,14 +38,14 @@ const SHRUNK_STEPS_MAX = 6;
 /** Unspecific verdicts of a simulation. Any other violation is reported in preference to them. */
 const WEAK = ["every call is answered", "the cluster converges", "serves after the faults", "no member fails"];
 
-async function runProbe(probe: Probe): Promise<HealthIssue> {
+async function runProbe(probe: Probe): Promise<ProbeResult> {
   if (probe.kind === "core") {
     const first = probe.first ?? 1;
     for (let seed = first; seed < first + probe.seeds; seed++) {
       try {
         chaos(seed, CORE_STEPS);
       } catch (error) {
-        const found = promiseOf(error);
+        const found = guaranteeOf(error);
         if (found === undefined) return { verdict: "crash", promise: "", message: String(error), seed };
         return { verdict: "violation", ...found, seed };
       }
@@ -63,7 +63,7 @@ async function runProbe(probe: Probe): Promise<HealthIssue> {
     const message = verdict?.verdict === "violation" ? verdict.message : "undecided";
     // A member that stopped on a violated invariant names it. Any other stop is a crash.
     if (promise === "no member fails") {
-      const found = promiseOf(message);
+      const found = guaranteeOf(message);
       return found === undefined
         ? { verdict: "crash", promise, message, seed }
         : { verdict: "violation", promise: found.promise, message, seed };
@@ -73,7 +73,7 @@ async function runProbe(probe: Probe): Promise<HealthIssue> {
   return { verdict: "ok", promise: "", message: "", seed: 0 };
 }
 
-async function propertyProbe(name: PropertyName): Promise<HealthIssue> {
+async function propertyProbe(name: PropertyName): Promise<ProbeResult> {
   const { counterexample, errorInstance, seed } = await checkProperty(name);
   if (counterexample === null) return { verdict: "ok", promise: "", message: "", seed: 0 };
   const [steps] = counterexample;
@@ -82,12 +82,12 @@ async function propertyProbe(name: PropertyName): Promise<HealthIssue> {
   return { verdict: isFound ? "violation" : "crash", promise, message: `${promise}: ${JSON.stringify(steps)}`, seed };
 }
 
-async function smallProbe(names: readonly string[]): Promise<HealthIssue> {
+async function smallProbe(names: readonly string[]): Promise<ProbeResult> {
   for (const name of names) {
-    const { broken } = await search(await caseOf(name).model());
+    const { violation: broken } = await search(await caseOf(name).model());
     if (broken === undefined) continue;
-    const promise = promiseOf(broken.promise)?.promise ?? broken.promise;
-    return { verdict: "violation", promise, message: broken.promise, seed: 0 };
+    const promise = guaranteeOf(broken.invariant)?.promise ?? broken.invariant;
+    return { verdict: "violation", promise, message: broken.invariant, seed: 0 };
   }
   return { verdict: "ok", promise: "", message: "", seed: 0 };
 }
@@ -102,12 +102,12 @@ interface Tested {
   }[];
 }
 
-/** The second form is a property's, the third that of `expect(promise).resolves` and `.rejects`. */
+/** The second form is a property's, the third that of `expect(invariant).resolves` and `.rejects`. */
 const BROKEN =
   /^(Assertion|Invariant)Error|^Error: Property failed[\s\S]*\bGot (Assertion|Invariant)Error|^Error: promise (resolved|rejected) [\s\S]* instead of /;
 
 /** A failed expectation or a violated invariant is a verdict. Any other test failure is not. */
-function ruleProbe(file: string, name: string): HealthIssue {
+function ruleProbe(file: string, name: string): ProbeResult {
   // The copy has no build, and these tests need none.
   const args = [
     "node_modules/vitest/vitest.mjs",

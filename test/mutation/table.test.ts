@@ -3,8 +3,8 @@ import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
-import { plant, readSources } from "../support/mutate.ts";
-import { promiseOf } from "./promises.ts";
+import { applyMutant, readSources } from "../support/mutate.ts";
+import { guaranteeOf } from "./promises.ts";
 import { MUTANTS } from "./table.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -12,7 +12,7 @@ const sources = readSources(root);
 
 describe("MUTANTS", () => {
   test.each(MUTANTS)("$id applies: $what", (mutant) => {
-    expect(plant(mutant, sources).size).toBeGreaterThan(0);
+    expect(applyMutant(mutant, sources).size).toBeGreaterThan(0);
   });
 
   test("has at least 40 mutants with unique ids, 20 of them from the catalogue", () => {
@@ -28,17 +28,17 @@ describe("MUTANTS", () => {
   test("a mutant that no longer matches the source is an error", () => {
     const [row] = MUTANTS;
     const edit = { ...row!.edits[0]!, find: "this stands nowhere" };
-    expect(() => plant({ ...row!, edits: [edit] }, sources)).toThrow("stands 0 times");
+    expect(() => applyMutant({ ...row!, edits: [edit] }, sources)).toThrow("stands 0 times");
   });
 });
 
 describe("guaranteeOf", () => {
   test("names the guarantee of a rule, and ignores other errors", () => {
-    expect(promiseOf(new Error("O1: term 3 is led by 1 and by 2"))?.promise).toBe("O1: one leader a term");
-    expect(promiseOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.promise).toBe(
+    expect(guaranteeOf(new Error("O1: term 3 is led by 1 and by 2"))?.promise).toBe("O1: one leader a term");
+    expect(guaranteeOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.promise).toBe(
       "invariant V3",
     );
-    expect(promiseOf(new TypeError("x is not a function"))).toBeUndefined();
+    expect(guaranteeOf(new TypeError("x is not a function"))).toBeUndefined();
   });
 });
 

@@ -13,7 +13,7 @@ import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 
 /** The member's advertised URLs, once it has published them. */
-async function told(
+async function advertisedUrls(
   node: Node,
 ): Promise<{ readonly clientUrls: readonly string[]; readonly peerUrls: readonly string[] }> {
   return vi.waitFor(async () => {
@@ -64,7 +64,7 @@ describe("a member advertises", () => {
   it("a reachable address when it listens on a wildcard address", async () => {
     const every = { listenClientUrl: "ws://0.0.0.0:0", listenPeerUrl: "ws://0.0.0.0:0" };
     const node = await openNode({ ...every, secret: "s", insecure: true });
-    const { clientUrls, peerUrls } = await told(node);
+    const { clientUrls, peerUrls } = await advertisedUrls(node);
     expect([...clientUrls, ...peerUrls].join()).not.toContain("0.0.0.0");
     await using client = await connect({ endpoints: clientUrls });
     await client.put("a", "1");
@@ -75,7 +75,7 @@ describe("a member advertises", () => {
       ...{ listenClientUrl: "ws://127.0.0.1:0", advertiseClientUrl: "wss://example.org/team/quorate" },
       ...{ listenPeerUrl: "ws://127.0.0.1:0", advertisePeerUrl: "ws://n1.example.org:7401" },
     });
-    const { clientUrls, peerUrls } = await told(node);
+    const { clientUrls, peerUrls } = await advertisedUrls(node);
     expect(clientUrls).toEqual(["wss://example.org/team/quorate"]);
     expect(peerUrls).toEqual(["ws://n1.example.org:7401"]);
   });
@@ -104,12 +104,12 @@ describe("a member advertises", () => {
       const port = how === "at the same port" ? await freeBlock(1) : 0;
       const options = { dir, listenClientUrl: "ws://127.0.0.1:0", listenPeerUrl: `ws://127.0.0.1:${port}` };
       const first = await openNode(options);
-      await told(first);
+      await advertisedUrls(first);
       await first.client().members.update(first.id, ["ws://n1.example.org:7401"]);
       await first.close();
       for (let restart = 1; restart <= 2; restart++) {
         const again = await openNode(options);
-        expect((await told(again)).peerUrls).toEqual(["ws://n1.example.org:7401"]);
+        expect((await advertisedUrls(again)).peerUrls).toEqual(["ws://n1.example.org:7401"]);
         await again.close();
       }
     },

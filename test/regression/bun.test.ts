@@ -10,7 +10,7 @@ import { CertificateFolder } from "../support/certificates.ts";
 import { temporaryDir } from "../support/cli.ts";
 
 /** Sends a request over HTTP/2, as etcd clients do, and returns the response body. */
-async function ask(url: string, files: CertificateFolder["client"] | undefined): Promise<string> {
+async function http2Get(url: string, files: CertificateFolder["client"] | undefined): Promise<string> {
   const [cert, key, ca] = [files?.certFile, files?.keyFile, files?.trustedCaFile].map(
     (file) => file && readFileSync(file),
   );
@@ -52,7 +52,7 @@ it("with certificates, members on Bun speak TLS only, with clients and with each
   // Both members are needed for a write.
   await using client = await connect({ endpoints, tls: certificates.client });
   await client.put("a", "1");
-  expect(await ask(`https://${places[1]}`, certificates.client)).toBe('{"health":"true","reason":""}');
+  expect(await http2Get(`https://${places[1]}`, certificates.client)).toBe('{"health":"true","reason":""}');
 });
 
 it("without certificates, a member on Bun serves etcd clients over HTTP/2", async ({ skip }) => {
@@ -60,5 +60,5 @@ it("without certificates, a member on Bun serves etcd clients over HTTP/2", asyn
   if (bun === undefined) return skip("needs Bun from npm's registry");
   const port = await freeBlock(1);
   await serveOnBun(bun, ["--dir", join(temporaryDir(), "a"), "--listen-client-urls", `http://127.0.0.1:${port}`]);
-  expect(await ask(`http://127.0.0.1:${port}`, undefined)).toBe('{"health":"true","reason":""}');
+  expect(await http2Get(`http://127.0.0.1:${port}`, undefined)).toBe('{"health":"true","reason":""}');
 });

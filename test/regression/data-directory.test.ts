@@ -9,11 +9,11 @@ import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { NodeDisk } from "../../src/platform/node/disk.ts";
 import { temporaryDir } from "../support/cli.ts";
-import type { Order } from "../support/opener.ts";
+import type { OpenerCommand } from "../support/opener.ts";
 
 const OPENER = fileURLToPath(new URL("../support/opener.ts", import.meta.url));
 
-type Opener = (order: Order) => Promise<readonly string[]>;
+type Opener = (order: OpenerCommand) => Promise<readonly string[]>;
 
 /** A child process that executes commands. */
 function process_(): Opener {
@@ -65,16 +65,16 @@ test("a second open in the same process is rejected, and the first keeps its loc
     "in a thread": async () => (await inThread.ask({ open: dir }))[0]!,
     "in a thread, by another name": async () => (await inThread.ask({ open: join(root, "link") }))[0]!,
   };
-  const refused = ["DATA_DIR_IN_USE", "DATA_DIR_IN_USE"];
+  const rejected = ["DATA_DIR_IN_USE", "DATA_DIR_IN_USE"];
   for (const [way, again] of Object.entries(ways)) {
-    expect([await again(), (await other({ open: dir }))[0]], way).toEqual(refused);
+    expect([await again(), (await other({ open: dir }))[0]], way).toEqual(rejected);
   }
   await node.client().put("a", "1");
   await node.close();
 
   // The same in reverse. A terminated thread releases its lock.
   expect(await inThread.ask({ open: dir })).toEqual(["done"]);
-  expect([await code(Node.open({ dir })), (await other({ open: dir }))[0]]).toEqual(refused);
+  expect([await code(Node.open({ dir })), (await other({ open: dir }))[0]]).toEqual(rejected);
   await inThread.end();
   const last = await Node.open({ dir });
   expect((await last.client().get("a")).kvs.length).toBe(1);
@@ -94,10 +94,10 @@ test("one of several concurrent starts and restores gets the directory, and the 
     const order = round % 2 === 0 ? { open: dir, times: 2 } : { restore: dir, file, times: 2 };
     const codes = (await Promise.all([one, two, three, own].map((ask) => ask(order)))).flat().sort();
     // A restore that begins when the first one is over finds a member.
-    const refused = codes.filter(
+    const rejected = codes.filter(
       (each) => each === "DATA_DIR_IN_USE" || (round % 2 === 1 && each.endsWith("NOT_EMPTY")),
     );
-    expect([codes.at(-1), refused.length], `round ${round}: ${codes.join()}`).toEqual(["done", 7]);
+    expect([codes.at(-1), rejected.length], `round ${round}: ${codes.join()}`).toEqual(["done", 7]);
     await Promise.all([one, two, three, own].map((ask) => ask({ close: true })));
     expect(await code(Node.open({ dir }))).toBe("done");
   }

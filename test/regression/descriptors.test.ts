@@ -57,21 +57,21 @@ test("three members with 128 file descriptors survive 240 clients, and reject th
     members.filter(({ pid }) => !isAlive(pid)),
     running.stderr,
   ).toEqual([]);
-  const refused = ends.flatMap((end) => (end.status === "rejected" ? [end.reason] : []));
-  expect(refused.length).toBeGreaterThan(0);
+  const rejected = ends.flatMap((end) => (end.status === "rejected" ? [end.reason] : []));
+  expect(rejected.length).toBeGreaterThan(0);
   // Concurrent connections get this error too, although a busy member cannot wait for their handshakes.
-  for (const error of refused) expect(error).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
+  for (const error of rejected) expect(error).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
   // Connect one by one until every member is full.
-  let refusal: unknown;
-  while (refusal === undefined) {
+  let rejection: unknown;
+  while (rejection === undefined) {
     const client = await connect({ endpoints, timeoutMs: 20_000 });
     clients.push(client);
-    refusal = await client.get("large", { serializable: true, keysOnly: true }).then(
+    rejection = await client.get("large", { serializable: true, keysOnly: true }).then(
       () => undefined,
       (error: unknown) => error,
     );
   }
-  expect(refusal).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
+  expect(rejection).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
   for (const client of clients) await client.close();
   expect(running.stderr).toMatch(/128 files.*ulimit -n/);
   await using late = await connect({ endpoints, timeoutMs: 20_000 });

@@ -14,8 +14,8 @@ const KEY = "YQ==";
 
 /** etcd API calls that should complete within milliseconds. */
 function asEtcd(cluster: Cluster): void {
-  cluster.askAsEtcd("kv/put", { key: KEY, value: KEY });
-  cluster.askAsEtcd("kv/range", { key: KEY });
+  cluster.sendAsEtcd("kv/put", { key: KEY, value: KEY });
+  cluster.sendAsEtcd("kv/range", { key: KEY });
 }
 
 const WORLDS: readonly (readonly [what: string, alerts: readonly string[], scenario: Scenario])[] = [

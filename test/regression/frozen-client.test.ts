@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import type { Connection } from "../../src/transport/network.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { Story } from "../support/story.ts";
+import { ScriptedCluster } from "../support/story.ts";
 
 /** A connection that drops all traffic once `isDead` returns true. */
 function droppable(inner: Connection, isDead: () => boolean): Connection {
@@ -30,7 +30,7 @@ describe.each([
   ["one address", 1],
 ])("%s", (_, nodes) => {
   test.each([true, false])("the first calls take less than a second (exactlyOnce: %s)", async (exactlyOnce) => {
-    const story = await new Story(61, { nodes }).ready();
+    const story = await new ScriptedCluster(61, { nodes }).ready();
     const { world, cluster } = story;
     let thaws = 0;
     const drop = (connection: Connection): Connection => {

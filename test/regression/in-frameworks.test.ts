@@ -10,10 +10,10 @@ import { openNode } from "../support/node.ts";
 import { ROOT, run, withPackages } from "../support/packages.ts";
 import { binaryOf, installed, nodeOf } from "../support/registry.ts";
 
-const PATIENT = { timeout: 600_000 };
+const LONG_TIMEOUT = { timeout: 600_000 };
 
 /** The first code block after these words. */
-function pieceOf(page: string, words: string): string {
+function codeBlockAfter(page: string, words: string): string {
   const [, after] = readFileSync(join(ROOT, "docs/guide", page), "utf8").split(words);
   return /```\w+\n([\s\S]*?)```/.exec(after ?? expect.fail(`no "${words}" in ${page}`))![1]!;
 }
@@ -29,7 +29,7 @@ const VALTIO = {
 it.for([
   ["vue", "3.5.48", {}],
   ["valtio", "2.3.2", VALTIO],
-] as const)("a client works in the state of %s", PATIENT, async ([framework, version, names], { skip }) => {
+] as const)("a client works in the state of %s", LONG_TIMEOUT, async ([framework, version, names], { skip }) => {
   const tools = await installed(`${framework}@${version}`);
   if (tools === undefined) return skip(`needs ${framework} from npm's registry`);
   const node = await openNode();
@@ -38,7 +38,7 @@ it.for([
   symlinkSync(join(tools, "node_modules", framework), join(dir, "node_modules", framework));
   const piece = Object.entries(names).reduce(
     (code, [old, name]) => code.replace(old, name),
-    pieceOf("browsers.md", "## Reactive state in Vue and Valtio"),
+    codeBlockAfter("browsers.md", "## Reactive state in Vue and Valtio"),
   );
   const program = `import { connect } from "quorate";
     const client = await connect({ endpoints: "${node.clientUrl}" });
@@ -50,14 +50,14 @@ it.for([
   expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
 });
 
-it("an edge function opens a client for each request", PATIENT, async ({ skip }) => {
+it("an edge function opens a client for each request", LONG_TIMEOUT, async ({ skip }) => {
   const machine = `${process.platform}-${process.arch === "x64" ? "64" : process.arch}`;
   const workerd = await binaryOf(`@cloudflare/workerd-${machine}`, "1.20261211.1", "workerd");
   if (workerd === undefined) return skip("needs workerd from npm's registry");
   const node = await openNode();
   await node.client().put("greeting", "hello");
   const dir = temporaryDir();
-  writeFileSync(join(dir, "worker.js"), pieceOf("browsers.md", "## In edge functions"));
+  writeFileSync(join(dir, "worker.js"), codeBlockAfter("browsers.md", "## In edge functions"));
   cpSync(join(ROOT, "dist/client.mjs"), join(dir, "client.mjs"));
   const config = `using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
@@ -85,11 +85,11 @@ it("an edge function opens a client for each request", PATIENT, async ({ skip })
   expect(await Promise.all([ask(), ask(), ask()])).toEqual(["hello", "hello", "hello"]);
 });
 
-it("Jest tests browser code with jsdom", PATIENT, async ({ skip }) => {
+it("Jest tests browser code with jsdom", LONG_TIMEOUT, async ({ skip }) => {
   const tools = await installed("jest@30.5.2", "jest-environment-jsdom@30.5.2", "jest-fixed-jsdom@0.0.11");
   if (tools === undefined) return skip("needs Jest from npm's registry");
   const dir = temporaryDir();
-  writeFileSync(join(dir, "jest.config.json"), pieceOf("testing.md", "**Tests with jsdom.**"));
+  writeFileSync(join(dir, "jest.config.json"), codeBlockAfter("testing.md", "**Tests with jsdom.**"));
   withPackages(dir, "quorate");
   for (const name of ["jest", "jest-fixed-jsdom"])
     symlinkSync(join(tools, "node_modules", name), join(dir, "node_modules", name));
@@ -111,7 +111,7 @@ it("Jest tests browser code with jsdom", PATIENT, async ({ skip }) => {
 it("hot-reloaded code reuses the open member", async () => {
   const dir = temporaryDir();
   withPackages(dir, "quorate");
-  writeFileSync(join(dir, "member.mjs"), pieceOf("embedding.md", "## In Next.js and other frameworks"));
+  writeFileSync(join(dir, "member.mjs"), codeBlockAfter("embedding.md", "## In Next.js and other frameworks"));
   const program = `import { Node } from "quorate";
     const [before, after] = [await import("./member.mjs?1"), await import("./member.mjs?2")];
     await (await before.openMember()).client().put("greeting", "hello");
@@ -132,7 +132,7 @@ it("the error for a bundled LevelDB, as in Next.js, names the setting to change"
   expect(await run(dir, "node", outfile)).toContain('in Next.js: set serverExternalPackages: ["quorate"]');
 });
 
-it("Angular does not wait for an idle client", PATIENT, async ({ skip }) => {
+it("Angular does not wait for an idle client", LONG_TIMEOUT, async ({ skip }) => {
   // From this release on, Node.js has the `WebSocket` of browsers.
   const [tools, newer] = [await installed("zone.js@0.16.3"), await nodeOf("24.24.0")];
   if (tools === undefined || newer === undefined) return skip("needs zone.js and Node.js 24 from npm's registry");

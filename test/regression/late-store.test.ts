@@ -7,12 +7,12 @@ import { type Client, ConfigWatcher, initializeOnce, putEphemeral, Session, with
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { outcome } from "../support/failure.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { Story } from "../support/story.ts";
+import { ScriptedCluster } from "../support/story.ts";
 
 const call = { timeoutMs: 20_000 };
 
 it("calls wait for the store until their timeout", async () => {
-  const story = await new Story(51, { nodes: 1 }).ready();
+  const story = await new ScriptedCluster(51, { nodes: 1 }).ready();
   const { world, cluster } = story;
   const open = async (name: string): Promise<Client> => {
     const client = await simulatedClient(world, name, cluster.names.map(SimulatedCluster.clientUrl));

@@ -23,9 +23,9 @@ it.skipIf(!canIsolate).each([
   ["ws://0.0.0.0:7400", ["fd00::1/64"], "ws://[fd00::1]:7400"],
 ])(
   "a member at %s on a machine with %s advertises a reachable address (needs unshare and ip)",
-  async (listen, addresses, told) => {
+  async (listen, addresses, advertised) => {
     const { stdout, stderr } = await run("told-address.ts", [listen], { setUp: network(addresses) }).ended;
-    expect(stdout, stderr).toBe(told);
+    expect(stdout, stderr).toBe(advertised);
   },
 );
 

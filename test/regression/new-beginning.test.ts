@@ -15,9 +15,9 @@ import {
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { failure } from "../support/failure.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { Story } from "../support/story.ts";
+import { ScriptedCluster } from "../support/story.ts";
 
-class Beginning extends Story {
+class RecreatedCluster extends ScriptedCluster {
   async client(name: string): Promise<Client> {
     const client = await simulatedClient(this.world, name, this.cluster.names.map(SimulatedCluster.clientUrl));
     onTestFinished(() => this.settle(client.close()));
@@ -25,7 +25,7 @@ class Beginning extends Story {
   }
 
   /** Wipes all data, and starts these members. */
-  async again(names: readonly string[] = this.cluster.names): Promise<void> {
+  async recreate(names: readonly string[] = this.cluster.names): Promise<void> {
     for (const name of this.cluster.names) this.cluster.kill(name, "process");
     for (const name of this.cluster.names) this.world.host(name).replaceDisk();
     for (const name of names) this.cluster.start(name);
@@ -34,7 +34,7 @@ class Beginning extends Story {
 }
 
 it("all followers of the old store get an error, and none receives changes of the new one", async () => {
-  const story = await new Beginning(41).ready();
+  const story = await new RecreatedCluster(41).ready();
   const { world } = story;
   const old = await story.client("old");
   const { header } = await story.settle(old.put("config/limit", "1"));
@@ -61,7 +61,7 @@ it("all followers of the old store get an error, and none receives changes of th
   const codes = Promise.all(Object.entries(ends).map(async ([who, end]) => [who, (await failure(end)).code]));
   codes.catch(() => {}); // Without the fix no error arrives, and the simulation ends the test.
 
-  await story.again();
+  await story.recreate();
   const young = await story.client("young");
   for (let i = 0; i < 2 * header.revision + 20; i++) await story.settle(young.put("config/limit", `${i}`));
   expect(Object.fromEntries(await world.settle(codes, 30_000))).toEqual({
@@ -80,13 +80,13 @@ it("all followers of the old store get an error, and none receives changes of th
 });
 
 it("a client notices even if one of its endpoints never responds again", async () => {
-  const story = await new Beginning(42).ready();
+  const story = await new RecreatedCluster(42).ready();
   const old = await story.client("old");
   await story.settle(old.put("a", "1"));
   const watch = old.watch("a");
   await story.settle(watch.opened());
   const end = failure(watch.next());
-  await story.again();
+  await story.recreate();
   story.cluster.kill("n3", "process");
   expect(await story.world.settle(end, 30_000)).toMatchObject({ code: "CLUSTER_MISMATCH" });
 });

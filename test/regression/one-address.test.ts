@@ -3,7 +3,7 @@ import { expect, it } from "vitest";
 import { type Client, type Node, observeElection, Session } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { openClient, openNode } from "../support/node.ts";
-import { Pipe } from "../support/pipe.ts";
+import { TcpProxy } from "../support/pipe.ts";
 import { services } from "../support/queue-services.ts";
 
 type Options = NonNullable<Parameters<typeof Node.open>[0]>;
@@ -16,7 +16,7 @@ async function open(options: Options): Promise<Node> {
 
 const portOf = (node: Node): number => Number(new URL(node.clientUrl!).port);
 
-async function clientAt({ port }: Pipe): Promise<Client> {
+async function clientAt({ port }: TcpProxy): Promise<Client> {
   return openClient({ endpoints: [`127.0.0.1:${port}`] });
 }
 
@@ -32,7 +32,7 @@ async function withLearner(): Promise<{ readonly voter: Node; readonly learner: 
 it("calls, watches and sessions move away from a learner", async () => {
   const { voter, learner } = await withLearner();
   // The first connections of each client lead to the learner.
-  const front = (): Promise<Pipe> => Pipe.open((connection) => portOf(connection < 3 ? learner : voter));
+  const front = (): Promise<TcpProxy> => TcpProxy.open((connection) => portOf(connection < 3 ? learner : voter));
   const writing = await clientAt(await front());
   await writing.put("a", "1");
   const reading = await clientAt(await front());
@@ -54,16 +54,16 @@ it("calls, watches and sessions move away from a learner", async () => {
 it("calls, watches and sessions move away from a partitioned voter", async () => {
   const ports = await freeBlock(3);
   const peers = [0, 1, 2].map((i) => ({ name: `n${i + 1}`, peerUrl: `ws://127.0.0.1:${ports + i}` }));
-  const pipes: Pipe[] = [];
+  const pipes: TcpProxy[] = [];
   /** All traffic between n1 and its peers goes through a proxy. */
   const detour = async (...to: number[]): Promise<Record<string, string>> => {
-    const around = await Promise.all(to.map((i) => Pipe.open(() => ports + i)));
+    const around = await Promise.all(to.map((i) => TcpProxy.open(() => ports + i)));
     pipes.push(...around);
     return Object.fromEntries(to.map((i, at) => [peers[i]!.peerUrl, `ws://127.0.0.1:${around[at]!.port}`]));
   };
   const ways = [await detour(1, 2), await detour(0), await detour(0)];
   const nodes = await Promise.all(peers.map(({ name }, i) => open({ name, peers, reroute: ways[i] })));
-  const front = await Pipe.open((connection) => portOf(nodes[connection % 3]!));
+  const front = await TcpProxy.open((connection) => portOf(nodes[connection % 3]!));
   const client = await clientAt(front);
   await client.put("a", "1");
   const watch = client.watch("a", { startRevision: 1 });

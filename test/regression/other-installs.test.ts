@@ -8,10 +8,10 @@ import { ROOT, run, withPackages } from "../support/packages.ts";
 import { installed, nodeOf } from "../support/registry.ts";
 
 const PROGRAM = join(ROOT, "test/e2e/package/program.mjs");
-const PATIENT = { timeout: 600_000 };
+const LONG_TIMEOUT = { timeout: 600_000 };
 
 // Packages stay in zip archives, and Yarn patches Node's file functions.
-it("works when installed by Yarn with its default settings", PATIENT, async ({ skip }) => {
+it("works when installed by Yarn with its default settings", LONG_TIMEOUT, async ({ skip }) => {
   const tools = await installed("@yarnpkg/cli-dist@4.18.1");
   if (tools === undefined) return skip("needs Yarn from npm's registry");
   const dir = temporaryDir();
@@ -40,7 +40,7 @@ it("works when installed by Yarn with its default settings", PATIENT, async ({ s
   expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
 });
 
-it("works in a single executable, with `level` beside it", PATIENT, async ({ skip }) => {
+it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async ({ skip }) => {
   const node = await nodeOf("26.15.1");
   if (node === undefined) return skip("needs Node.js 26 from npm's registry");
   const [source, dir] = [temporaryDir(), temporaryDir()];
@@ -59,7 +59,7 @@ it("works in a single executable, with `level` beside it", PATIENT, async ({ ski
   expect(await run(temporaryDir(), output)).toBe("watched built\ndata built\nrestored built\n");
 });
 
-it("works in an application that may read only its own files (`node --permission`)", PATIENT, async ({ skip }) => {
+it("works in an application that may read only its own files (`node --permission`)", LONG_TIMEOUT, async ({ skip }) => {
   const node = await nodeOf("26.15.1");
   if (node === undefined) return skip("needs Node.js 26 from npm's registry");
   const dir = temporaryDir();

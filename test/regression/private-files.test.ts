@@ -7,20 +7,20 @@ import { startCluster } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
 
 /** Everything at and below `path` that another user could read, list or change. */
-function open(path: string, from: string = path): string[] {
+function exposedPaths(path: string, from: string = path): string[] {
   const { mode } = lstatSync(path);
   const own = (mode & 0o077) === 0 ? [] : [`${relative(from, path) || "."} ${(mode & 0o777).toString(8)}`];
   const isDirectory = (mode & 0o040000) !== 0;
-  return own.concat(isDirectory ? readdirSync(path).flatMap((name) => open(join(path, name), from)) : []);
+  return own.concat(isDirectory ? readdirSync(path).flatMap((name) => exposedPaths(join(path, name), from)) : []);
 }
 
 it("a member's directory is private while it runs and afterwards", async () => {
   const dir = join(temporaryDir(), "deep", "data");
   const node = await Node.open({ dir });
   await node.client().put("a", "1");
-  expect(open(join(dir, ".."))).toEqual([]);
+  expect(exposedPaths(join(dir, ".."))).toEqual([]);
   await node.close();
-  expect(open(join(dir, ".."))).toEqual([]);
+  expect(exposedPaths(join(dir, ".."))).toEqual([]);
 });
 
 it("an existing directory's contents are made private when the member opens it", async () => {
@@ -31,7 +31,7 @@ it("an existing directory's contents are made private when the member opens it",
     chmodSync(path, lstatSync(path).isDirectory() ? 0o755 : 0o644);
   }
   await (await Node.open({ dir })).close();
-  expect(open(dir)).toEqual([]);
+  expect(exposedPaths(dir)).toEqual([]);
 });
 
 it("a shared top-level directory causes a warning and keeps its mode", async () => {
@@ -47,7 +47,7 @@ it("a shared top-level directory causes a warning and keeps its mode", async () 
     error: ignore,
   };
   await (await Node.open({ dir, log })).close();
-  expect(open(dir)).toEqual([". 755"]);
+  expect(exposedPaths(dir)).toEqual([". 755"]);
   expect(warnings).toEqual([expect.stringContaining("chmod 700")]);
 });
 
@@ -59,7 +59,7 @@ it("a snapshot and the directory restored from it are private", async () => {
   await node.client().put("a", "x".repeat(1_000_000));
   await saveSnapshot(node.client(), file);
   await restoreSnapshot({ file, dir: join(dir, "restored") });
-  expect(open(dir)).toEqual([]);
+  expect(exposedPaths(dir)).toEqual([]);
 });
 
 it("all files of `quorate cluster` are private, including those created later", async () => {
@@ -69,8 +69,8 @@ it("all files of `quorate cluster` are private, including those created later", 
   await using client = await connect({ endpoints: [endpoints] });
   // Enough for LevelDB to begin new files.
   for (let i = 0; i < 24; i++) await client.put(`k${i}`, "x".repeat(1_000_000));
-  expect(open(dir)).toEqual([]);
+  expect(exposedPaths(dir)).toEqual([]);
   launcher.kill("SIGTERM");
   await launcher.ended;
-  expect(open(dir)).toEqual([]);
+  expect(exposedPaths(dir)).toEqual([]);
 });

@@ -14,12 +14,12 @@ async function open(options: NodeOptions = {}): Promise<{ readonly port: number 
 }
 
 /** Sends a request as a proxy that preserves the Host header does. */
-function ask(port: number, path: string): Promise<string> {
+function getViaProxy(port: number, path: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    const asked = request({ port, path, host: "127.0.0.1", headers: { host: "db.example.org" } }, async (answer) => {
+    const asked = request({ port, path, host: "127.0.0.1", headers: { host: "db.example.org" } }, async (upstream) => {
       let body = "";
-      for await (const part of answer.setEncoding("utf8")) body += part;
-      resolve(`${answer.statusCode} ${body}`);
+      for await (const part of upstream.setEncoding("utf8")) body += part;
+      resolve(`${upstream.statusCode} ${body}`);
     });
     asked.on("error", reject).end();
   });
@@ -27,7 +27,7 @@ function ask(port: number, path: string): Promise<string> {
 
 it("a proxy that preserves the Host header reaches health, version, and the etcd API over HTTP/2", async () => {
   const { port } = await open();
-  for (const path of ["/health", "/version"]) expect(await ask(port, path)).toMatch(/^200 /);
+  for (const path of ["/health", "/version"]) expect(await getViaProxy(port, path)).toMatch(/^200 /);
   const session = connectHttp2(`http://127.0.0.1:${port}`);
   onTestFinished(() => session.destroy());
   const call = session.request({ ":method": "POST", ":path": "/v3/kv/range", ":authority": "db.example.org" });
@@ -40,20 +40,20 @@ it("a proxy that preserves the Host header reaches other paths only if the membe
   const ignore = (): void => {};
   const log = { debug: ignore, info: ignore, error: ignore, warn: (fields: unknown) => void warnings.push(fields) };
   const { port } = await open({ log });
-  expect(await ask(port, "/metrics")).toMatch(/^403 .*--advertise-client-urls/);
+  expect(await getViaProxy(port, "/metrics")).toMatch(/^403 .*--advertise-client-urls/);
   expect(warnings).toContainEqual(expect.objectContaining({ reason: expect.stringContaining("db.example.org") }));
   const other = await freeBlock(1);
   await open({ listenClientUrl: `ws://127.0.0.1:${other}`, advertiseClientUrl: "wss://db.example.org" });
-  expect(await ask(other, "/metrics")).toMatch(/^200 /);
+  expect(await getViaProxy(other, "/metrics")).toMatch(/^200 /);
 });
 
 /** A proxy that forwards only plain HTTP requests. */
 async function proxyTo(member: { readonly port: number }): Promise<Server> {
   // Without an upgrade listener, the server treats upgrades as plain requests.
   const proxy = createServer(({ method, url, headers: { upgrade: _, connection: __, ...headers } }, response) => {
-    const onward = request({ port: member.port, host: "127.0.0.1", method, path: url, headers }, (answer) => {
-      response.writeHead(answer.statusCode!, answer.headers);
-      answer.pipe(response);
+    const onward = request({ port: member.port, host: "127.0.0.1", method, path: url, headers }, (upstream) => {
+      response.writeHead(upstream.statusCode!, upstream.headers);
+      upstream.pipe(response);
     });
     onward.end();
   });

@@ -29,7 +29,7 @@ async function another(node: Node): Promise<Client> {
 }
 
 /** Waits until the queue has `count` keys, and returns them oldest first. */
-async function standing(client: Client, name: string, count: number): Promise<readonly string[]> {
+async function queueKeys(client: Client, name: string, count: number): Promise<readonly string[]> {
   for (;;) {
     const { kvs } = await client.get(`${name}/`, { prefix: true, sort: { by: "create", order: "ascend" } });
     if (kvs.length === count) return kvs.map((kv) => kv.keyText());
@@ -58,7 +58,7 @@ describe("an observer of an election", () => {
     const [a, b] = [await client.lease.grant(60), await client.lease.grant(60)];
     const { leader } = await services(client).campaign("e", "one", { lease: a.id });
     const next = services(client).campaign("e", "two", { lease: b.id });
-    await standing(client, "e", 2);
+    await queueKeys(client, "e", 2);
     await services(client).proclaim(leader, "one again");
     const told: string[] = [];
     const observing = (async () => {
@@ -79,7 +79,7 @@ describe("an observer of an election", () => {
     const [one, two] = [new Election(a, "e"), new Election(b, "e")];
     await one.campaign("one");
     const next = two.campaign("two");
-    await standing(client, "e", 2);
+    await queueKeys(client, "e", 2);
     const put = (election: Election, value: string) => op.put(election.key, value, { lease: election.session.lease });
     await client.txn().then(put(one, "one, dressed"), put(two, "two, dressed")).commit();
     const told: string[] = [];
@@ -168,7 +168,7 @@ describe("one caller does not release what another holds", () => {
     const holder = await services(client).lock("jobs", { lease: (await client.lease.grant(60)).id });
     const lease = (await client.lease.grant(60)).id;
     const waiting = services(client).lock("jobs", { lease });
-    const [, mine] = await standing(client, "jobs", 2);
+    const [, mine] = await queueKeys(client, "jobs", 2);
     const abort = new AbortController();
     const given = outcomeSoon(services(await another(node)).lock("jobs", { lease, signal: abort.signal }));
     // The second call rewrites the existing key.
@@ -183,19 +183,19 @@ describe("one caller does not release what another holds", () => {
 });
 
 describe("a waiter whose key was deleted", () => {
-  const ways: readonly (readonly [string, (session: Session) => Promise<unknown>])[] = [
+  const waiters: readonly (readonly [string, (session: Session) => Promise<unknown>])[] = [
     ["Mutex", (session) => new Mutex(session, "q").lock()],
     ["Election", (session) => new Election(session, "q").campaign("v")],
     ["the lock service", (session) => services(session.client).lock("q", { lease: session.lease })],
     ["the election service", (session) => services(session.client).campaign("q", "v", { lease: session.lease })],
   ];
 
-  test.each(ways)("%s: fails at once with a lost place, not a lost session", async (_, wait) => {
+  test.each(waiters)("%s: fails at once with a lost place, not a lost session", async (_, wait) => {
     const { client } = await open();
     await new Mutex(await Session.open(client), "q").lock();
     const session = await Session.open(client, { ttl: 60 });
     const waiting = outcomeSoon(wait(session));
-    const [, mine] = await standing(client, "q", 2);
+    const [, mine] = await queueKeys(client, "q", 2);
     await client.delete(mine!);
     expect(["LOCK_RELEASED", "ELECTION_NOT_LEADER"]).toContain(await waiting);
     session.assertHeld();
@@ -209,10 +209,10 @@ describe("a waiter whose key was deleted", () => {
     const done = initializeOnce(client, "setup", () => {
       runs += 1;
     });
-    const [, mine] = await standing(client, "setup", 2);
+    const [, mine] = await queueKeys(client, "setup", 2);
     await client.delete(mine!);
     const again = (async () => {
-      while ((await standing(client, "setup", 2))[1] === mine);
+      while ((await queueKeys(client, "setup", 2))[1] === mine);
     })();
     expect(await outcomeSoon(again)).toBe("done");
     await holder.unlock();

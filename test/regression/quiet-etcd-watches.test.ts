@@ -13,7 +13,7 @@ import type { ServerOptions } from "../../src/server/options.ts";
 import { unlimitedAccount } from "../../src/transport/memory-budget.ts";
 import { GrpcClient, type Json } from "../support/grpc-client.ts";
 import { openNode } from "../support/node.ts";
-import { Story } from "../support/story.ts";
+import { ScriptedCluster } from "../support/story.ts";
 
 /** Resumes as etcd's Go client does. */
 class EtcdWatch {
@@ -73,7 +73,7 @@ class EtcdWatch {
   }
 }
 
-class Cluster extends Story {
+class Cluster extends ScriptedCluster {
   static open(nodes: number, server: Partial<ServerOptions> = {}): Promise<Cluster> {
     return new Cluster(51, { nodes, server }).ready();
   }

@@ -98,8 +98,8 @@ describe("a missing client argument", () => {
   });
 
   it("a missing session is reported too", () => {
-    for (const Recipe of [Mutex, Election]) {
-      expect(() => new Recipe("jobs/nightly" as never, undefined as never)).toThrow("the session is missing");
+    for (const Primitive of [Mutex, Election]) {
+      expect(() => new Primitive("jobs/nightly" as never, undefined as never)).toThrow("the session is missing");
     }
   });
 

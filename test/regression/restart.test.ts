@@ -96,9 +96,9 @@ test("with two of three directories gone, the printed commands restore the remai
   const dir = await stoppedCluster();
   for (const name of ["n2", "n3"]) rmSync(join(dir, name), { recursive: true });
 
-  const refused = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
-  expect(refused).toMatchObject({ code: 1, stdout: "", stderr: expect.stringMatching(/not a quorum/) });
-  const commands = commandsIn(refused.stderr.slice(refused.stderr.indexOf("not a quorum")));
+  const rejected = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
+  expect(rejected).toMatchObject({ code: 1, stdout: "", stderr: expect.stringMatching(/not a quorum/) });
+  const commands = commandsIn(rejected.stderr.slice(rejected.stderr.indexOf("not a quorum")));
   expect(commands.map(([first, second]) => `${first} ${second}`)).toEqual([
     "snapshot save",
     "snapshot restore",
@@ -120,8 +120,8 @@ test("quorum loss is also reported if the last member with data was replaced ear
   await followAdvice(two, /n3 .*seen it with data/);
   await stop(two.launcher);
   for (const name of ["n1", "n2"]) rmSync(join(dir, name), { recursive: true });
-  const refused = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
-  expect(refused).toMatchObject({ code: 1, stderr: expect.stringMatching(/not a quorum[\s\S]*snapshot save/) });
+  const rejected = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
+  expect(rejected).toMatchObject({ code: 1, stderr: expect.stringMatching(/not a quorum[\s\S]*snapshot save/) });
 }, 120_000);
 
 test("a member that was added starts with what `member add` printed: the command, or etcd's variables as flags", async () => {
@@ -187,6 +187,6 @@ test("a member started with the wrong directory names that directory", async () 
   const other = join(temporaryDir(), "mistyped");
   const config = join(dir, "cluster.config.json");
   const addresses = ["--listen-client-urls", clientUrl, "--listen-peer-urls", peerUrl];
-  const refused = await quorate(["server", "--name", "n3", "--config", config, "--dir", other, ...addresses]);
-  expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(other) });
+  const rejected = await quorate(["server", "--name", "n3", "--config", config, "--dir", other, ...addresses]);
+  expect(rejected).toMatchObject({ code: 1, stderr: expect.stringContaining(other) });
 }, 60_000);

@@ -11,7 +11,7 @@ await client.put("greeting", "hello");
 await client.put("bytes", Uint8Array.of(0xff, 0x00, 0x12));
 
 /** One response of every kind. */
-async function answers(of: Client): Promise<Readonly<Record<string, unknown>>> {
+async function responses(of: Client): Promise<Readonly<Record<string, unknown>>> {
   const session = await Session.open(of);
   const mutex = new Mutex(session, "mutex");
   await mutex.lock();
@@ -61,9 +61,9 @@ describe.each(["in process", "over a socket"])("responses %s", (way) => {
   const of = (): Client => (way === "in process" ? client : remote);
 
   it("can all be serialized by JSON.stringify", async () => {
-    const failed = Object.entries(await answers(of())).flatMap(([name, answer]) => {
+    const failed = Object.entries(await responses(of())).flatMap(([name, response]) => {
       try {
-        JSON.stringify(answer);
+        JSON.stringify(response);
         return [];
       } catch (error) {
         return [`${name}: ${error}`];
@@ -88,7 +88,7 @@ describe.each(["in process", "over a socket"])("responses %s", (way) => {
   });
 
   it("show text in console.log, also within a txn and a watch", async () => {
-    const all = await answers(of());
+    const all = await responses(of());
     for (const name of ["get", "txn", "watch"]) {
       expect(inspect(all[name]), name).toContain("'greeting'");
       expect(inspect(all[name]), name).toContain("'hello'");

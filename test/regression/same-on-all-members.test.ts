@@ -4,14 +4,14 @@
  */
 import { describe, expect, test } from "vitest";
 import { type Client, type MemberId, memberId, op, type ResponseHeader } from "../../src/index.ts";
-import { bytes, expectSame, expectSameOrRefused, trio, untyped } from "../support/trio.ts";
+import { bytes, expectSame, expectSameOrRejected, sharedCluster, untyped } from "../support/trio.ts";
 
 const textOf = async (client: Client, key: string): Promise<string | undefined> =>
   (await client.get(key)).kvs[0]?.text();
 
 describe("mutating arguments has no effect", () => {
   test("a value changed right after the call", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const value = bytes("given");
     const written = members.leading.request({ kind: "put", key: bytes("value"), value });
     value.fill(0x78);
@@ -22,7 +22,7 @@ describe("mutating arguments has no effect", () => {
   });
 
   test("a key changed right after the call", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const key = bytes("key");
     const written = members.leading.request({ kind: "put", key, value: bytes("1") });
     key.fill(0x78);
@@ -32,7 +32,7 @@ describe("mutating arguments has no effect", () => {
   });
 
   test("operations of a transaction changed right after `commit`", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const put = op.put("txn", "given");
     const committed = members.leading.txn().then(put, op.delete("no such key")).commit();
     if (put.request.kind === "put") put.request.value.fill(0x78);
@@ -43,7 +43,7 @@ describe("mutating arguments has no effect", () => {
   });
 
   test("a list of operations that grows right after the call", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const success = [op.put("list/1", "1").request];
     const written = members.leading.request({ kind: "txn", compare: [], success, failure: [] });
     success.push(op.put("list/2", "2").request);
@@ -55,7 +55,7 @@ describe("mutating arguments has no effect", () => {
 
 describe("mutating results has no effect", () => {
   test("a mutated member list does not change which addresses are taken", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const [first, second] = members.nodes;
     const taken = second!.peerUrl!;
     for (const member of (await members.leading.members.list()).members) {
@@ -67,7 +67,7 @@ describe("mutating results has no effect", () => {
   });
 
   test("a mutated `node.members` does not change which addresses are taken", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const [first, second] = members.nodes;
     const taken = second!.peerUrl!;
     for (const node of members.nodes) {
@@ -80,11 +80,11 @@ describe("mutating results has no effect", () => {
   });
 
   test("a mutated alarm is disarmed as it was raised", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const member = memberId(7n);
     const raised = await members.leading.alarms.activate({ member, alarm: "nospace" });
-    for (const answer of [raised, await members.leading.alarms.list()]) {
-      for (const alarm of answer.alarms) Object.assign(alarm, { member: 8n as MemberId, alarm: "corrupt" });
+    for (const response of [raised, await members.leading.alarms.list()]) {
+      for (const alarm of response.alarms) Object.assign(alarm, { member: 8n as MemberId, alarm: "corrupt" });
     }
     const released = await members.leading.alarms.disarm({ member, alarm: "nospace" });
     expect(released.alarms).toEqual([{ member, alarm: "nospace" }]);
@@ -92,7 +92,7 @@ describe("mutating results has no effect", () => {
   });
 
   test("a mutated header affects no other response", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     const { leading } = members;
     await leading.put("header", "1");
     const edit = (header: ResponseHeader): void => void Object.assign(header, { clusterId: 1n, memberId: 2n });
@@ -111,12 +111,12 @@ describe("arguments of an untyped caller", () => {
   const put = (more: object) => ({ kind: "put", key: bytes("odd"), value: bytes("2"), ...more });
   const txn = (more: object) => ({ kind: "txn", compare: [], success: [], failure: [], ...more });
   /** An object whose getter returns a different value on each read. */
-  const fickle = (name: string, ...answers: unknown[]): object => {
+  const fickle = (name: string, ...values: unknown[]): object => {
     let asked = 0;
-    return Object.defineProperty({}, name, { enumerable: true, get: () => answers[asked++ % answers.length] });
+    return Object.defineProperty({}, name, { enumerable: true, get: () => values[asked++ % values.length] });
   };
-  const withGetter = (request: object, name: string, ...answers: unknown[]): object =>
-    Object.defineProperty({ ...request }, name, Object.getOwnPropertyDescriptor(fickle(name, ...answers), name)!);
+  const withGetter = (request: object, name: string, ...values: unknown[]): object =>
+    Object.defineProperty({ ...request }, name, Object.getOwnPropertyDescriptor(fickle(name, ...values), name)!);
   class Odd extends Uint8Array {
     override get length(): number {
       return 2.5;
@@ -177,10 +177,10 @@ describe("arguments of an untyped caller", () => {
     ["no request", (client) => client.request(untyped(undefined))],
   ];
 
-  test.each(CASES)("%s has the same effect on all members, or is rejected", (_, call) => expectSameOrRefused(call));
+  test.each(CASES)("%s has the same effect on all members, or is rejected", (_, call) => expectSameOrRejected(call));
 
   test("a value whose buffer was detached before the call is rejected", async () => {
-    const members = await trio();
+    const members = await sharedCluster();
     await members.leading.put("sent", "kept");
     const value = bytes("sent away");
     structuredClone(value, { transfer: [value.buffer as ArrayBuffer] });

@@ -101,8 +101,8 @@ describe("a value that is too large", () => {
     // etcd's clients compare the whole text.
     using etcd = new GrpcClient(endpoints);
     const put = { key: Buffer.from("a"), value: Buffer.alloc(1_600_000) };
-    const refused = etcd.call("/etcdserverpb.KV/Put", ["PutRequest", "PutResponse"], put);
-    await expect(refused).rejects.toMatchObject({ details: "etcdserver: request is too large" });
+    const rejected = etcd.call("/etcdserverpb.KV/Put", ["PutRequest", "PutResponse"], put);
+    await expect(rejected).rejects.toMatchObject({ details: "etcdserver: request is too large" });
     expect(node.members).toHaveLength(1);
   });
 });

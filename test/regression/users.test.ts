@@ -281,16 +281,16 @@ describe("etcd clients after their token has expired", () => {
     const token = await logIn(node);
     const names = ["LeaseKeepAliveRequest", "LeaseKeepAliveResponse"] as const;
     const renewals = grpc.stream("/etcdserverpb.Lease/LeaseKeepAlive", names, { token });
-    const answers = renewals[Symbol.asyncIterator]();
+    const responses = renewals[Symbol.asyncIterator]();
     renewals.write({ ID: String(lease) });
-    expect((await answers.next()).value).toMatchObject({ TTL: "60" });
+    expect((await responses.next()).value).toMatchObject({ TTL: "60" });
 
     const held = await acquireLock(root, "shop/job");
     const waiting = post(node, "lock/lock", { name: base64("shop/job") }, token);
     await expect.poll(async () => (await root.get("shop/job/", { prefix: true })).count).toBe(2);
     await untilOver(node);
     renewals.write({ ID: String(lease) });
-    expect((await answers.next()).value).toMatchObject({ TTL: "60" });
+    expect((await responses.next()).value).toMatchObject({ TTL: "60" });
     renewals.cancel();
     await held.release();
     expect((await waiting).status).toBe(200);
@@ -300,10 +300,10 @@ describe("etcd clients after their token has expired", () => {
     const node = await openNode();
     const create = { create_request: { key: base64("shop/1") } };
     const lines = createInterface(Readable.fromWeb((await post(node, "watch", create)).body as ReadableStream));
-    const answers = lines[Symbol.asyncIterator]();
-    expect(JSON.parse((await answers.next()).value as string)).toMatchObject({ result: { created: true } });
+    const responses = lines[Symbol.asyncIterator]();
+    expect(JSON.parse((await responses.next()).value as string)).toMatchObject({ result: { created: true } });
     await enableUsers(node.client());
-    const { error } = JSON.parse((await answers.next()).value as string) as { readonly error: object };
+    const { error } = JSON.parse((await responses.next()).value as string) as { readonly error: object };
     expect(error).toMatchObject({ grpc_code: 3, http_code: 400, message: "etcdserver: user name is empty" });
   });
 });

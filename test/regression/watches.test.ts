@@ -4,10 +4,10 @@ import type { Client, Watch } from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { openClient, openNode } from "../support/node.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { Story } from "../support/story.ts";
+import { ScriptedCluster } from "../support/story.ts";
 
 /** One member on virtual time, a client that watches, and another that writes. */
-class Scene extends Story {
+class Scene extends ScriptedCluster {
   watcher!: Client;
   writer!: Client;
 
@@ -28,7 +28,7 @@ class Scene extends Story {
   }
 
   /** Writes other keys, and compacts those changes. */
-  async forget(): Promise<void> {
+  async writeAndCompact(): Promise<void> {
     const { world, writer } = this;
     for (let i = 0; i < 20; i++) await world.settle(writer.put("busy", String(i)));
     await world.settle(writer.delete("busy"));
@@ -38,7 +38,7 @@ class Scene extends Story {
   }
 
   /** Partitions the watcher from all members and closes its connections while `meanwhile` runs. */
-  async away(meanwhile: () => Promise<void>): Promise<void> {
+  async whileDisconnected(meanwhile: () => Promise<void>): Promise<void> {
     const { cluster, world } = this;
     for (const name of cluster.names) {
       world.network.cut("watcher", name);
@@ -65,7 +65,7 @@ describe("a watch of a quiet key resumes after a reconnection, although the othe
   test("when the connection closes after the compaction", async () => {
     const scene = await Scene.open();
     const watch = await scene.opened(scene.watcher.watch("quiet"));
-    await scene.forget();
+    await scene.writeAndCompact();
     scene.world.network.crash("watcher");
     expect(await scene.next(watch)).toBe("news");
   });
@@ -73,7 +73,7 @@ describe("a watch of a quiet key resumes after a reconnection, although the othe
   test("when its member restarts", async () => {
     const scene = await Scene.open();
     const watch = await scene.opened(scene.watcher.watch("quiet"));
-    await scene.forget();
+    await scene.writeAndCompact();
     const [name] = scene.cluster.names;
     scene.cluster.kill(name!, "process");
     scene.cluster.start(name!);
@@ -84,7 +84,7 @@ describe("a watch of a quiet key resumes after a reconnection, although the othe
   test("on another member, when its own one dies", async () => {
     const scene = await Scene.open(3);
     const watch = await scene.opened(scene.watcher.watch("quiet"));
-    await scene.forget();
+    await scene.writeAndCompact();
     scene.cluster.kill(scene.cluster.leader!, "process");
     expect(await scene.world.until(() => scene.cluster.leader !== undefined, 60_000)).toBe(true);
     scene.world.network.crash("watcher");
@@ -96,7 +96,7 @@ describe("a watch of a quiet key resumes after a reconnection, although the othe
     const { revision } = await scene.world.settle(scene.writer.put("app/quiet/1", "old"));
     const options = { prefix: true, startRevision: revision + 1, noDelete: true };
     const watch = await scene.opened(scene.watcher.namespace("app/").watch("quiet/", options));
-    await scene.forget();
+    await scene.writeAndCompact();
     scene.world.network.crash("watcher");
     expect(await scene.next(watch, "app/quiet/2")).toBe("news");
   });
@@ -105,7 +105,7 @@ describe("a watch of a quiet key resumes after a reconnection, although the othe
     const scene = await Scene.open();
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     for (let round = 0; round < 2; round++) {
-      await scene.forget();
+      await scene.writeAndCompact();
       scene.world.network.crash("watcher");
       await scene.world.runFor(10_000);
     }
@@ -123,7 +123,7 @@ describe("a watch resumes although its whole disconnection is compacted, if its 
     const scene = await Scene.open();
     await scene.world.settle(scene.writer.put("quiet", "old"));
     const watch = await scene.opened(scene.watcher.watch(key, options));
-    for (let round = 0; round < 2; round++) await scene.away(() => scene.forget());
+    for (let round = 0; round < 2; round++) await scene.whileDisconnected(() => scene.writeAndCompact());
     expect(await scene.next(watch, key)).toBe("news");
   });
 
@@ -131,7 +131,7 @@ describe("a watch resumes although its whole disconnection is compacted, if its 
     const scene = await Scene.open();
     const { revision } = await scene.world.settle(scene.writer.put("quiet", "old"));
     const watch = await scene.opened(scene.watcher.watch("quiet", { startRevision: revision + 1 }));
-    await scene.away(() => scene.forget());
+    await scene.whileDisconnected(() => scene.writeAndCompact());
     expect(await scene.next(watch)).toBe("news");
   });
 
@@ -140,8 +140,8 @@ describe("a watch resumes although its whole disconnection is compacted, if its 
     await scene.world.settle(scene.writer.put("quiet", "old"));
     const watch = await scene.opened(scene.watcher.watch("quiet"));
     const [name] = scene.cluster.names;
-    await scene.away(async () => {
-      await scene.forget();
+    await scene.whileDisconnected(async () => {
+      await scene.writeAndCompact();
       scene.cluster.kill(name!, "process");
       scene.cluster.start(name!);
       expect(await scene.cluster.ready()).toBe(true);

@@ -219,7 +219,7 @@ function siblingImports(all: readonly Source[]): Map<string, Set<string>> {
 }
 
 /** Groups of files and folders that import each other, directly or not (Tarjan's strongly connected components). */
-function circles(all: readonly Source[]): string[][] {
+function cycles(all: readonly Source[]): string[][] {
   const imports = siblingImports(all);
   const found: string[][] = [];
   const seen = new Map<string, { readonly order: number; lowest: number; isOpen: boolean }>();
@@ -305,7 +305,7 @@ describe("architecture", () => {
 
   test("no folder, and no file of src, is part of an import cycle", () => {
     const matters = (entry: string): boolean => entry.endsWith("/") || entry.startsWith("src/");
-    expect(circles(everything).filter((circle) => circle.some(matters))).toEqual([]);
+    expect(cycles(everything).filter((circle) => circle.some(matters))).toEqual([]);
   });
 
   test("no function in the replica or the server exceeds 80 lines", () => {
@@ -367,9 +367,9 @@ describe("the checker itself", () => {
       importing("kv/c.ts", "./a.ts", "./d.ts"),
       importing("kv/d.ts"),
     ];
-    expect(circles(files)).toEqual([["src/kv/a.ts", "src/kv/b.ts", "src/kv/c.ts"]]);
+    expect(cycles(files)).toEqual([["src/kv/a.ts", "src/kv/b.ts", "src/kv/c.ts"]]);
     const folders = [importing("cli/a/one.ts", "../b/two.ts"), importing("cli/b/three.ts", "../a/four.ts")];
-    expect(circles(folders)).toEqual([["src/cli/a/", "src/cli/b/"]]);
+    expect(cycles(folders)).toEqual([["src/cli/a/", "src/cli/b/"]]);
   });
 
   test("counts the lines of methods, and of functions within functions", () => {

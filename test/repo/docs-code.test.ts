@@ -23,7 +23,7 @@ const PAGES = [
 /** The cluster address that the docs assume. */
 const RUNNING = "127.0.0.1:7400";
 
-function piecesOf(page: string): string[] {
+function codeBlocksOf(page: string): string[] {
   const pieces = [...readFileSync(page, "utf8").matchAll(/^```ts\n([\s\S]*?)^```$/gm)].map(([, code]) => code!);
   // Other tests run whole programs (test/e2e/examples.test.ts), and changes to the sources (test/repo/contributing.test.ts).
   return pieces.filter(
@@ -48,7 +48,7 @@ async function withFreePorts(code: string): Promise<string> {
 }
 
 describe.each(PAGES)("%s", (page) => {
-  test.each(piecesOf(page).map((code, i) => [i + 1, code.split("\n")[0], code] as const))(
+  test.each(codeBlocksOf(page).map((code, i) => [i + 1, code.split("\n")[0], code] as const))(
     "%i: %s",
     async (i, _, code) => {
       // Inside the project, so that packages resolve, and ignored by git.

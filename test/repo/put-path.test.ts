@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { SimulatedCluster } from "../../src/testing/cluster.ts";
 import type { WorldOptions } from "../../src/testing/world.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { Story } from "../support/story.ts";
+import { ScriptedCluster } from "../support/story.ts";
 
 const SOURCES = fileURLToPath(new URL("../../src", import.meta.url));
 const PUTS = 20;
@@ -19,7 +19,7 @@ interface Puts {
 }
 
 async function callsOfPuts(options: Partial<WorldOptions> = {}): Promise<Puts> {
-  const { cluster, world } = await new Story(1, {}, options).ready();
+  const { cluster, world } = await new ScriptedCluster(1, {}, options).ready();
   const endpoints = cluster.names.map((name) => SimulatedCluster.clientUrl(name));
   const client = await world.settle(simulatedClient(world, "client", endpoints, undefined, true, true));
   for (let i = 0; i < PUTS; i++) await world.settle(client.put("key", "value"));
@@ -49,12 +49,12 @@ async function callsOfPuts(options: Partial<WorldOptions> = {}): Promise<Puts> {
 /** Totals for all three members. This is the minimum if each member writes and acknowledges each put. */
 const PUT = { messages: 4, writes: 3, turns: 8 };
 /** Allowance for a clock tick or a ping. */
-const BESIDE = 0.5;
+const SLACK = 0.5;
 
 test("a single client's put costs two messages and two event loop iterations per follower, and one write per member", async () => {
   // As on one machine.
   const { callsOf } = await callsOfPuts({ latencyMs: [0.02, 0.05], syncMs: [0.4, 0.6] });
   expect(callsOf("storage/wal.ts append")).toBe(PUT.writes);
-  expect(callsOf("transport/peers.ts sendNumbered")).toBeLessThan(PUT.messages + BESIDE);
-  expect(callsOf("replica/driver.ts pump")).toBeLessThan(PUT.turns + BESIDE);
+  expect(callsOf("transport/peers.ts sendNumbered")).toBeLessThan(PUT.messages + SLACK);
+  expect(callsOf("replica/driver.ts pump")).toBeLessThan(PUT.turns + SLACK);
 });

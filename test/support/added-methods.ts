@@ -27,23 +27,23 @@ const ask = (path: string, body?: string): Promise<number | undefined> =>
     asked.end(body);
   });
 
-const answers: Record<string, unknown> = {};
+const responses: Record<string, unknown> = {};
 for (const [protocol, endpoint] of [
   ["quorate", node.clientUrl!],
   ["etcd", url],
 ] as const) {
   const client = await connect({ endpoints: endpoint, protocol });
   await client.put("a", protocol);
-  answers[protocol] = (await client.get("a")).kvs[0]?.text();
+  responses[protocol] = (await client.get("a")).kvs[0]?.text();
   await client.close();
 }
 for (const path of ["/health", "/version", "/metrics", "/readyz", "/readyz/constructor"])
-  answers[path] = await ask(path);
-answers.gateway = await ask("/v3/kv/range", '{"key":"YQ==","constructor":1,"__proto__":{"limit":"x"}}');
+  responses[path] = await ask(path);
+responses.gateway = await ask("/v3/kv/range", '{"key":"YQ==","constructor":1,"__proto__":{"limit":"x"}}');
 
 // The metrics that a scrape enables are updated at the next garbage collection.
 setFlagsFromString("--expose-gc");
 runInNewContext("gc")();
-answers["after a collection"] = await ask("/health");
+responses["after a collection"] = await ask("/health");
 await node.close();
-console.log(JSON.stringify(answers));
+console.log(JSON.stringify(responses));

@@ -23,14 +23,14 @@ export { STAMP };
 
 export const URL = "ws://server:7400";
 
-export function answer<R extends Result>(result: R): Response<R> {
+export function responseOf<R extends Result>(result: R): Response<R> {
   return { header: new Header(STAMP.clusterId, STAMP.memberId, revision(5), term(2)), result };
 }
 
-export const PUT_ANSWER = answer({ kind: "put", revision: revision(5) });
+export const PUT_ANSWER = responseOf({ kind: "put", revision: revision(5) });
 
 /** A request that waits for its response. */
-export interface Held {
+export interface PendingRequest {
   readonly request: Request;
   readonly call: CallOptions;
   resolve(response: Response): void;
@@ -48,7 +48,7 @@ export class Rig {
   readonly sentByServer: Uint8Array[] = [];
   readonly sentByClients: Uint8Array[] = [];
   /** The requests that reached the default handler, in order of arrival. */
-  readonly held: Held[] = [];
+  readonly held: PendingRequest[] = [];
   /** What the listener does when the member follows another leader. */
   announceLeader: () => void = () => expect.fail("the listener does not ask for news of the leader");
   readonly #server;

@@ -9,8 +9,8 @@ const WORKERS = 2;
 
 if (cluster.isPrimary) {
   const workers = Array.from({ length: WORKERS }, () => cluster.fork());
-  const answers = workers.map((worker) => new Promise((resolve) => worker.once("message", resolve)));
-  process.stdout.write(`${JSON.stringify(await Promise.all(answers))}\n`);
+  const results = workers.map((worker) => new Promise((resolve) => worker.once("message", resolve)));
+  process.stdout.write(`${JSON.stringify(await Promise.all(results))}\n`);
   cluster.disconnect();
 } else {
   const options = JSON.parse(process.argv[2]!) as NodeOptions;

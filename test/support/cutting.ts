@@ -8,9 +8,9 @@ export type CutMoment = "before sending" | "after sending" | "before receiving";
 
 /** Breaks the connection at the first moment for which `strikes` returns true. */
 export function cutting(connection: Connection, strikes: (moment: CutMoment) => boolean): Connection {
-  let isTruncated = false;
+  let isBroken = false;
   const cut = (): void => {
-    isTruncated = true;
+    isBroken = true;
     connection.close("cut by a fault");
   };
   const whole: Connection = {
@@ -21,7 +21,7 @@ export function cutting(connection: Connection, strikes: (moment: CutMoment) => 
       return connection.bufferedBytes;
     },
     send(frame) {
-      if (isTruncated) return;
+      if (isBroken) return;
       if (strikes("before sending")) {
         cut();
         return;
@@ -35,7 +35,7 @@ export function cutting(connection: Connection, strikes: (moment: CutMoment) => 
     onClose() {},
   };
   connection.onFrame = (frame) => {
-    if (isTruncated) return;
+    if (isBroken) return;
     if (strikes("before receiving")) cut();
     else whole.onFrame(frame);
   };

@@ -57,14 +57,14 @@ const python = (file: string, needs: string) => (): readonly string[] => {
  * These programs check responses, not speed. Without optimizations and debug information, the first build takes a third
  * less.
  */
-const SPARING = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"];
+const FAST_BUILD_FLAGS = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"];
 
 /** Builds a program of the folder `go`. Gives the binary. */
 export function buildGo(folder: string): string {
   const binary = join(CACHE, `go-${folder === "." ? "clientv3" : folder}`);
   mkdirSync(CACHE, { recursive: true });
   fetch("go", "-C", join(HERE, "go"), "mod", "download");
-  const args = ["-C", join(HERE, "go"), "-buildvcs=false", ...SPARING, "-o", binary, `./${folder}`];
+  const args = ["-C", join(HERE, "go"), "-buildvcs=false", ...FAST_BUILD_FLAGS, "-o", binary, `./${folder}`];
   // Go then needs no C compiler.
   run("env", "CGO_ENABLED=0", "go", "build", ...args);
   return binary;
@@ -80,7 +80,7 @@ function buildModule(name: "etcd" | "control-plane" | "h2spec", main: string = "
   fetch("go", "-C", sources, "mod", "download");
   // Several tests may build it at the same time, and start what the others have built.
   const own = `${binary}-${process.pid}`;
-  run("env", "CGO_ENABLED=0", "go", "build", "-C", sources, "-buildvcs=false", ...SPARING, "-o", own, main);
+  run("env", "CGO_ENABLED=0", "go", "build", "-C", sources, "-buildvcs=false", ...FAST_BUILD_FLAGS, "-o", own, main);
   renameSync(own, binary);
   copyFileSync(versions, done);
   return binary;
@@ -200,7 +200,7 @@ export function expectedFile({ name }: Program): string {
 export async function transcript(program: Program, binary: string, asRoot = false): Promise<string> {
   const [command = "", ...args] = program.prepare();
   await using cluster = await EtcdCluster.start(binary, program.members);
-  if (asRoot) await switchOn(cluster);
+  if (asRoot) await enableAuth(cluster);
   const child = spawn(command, args, {
     env: {
       ...process.env,
@@ -227,7 +227,7 @@ export async function transcript(program: Program, binary: string, asRoot = fals
 }
 
 /** Enables authentication with one user, `root`, whose password is its name. */
-export async function switchOn(cluster: EtcdCluster): Promise<void> {
+export async function enableAuth(cluster: EtcdCluster): Promise<void> {
   const users = new EtcdUsers(`http://${cluster.endpoints[0]}`);
   await users.add("root", "root");
   await users.enable("root");

@@ -12,7 +12,7 @@ import { type MemoryCall, requestIn } from "./memory-exchange.ts";
 const HEADERS = { "content-type": "application/grpc", te: "trailers" };
 const WATCH = "/etcdserverpb.Watch/Watch";
 
-interface Way {
+interface Transport {
   readonly clock: HostClock;
   /** Rejects if the member cannot be reached. */
   readonly open: (method: "GET" | "POST", path: string, headers: Headers) => Promise<MemoryCall>;
@@ -25,7 +25,7 @@ export async function simulatedCaller(
   clock: HostClock,
   url: string,
 ): Promise<HttpClient> {
-  const way: Way = {
+  const way: Transport = {
     clock,
     open: (method, path, headers) => requestIn(world, host, url, { method, path, headers }),
   };
@@ -35,12 +35,12 @@ export async function simulatedCaller(
 class SimulatedCaller implements HttpClient {
   readonly remote: string;
   onClose: (reason: string) => void = () => {};
-  readonly #way: Way;
+  readonly #way: Transport;
   readonly #connection: MemoryCall;
   readonly #calls = new Set<SimulatedCall>();
   #reason: string | undefined;
 
-  constructor(remote: string, way: Way, connection: MemoryCall) {
+  constructor(remote: string, way: Transport, connection: MemoryCall) {
     this.remote = remote;
     this.#way = way;
     this.#connection = connection;
@@ -97,7 +97,7 @@ class SimulatedCall implements HttpCall {
   #isPaused = false;
   #isOver = false;
 
-  constructor({ clock, open }: Way, path: string, headers: Headers, over: () => void) {
+  constructor({ clock, open }: Transport, path: string, headers: Headers, over: () => void) {
     this.#clock = clock;
     this.#over = over;
     open("POST", path, headers).then(

@@ -20,20 +20,28 @@ export class GrpcClient implements Disposable {
 
   /** `names` are the request and response message names. Rejects with grpc-js's `ServiceError`. */
   call(path: string, names: readonly [string, string], request: Json = {}, options: CallOptions = {}): Promise<Json> {
-    const [asked, answered] = names.map(oracle) as [ReturnType<typeof oracle>, ReturnType<typeof oracle>];
+    const [requestType, responseType] = names.map(oracle) as [ReturnType<typeof oracle>, ReturnType<typeof oracle>];
     return new Promise((resolve, reject) => {
-      const done = (error: ServiceError | null, answer?: Json): void => (error ? reject(error) : resolve(answer!));
-      const write = (value: Json): Buffer => Buffer.from(asked.encode(value));
-      this.#client.makeUnaryRequest<Json, Json>(path, write, answered.decode, request, new Metadata(), options, done);
+      const done = (error: ServiceError | null, response?: Json): void => (error ? reject(error) : resolve(response!));
+      const write = (value: Json): Buffer => Buffer.from(requestType.encode(value));
+      this.#client.makeUnaryRequest<Json, Json>(
+        path,
+        write,
+        responseType.decode,
+        request,
+        new Metadata(),
+        options,
+        done,
+      );
     });
   }
 
   stream(path: string, names: readonly [string, string], headers: Readonly<Record<string, string>> = {}): Stream {
-    const [asked, answered] = names.map(oracle) as [ReturnType<typeof oracle>, ReturnType<typeof oracle>];
+    const [requestType, responseType] = names.map(oracle) as [ReturnType<typeof oracle>, ReturnType<typeof oracle>];
     const metadata = new Metadata();
     for (const [name, value] of Object.entries(headers)) metadata.set(name, value);
-    const write = (value: Json): Buffer => Buffer.from(asked.encode(value));
-    const call = this.#client.makeBidiStreamRequest<Json, Json>(path, write, answered.decode, metadata);
+    const write = (value: Json): Buffer => Buffer.from(requestType.encode(value));
+    const call = this.#client.makeBidiStreamRequest<Json, Json>(path, write, responseType.decode, metadata);
     // The reader gets the error. Without this listener, a cancelled stream would be an uncaught error.
     call.on("error", () => {});
     return {

@@ -10,7 +10,7 @@ import { Server } from "../../src/server/server.ts";
 import type { Host } from "../../src/testing/index.ts";
 import { failure } from "./failure.ts";
 import { openNode } from "./node.ts";
-import { Story } from "./story.ts";
+import { ScriptedCluster } from "./story.ts";
 
 export { failure };
 
@@ -31,7 +31,7 @@ export async function member(): Promise<Member> {
 }
 
 /** Three members and clients on hosts of their own, on virtual time. */
-export class Stage extends Story {
+export class Stage extends ScriptedCluster {
   #clients = 0;
 
   static open(seed: number): Promise<Stage> {

@@ -78,7 +78,7 @@ class MemoryRecords implements RecordStore {
 const lengthOf = (kv: KeyValue): number => kv.key.length + kv.value.length;
 
 /** One change as a test compares it: `5 put a=x (was y)`. */
-export interface Told {
+export interface ExpectedEvent {
   readonly revision: number;
   readonly type: "put" | "delete";
   readonly key: string;
@@ -92,7 +92,7 @@ export type Write =
 
 export class MemorySource implements WatchSource {
   readonly store: Store;
-  readonly told: Told[];
+  readonly changes: ExpectedEvent[];
   readonly #records: MemoryRecords;
   readonly #live: Map<string, string>;
   readonly #compactor: Compactor;
@@ -108,7 +108,7 @@ export class MemorySource implements WatchSource {
       const key = keys.find(record.kv.key) || keys.add(record.kv.key);
       keys.append(key, record.main, record.sub, createRevision, version, lengthOf(record.kv));
     }
-    this.told = [...(from?.told ?? [])];
+    this.changes = [...(from?.changes ?? [])];
     this.#live = new Map(from === undefined ? [] : from.#live);
     this.store = new Store(
       this.#records,
@@ -130,7 +130,7 @@ export class MemorySource implements WatchSource {
 
   /** All of it in one revision, or none if nothing changes. */
   write(...writes: readonly Write[]): void {
-    const { store, told } = this;
+    const { store, changes: told } = this;
     const live = this.#live;
     /** The value that each changed key had before this revision. */
     const before = new Map<string, string | undefined>();
@@ -161,8 +161,8 @@ export class MemorySource implements WatchSource {
   }
 
   /** The events that a watcher of this range must receive from `start` on. */
-  expected(start: number, key: string, end: string | undefined): Told[] {
-    return this.told.filter((one) => one.revision >= start && isIn(one.key, key, end));
+  expected(start: number, key: string, end: string | undefined): ExpectedEvent[] {
+    return this.changes.filter((one) => one.revision >= start && isIn(one.key, key, end));
   }
 
   /** The same store, keys and records as they are, of a member that keeps no history. */

@@ -25,7 +25,7 @@ export function readSources(root: string): Sources {
 }
 
 /** Returns the files that the mutant changes. Throws if an edit no longer matches the sources. */
-export function plant(mutant: Mutation, sources: Sources): Sources {
+export function applyMutant(mutant: Mutation, sources: Sources): Sources {
   const changed = new Map<string, string>();
   for (const edit of mutant.edits) {
     const places = [...sources].flatMap(([file, source]) => {

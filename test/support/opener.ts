@@ -7,7 +7,7 @@ import { cpSync } from "node:fs";
 import { parentPort } from "node:worker_threads";
 import { Node, restoreSnapshot, StoreError } from "../../src/index.ts";
 
-export interface Order {
+export interface OpenerCommand {
   readonly open?: string;
   readonly times?: number;
   readonly restore?: string;
@@ -22,7 +22,7 @@ export interface Order {
 const LARGE = "x".repeat(500_000);
 const open: Node[] = [];
 
-async function carryOut({ open: dir, restore, file, put = 0, cwd, copy, to, close }: Order): Promise<void> {
+async function carryOut({ open: dir, restore, file, put = 0, cwd, copy, to, close }: OpenerCommand): Promise<void> {
   if (cwd !== undefined) process.chdir(cwd);
   if (copy !== undefined) cpSync(copy, to!, { recursive: true });
   for (let i = 0; i < put; i++) await open[0]!.client().put(`large/${i}`, LARGE);
@@ -31,7 +31,7 @@ async function carryOut({ open: dir, restore, file, put = 0, cwd, copy, to, clos
   else if (close) for (const node of open.splice(0)) await node.close();
 }
 
-async function answer(order: Order): Promise<void> {
+async function answer(order: OpenerCommand): Promise<void> {
   const codes = Array.from({ length: order.times ?? 1 }, () =>
     carryOut(order).then(
       () => "done",
@@ -43,4 +43,4 @@ async function answer(order: Order): Promise<void> {
   else parentPort.postMessage(all);
 }
 
-(parentPort ?? process).on("message", (order: Order) => void answer(order));
+(parentPort ?? process).on("message", (order: OpenerCommand) => void answer(order));

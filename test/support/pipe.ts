@@ -2,7 +2,7 @@
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { onTestFinished } from "vitest";
 
-export class Pipe {
+export class TcpProxy {
   readonly port: number;
   #connections = 0;
   readonly #server: Server;
@@ -30,10 +30,10 @@ export class Pipe {
     });
   }
 
-  static async open(choose: (connection: number) => number): Promise<Pipe> {
+  static async open(choose: (connection: number) => number): Promise<TcpProxy> {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-    const pipe = new Pipe(server, choose);
+    const pipe = new TcpProxy(server, choose);
     onTestFinished(() => pipe.close());
     return pipe;
   }

@@ -12,11 +12,11 @@ type Waiting = RequestOptions & { readonly lease?: LeaseId | undefined };
 /** `client` may be a namespace. */
 export function services(client: ClientView) {
   /** The longest timeout that a timer supports, because the wait for a lock may be long. */
-  const patient = ({ signal, timeoutMs = 2_000_000_000 }: Waiting): RequestOptions => ({ signal, timeoutMs });
+  const withLongTimeout = ({ signal, timeoutMs = 2_000_000_000 }: Waiting): RequestOptions => ({ signal, timeoutMs });
   return {
     async lock(name: Name, options: Waiting = {}) {
       const request = { kind: "lock", name: toBytes(name), lease: options.lease } as const;
-      const { header, result } = await client.request(request, patient(options));
+      const { header, result } = await client.request(request, withLongTimeout(options));
       return { header, key: result.key, token: result.token };
     },
     async unlock(key: Name) {
@@ -25,7 +25,7 @@ export function services(client: ClientView) {
     async campaign(name: Name, value: Name, options: Waiting = {}) {
       const { lease } = options;
       const request = { kind: "campaign", name: toBytes(name), value: toBytes(value), lease } as const;
-      const { header, result } = await client.request(request, patient(options));
+      const { header, result } = await client.request(request, withLongTimeout(options));
       return { header, leader: result.leader };
     },
     async proclaim(leader: LeaderKey | undefined, value: Name) {

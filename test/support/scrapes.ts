@@ -141,16 +141,16 @@ export interface Scenario {
 }
 
 /** Fake process metrics, because the real event loop and disk are those of the test. */
-class PlantedMetrics extends NodeMetrics {
-  readonly #planted: Partial<ProcessStats>;
+class FakeMetrics extends NodeMetrics {
+  readonly #stats: Partial<ProcessStats>;
 
-  constructor(planted: Partial<ProcessStats>) {
+  constructor(stats: Partial<ProcessStats>) {
     super();
-    this.#planted = { eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, ...planted };
+    this.#stats = { eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, ...stats };
   }
 
   override process(): ProcessStats {
-    return { ...super.process(), ...this.#planted };
+    return { ...super.process(), ...this.#stats };
   }
 }
 
@@ -175,7 +175,7 @@ export class Cluster {
         bootstrap: { kind: "static", clusterToken: "alerts", members } as const,
         ...server,
       };
-      const metrics = new PlantedMetrics({ clientCertificateExpiresAt, ...process });
+      const metrics = new FakeMetrics({ clientCertificateExpiresAt, ...process });
       this.servers.set(
         name,
         await Server.open({ ...this.world.host(name).boot(log), applierPacing: turns }, options, metrics),
@@ -190,7 +190,7 @@ export class Cluster {
   }
 
   /** Sends a request through n1, which no scenario kills. Only the metrics show its outcome. */
-  ask(request: Request, timeoutMs = 5_000): void {
+  send(request: Request, timeoutMs = 5_000): void {
     this.servers
       .get("n1")
       ?.handle(request, { timeoutMs })
@@ -198,7 +198,7 @@ export class Cluster {
   }
 
   /** Sends a request as an etcd client does. */
-  askAsEtcd(path: string, body: object): void {
+  sendAsEtcd(path: string, body: object): void {
     requestIn(this.world, "client", "ws://n1:7400", { method: "POST", path: `/v3/${path}`, headers: {} }).then(
       (call) => {
         call.write(encodeUtf8(JSON.stringify(body)));
@@ -216,7 +216,7 @@ export class Cluster {
   }
 
   put(key: string, bytes = 10): void {
-    this.ask({ kind: "put", key: encodeUtf8(key), value: new Uint8Array(bytes) });
+    this.send({ kind: "put", key: encodeUtf8(key), value: new Uint8Array(bytes) });
   }
 
   kill(name: string): void {
@@ -226,7 +226,7 @@ export class Cluster {
   }
 
   /** The health issues as a member sees them. No scenario kills n1. */
-  async findings(name: string = "n1"): Promise<readonly HealthIssue[]> {
+  async healthIssues(name: string = "n1"): Promise<readonly HealthIssue[]> {
     const asked = this.servers.get(name)!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
     return asked.then(({ result }) => checkHealth(decodeMemberStats(result as StatsResult)));
   }
@@ -247,17 +247,17 @@ export class Cluster {
 export async function watched(scenario: Scenario, scrapes: Scrapes = new Scrapes()): Promise<Scrapes> {
   const cluster = new Cluster(scenario.world);
   await cluster.open(scenario);
-  cluster.ask({ kind: "leaseGrant", id: LEASE, ttl: 60 });
+  cluster.send({ kind: "leaseGrant", id: LEASE, ttl: 60 });
   const seconds = 60 * (scenario.minutes ?? 14);
   for (let second = 0; second < seconds; second += STEP_S) {
     if (second === 120) scenario.cause?.(cluster);
     if (second >= 120) scenario.load?.(cluster, second);
     cluster.put(`k${second % 100}`);
-    if (second % 20 === 0) cluster.ask({ kind: "leaseKeepAlive", id: LEASE });
+    if (second % 20 === 0) cluster.send({ kind: "leaseKeepAlive", id: LEASE });
     await cluster.world.runFor(1_000 * STEP_S);
     if (second % SCRAPE_S !== 0) continue;
     scrapes.add(await cluster.pages());
-    void cluster.findings().then((found) => {
+    void cluster.healthIssues().then((found) => {
       for (const { id } of found) scrapes.found.add(id);
     });
   }

@@ -9,7 +9,7 @@ import type { Service } from "../../src/server/service.ts";
 export const STAMP = { clusterId: clusterId(0xc1n), memberId: memberId(0xa1n) };
 
 /** An empty watch response. */
-export const NO_NEWS = {
+export const EMPTY_WATCH_RESPONSE = {
   ...{ watchId: 0, created: false, canceled: false, compactRevision: 0 },
   ...{ cancelReason: "", fragment: false, events: [] },
 };

@@ -248,7 +248,7 @@ export function show(result: Result): object {
 }
 
 /** The response, or the error code of the rejection. Other errors are rethrown. */
-export function answer(ask: () => Result): object {
+export function resultOrCode(ask: () => Result): object {
   try {
     return show(ask());
   } catch (error) {

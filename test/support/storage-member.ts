@@ -33,7 +33,7 @@ export function applyEntry(store: Store, { index, data }: Entry): void {
   if (index % 10 === 0) store.write(CONF_KEY, encodeUtf8(`configuration ${index}`));
 }
 
-const keeper = (records: Records): Store => ({
+const storeOf = (records: Records): Store => ({
   write: (key, value) => void records.set(toHex(key), value),
   delete: (key) => void records.delete(toHex(key)),
   writeRevision: (main, sub, record) => void records.set(toHex(revisionKey(main, sub)), payloadIn(record)!.slice()),
@@ -51,7 +51,7 @@ export function recordsAfter(last: number): Records {
   const known = expected.get(last);
   if (known !== undefined) return known;
   const records: Records = new Map(seed.map(([key, value]) => [toHex(key), value]));
-  for (let index = 1; index <= last; index++) applyEntry(keeper(records), entry(index, 1, textOf(index)));
+  for (let index = 1; index <= last; index++) applyEntry(storeOf(records), entry(index, 1, textOf(index)));
   expected.set(last, records);
   return records;
 }
@@ -103,7 +103,7 @@ export async function survey(dir: DataDir): Promise<{ readonly last: number; rea
     last += 1;
     // Not `expect`: it takes longer than reading the entry, and there are hundreds of thousands of entries.
     if (one.index !== last) expect.fail(`entry ${one.index} of the log stands where ${last} belongs`);
-    if (one.index > dir.state.appliedIndex) applyEntry(keeper(records), one);
+    if (one.index > dir.state.appliedIndex) applyEntry(storeOf(records), one);
   }
   return { last, records };
 }
@@ -135,7 +135,7 @@ export function expectRecords(found: Records, last: number): void {
 }
 
 /** The disk as one process run sees it: once the process is dead, it starts no more operations. */
-export function ofOneLife(disk: MemoryDisk): { readonly disk: MemoryDisk; readonly end: () => void } {
+export function forOneProcess(disk: MemoryDisk): { readonly disk: MemoryDisk; readonly end: () => void } {
   let isOver = false;
   const get = (_: MemoryDisk, name: string | symbol): unknown => {
     const found: unknown = Reflect.get(disk, name);
@@ -167,7 +167,7 @@ export function crashAt(
   life: (disk: MemoryDisk) => Promise<unknown>,
 ): Promise<boolean> {
   let left = step;
-  const own = ofOneLife(disk);
+  const own = forOneProcess(disk);
   return new Promise((resolve, reject) => {
     disk.onStep = () => {
       if (--left !== 0) return;

@@ -4,7 +4,7 @@ import { type ClusterOptions, SimulatedCluster, SimulatedWorld, type WorldOption
 /**
  * A simulated cluster that a test scripts step by step. It closes with the test, and no member may have failed by then.
  */
-export class Story {
+export class ScriptedCluster {
   readonly world: SimulatedWorld;
   readonly cluster: SimulatedCluster;
 

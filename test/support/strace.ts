@@ -39,7 +39,7 @@ function* calls(trace: string): Generator<Call> {
 
 export interface Durability {
   /** The responses seen. */
-  readonly answers: number;
+  readonly responses: number;
   /** The responses sent before enough members had fsynced their record. */
   readonly early: readonly string[];
 }
@@ -53,7 +53,7 @@ export function checkDurability(trace: string, needed: number): Durability {
   const written = new Map<string, Set<number>>();
   const syncing = new Map<string, ReadonlySet<number>>();
   const synced = new Map<number, Set<string>>();
-  const answered = new Set<number>();
+  const responded = new Set<number>();
   const early: string[] = [];
   let newest = 0;
   for (const { at, thread, name, text, result } of calls(trace)) {
@@ -80,15 +80,15 @@ export function checkDurability(trace: string, needed: number): Durability {
       // If a newer put was already in flight, this is the response to the newer one.
       for (const marker of markers) {
         const put = marker + 1;
-        if (put > newest || answered.has(put)) continue;
-        answered.add(put);
+        if (put > newest || responded.has(put)) continue;
+        responded.add(put);
         const count = synced.get(put)?.size ?? 0;
         if (count < needed)
           early.push(`put ${put} was answered with its record synced by ${count} of ${needed} members`);
       }
     }
   }
-  return { answers: answered.size, early };
+  return { responses: responded.size, early };
 }
 
 export const TRACED_CALLS = "write,writev,pwrite64,sendto,sendmsg,fdatasync,fsync";

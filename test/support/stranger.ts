@@ -100,23 +100,23 @@ const PAGES = [
 /** Streams that the member keeps open end after this time without a message. */
 const QUIET_MS = 200;
 
-export interface StrangerOptions {
+export interface UntrustedClientOptions {
   /** Where the member listens for clients. */
   readonly url: string;
   readonly random: Random;
   /** Default: none. */
   readonly token?: string | undefined;
   /** Gets everything that the member sends. */
-  readonly heard: (bytes: Uint8Array, what: string) => void;
+  readonly onReceived: (bytes: Uint8Array, what: string) => void;
 }
 
-export class Stranger implements Disposable {
-  readonly #o: StrangerOptions;
+export class UntrustedClient implements Disposable {
+  readonly #o: UntrustedClientOptions;
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 });
   #socket: Socket | undefined;
   #session: ClientHttp2Session | undefined;
 
-  constructor(options: StrangerOptions) {
+  constructor(options: UntrustedClientOptions) {
     this.#o = options;
   }
 
@@ -128,7 +128,7 @@ export class Stranger implements Disposable {
     let sent = 0;
     const attempt = async (bytes: Uint8Array, ask: (bytes: Uint8Array) => Promise<void>): Promise<void> => {
       await ask(bytes);
-      for (let i = 0; i < malformed; i++) await ask(spoilt(bytes, this.#o.random));
+      for (let i = 0; i < malformed; i++) await ask(corrupted(bytes, this.#o.random));
       sent += 1 + malformed;
     };
     for (const request of REQUESTS) {
@@ -157,7 +157,7 @@ export class Stranger implements Disposable {
   }
 
   #overGrpc(path: string, body: Uint8Array): Promise<void> {
-    const { url, token, heard } = this.#o;
+    const { url, token, onReceived: heard } = this.#o;
     if (this.#session === undefined || this.#session.closed || this.#session.destroyed) {
       this.#session = connectHttp2(httpUrl(url)).on("error", () => {});
     }
@@ -172,7 +172,7 @@ export class Stranger implements Disposable {
   }
 
   #overHttp(method: string, path: string, body?: Uint8Array): Promise<void> {
-    const { url, token, heard } = this.#o;
+    const { url, token, onReceived: heard } = this.#o;
     return new Promise((resolve) => {
       const headers = token === undefined ? {} : { authorization: token };
       const call = askHttp1(`${httpUrl(url)}${path}`, { method, headers, agent: this.#agent }, (answer) => {
@@ -196,23 +196,23 @@ export class Stranger implements Disposable {
 class Socket {
   readonly #connection: Connection;
   #call = 0;
-  #answered: () => void = () => {};
+  #onResponse: () => void = () => {};
   isOpen = true;
 
-  private constructor(connection: Connection, { token, heard }: StrangerOptions) {
+  private constructor(connection: Connection, { token, onReceived: heard }: UntrustedClientOptions) {
     this.#connection = connection;
     connection.onFrame = (frame) => {
       heard(frame, "over a WebSocket");
       decodeFrame(frame, (message) => {
         const [type] = message;
-        const isAnswer = type === FROM_SERVER.answer || type === FROM_SERVER.error;
-        if (type === FROM_SERVER.pong || (isAnswer && viewOf(message).getUint32(1) === this.#call)) this.#answered();
+        const isAnswer = type === FROM_SERVER.response || type === FROM_SERVER.error;
+        if (type === FROM_SERVER.pong || (isAnswer && viewOf(message).getUint32(1) === this.#call)) this.#onResponse();
       });
     };
     connection.onClose = (reason) => {
       heard(encodeUtf8(reason), "over a WebSocket");
       this.isOpen = false;
-      this.#answered();
+      this.#onResponse();
     };
     const first = new FrameWriter(256);
     first.plain(FROM_CLIENT.hello, encodeClientHello());
@@ -220,7 +220,7 @@ class Socket {
     connection.send(first.finish());
   }
 
-  static async open(options: StrangerOptions): Promise<Socket> {
+  static async open(options: UntrustedClientOptions): Promise<Socket> {
     const dialling = { maxFrameBytes: 1 << 30, timeoutMs: 10_000 };
     return new Socket(await new WebSocketNetwork().dial(options.url, dialling), options);
   }
@@ -236,7 +236,7 @@ class Socket {
       frame.plain(FROM_CLIENT.ping);
     } else frame.call(this.#call, 2_000, false, undefined, body);
     return new Promise((resolve) => {
-      this.#answered = resolve;
+      this.#onResponse = resolve;
       this.#connection.send(frame.finish());
     });
   }
@@ -247,7 +247,7 @@ class Socket {
 }
 
 /** Corrupts the bytes: one byte changed, truncated, extended, or replaced entirely. */
-function spoilt(bytes: Uint8Array, { next, bytes: drawn }: Random): Uint8Array {
+function corrupted(bytes: Uint8Array, { next, bytes: drawn }: Random): Uint8Array {
   const at = Math.floor(next() * bytes.length);
   const how = next();
   if (how < 0.5) return bytes.map((byte, i) => (i === at ? Math.floor(next() * 256) : byte));

@@ -10,7 +10,7 @@ export interface State {
   readonly hashKv: number;
 }
 
-export class Trio implements AsyncDisposable {
+export class EmbeddedCluster implements AsyncDisposable {
   readonly nodes: readonly Node[];
   /** An in-process client of the leader. */
   readonly leading: Client;
@@ -23,7 +23,7 @@ export class Trio implements AsyncDisposable {
     this.following = nodes.find((node) => node !== leader)!.client();
   }
 
-  static async open(): Promise<Trio> {
+  static async open(): Promise<EmbeddedCluster> {
     const port = await freeBlock(3);
     const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
     const nodes = await Promise.all(peers.map(({ name }) => Node.open({ name, peers })));
@@ -34,7 +34,7 @@ export class Trio implements AsyncDisposable {
       leader = nodes.find((node) => node.leader === node.id);
       await new Promise((resolve) => setImmediate(resolve));
     }
-    return new Trio(nodes, leader);
+    return new EmbeddedCluster(nodes, leader);
   }
 
   /** Each member's state, once all have applied the same entries. Rejects if one has stopped. */
@@ -60,10 +60,10 @@ export class Trio implements AsyncDisposable {
 }
 
 /** All cases share one cluster until one fails. The next case then gets a new one. */
-let shared: Trio | undefined;
+let shared: EmbeddedCluster | undefined;
 
-export async function trio(): Promise<Trio> {
-  const members = (shared ??= await Trio.open());
+export async function sharedCluster(): Promise<EmbeddedCluster> {
+  const members = (shared ??= await EmbeddedCluster.open());
   onTestFailed(async () => {
     shared = undefined;
     await members[Symbol.asyncDispose]();
@@ -71,7 +71,7 @@ export async function trio(): Promise<Trio> {
   return members;
 }
 
-export async function expectSame(members: Trio): Promise<void> {
+export async function expectSame(members: EmbeddedCluster): Promise<void> {
   const states = await members.states().catch((error: unknown) => [String(error)]);
   expect(states).toEqual([states[0], states[0], states[0]]);
 }
@@ -82,8 +82,8 @@ afterAll(() => shared?.[Symbol.asyncDispose]());
  * Makes the call on the leader and on a follower. It must have the same effect on all members, or be rejected before it
  * is proposed.
  */
-export async function expectSameOrRefused(call: (client: Client) => Promise<unknown>): Promise<void> {
-  const members = await trio();
+export async function expectSameOrRejected(call: (client: Client) => Promise<unknown>): Promise<void> {
+  const members = await sharedCluster();
   await members.leading.put("odd", "1");
   for (const client of [members.leading, members.following]) {
     // An invalid txn operation throws synchronously, before there is a promise.

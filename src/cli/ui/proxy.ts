@@ -50,7 +50,7 @@ export async function serveUi(options: UiProxyOptions): Promise<Listener> {
   const here = { members: () => [], userName: () => undefined, log: silent };
   const isEtcd = await isEtcdCluster(endpoints, tls, dialTimeoutMs);
   const user = login?.username;
-  const uiEndpoint = new UiEndpoint(here, { ui: "edit", listenClientUrl: url, loadUi: loadUi, isEtcd, user });
+  const uiEndpoint = new UiEndpoint(here, { ui: "edit", listenClientUrl: url, loadUi, isEtcd, user });
   const onRequest = (exchange: HttpExchange): void => {
     if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "the web UI is at /ui/\n"));
   };

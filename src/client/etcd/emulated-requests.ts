@@ -111,10 +111,10 @@ async function count(
 }
 
 export async function emulateLeaseDetails(request: LeasesRequest, send: SendRequest): Promise<Response<LeasesResult>> {
-  const { by = "id", startAfter: after, limit = 0 } = request;
+  const { by = "id", startAfter, limit = 0 } = request;
   const maxEntries = limit <= 0 ? CHILD_ENTRIES_MAX : Math.min(limit, CHILD_ENTRIES_MAX);
   const { header, result } = await send({ kind: "leaseList" });
-  const ids = result.leases.filter((id) => after === undefined || id > after).sort(compareIds);
+  const ids = result.leases.filter((id) => startAfter === undefined || id > startAfter).sort(compareIds);
   const details: LeaseDetails[] = [];
   // To find the leases that expire first, we need the TTLs of all leases.
   const wanted = by === "expiry" ? ids : ids.slice(0, maxEntries);

@@ -27,15 +27,15 @@ export function ownCommand(): OwnCommand {
 
 /** Rewrites `command`, which begins with `quorate`, so that it runs from any directory. */
 export function runnableAnywhere(command: string): string {
-  const { word, directory: folder } = ownCommand();
-  if (folder === undefined) return command;
-  const isStart = command === "quorate cluster" && isClone(folder);
+  const { word, directory } = ownCommand();
+  if (directory === undefined) return command;
+  const isStart = command === "quorate cluster" && isClone(directory);
   const typed = isStart ? "npm start" : command.replace(/^quorate\b/, word);
-  if (!isWindows) return `cd ${quoted(folder)} && ${typed}`;
+  if (!isWindows) return `cd ${quoted(directory)} && ${typed}`;
   // Windows PowerShell has no `&&`, and `cd` in cmd.exe stays on its drive. So the command itself names the directory.
   return typed
-    .replace(/^node quorate\b/, () => `node ${quoted(join(folder, "quorate"))}`)
-    .replace(/^(npm|npx|yarn)\b/, (tool) => `${tool} ${tool === "yarn" ? "--cwd" : "--prefix"} ${quoted(folder)}`);
+    .replace(/^node quorate\b/, () => `node ${quoted(join(directory, "quorate"))}`)
+    .replace(/^(npm|npx|yarn)\b/, (tool) => `${tool} ${tool === "yarn" ? "--cwd" : "--prefix"} ${quoted(directory)}`);
 }
 
 /** Quotes a word for a shell. On Windows, only double quotes work in cmd.exe, PowerShell and Git Bash alike. */

@@ -44,7 +44,7 @@ const revisionHeader = boxed(3, "revision", revision);
 const emptyHeader = boxed<Revision>(3, "revision", { ...revision, isAbsent: () => true });
 
 const SCALARS: Readonly<Record<string, ProtobufField<never>>> = {
-  ...{ bytes, text, url, boolean, int64: integer, uint64: count, uint32: uint32, id: member, lease },
+  ...{ bytes, text, url, boolean, int64: integer, uint64: count, uint32, id: member, lease },
   ...{ leaseStatus: boxed<LeaseId>(1, "ID", lease), header: revisionHeader, noHeader: emptyHeader },
 } as unknown as Readonly<Record<string, ProtobufField<never>>>;
 
@@ -83,8 +83,8 @@ function fieldFor({ form, isOptional }: Field<never>): ProtobufField<never> {
   let field: ProtobufField<never>;
   if (typeof form === "string") field = SCALARS[form]!;
   else if ("words" in form) {
-    const { words, errorCode: refusal } = form;
-    field = oneOf(words, refusal && (() => new StoreError(refusal))) as ProtobufField<never>;
+    const { words, errorCode } = form;
+    field = oneOf(words, errorCode && (() => new StoreError(errorCode))) as ProtobufField<never>;
   } else if ("listOf" in form) field = listOf(fieldFor(form.listOf)) as ProtobufField<never>;
   else if ("choice" in form) return optionalNested(operation(form.choice, form.kinds));
   else {

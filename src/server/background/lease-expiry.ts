@@ -252,7 +252,7 @@ export class LeaseExpirer implements ReplicaObserver {
    * requested order.
    */
   async #details(
-    { by, startAfter: after, limit = 0, user = ANONYMOUS }: LeasesRequest,
+    { by, startAfter, limit = 0, user = ANONYMOUS }: LeasesRequest,
     deadline: number,
   ): Promise<LeasesResult> {
     const { clock, replica } = this.#o;
@@ -276,7 +276,7 @@ export class LeaseExpirer implements ReplicaObserver {
         await this.#withDeadline(new Promise<void>((resolve) => clock.defer(resolve)), deadline);
         if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
       }
-      if (by !== "expiry" && after !== undefined && lease.id <= after) continue;
+      if (by !== "expiry" && startAfter !== undefined && lease.id <= startAfter) continue;
       if (!access.maySeeLease(user, lease)) continue;
       // This starts the timer of a lease that has none yet.
       this.#expiry.timeToLive(lease, clock.now());

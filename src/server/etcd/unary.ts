@@ -22,7 +22,7 @@ import type { Service } from "../service.ts";
 import type { Caller, ChunkedResponse, GrpcHandler, Unary } from "./handlers.ts";
 
 /** Requests that could keep running long after their caller has cancelled. */
-function isLong(request: Request): boolean {
+function isLongRunning(request: Request): boolean {
   return (
     ruleOf(request, "waits") ||
     (request.kind === "range" && request.rangeEnd !== undefined) ||
@@ -50,7 +50,7 @@ function inChunks({ header, result }: Response): ChunkedResponse | undefined {
 function unaryHandler(service: Service, method: Method<Request, Response>): Unary<Request, Response> {
   return {
     method,
-    isLongRunning: isLong,
+    isLongRunning,
     handleNow: (request, { identity }) =>
       request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
     async handle(request, { timeoutMs, identity, remote }, signal) {

@@ -434,11 +434,11 @@ class SocketSession {
     const version = decodeClientHello(message, 1);
     this.#connection.trust?.();
     this.#updateAuthentication();
-    const { bootstrapped: begun } = this.#service;
-    if (begun === undefined) this.#sendHello(version);
+    const { bootstrapped } = this.#service;
+    if (bootstrapped === undefined) this.#sendHello(version);
     else {
       this.#isEarly = true;
-      void begun.then(() => {
+      void bootstrapped.then(() => {
         if (!this.#closed && !this.#isHandshakeDone) this.#sendHello(version);
       });
     }
@@ -644,7 +644,7 @@ class SocketSession {
     }
     if (bytes.length > REQUEST_OVERHEAD && isRead(response.result) && !this.#account.hasCapacity(bytes.length)) {
       this.#fail(call, new StoreError("TOO_MANY_REQUESTS"));
-    } else this.#send(FROM_SERVER.answer, call, bytes);
+    } else this.#send(FROM_SERVER.response, call, bytes);
   }
 
   #fail(call: number, error: unknown): void {

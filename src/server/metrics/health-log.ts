@@ -61,7 +61,7 @@ export class HealthLog {
       return;
     }
     const found = checkHealth(members);
-    const now = new Map(found.map((finding) => [`${finding.id} ${finding.text}`, finding]));
+    const now = new Map(found.map((issue) => [`${issue.id} ${issue.text}`, issue]));
     for (const [key, { id, text, action, command, on }] of now) {
       if (!this.#logged.has(key)) log.warn({ check: id, action, command, on }, text);
     }

@@ -110,8 +110,8 @@ const SAMPLED: Table<keyof Sample> = {
   ),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the WAL on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
-  writeP99Us: statOnly(({ recentP99: lately }) => lately.write * 1e6),
-  fsyncP99Us: statOnly(({ recentP99: lately }) => lately.fsync * 1e6),
+  writeP99Us: statOnly(({ recentP99 }) => recentP99.write * 1e6),
+  fsyncP99Us: statOnly(({ recentP99 }) => recentP99.fsync * 1e6),
   eventLoopDelayP99Us: gauge(
     "quorate_event_loop_delay_p99_seconds",
     "event loop delay in the last ten seconds, p99",
@@ -171,7 +171,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     "limit of quorate_index_memory_bytes, 0 if none",
     ({ quota }) => quota.indexQuotaBytes,
   ),
-  stalledPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls: silences }) => silences > 2).length),
+  stalledPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls }) => stalls > 2).length),
   isLeaderless: statOnly(({ isLeaderless }) => Number(isLeaderless())),
   noSpaceAlarm: statOnly(({ quota }) => Number(quota.isFull)),
   maxFds: statOnly(({ process }) => process.maxFds),
@@ -284,7 +284,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   counter(
     "quorate_auth_failures_total",
     "authentication failures: wrong user name or password",
-    ({ authenticator: logins }) => logins.failed,
+    ({ authenticator }) => authenticator.failed,
   ),
   counter("quorate_snapshots_sent_total", "snapshots delivered to followers", "snapshotsSent"),
   counter("quorate_snapshots_installed_total", "snapshots installed", ({ status }) => status.snapshotsInstalled),

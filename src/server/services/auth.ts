@@ -32,7 +32,7 @@ export interface UsersOptions {
 }
 
 export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest["kind"]> {
-  const { replica, responder: answers, authenticator: logins, passwords, random } = options;
+  const { replica, responder, authenticator, passwords, random } = options;
   const change = (command: UsersCommand, call: Call): Promise<Response> => proposeChange(options, command, call);
   const users = async ({ deadline }: Call): Promise<Replica["machine"]["users"]> => {
     await replica.linearizable(deadline);
@@ -41,12 +41,14 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
   return {
     authStatus: async (_, { user, deadline }) => {
       const isUnauthenticated = user === ANONYMOUS && replica.machine.users.isEnabled;
-      await (isUnauthenticated ? logins.linearizableForUnauthenticated(deadline) : replica.linearizable(deadline));
+      await (isUnauthenticated
+        ? authenticator.linearizableForUnauthenticated(deadline)
+        : replica.linearizable(deadline));
       const { isEnabled, revision } = replica.machine.users;
-      return answers.respond({ kind: "authStatus", enabled: isEnabled, authRevision: revision });
+      return responder.respond({ kind: "authStatus", enabled: isEnabled, authRevision: revision });
     },
     authenticate: async ({ name, password }, { deadline, remote }) =>
-      answers.respond({ kind: "authenticate", token: await logins.login(name, password, deadline, remote) }),
+      responder.respond({ kind: "authenticate", token: await authenticator.login(name, password, deadline, remote) }),
     authEnable: (_, call) => change({ kind: "authEnable", signingKey: random.bytes(32) }, call),
     authDisable: (_, call) => change({ kind: "authDisable" }, call),
 
@@ -58,9 +60,9 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
     userGet: async ({ name }, call) => {
       const user = (await users(call)).user(name);
       if (user === undefined) throw new StoreError("USER_NOT_FOUND");
-      return answers.respond({ kind: "userGet", roles: user.roles });
+      return responder.respond({ kind: "userGet", roles: user.roles });
     },
-    userList: async (_, call) => answers.respond({ kind: "userList", users: (await users(call)).userNames() }),
+    userList: async (_, call) => responder.respond({ kind: "userList", users: (await users(call)).userNames() }),
     userDelete: ({ name }, call) => change({ kind: "userDelete", name }, call),
     userChangePassword: async ({ name, password, hashedPassword = "" }, call) => {
       const hash = password === "" ? decodeHash(hashedPassword) : await hashPassword(passwords, password);
@@ -79,9 +81,9 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
     roleGet: async ({ name }, call) => {
       const role = (await users(call)).role(name);
       if (role === undefined) throw new StoreError("ROLE_NOT_FOUND");
-      return answers.respond({ kind: "roleGet", permissions: name === ROOT ? EVERYTHING : role.permissions });
+      return responder.respond({ kind: "roleGet", permissions: name === ROOT ? EVERYTHING : role.permissions });
     },
-    roleList: async (_, call) => answers.respond({ kind: "roleList", roles: (await users(call)).roleNames() }),
+    roleList: async (_, call) => responder.respond({ kind: "roleList", roles: (await users(call)).roleNames() }),
     roleDelete: ({ name }, call) => change({ kind: "roleDelete", name }, call),
     roleGrantPermission: async ({ name, permission }, call) => {
       const checked = checkPermission(permission);
@@ -97,12 +99,12 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
 const EVERYTHING: readonly Permission[] = [{ type: "readwrite", key: Uint8Array.of(), rangeEnd: Uint8Array.of(0) }];
 
 async function proposeChange(
-  { replica, responder: answers, log }: UsersOptions,
+  { replica, responder, log }: UsersOptions,
   command: UsersCommand,
   call: Call,
 ): Promise<Response> {
   const by = replica.machine.users.userByNumber(call.user)?.name;
-  const response = await answers.write(command, call);
+  const response = await responder.write(command, call);
   const { kind: change, ...rest } = command;
   const { name, role } = rest as { readonly name?: string; readonly role?: string };
   log.info({ change, name, role, by }, "users changed");

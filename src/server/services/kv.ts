@@ -26,7 +26,7 @@ export interface KvOptions {
 
 export function kvHandlers({
   replica,
-  responder: answers,
+  responder,
   clock,
   maxTxnOps,
   maxTxnKeys,
@@ -36,32 +36,32 @@ export function kvHandlers({
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await replica.linearizable(call.deadline);
     const one = replica.machine.rangeOne(request);
-    if (one !== undefined) return answers.respond(one);
+    if (one !== undefined) return responder.respond(one);
     const startedAt = clock.now();
     let isRead = false;
     try {
-      const read = await answers.inSlices(replica.machine.startRange(request), call);
+      const read = await responder.inSlices(replica.machine.startRange(request), call);
       isRead = true;
-      return answers.respond(read);
+      return responder.respond(read);
     } finally {
       metrics.range((clock.now() - startedAt) / 1_000, isRead);
     }
   }
   async function readTxn(request: TxnRequest, call: Call): Promise<Response> {
     if (!isSerializableTxn(request)) await replica.linearizable(call.deadline);
-    return answers.respond(await answers.inSlices(replica.machine.startTxnRead(request), call));
+    return responder.respond(await responder.inSlices(replica.machine.startTxnRead(request), call));
   }
   return {
     range: (request, call) => {
       checkRange(request);
       if (request.serializable || !isOneKey(request)) return range(request, call);
       // This is the most frequent request, and an async function would cost more than the read itself.
-      return replica.linearizable(call.deadline).then(() => answers.respond(replica.machine.rangeOne(request)!));
+      return replica.linearizable(call.deadline).then(() => responder.respond(replica.machine.rangeOne(request)!));
     },
     children: async (request, call) => {
       checkChildren(request);
       if (!request.serializable) await replica.linearizable(call.deadline);
-      return answers.respond(await answers.inSlices(replica.machine.startLevel(request, call.user), call));
+      return responder.respond(await responder.inSlices(replica.machine.startChildren(request, call.user), call));
     },
     put: (request) => {
       checkPut(request);
@@ -73,7 +73,7 @@ export function kvHandlers({
       return mayExceed(request, maxTxnKeys) ? { ...request, maxKeys: maxTxnKeys } : request;
     },
     compact: async (request, call) => {
-      const response = await answers.write(request, call);
+      const response = await responder.write(request, call);
       const dropped = replica.compacted();
       if (request.physical && !(await waitUntil(dropped, call.callerDeadline, clock))) {
         throw new StoreError("STOPPED", { outcome: "applied" });
@@ -84,7 +84,7 @@ export function kvHandlers({
     register: async (_, { deadline, signal, user }) => {
       // An id has 53 bits, so that it is a safe integer.
       const id = Number(randomId(random) >> 11n);
-      return answers.write({ kind: "clientRegister", id }, { deadline, signal, user });
+      return responder.write({ kind: "clientRegister", id }, { deadline, signal, user });
     },
   };
 }

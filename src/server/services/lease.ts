@@ -15,15 +15,15 @@ export interface LeaseOptions {
 
 export function leaseHandlers({
   replica,
-  responder: answers,
+  responder,
   leases,
 }: LeaseOptions): Pick<
   Handlers,
   "leaseGrant" | "leaseRevoke" | "leaseKeepAlive" | "leaseTimeToLive" | "leaseList" | "leases"
 > {
   return {
-    leaseGrant: async (request, call) => answers.write(leases.grantCommand(request), call),
-    leaseRevoke: async ({ id, ifEmpty }, call) => answers.write({ kind: "leaseRevoke", id, ifEmpty }, call),
+    leaseGrant: async (request, call) => responder.write(leases.grantCommand(request), call),
+    leaseRevoke: async ({ id, ifEmpty }, call) => responder.write({ kind: "leaseRevoke", id, ifEmpty }, call),
     leaseKeepAlive: async (request, { deadline, user }) => {
       if (replica.machine.users.isEnabled && replica.soft.role !== "leader") {
         // The leader does not know the caller, so this member checks the permissions. After this read, it knows all
@@ -34,7 +34,7 @@ export function leaseHandlers({
       }
       // etcd's header has the revision before the renewal.
       const { revision } = replica.machine;
-      return answers.respond(await leases.keepAlive(request, deadline), revision);
+      return responder.respond(await leases.keepAlive(request, deadline), revision);
     },
     leaseTimeToLive: async (request, call) => {
       const result = await leases.handle(request, call.deadline);
@@ -42,22 +42,22 @@ export function leaseHandlers({
       if (!replica.machine.access.mayReadKeys(call.user, result.keys)) throw new StoreError("PERMISSION_DENIED");
       const budget = { left: 0 };
       const sorting = sortInSlices([...result.keys], compareBytes, budget);
-      const keys = await answers.inSlices({ step: (steps) => runSlice(sorting, budget, steps), close() {} }, call);
-      return answers.respond({ ...result, keys });
+      const keys = await responder.inSlices({ step: (steps) => runSlice(sorting, budget, steps), close() {} }, call);
+      return responder.respond({ ...result, keys });
     },
     leases: async (request, { deadline, user }) => {
       if (request.by === "expiry" && request.startAfter !== undefined) {
         throw malformedRequest("`startAfter` requires ordering by id");
       }
       // Only this member knows the caller, and only the leader knows the remaining TTLs.
-      return answers.respond(await leases.handle({ ...request, user }, deadline));
+      return responder.respond(await leases.handle({ ...request, user }, deadline));
     },
     leaseList: async ({ onlyReadable }, { user }) => {
       const { access, lessor } = replica.machine;
       const leases = lessor.list();
       // etcd's clients get all leases, or an error.
       const isSeen = (id: LeaseId): boolean => access.maySeeLease(user, lessor.lookup(id)!);
-      return answers.respond({ kind: "leaseList", leases: onlyReadable === true ? leases.filter(isSeen) : leases });
+      return responder.respond({ kind: "leaseList", leases: onlyReadable === true ? leases.filter(isSeen) : leases });
     },
   };
 }

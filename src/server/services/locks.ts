@@ -132,16 +132,16 @@ export class Queues implements ReplicaObserver {
    */
   observe(name: Uint8Array, outlet: WatchSender, user: Identity): Pick<ServedWatch, "resume" | "close"> {
     const isFull = this.#isFull;
-    const wait = this.#newContext(this.#waiting, {});
+    const context = this.#newContext(this.#waiting, {});
     // Do not throw: the request may have been queued on the stream, where no caller would catch the error.
-    if (isFull) wait.end(new StoreError("TOO_MANY_REQUESTS"));
+    if (isFull) context.end(new StoreError("TOO_MANY_REQUESTS"));
     let resumed = (): void => {};
     const sendLeaders = async (): Promise<void> => {
-      using _ = wait;
+      using _ = context;
       const prefix = prefixOf(name, "election");
       let sent: KeyValue | undefined;
       for (;;) {
-        await wait.until(
+        await context.until(
           new Promise<void>((resolve) => {
             resumed = () => {
               if (outlet.writable) resolve();
@@ -149,7 +149,7 @@ export class Queues implements ReplicaObserver {
             resumed();
           }),
         );
-        const { header, result } = await wait.retry((call) => this.#call(first(prefix), this.#attempt(user, call)));
+        const { header, result } = await context.retry((call) => this.#call(first(prefix), this.#attempt(user, call)));
         const [kv] = result.kvs;
         if (kv !== undefined && isNewLeader(sent, kv)) {
           outlet.send(leaderUpdate(header, kv));
@@ -157,13 +157,13 @@ export class Queues implements ReplicaObserver {
         }
         // Read the leader again after any change to its key. If there is no leader, wait for any change in the queue.
         const watched = kv === undefined ? queueOf(prefix) : { key: kv.key };
-        await this.#waitForChange([{ ...watched, from: header.revision + 1 }], wait, user);
+        await this.#waitForChange([{ ...watched, from: header.revision + 1 }], context, user);
       }
     };
     sendLeaders().catch((error) =>
       outlet.ended(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })),
     );
-    return { resume: () => resumed(), close: () => wait.end(new StoreError("CANCELLED")) };
+    return { resume: () => resumed(), close: () => context.end(new StoreError("CANCELLED")) };
   }
 
   /** Detects that the request of a call in `#unconfirmed` was applied late. */
@@ -179,13 +179,13 @@ export class Queues implements ReplicaObserver {
 
   /** Cancels all waiting calls. They can still delete their keys. */
   end(error: StoreError): void {
-    for (const wait of [...this.#waiting]) wait.end(error);
+    for (const context of [...this.#waiting]) context.end(error);
   }
 
   /** Call this when no more writes are possible. */
   stop(): void {
     this.#isStopped = true;
-    for (const wait of [...this.#waiting, ...this.#detached]) wait.end(stopped());
+    for (const context of [...this.#waiting, ...this.#detached]) context.end(stopped());
   }
 
   /** Enters the queue, and waits for the lock or the leadership. */
@@ -198,14 +198,14 @@ export class Queues implements ReplicaObserver {
     prefixOf(name, kind);
     const { user } = options;
     if (this.#isFull) throw new StoreError("TOO_MANY_REQUESTS");
-    using wait = this.#newContext(this.#waiting, options);
+    using context = this.#newContext(this.#waiting, options);
     const queueKey = queueKeyOf(name, kind, givenLease === NO_LEASE ? await this.#grant(user) : givenLease);
     // Limit the time until the call's key is in the queue: if this member cannot serve the call, another member may.
-    const enterTimer = this.#o.clock.after(this.#retryTimeoutMs, () => wait.end(new StoreError("TIMEOUT")));
+    const enterTimer = this.#o.clock.after(this.#retryTimeoutMs, () => context.end(new StoreError("TIMEOUT")));
     const created: { token: Revision | undefined } = { token: undefined };
     try {
       const acquisition = await this.#waiters.take(queueKey, value, {
-        context: wait,
+        context,
         hasCreated: (token) => token === created.token,
         detached: (cleanupOptions = {}) => this.#newContext(this.#detached, cleanupOptions),
         send: async (request, call) => {
@@ -221,7 +221,7 @@ export class Queues implements ReplicaObserver {
           }
         },
         sendCleanup: (request, call) => this.#call(request, this.#attempt(SYSTEM_USER, call)),
-        deletion: (awaited) => this.#waitForChange(awaited, wait, user, true),
+        deletion: (awaited) => this.#waitForChange(awaited, context, user, true),
         entered: () => enterTimer.cancel(),
         revoke: givenLease === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
       });
@@ -255,7 +255,7 @@ export class Queues implements ReplicaObserver {
    */
   #waitForChange(
     awaited: readonly (AwaitedKey & { readonly rangeEnd?: Uint8Array | undefined })[],
-    wait: CallContext,
+    context: CallContext,
     user: Identity,
     onlyDeletions: boolean = false,
   ): Promise<Uint8Array | undefined> {
@@ -282,7 +282,7 @@ export class Queues implements ReplicaObserver {
         });
       }
     });
-    return wait.until(change).finally(() => stream?.close());
+    return context.until(change).finally(() => stream?.close());
   }
 
   get #isFull(): boolean {
@@ -301,9 +301,13 @@ export class Queues implements ReplicaObserver {
       this.onApplied = undefined;
     }
     const retryTimeoutMs = among === this.#waiting ? this.#retryTimeoutMs : undefined;
-    const wait = new TrackedContext(among, { clock, isRetryable, backoffMs: () => RETRY_MS, retryTimeoutMs }, options);
-    if (this.#isStopped) wait.end(stopped());
-    return wait;
+    const context = new TrackedContext(
+      among,
+      { clock, isRetryable, backoffMs: () => RETRY_MS, retryTimeoutMs },
+      options,
+    );
+    if (this.#isStopped) context.end(stopped());
+    return context;
   }
 
   #attempt(user: Identity, call?: { readonly signal: AbortSignal }): QueueCallOptions {

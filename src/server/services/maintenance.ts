@@ -23,26 +23,26 @@ export interface MaintenanceOptions {
 export function maintenanceHandlers({
   clock,
   replica,
-  responder: answers,
+  responder,
   snapshots,
   memberStatus,
   stats,
 }: MaintenanceOptions): Pick<Handlers, "alarm" | "hashKv" | "snapshot" | "status" | "stats"> {
   return {
-    alarm: async (request, call) => alarm(replica, answers, request, call),
+    alarm: async (request, call) => alarm(replica, responder, request, call),
     hashKv: async (request, call) => {
-      return answers.respond(await hashKv(replica, answers, request.revision ?? 0, call));
+      return responder.respond(await hashKv(replica, responder, request.revision ?? 0, call));
     },
-    snapshot: async (request, { signal }) => answers.respond(await snapshots.handle(request, signal)),
+    snapshot: async (request, { signal }) => responder.respond(await snapshots.handle(request, signal)),
     status: async () => {
       // Respond in a later iteration. Otherwise an embedding application that polls in a loop would block the event
       // loop.
       await new Promise<void>((resolve) => clock.defer(resolve));
-      return answers.respond(memberStatus.statusResult());
+      return responder.respond(memberStatus.statusResult());
     },
     stats: async (request) => {
       await new Promise<void>((resolve) => clock.defer(resolve));
-      return answers.respondWithoutRevision(request.own === true ? stats.own(request) : await stats.all(request));
+      return responder.respondWithoutRevision(request.own === true ? stats.own(request) : await stats.all(request));
     },
   };
 }

@@ -36,27 +36,27 @@ export class MemberService {
     Handlers,
     "memberList" | "memberAdd" | "memberRemove" | "memberUpdate" | "memberPromote" | "moveLeader"
   > {
-    const { replica, responder: answers } = this.#o;
+    const { replica, responder } = this.#o;
     return {
       memberList: async ({ linearizable }, { deadline }) => {
         if (linearizable) await replica.linearizable(deadline);
         const { machine, peerClusterId } = replica;
-        return answers.respondWithoutRevision({ kind: "members", members: machine.members(), peerClusterId });
+        return responder.respondWithoutRevision({ kind: "members", members: machine.members(), peerClusterId });
       },
-      memberAdd: async (request, call) => answers.respondWithoutRevision(await this.#add(request, call)),
-      memberRemove: async ({ id }, call) => answers.respondWithoutRevision(await this.#remove(id, call)),
+      memberAdd: async (request, call) => responder.respondWithoutRevision(await this.#add(request, call)),
+      memberRemove: async ({ id }, call) => responder.respondWithoutRevision(await this.#remove(id, call)),
       memberUpdate: async ({ id, peerUrls }, { deadline, user }) => {
         // etcd looks up the member before it validates the URLs.
         await replica.linearizable(deadline);
         requireMember(replica.machine.members(), id);
         const command = { kind: "memberUpdate", id, peerUrls } as const;
         const steps = [{ action: "updateNode", id }] as const;
-        return answers.respondWithoutRevision(await replica.changeMembers(command, steps, deadline, user));
+        return responder.respondWithoutRevision(await replica.changeMembers(command, steps, deadline, user));
       },
-      memberPromote: async (request, call) => answers.respondWithoutRevision(await this.#promote(request, call)),
+      memberPromote: async (request, call) => responder.respondWithoutRevision(await this.#promote(request, call)),
       moveLeader: async ({ target }, { deadline }) => {
         await this.#moveLeader(target, deadline);
-        return answers.respondWithoutRevision({ kind: "moveLeader" });
+        return responder.respondWithoutRevision({ kind: "moveLeader" });
       },
     };
   }

@@ -550,12 +550,12 @@ export class WatchHub {
     const lastRevision = sub > 0 ? next : last?.kv.modRevision;
     const headerRevision =
       cursor.headerRevision ?? (isLive && lastRevision !== undefined ? lastRevision : this.#source.store.revision);
-    const hasBegun = cursor.headerRevision !== undefined;
+    const hasStarted = cursor.headerRevision !== undefined;
     cursor.next = next;
     cursor.sub = sub;
     cursor.headerRevision = sub > 0 ? headerRevision : undefined;
     // If fragments of a revision were sent, the last one must follow, even if a compaction has removed its events.
-    if (last !== undefined || hasBegun) {
+    if (last !== undefined || hasStarted) {
       cursor.hadEvents = true;
       if (sub === 0 && last !== undefined) cursor.sentRevision = last.kv.modRevision;
       if (sub > 0) cursor.stream.send(cursor.id, headerRevision, { events, fragment: true });

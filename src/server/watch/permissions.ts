@@ -56,12 +56,12 @@ export class WatchPermissions {
       create();
       return;
     }
-    const { replica, authenticator: logins, clock, requestTimeoutMs } = this.#o;
+    const { replica, authenticator, clock, requestTimeoutMs } = this.#o;
     const deadline = clock.now() + requestTimeoutMs;
     this.#waiting = [];
-    (logins.isAuthenticated(this.#identity)
+    (authenticator.isAuthenticated(this.#identity)
       ? replica.linearizable(deadline)
-      : logins.linearizableForUnauthenticated(deadline)
+      : authenticator.linearizableForUnauthenticated(deadline)
     )
       // The read may be rejected immediately. Without yielding, the queued requests of all streams would run in one
       // event loop iteration.

@@ -66,9 +66,9 @@ export function checkFencing(contention: Contention): Readonly<Record<string, Ve
   };
 }
 
-function checkNoStaleWrites({ committed: landed }: Contention): Verdict {
+function checkNoStaleWrites({ committed }: Contention): Verdict {
   let newest: CommittedWrite | undefined;
-  for (const effect of landed) {
+  for (const effect of committed) {
     if (newest !== undefined && effect.fencingToken < newest.fencingToken) {
       return violation(
         `write ${effect.id} with token ${effect.fencingToken} committed at revision ${effect.revision}, after ${newest.id} with token ${newest.fencingToken}`,
@@ -79,17 +79,17 @@ function checkNoStaleWrites({ committed: landed }: Contention): Verdict {
   return OK;
 }
 
-function checkResponses({ writes: effects, committed: landed }: Contention): Verdict {
+function checkResponses({ writes, committed }: Contention): Verdict {
   const times = new Map<string, number>();
-  for (const { id } of landed) times.set(id, (times.get(id) ?? 0) + 1);
-  const known = new Map(effects.map((effect) => [effect.id, effect]));
-  for (const { id, fencingToken: token, revision } of landed) {
+  for (const { id } of committed) times.set(id, (times.get(id) ?? 0) + 1);
+  const known = new Map(writes.map((effect) => [effect.id, effect]));
+  for (const { id, fencingToken, revision } of committed) {
     const effect = known.get(id);
     if (effect === undefined) return violation(`revision ${revision} holds write ${id}, which no client sent`);
-    if (effect.fencingToken !== token)
-      return violation(`write ${id} with token ${effect.fencingToken} committed with token ${token}`);
+    if (effect.fencingToken !== fencingToken)
+      return violation(`write ${id} with token ${effect.fencingToken} committed with token ${fencingToken}`);
   }
-  for (const { id, outcome } of effects) {
+  for (const { id, outcome } of writes) {
     const count = times.get(id) ?? 0;
     if (count > 1) return violation(`write ${id} committed ${count} times`);
     if (outcome === "committed" && count === 0) return violation(`write ${id} was acknowledged, but did not commit`);
@@ -156,6 +156,6 @@ function inOrder(tenures: readonly Tenure[]): readonly Tenure[] {
   return [...tenures].sort((a, b) => a.from - b.from || a.fencingToken - b.fencingToken);
 }
 
-function describe({ holder, fencingToken: token, from, until }: Tenure): string {
-  return `${holder} (token ${token}, ${from.toFixed(1)} to ${until.toFixed(1)} ms)`;
+function describe({ holder, fencingToken, from, until }: Tenure): string {
+  return `${holder} (token ${fencingToken}, ${from.toFixed(1)} to ${until.toFixed(1)} ms)`;
 }

@@ -54,7 +54,7 @@ export class OrderFacts {
     this.#earliest = earliestResponses(writes, reads);
     this.#collectReads(operations, writes, withSerializable);
     this.#kinds = kindsOf(operations, this.#seenAt);
-    this.#unpinned = this.#kinds.filter(({ pinnedRevision: home }) => home === undefined);
+    this.#unpinned = this.#kinds.filter(({ pinnedRevision }) => pinnedRevision === undefined);
     this.#countCertain(writes);
     this.#openGaps();
   }
@@ -80,8 +80,9 @@ export class OrderFacts {
     const seen = this.seenAt(gap);
     if (seen.length === 0) return this.#unpinned;
     const kinds = this.#kinds.filter(
-      ({ pinnedRevision: home, operations }) =>
-        (home === undefined || home === gap) && seen.every((kv) => writesValue(operations[0]!.request, kv)),
+      ({ pinnedRevision, operations }) =>
+        (pinnedRevision === undefined || pinnedRevision === gap) &&
+        seen.every((kv) => writesValue(operations[0]!.request, kv)),
     );
     this.#kindsAt.set(gap, kinds);
     return kinds;

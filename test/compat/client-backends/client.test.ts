@@ -21,10 +21,10 @@ import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
 import { failure } from "../../support/failure.ts";
-import { type Store, WAYS } from "./ways.ts";
+import { BACKENDS, type Store } from "./ways.ts";
 
 /** Reads `count` events and formats each as a string. */
-async function told(watch: Watch, count: number): Promise<string[]> {
+async function nextEvents(watch: Watch, count: number): Promise<string[]> {
   const events: string[] = [];
   while (events.length < count) {
     const { value } = await watch.next();
@@ -33,7 +33,7 @@ async function told(watch: Watch, count: number): Promise<string[]> {
   return events;
 }
 
-describe.each(WAYS)("$name", ({ open, isOwn }) => {
+describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
   let store: Store | undefined;
   let client: Client;
   let tests = 0;
@@ -126,11 +126,11 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
         }
         for (const limit of [3, 1_000]) {
           const found: [string, number][] = [];
-          for (let after = ""; ; ) {
-            const { entries, more } = await client.children(at + folder, { limit, startAfter: after });
+          for (let startAfter = ""; ; ) {
+            const { entries, more } = await client.children(at + folder, { limit, startAfter });
             found.push(...entries.map(({ key, count }): [string, number] => [decodeUtf8(key).slice(at.length), count]));
             if (!more) break;
-            after = at + found.at(-1)![0];
+            startAfter = at + found.at(-1)![0];
           }
           // A page has at most 1,000 entries, so this listing has two pages.
           expect(found).toEqual([...expected]);
@@ -298,7 +298,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       await client.delete(`${at}a`);
       await client.put("other", "1");
       await client.put(`${at}b`, "2");
-      expect(await told(watch, 3)).toEqual([`put ${at}a=1`, `delete ${at}a=`, `put ${at}b=2`]);
+      expect(await nextEvents(watch, 3)).toEqual([`put ${at}a=1`, `delete ${at}a=`, `put ${at}b=2`]);
       const again = client.watch(at, { prefix: true, startRevision: revision + 2, noPut: true, prevKv: true });
       const { value } = await again.next();
       expect(value?.events[0]?.prevKv?.text()).toBe("1");
@@ -309,7 +309,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
     it("begin in the past, in the future and right after a read", async () => {
       const { revision } = await client.put(`${at}a`, "1");
       await client.put(`${at}a`, "2");
-      expect(await told(client.watch(`${at}a`, { startRevision: revision }), 2)).toEqual([
+      expect(await nextEvents(client.watch(`${at}a`, { startRevision: revision }), 2)).toEqual([
         `put ${at}a=1`,
         `put ${at}a=2`,
       ]);
@@ -319,8 +319,8 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       expect(kvs[0]?.text()).toBe("2");
       await client.put(`${at}a`, "3");
       await client.put(`${at}a`, "4");
-      expect(await told(later, 1)).toEqual([`put ${at}a=4`]);
-      expect(await told(watch, 2)).toEqual([`put ${at}a=3`, `put ${at}a=4`]);
+      expect(await nextEvents(later, 1)).toEqual([`put ${at}a=4`]);
+      expect(await nextEvents(watch, 2)).toEqual([`put ${at}a=3`, `put ${at}a=4`]);
     });
 
     it("never split a revision, however large", async () => {
@@ -369,8 +369,8 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       const quick = client.watch(`${at}b`);
       await quick.opened();
       await client.put(`${at}b`, "1");
-      expect(await told(quick, 1)).toEqual([`put ${at}b=1`]);
-      expect((await told(slow, 61)).length).toBe(61);
+      expect(await nextEvents(quick, 1)).toEqual([`put ${at}b=1`]);
+      expect((await nextEvents(slow, 61)).length).toBe(61);
     });
 
     it("fail with a specific error if the revision is compacted", async () => {
@@ -511,7 +511,7 @@ describe.each(WAYS)("$name", ({ open, isOwn }) => {
       await view.put("a", "1");
       expect((await view.get("", { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual(["a"]);
       expect((await client.get(`${at}a`)).count).toBe(1);
-      expect(await told(watch, 1)).toEqual(["put a=1"]);
+      expect(await nextEvents(watch, 1)).toEqual(["put a=1"]);
       await watch.close();
     });
   });

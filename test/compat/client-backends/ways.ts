@@ -11,10 +11,10 @@ export interface Store extends AsyncDisposable {
   client(options?: ConnectOptions): Promise<Client>;
 }
 
-export interface Way {
+export interface Backend {
   readonly name: string;
   /** Whether it uses quorate's native protocol, which carries more information than etcd's. */
-  readonly isOwn: boolean;
+  readonly isNative: boolean;
   /** Resolves to `undefined` if the backend is not available on this machine. */
   readonly open: () => Promise<Store | undefined>;
 }
@@ -35,10 +35,10 @@ async function quorate(options: ConnectOptions, scheme: string): Promise<Store> 
   return over(node, [node.clientUrl!.replace("ws:", scheme)], options);
 }
 
-export const WAYS: readonly Way[] = [
+export const BACKENDS: readonly Backend[] = [
   {
     name: "in process",
-    isOwn: true,
+    isNative: true,
     async open() {
       const node = await Node.open();
       return {
@@ -51,11 +51,11 @@ export const WAYS: readonly Way[] = [
       };
     },
   },
-  { name: "WebSocket", isOwn: true, open: () => quorate({}, "ws:") },
-  { name: "gRPC to quorate", isOwn: false, open: () => quorate({ protocol: "etcd" }, "http:") },
+  { name: "WebSocket", isNative: true, open: () => quorate({}, "ws:") },
+  { name: "gRPC to quorate", isNative: false, open: () => quorate({ protocol: "etcd" }, "http:") },
   {
     name: "gRPC to etcd",
-    isOwn: false,
+    isNative: false,
     async open() {
       const binary = realEtcd();
       if (binary === undefined) return undefined;

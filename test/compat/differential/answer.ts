@@ -20,7 +20,7 @@ export type CallRequest = RequestOp | OfKind<Requests, "compact"> | LeaseRequest
 /** One of the two stores under comparison, with its resources. */
 export interface Side extends AsyncDisposable {
   /** Throws if there is no definite response: a lost connection, a timeout, or an error whose outcome is unknown. */
-  ask(request: CallRequest): Promise<Answer>;
+  ask(request: CallRequest): Promise<StepResponse>;
   /** Opens a watch stream. */
   watch(): Promise<WatchFeed>;
 }
@@ -33,10 +33,10 @@ export interface WatchFeed {
   close(): void;
 }
 
-export interface EventAnswer {
+export interface PlainEvent {
   readonly type: "put" | "delete";
-  readonly kv: KvAnswer;
-  readonly prevKv: KvAnswer | undefined;
+  readonly kv: PlainKv;
+  readonly prevKv: PlainKv | undefined;
 }
 
 /** etcd's WireWatchResponse. */
@@ -49,7 +49,7 @@ export interface WatchMessage {
   readonly compactRevision: number;
   readonly cancelReason: string;
   readonly fragment: boolean;
-  readonly events: readonly EventAnswer[];
+  readonly events: readonly PlainEvent[];
 }
 
 /**
@@ -81,29 +81,29 @@ export interface Watcher {
   readonly filtered?: boolean;
 }
 
-export type Answer = Refusal | Granted | Told;
+export type StepResponse = Rejection | Accepted | WatchMessages;
 
 /** The messages of a watch stream. For a look: each watcher's messages, in the order of the watchers. */
-export interface Told {
+export interface WatchMessages {
   readonly kind: "told";
   readonly messages: readonly WatchMessage[];
 }
 
-export interface Refusal {
+export interface Rejection {
   readonly kind: "refused";
   /** The gRPC status code. */
   readonly code: number;
   readonly message: string;
 }
 
-export interface Granted {
+export interface Accepted {
   readonly kind: "granted";
   /** The revision in the header. */
   readonly revision: number;
-  readonly result: ResultAnswer;
+  readonly result: PlainResult;
 }
 
-export interface KvAnswer {
+export interface PlainKv {
   readonly key: string;
   readonly createRevision: number;
   readonly modRevision: number;
@@ -112,32 +112,32 @@ export interface KvAnswer {
   readonly lease: string;
 }
 
-export interface RangeAnswer {
+export interface PlainRange {
   readonly kind: "range";
-  readonly kvs: readonly KvAnswer[];
+  readonly kvs: readonly PlainKv[];
   readonly more: boolean;
   readonly count: number;
 }
 
-export interface PutAnswer {
+export interface PlainPut {
   readonly kind: "put";
-  readonly prevKv: KvAnswer | undefined;
+  readonly prevKv: PlainKv | undefined;
 }
 
-export interface DeleteRangeAnswer {
+export interface PlainDeleteRange {
   readonly kind: "deleteRange";
   readonly deleted: number;
-  readonly prevKvs: readonly KvAnswer[];
+  readonly prevKvs: readonly PlainKv[];
 }
 
-export interface TxnAnswer {
+export interface PlainTxn {
   readonly kind: "txn";
   readonly succeeded: boolean;
   /** Each with the revision of its own header. */
-  readonly results: readonly { readonly revision: number; readonly result: OpAnswer }[];
+  readonly results: readonly { readonly revision: number; readonly result: PlainOpResult }[];
 }
 
-export type OpAnswer = RangeAnswer | PutAnswer | DeleteRangeAnswer | TxnAnswer;
+export type PlainOpResult = PlainRange | PlainPut | PlainDeleteRange | PlainTxn;
 
 export type LeaseGrantResponse =
   | { readonly kind: "leaseGrant"; readonly id: string; readonly ttl: number }
@@ -152,13 +152,13 @@ export type LeaseGrantResponse =
     }
   | { readonly kind: "leaseList"; readonly leases: readonly string[] };
 
-export type ResultAnswer = OpAnswer | LeaseGrantResponse | { readonly kind: "compact" };
+export type PlainResult = PlainOpResult | LeaseGrantResponse | { readonly kind: "compact" };
 
-export function answerOf({ header, result }: Response<ResultOf<CallRequest>>): Granted {
+export function answerOf({ header, result }: Response<ResultOf<CallRequest>>): Accepted {
   return { kind: "granted", revision: header.revision, result: resultAnswer(result) };
 }
 
-function resultAnswer(result: ResultOf<CallRequest>): ResultAnswer {
+function resultAnswer(result: ResultOf<CallRequest>): PlainResult {
   switch (result.kind) {
     case "compact":
     case "leaseRevoke":
@@ -177,7 +177,7 @@ function resultAnswer(result: ResultOf<CallRequest>): ResultAnswer {
   }
 }
 
-function opAnswer(result: OpResult): OpAnswer {
+function opAnswer(result: OpResult): PlainOpResult {
   switch (result.kind) {
     case "range":
       return { kind: "range", kvs: result.kvs.map(kvAnswer), more: result.more, count: result.count };
@@ -205,7 +205,7 @@ export function watchMessageOf(response: WireWatchResponse): WatchMessage {
   };
 }
 
-function kvAnswer(kv: KeyValue): KvAnswer {
+function kvAnswer(kv: KeyValue): PlainKv {
   return {
     key: toByteString(kv.key),
     createRevision: kv.createRevision,

@@ -9,7 +9,7 @@
  */
 import fc from "fast-check";
 import { isReadOnlyTxn } from "../../../src/protocol/request-table.ts";
-import type { Answer, Side, Step, Told } from "./answer.ts";
+import type { Side, Step, StepResponse, WatchMessages } from "./answer.ts";
 import type { Normaliser } from "./normalisers.ts";
 import { Difference, Pair, type PairOptions } from "./pair.ts";
 import { type Program, programOf } from "./program.ts";
@@ -41,7 +41,7 @@ export interface Comparison {
   readonly programs: number;
   readonly operations: number;
   /** How often each kind of step succeeded and each error occurred. */
-  readonly answers: ReadonlyMap<string, number>;
+  readonly responses: ReadonlyMap<string, number>;
 }
 
 /** Programs per round: a round is what fast-check runs with one seed. */
@@ -59,7 +59,7 @@ export async function compareStores(options: ComparisonOptions): Promise<Compari
 }
 
 class Comparing implements Comparison {
-  readonly answers = new Map<string, number>();
+  readonly responses = new Map<string, number>();
   programs = 0;
   operations = 0;
   readonly #o: ComparisonOptions;
@@ -77,7 +77,7 @@ class Comparing implements Comparison {
    * Runs whole rounds of programs, one after the other, on its own pair. A round is the same in whichever lane it runs.
    */
   async lane(): Promise<void> {
-    const lane = new Lane({ open: this.#o.open, onAnswer: (step, answer) => this.#count(step, answer) });
+    const lane = new Lane({ open: this.#o.open, onAnswer: (step, response) => this.#count(step, response) });
     try {
       while (!this.#isDone(lane)) {
         await this.#round(lane, (this.#o.seed + this.#rounds++) | 0);
@@ -120,9 +120,9 @@ class Comparing implements Comparison {
     return this.#failed === undefined ? this.operations >= this.#o.operations : this.#failed !== lane;
   }
 
-  #count(step: Step, answer: Answer): void {
-    const name = nameOf(step, answer);
-    this.answers.set(name, (this.answers.get(name) ?? 0) + 1);
+  #count(step: Step, response: StepResponse): void {
+    const name = nameOf(step, response);
+    this.responses.set(name, (this.responses.get(name) ?? 0) + 1);
     this.operations += 1;
   }
 }
@@ -148,7 +148,7 @@ class Lane {
         await this.#pair.clear();
       }
       for (const operation of operations) await operation.run(this.#pair);
-      await this.#pair.askEverything();
+      await this.#pair.compareAll();
     } catch (error) {
       await this.drop();
       throw error;
@@ -162,18 +162,18 @@ class Lane {
   }
 }
 
-function nameOf(step: Step, answer: Answer): string {
-  switch (answer.kind) {
+function nameOf(step: Step, response: StepResponse): string {
+  switch (response.kind) {
     case "refused":
-      return answer.message;
+      return response.message;
     case "granted":
       return step.kind === "txn" && isReadOnlyTxn(step) ? "read-only txn" : step.kind;
     case "told":
-      return nameOfTold(step, answer);
+      return nameOfTold(step, response);
   }
 }
 
-function nameOfTold(step: Step, { messages }: Told): string {
+function nameOfTold(step: Step, { messages }: WatchMessages): string {
   if (step.kind !== "watch") {
     if (messages.some(({ compactRevision }) => compactRevision !== 0)) return "look, compacted";
     return messages.length > 0 ? "look, events" : "look";

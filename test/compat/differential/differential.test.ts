@@ -10,7 +10,7 @@ import { expect, test } from "vitest";
 import { ERRORS } from "../../../src/base/errors.ts";
 import { testSeed } from "../../support/seed.ts";
 import { compareStores } from "./compare.ts";
-import { QuorateBehind } from "./doors.ts";
+import { QuorateViaEtcdApi } from "./doors.ts";
 import { Etcd, findEtcd } from "./etcd.ts";
 import { NORMALISERS } from "./normalisers.ts";
 import { Quorate } from "./quorate.ts";
@@ -19,14 +19,15 @@ import { Quorate } from "./quorate.ts";
  * The entry points to quorate, and each one's share of the operations in `npm test`. Below the entry points, all run
  * the same code.
  */
-const WAYS = {
+const ENTRY_POINTS = {
   client: { start: () => Quorate.start(), share: 1 },
-  grpc: { start: () => QuorateBehind.start("grpc"), share: 0.1 },
-  gateway: { start: () => QuorateBehind.start("gateway"), share: 0.1 },
+  grpc: { start: () => QuorateViaEtcdApi.start("grpc"), share: 0.1 },
+  gateway: { start: () => QuorateViaEtcdApi.start("gateway"), share: 0.1 },
 } as const;
 const OPERATIONS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? 20_000);
 const through = process.env.QUORATE_ETCD_THROUGH;
-if (through !== undefined && !(through in WAYS)) throw new RangeError(`--through ${Object.keys(WAYS).join(" or ")}`);
+if (through !== undefined && !(through in ENTRY_POINTS))
+  throw new RangeError(`--through ${Object.keys(ENTRY_POINTS).join(" or ")}`);
 /** Each lane has its own etcd, so that their waits overlap. */
 const LANES = 6;
 /** A long run reports its progress. */
@@ -37,7 +38,7 @@ const binary = findEtcd();
 const needsEtcd = test.skipIf(binary === undefined && process.env.QUORATE_REQUIRE_ETCD !== "1");
 
 /** Every error that programs can provoke. A run must hit all of them, and succeed with each kind of request. */
-const REFUSALS = [
+const REJECTIONS = [
   "COMPACTED",
   "DUPLICATE_KEY",
   "EMPTY_KEY",
@@ -61,7 +62,7 @@ const KINDS = [
   `watch create: ${ERRORS.COMPACTED.message}`,
 ];
 
-for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (through ?? name) === name)) {
+for (const [way, { start, share }] of Object.entries(ENTRY_POINTS).filter(([name]) => (through ?? name) === name)) {
   const operations = through === undefined ? OPERATIONS * share : OPERATIONS;
   needsEtcd(
     `etcd answers ${operations} operations as quorate does by its ${way} (needs etcd: Debian's etcd-server, or ETCD_BIN) (seed ${seed})`,
@@ -74,7 +75,7 @@ for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (t
         return {
           etcd,
           quorate: await start(),
-          normalisers: NORMALISERS.filter((each) => each.shows(etcd.version)),
+          normalisers: NORMALISERS.filter((each) => each.appliesTo(etcd.version)),
         };
       };
       const begun = performance.now();
@@ -87,7 +88,7 @@ for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (t
       const {
         operations: done,
         programs,
-        answers,
+        responses: answers,
       } = await compareStores({
         open,
         seed,
@@ -105,7 +106,7 @@ for (const [way, { start, share }] of Object.entries(WAYS).filter(([name]) => (t
       // Only a long run hits all of them.
       if (operations < 20_000) return;
       expect([...answers.keys()]).toEqual(
-        expect.arrayContaining([...KINDS, ...REFUSALS.map((code) => ERRORS[code].message)]),
+        expect.arrayContaining([...KINDS, ...REJECTIONS.map((code) => ERRORS[code].message)]),
       );
     },
     // The timeout only catches hangs. A failing program starts a new etcd for each shrinking step.

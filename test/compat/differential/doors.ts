@@ -7,9 +7,9 @@ import { nodeWorld } from "../../../src/platform/node/world.ts";
 import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { GrpcClient, type Json } from "../../support/grpc-client.ts";
-import type { Answer, CallRequest, Side, WatchFeed } from "./answer.ts";
+import type { CallRequest, Side, StepResponse, WatchFeed } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
-import { answerOfGateway, bodyOf, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+import { bodyOf, parseGatewayResponse, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
 
 /** The method, and its messages without `Request` and `Response`. */
 const METHODS: Readonly<Record<CallRequest["kind"], readonly [string, string]>> = {
@@ -26,12 +26,15 @@ const METHODS: Readonly<Record<CallRequest["kind"], readonly [string, string]>> 
 };
 
 /** An entry point of the etcd v3 API. Responses are in the gateway's JSON format. */
-interface Door extends Disposable {
+interface EntryPoint extends Disposable {
   ask(request: CallRequest): Promise<string>;
-  watch(told: (line: string) => void, ended: (error: Error) => void): { write(request: Json): void; close(): void };
+  watch(
+    onMessage: (line: string) => void,
+    ended: (error: Error) => void,
+  ): { write(request: Json): void; close(): void };
 }
 
-class GrpcListener implements Door {
+class GrpcListener implements EntryPoint {
   readonly #client: GrpcClient;
 
   constructor(address: string) {
@@ -58,10 +61,10 @@ class GrpcListener implements Door {
     }
   }
 
-  watch(told: (line: string) => void, ended: (error: Error) => void): ReturnType<Door["watch"]> {
+  watch(onMessage: (line: string) => void, ended: (error: Error) => void): ReturnType<EntryPoint["watch"]> {
     const stream = this.#client.stream("/etcdserverpb.Watch/Watch", ["WatchRequest", "WatchResponse"]);
     const read = async (): Promise<void> => {
-      for await (const result of stream) told(JSON.stringify({ result }));
+      for await (const result of stream) onMessage(JSON.stringify({ result }));
       throw new Error("the watch stream ended");
     };
     read().catch(ended);
@@ -73,7 +76,7 @@ class GrpcListener implements Door {
   }
 }
 
-class GatewayDoor implements Door {
+class GatewayEntryPoint implements EntryPoint {
   readonly #url: string;
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 });
 
@@ -96,14 +99,14 @@ class GatewayDoor implements Door {
   }
 
   /** Requests are streamed in the body while responses arrive, one per line. */
-  watch(told: (line: string) => void, ended: (error: Error) => void): ReturnType<Door["watch"]> {
+  watch(onMessage: (line: string) => void, ended: (error: Error) => void): ReturnType<EntryPoint["watch"]> {
     const call = httpRequest(this.#url + WATCH_PATH, { method: "POST", agent: false }, (reply) => {
       let rest = "";
       reply.setEncoding("utf8");
       reply.on("data", (part: string) => {
         const lines = (rest + part).split("\n");
         rest = lines.pop()!;
-        for (const line of lines) told(line);
+        for (const line of lines) onMessage(line);
       });
       reply.on("error", ended);
       reply.on("end", () => ended(new Error("the watch stream ended")));
@@ -117,41 +120,41 @@ class GatewayDoor implements Door {
   }
 }
 
-const DOORS = { grpc: GrpcListener, gateway: GatewayDoor } as const;
+const DOORS = { grpc: GrpcListener, gateway: GatewayEntryPoint } as const;
 
-export class QuorateBehind implements Side {
+export class QuorateViaEtcdApi implements Side {
   readonly #server: Server;
-  readonly #door: Door;
+  readonly #door: EntryPoint;
 
-  private constructor(server: Server, door: Door) {
+  private constructor(server: Server, door: EntryPoint) {
     this.#server = server;
     this.#door = door;
   }
 
-  static async start(way: keyof typeof DOORS): Promise<QuorateBehind> {
+  static async start(way: keyof typeof DOORS): Promise<QuorateViaEtcdApi> {
     const world = nodeWorld({ dir: ".", log: silent });
     const { clock, random } = world;
     const server = await Server.open(
       { ...world, disk: new MemoryDisk({ clock, random }), network: new WebSocketNetwork() },
       { name: "default", bootstrap: { kind: "alone" }, listenClientUrl: "ws://127.0.0.1:0" },
     );
-    return new QuorateBehind(server, new DOORS[way](new URL(server.clientUrl!).host));
+    return new QuorateViaEtcdApi(server, new DOORS[way](new URL(server.clientUrl!).host));
   }
 
-  async ask(request: CallRequest): Promise<Answer> {
-    return answerOfGateway(request, await this.#door.ask(request));
+  async ask(request: CallRequest): Promise<StepResponse> {
+    return parseGatewayResponse(request, await this.#door.ask(request));
   }
 
   async watch(): Promise<WatchFeed> {
     const mailbox = new Mailbox();
-    const told = (line: string): void => {
+    const onMessage = (line: string): void => {
       try {
         mailbox.put(watchMessageOfGateway(line));
       } catch (error) {
         mailbox.fail(error);
       }
     };
-    const stream = this.#door.watch(told, (error) => mailbox.fail(error));
+    const stream = this.#door.watch(onMessage, (error) => mailbox.fail(error));
     return {
       request: (request) => stream.write(watchBodyOf(request)),
       next: () => mailbox.take(),

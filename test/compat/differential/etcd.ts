@@ -7,9 +7,9 @@ import { join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { WebSocket } from "ws";
 import { fastDirectory } from "../../support/directory.ts";
-import type { Answer, CallRequest, Side, WatchFeed } from "./answer.ts";
+import type { CallRequest, Side, StepResponse, WatchFeed } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
-import { answerOfGateway, bodyOf, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+import { bodyOf, parseGatewayResponse, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
 
 /** The binary to run: `ETCD_BIN`, or Debian's (package etcd-server). `undefined` if it does not run. */
 export function findEtcd(): string | undefined {
@@ -88,9 +88,9 @@ export class Etcd implements Side {
     return this.#version;
   }
 
-  async ask(request: CallRequest): Promise<Answer> {
-    const answer = answerOfGateway(request, await this.#http("POST", pathOf(request), bodyOf(request)));
-    if (answer.kind === "refused" && !REFUSALS.includes(answer.code)) {
+  async ask(request: CallRequest): Promise<StepResponse> {
+    const answer = parseGatewayResponse(request, await this.#http("POST", pathOf(request), bodyOf(request)));
+    if (answer.kind === "refused" && !REJECTION_CODES.includes(answer.code)) {
       throw new Error(`etcd is in trouble, not answering: ${answer.message} (${answer.code})`);
     }
     return answer;
@@ -170,4 +170,4 @@ export class Etcd implements Side {
  * INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE: the request was certainly not applied (etcd-semantics
  * 9.5).
  */
-const REFUSALS: readonly number[] = [3, 5, 9, 11];
+const REJECTION_CODES: readonly number[] = [3, 5, 9, 11];

@@ -3,7 +3,7 @@ import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import type { WatchMessage } from "./answer.ts";
 
 /** Only catches hangs. A missing message counts as a difference. */
-const PATIENCE_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 
 export class Mailbox {
   readonly #messages: WatchMessage[] = [];
@@ -31,7 +31,7 @@ export class Mailbox {
     if (this.#end !== undefined) throw this.#end.error;
     const reader = deferred<WatchMessage>();
     this.#reader = reader;
-    const timer = setTimeout(() => this.fail(new Error("the expected message of a watch did not come")), PATIENCE_MS);
+    const timer = setTimeout(() => this.fail(new Error("the expected message of a watch did not come")), TIMEOUT_MS);
     try {
       return await reader.promise;
     } finally {

@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
-import { NO_NEWS } from "../../support/service.ts";
+import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 import { bytes } from "../../support/state.ts";
 import type { CallRequest } from "./answer.ts";
-import { answerOfGateway, bodyOf, pathOf, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+import { bodyOf, parseGatewayResponse, pathOf, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
 
 const sent = (request: CallRequest): unknown => JSON.parse(JSON.stringify(bodyOf(request)));
 
@@ -126,7 +126,7 @@ describe("a gateway response", () => {
       leaseTimeToLive: { kind: "leaseTimeToLive", id: leaseId(7n) },
       leaseList: { kind: "leaseList" },
     };
-    return answerOfGateway(request[kind], JSON.stringify(json));
+    return parseGatewayResponse(request[kind], JSON.stringify(json));
   };
   const kv = { key: "/w==", create_revision: "2", mod_revision: "3", version: "2", value: "AA==", lease: "-5" };
   const kvRead = { key: "\xff", createRevision: 2, modRevision: 3, version: 2, value: "\0", lease: "-5" };
@@ -196,7 +196,7 @@ describe("a gateway response", () => {
     ];
     const message = (result: object) => watchMessageOfGateway(JSON.stringify({ result }));
     expect(message({ header, watch_id: "3", fragment: true, events })).toEqual({
-      ...{ ...NO_NEWS, revision: 9, watchId: 3, fragment: true },
+      ...{ ...EMPTY_WATCH_RESPONSE, revision: 9, watchId: 3, fragment: true },
       events: [
         { type: "put", kv: kvRead, prevKv: kvRead },
         {
@@ -207,11 +207,19 @@ describe("a gateway response", () => {
       ],
     });
     expect(message({ header, watch_id: "-1", created: true, canceled: true, cancel_reason: "no" })).toEqual({
-      ...{ ...NO_NEWS, revision: 9, watchId: -1, created: true, canceled: true, cancelReason: "no", events: [] },
+      ...{
+        ...EMPTY_WATCH_RESPONSE,
+        revision: 9,
+        watchId: -1,
+        created: true,
+        canceled: true,
+        cancelReason: "no",
+        events: [],
+      },
     });
     const { revision: _, ...unstamped } = header;
     expect(message({ header: unstamped, canceled: true, compact_revision: "5" })).toEqual({
-      ...{ ...NO_NEWS, revision: 0, canceled: true, compactRevision: 5, events: [] },
+      ...{ ...EMPTY_WATCH_RESPONSE, revision: 0, canceled: true, compactRevision: 5, events: [] },
     });
     expect(() => message({ header, progress: true })).toThrow("not compared");
     expect(() => message({ header, events: [{ type: "EXPIRE", kv }] })).toThrow("not a type of event");

@@ -2,16 +2,16 @@
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
 import type {
-  Answer,
   CallRequest,
-  DeleteRangeAnswer,
-  EventAnswer,
-  KvAnswer,
   LeaseGrantResponse,
-  OpAnswer,
-  PutAnswer,
-  RangeAnswer,
-  TxnAnswer,
+  PlainDeleteRange,
+  PlainEvent,
+  PlainKv,
+  PlainOpResult,
+  PlainPut,
+  PlainRange,
+  PlainTxn,
+  StepResponse,
   WatchMessage,
 } from "./answer.ts";
 import { gatewayError } from "./normalisers.ts";
@@ -166,11 +166,11 @@ function enumName(word: string | undefined): string | undefined {
 
 // --- responses: an unknown field is an error, so that no new field goes uncompared ---
 
-export function answerOfGateway(request: CallRequest, body: string): Answer {
+export function parseGatewayResponse(request: CallRequest, body: string): StepResponse {
   const json: unknown = JSON.parse(body);
   const refused = gatewayError.read(json);
   if (refused !== undefined) return refused;
-  if (request.kind === "leaseKeepAlive") return keepAliveAnswer(json);
+  if (request.kind === "leaseKeepAlive") return parseKeepAlive(json);
   if (request.kind === "compact") {
     const { header } = fieldsOf(json, "header");
     return { kind: "granted", revision: headerRevision(header), result: { kind: "compact" } };
@@ -180,7 +180,7 @@ export function answerOfGateway(request: CallRequest, body: string): Answer {
 }
 
 /** Keep-alive is a stream. One request was sent, so one response arrives. */
-function keepAliveAnswer(json: unknown): Answer {
+function parseKeepAlive(json: unknown): StepResponse {
   const { header, ID, TTL } = fieldsOf(fieldsOf(json, "result").result, "header", "ID", "TTL");
   const result = { kind: "leaseKeepAlive", id: int64(ID), ttl: int(TTL) } as const;
   return { kind: "granted", revision: headerRevision(header), result };
@@ -206,7 +206,7 @@ export function watchMessageOfGateway(line: string): WatchMessage {
   };
 }
 
-function readEvent(json: unknown): EventAnswer {
+function readEvent(json: unknown): PlainEvent {
   const { type, kv, prev_kv } = fieldsOf(json, "type", "kv", "prev_kv");
   if (type !== undefined && type !== "DELETE") throw new Error(`not a type of event: ${JSON.stringify(json)}`);
   return {
@@ -222,24 +222,24 @@ interface Read<R> {
 }
 
 const OP_READERS = {
-  range(json: unknown): Read<RangeAnswer> {
+  range(json: unknown): Read<PlainRange> {
     const { header, kvs, more, count } = fieldsOf(json, "header", "kvs", "more", "count");
     return {
       revision: headerRevision(header),
       result: { kind: "range", kvs: list(kvs).map(readKv), more: bool(more), count: int(count) },
     };
   },
-  put(json: unknown): Read<PutAnswer> {
+  put(json: unknown): Read<PlainPut> {
     const { header, prev_kv } = fieldsOf(json, "header", "prev_kv");
     const prevKv = prev_kv === undefined ? undefined : readKv(prev_kv);
     return { revision: headerRevision(header), result: { kind: "put", prevKv } };
   },
-  deleteRange(json: unknown): Read<DeleteRangeAnswer> {
+  deleteRange(json: unknown): Read<PlainDeleteRange> {
     const { header, deleted, prev_kvs } = fieldsOf(json, "header", "deleted", "prev_kvs");
     const result = { kind: "deleteRange", deleted: int(deleted), prevKvs: list(prev_kvs).map(readKv) } as const;
     return { revision: headerRevision(header), result };
   },
-  txn(json: unknown): Read<TxnAnswer> {
+  txn(json: unknown): Read<PlainTxn> {
     const { header, succeeded, responses } = fieldsOf(json, "header", "succeeded", "responses");
     return {
       revision: headerRevision(header),
@@ -277,7 +277,7 @@ const READERS = {
   },
 };
 
-function readOp(json: unknown): Read<OpAnswer> {
+function readOp(json: unknown): Read<PlainOpResult> {
   const names = Object.keys(object(json));
   const kind = (["range", "put", "deleteRange", "txn"] as const).find(
     (each) => names[0] === `response_${OP_NAMES[each]}`,
@@ -286,7 +286,7 @@ function readOp(json: unknown): Read<OpAnswer> {
   return OP_READERS[kind](object(json)[names[0]!]);
 }
 
-function readKv(json: unknown): KvAnswer {
+function readKv(json: unknown): PlainKv {
   const kv = fieldsOf(json, "key", "create_revision", "mod_revision", "version", "value", "lease");
   return {
     key: byteString(kv.key),

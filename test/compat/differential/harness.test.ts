@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes } from "../../support/state.ts";
-import type { Answer, CallRequest, OpAnswer, Side, WatchFeed, WatchMessage } from "./answer.ts";
+import type { CallRequest, PlainOpResult, Side, StepResponse, WatchFeed, WatchMessage } from "./answer.ts";
 import { type Comparison, compareStores } from "./compare.ts";
 import { NORMALISERS } from "./normalisers.ts";
 import { Quorate } from "./quorate.ts";
@@ -12,8 +12,8 @@ const seed = testSeed();
 
 /** An injected change to a request or a response. */
 interface Defect {
-  readonly question?: (request: CallRequest) => CallRequest;
-  readonly answer?: (answer: Answer, request: CallRequest) => Answer;
+  readonly request?: (request: CallRequest) => CallRequest;
+  readonly answer?: (answer: StepResponse, request: CallRequest) => StepResponse;
   readonly watch?: (request: WatchRequest) => WatchRequest;
   readonly told?: (message: WatchMessage) => WatchMessage;
 }
@@ -27,8 +27,8 @@ class Defective implements Side {
     this.#defect = defect;
   }
 
-  async ask(request: CallRequest): Promise<Answer> {
-    const { question, answer } = this.#defect;
+  async ask(request: CallRequest): Promise<StepResponse> {
+    const { request: question, answer } = this.#defect;
     const answered = await this.#side.ask(question?.(request) ?? request);
     return answer?.(answered, request) ?? answered;
   }
@@ -60,12 +60,12 @@ const compareWith = (defect: Defect, operations: number, path?: string, from = s
     open: async () => ({
       etcd: await Quorate.start(),
       quorate: new Defective(await Quorate.start(), defect),
-      normalisers: NORMALISERS.filter(({ shows }) => shows("99.0.0")),
+      normalisers: NORMALISERS.filter(({ appliesTo }) => appliesTo("99.0.0")),
     }),
   });
 
-const results = (change: (result: OpAnswer) => OpAnswer): Defect => {
-  const deep = (result: OpAnswer): OpAnswer =>
+const results = (change: (result: PlainOpResult) => PlainOpResult): Defect => {
+  const deep = (result: PlainOpResult): PlainOpResult =>
     change(
       result.kind === "txn"
         ? { ...result, results: result.results.map((each) => ({ ...each, result: deep(each.result) })) }
@@ -77,7 +77,7 @@ const results = (change: (result: OpAnswer) => OpAnswer): Defect => {
   };
 };
 
-const isOp = (result: { readonly kind: string }): result is OpAnswer =>
+const isOp = (result: { readonly kind: string }): result is PlainOpResult =>
   ["range", "put", "deleteRange", "txn"].includes(result.kind);
 const events = (change: (events: WatchMessage["events"]) => WatchMessage["events"]): Defect => ({
   told: (message) => ({ ...message, events: change(message.events) }),
@@ -110,7 +110,7 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
   [
     "takes `less` for `equal` in a compare of leases",
     {
-      question: (request) =>
+      request: (request) =>
         request.kind === "txn"
           ? {
               ...request,
@@ -124,7 +124,7 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
   [
     "deletes too much",
     {
-      question: (request) =>
+      request: (request) =>
         request.kind === "deleteRange" && request.rangeEnd?.length === 2
           ? { ...request, rangeEnd: bytes("\xff\xff\xff") }
           : request,
@@ -142,7 +142,7 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
   [
     "grants a lease for less than it says",
     {
-      question: (request) => (request.kind === "leaseGrant" ? { ...request, ttl: request.ttl - 10 } : request),
+      request: (request) => (request.kind === "leaseGrant" ? { ...request, ttl: request.ttl - 10 } : request),
       answer: (answer) =>
         answer.kind === "granted" && answer.result.kind === "leaseGrant"
           ? { ...answer, result: { ...answer.result, ttl: answer.result.ttl + 10 } }
@@ -197,7 +197,7 @@ describe("the harness detects a faulty store", () => {
   });
 
   test(`and accepts a correct one (seed ${seed})`, async () => {
-    const { operations, answers } = await compareWith({}, 1_000);
+    const { operations, responses: answers } = await compareWith({}, 1_000);
     expect(operations).toBeGreaterThanOrEqual(1_000);
     expect([...answers.keys()]).toEqual(
       expect.arrayContaining(["put", "range", "txn", "compact", "leaseGrant", "watch create", "look, events"]),

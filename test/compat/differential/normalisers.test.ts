@@ -2,25 +2,25 @@ import { describe, expect, test } from "vitest";
 import { ERRORS, type ErrorCode } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
-import { NO_NEWS } from "../../support/service.ts";
+import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 import { bytes } from "../../support/state.ts";
-import type { Answer, EventAnswer, KvAnswer, LookStep, ResultAnswer, Step, WatchMessage } from "./answer.ts";
+import type { LookStep, PlainEvent, PlainKv, PlainResult, Step, StepResponse, WatchMessage } from "./answer.ts";
 import { batching, gatewayError, NORMALISERS, type Normaliser } from "./normalisers.ts";
 
 const named = (name: string): Normaliser => NORMALISERS.find((each) => each.name === name)!;
 const VERSIONS = ["3.4.23", "3.4.34", "3.5.15", "3.5.16", "3.6.0", "3.7.0", "3.10.1", "4.0.0"];
-const shownBy = (normaliser: Normaliser): string[] => VERSIONS.filter((version) => normaliser.shows(version));
+const shownBy = (normaliser: Normaliser): string[] => VERSIONS.filter((version) => normaliser.appliesTo(version));
 
-const granted = (result: ResultAnswer, revision = 9): Answer => ({ kind: "granted", revision, result });
-const told = (...messages: WatchMessage[]): Answer => ({ kind: "told", messages });
-const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...NO_NEWS, revision: 0, ...more });
-const kvOf = (key: string, modRevision: number, lease = "0"): KvAnswer => ({
+const granted = (result: PlainResult, revision = 9): StepResponse => ({ kind: "granted", revision, result });
+const told = (...messages: WatchMessage[]): StepResponse => ({ kind: "told", messages });
+const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...EMPTY_WATCH_RESPONSE, revision: 0, ...more });
+const kvOf = (key: string, modRevision: number, lease = "0"): PlainKv => ({
   ...{ key, createRevision: modRevision, modRevision, version: 1, value: "", lease },
 });
-const put = (key: string, modRevision: number): EventAnswer => ({
+const put = (key: string, modRevision: number): PlainEvent => ({
   ...{ type: "put", kv: kvOf(key, modRevision), prevKv: undefined },
 });
-const deletion = (key: string, modRevision: number): EventAnswer => ({
+const deletion = (key: string, modRevision: number): PlainEvent => ({
   type: "delete",
   kv: { ...kvOf(key, modRevision), createRevision: 0, version: 0 },
   prevKv: undefined,
@@ -56,7 +56,7 @@ describe("order of a transaction's checks", () => {
   });
   const range = (more: Partial<RangeRequest>): RangeRequest => ({ kind: "range", key: bytes("k"), ...more });
   const txn = (...success: RequestOp[]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
-  const refused = (code: ErrorCode): Answer => ({ kind: "refused", code: 3, message: ERRORS[code].message });
+  const refused = (code: ErrorCode): StepResponse => ({ kind: "refused", code: 3, message: ERRORS[code].message });
   const old = range({ revision: 1 });
   const leased = put({ lease: leaseId(1n) });
   const keeping = put({ ignoreValue: true });
@@ -90,7 +90,11 @@ describe("order of a transaction's checks", () => {
   });
 
   test("leaves successes, and rejections outside a transaction, unchanged", () => {
-    const granted: Answer = { kind: "granted", revision: 2, result: { kind: "txn", succeeded: true, results: [] } };
+    const granted: StepResponse = {
+      kind: "granted",
+      revision: 2,
+      result: { kind: "txn", succeeded: true, results: [] },
+    };
     expect(normaliser.normalise(txn(old, both), granted, refused("COMPACTED"))).toBe(granted);
     expect(normaliser.normalise(both, refused("KEY_NOT_FOUND"), refused("LEASE_NOT_FOUND"))).toEqual(
       refused("KEY_NOT_FOUND"),
@@ -100,7 +104,7 @@ describe("order of a transaction's checks", () => {
 
 describe("lease of keys only", () => {
   const normaliser = named("lease of keys only");
-  const answer = (lease: string): ResultAnswer => ({
+  const answer = (lease: string): PlainResult => ({
     kind: "range",
     kvs: [kvOf("k", 3, lease)],
     more: false,
@@ -115,7 +119,7 @@ describe("lease of keys only", () => {
   test("is filled in by quorate, in transactions too", () => {
     const keysOnly = range({ keysOnly: true, sortTarget: "mod" });
     expect(normaliser.normalise(keysOnly, granted(answer("0")), granted(answer("7")))).toEqual(granted(answer("7")));
-    const inTxn = (inner: ResultAnswer): Answer => {
+    const inTxn = (inner: PlainResult): StepResponse => {
       const nested = { kind: "txn", succeeded: false, results: [{ revision: 9, result: inner }] } as const;
       return granted({ kind: "txn", succeeded: true, results: [{ revision: 0, result: nested as never }] });
     };
@@ -156,7 +160,7 @@ describe("watch from below zero", () => {
     expect(normaliser.normalise(step(-1), told(created, canceled), told(refused))).toEqual(told(refused));
   });
 
-  const other: readonly (readonly [string, Step, Answer, Answer])[] = [
+  const other: readonly (readonly [string, Step, StepResponse, StepResponse])[] = [
     ["a start at 0", step(0), told(created, canceled), told(refused)],
     ["one that goes on", step(-1), told(created), told(refused)],
     ["another's end", step(-1), told(created, { ...canceled, watchId: 5 }), told(refused)],
@@ -200,7 +204,7 @@ describe("progress out of step", () => {
     expect(normaliser.normalise(step(false), progress, told())).toEqual(told());
   });
 
-  const other: readonly (readonly [string, Step, Answer, Answer])[] = [
+  const other: readonly (readonly [string, Step, StepResponse, StepResponse])[] = [
     ["a stream whose watchers have all seen everything", step(true), progress, told()],
     ["an answer that both give", step(false), progress, told(message({ revision: 8, watchId: -1 }))],
     ["another answer", step(false), told(message({ revision: 9, watchId: 3 })), told()],
@@ -215,7 +219,7 @@ describe("events that a compaction drops at its own revision", () => {
   const replaced = named("change replaced within the compaction revision");
   const tombstone = named("tombstone at the compaction revision");
   const look = (from: number): LookStep => ({ kind: "look", watchers: [{ id: 2, from, compacted: 5 }] });
-  const events = (...all: EventAnswer[]): Answer => told(message({ watchId: 2, events: all }));
+  const events = (...all: PlainEvent[]): StepResponse => told(message({ watchId: 2, events: all }));
   const [kept, gone, later] = [put("k", 5), deletion("b", 5), put("b", 7)];
 
   test("the tombstone normaliser applies before 3.4.34 and 3.5.16, the other one always", () => {
@@ -228,7 +232,7 @@ describe("events that a compaction drops at its own revision", () => {
     expect(replaced.normalise(filtered, events(later), events(kept, later))).toEqual(events(kept, later));
   });
 
-  const same: readonly (readonly [string, Normaliser, Answer, Answer])[] = [
+  const same: readonly (readonly [string, Normaliser, StepResponse, StepResponse])[] = [
     ["a deletion", tombstone, events(kept, later), events(gone, kept, later)],
     ["all deletions", tombstone, events(later), events(gone, deletion("c", 5), later)],
     ["some of them", tombstone, events(deletion("c", 5), later), events(gone, deletion("c", 5), later)],
@@ -239,7 +243,7 @@ describe("events that a compaction drops at its own revision", () => {
     expect(normaliser.normalise(look(5), etcd, quorate)).toEqual(quorate);
   });
 
-  const other: readonly (readonly [string, Normaliser, Step, Answer, Answer])[] = [
+  const other: readonly (readonly [string, Normaliser, Step, StepResponse, StepResponse])[] = [
     ["a put", tombstone, look(5), events(later), events(kept, later)],
     ["a deletion above the compact revision", tombstone, look(5), events(later), events(deletion("k", 6), later)],
     ["a deletion that a watcher from later on gets", tombstone, look(6), events(later), events(gone, later)],
@@ -255,7 +259,7 @@ describe("events that a compaction drops at its own revision", () => {
 describe("remaining TTL of a lease", () => {
   const normaliser = named("what a lease has left");
   const step: Step = { kind: "leaseTimeToLive", id: leaseId(7n) };
-  const left = (ttl: number, grantedTtl = 60): Answer =>
+  const left = (ttl: number, grantedTtl = 60): StepResponse =>
     granted({ kind: "leaseTimeToLive", id: "7", ttl, grantedTtl, keys: [] });
 
   test("may differ by seconds", () => {
@@ -277,7 +281,7 @@ describe("remaining TTL of a lease", () => {
 });
 
 test("order of a lease's keys: ascending", () => {
-  const keys = (...all: string[]): Answer =>
+  const keys = (...all: string[]): StepResponse =>
     granted({ kind: "leaseTimeToLive", id: "7", ttl: 9, grantedTtl: 9, keys: all });
   const step: Step = { kind: "leaseTimeToLive", id: leaseId(7n), keys: true };
   const { normalise } = named("order of a lease's keys");
@@ -285,13 +289,13 @@ test("order of a lease's keys: ascending", () => {
 });
 
 test("order of leases: ascending, as signed numbers", () => {
-  const leases = (...all: string[]): Answer => granted({ kind: "leaseList", leases: all });
+  const leases = (...all: string[]): StepResponse => granted({ kind: "leaseList", leases: all });
   const { normalise } = named("order of leases");
   expect(normalise({ kind: "leaseList" }, leases("10", "9", "-1"), leases())).toEqual(leases("-1", "9", "10"));
 });
 
 test("a server-chosen lease id may be any above 0, but a requested one must match", () => {
-  const lease = (id: string, ttl = 60): Answer => granted({ kind: "leaseGrant", id, ttl });
+  const lease = (id: string, ttl = 60): StepResponse => granted({ kind: "leaseGrant", id, ttl });
   const { normalise } = named("an id that the server chose");
   const step: Step = { kind: "leaseGrant", ttl: 60 };
   expect(normalise(step, lease("7"), lease("8"))).toEqual(lease("8"));
@@ -305,8 +309,8 @@ test("only the short leases may have expired before their revoke", () => {
   const { normalise } = named("a short lease that ended by itself");
   const revoke = (id: bigint): Step => ({ kind: "leaseRevoke", id: leaseId(id) });
   const revoked = granted({ kind: "leaseRevoke" });
-  const gone: Answer = { kind: "refused", code: 5, message: ERRORS.LEASE_NOT_FOUND.message };
-  const other: Answer = { kind: "refused", code: 3, message: ERRORS.LEASE_EXISTS.message };
+  const gone: StepResponse = { kind: "refused", code: 5, message: ERRORS.LEASE_NOT_FOUND.message };
+  const other: StepResponse = { kind: "refused", code: 3, message: ERRORS.LEASE_EXISTS.message };
   expect(normalise(revoke(101n), gone, revoked)).toBe(revoked);
   expect(normalise(revoke(102n), revoked, gone)).toBe(gone);
   expect(normalise(revoke(1n), revoked, gone)).toBe(revoked);
@@ -314,7 +318,7 @@ test("only the short leases may have expired before their revoke", () => {
 });
 
 describe(batching.name, () => {
-  const of = (revision: number, ...events: EventAnswer[]): WatchMessage => message({ revision, watchId: 2, events });
+  const of = (revision: number, ...events: PlainEvent[]): WatchMessage => message({ revision, watchId: 2, events });
 
   test("is merged into one response, whatever its revision", () => {
     const apart = [of(3, put("a", 3)), of(9, put("a", 4), put("b", 4), put("a", 5))];

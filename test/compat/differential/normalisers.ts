@@ -11,10 +11,10 @@
 import { isDeepStrictEqual } from "node:util";
 import { ERRORS } from "../../../src/base/errors.ts";
 import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
-import type { Answer, EventAnswer, OpAnswer, Refusal, Step, Watcher, WatchMessage } from "./answer.ts";
+import type { PlainEvent, PlainOpResult, Rejection, Step, StepResponse, Watcher, WatchMessage } from "./answer.ts";
 
 /** Row "Gateway error JSON": 3.4 repeats the message in a third field. The code and the message are the same. */
-export const gatewayError: { readonly name: string; read(json: unknown): Refusal | undefined } = {
+export const gatewayError: { readonly name: string; read(json: unknown): Rejection | undefined } = {
   name: "gateway error JSON",
   read(json) {
     if (typeof json !== "object" || json === null || !("code" in json) || !("message" in json)) return undefined;
@@ -31,11 +31,11 @@ export const gatewayError: { readonly name: string; read(json: unknown): Refusal
 /**
  * The batching of revisions and the header revision depend on timing. A revision must not be split over two responses.
  */
-export const batching: { readonly name: string; merge(told: readonly WatchMessage[]): WatchMessage[] } = {
+export const batching: { readonly name: string; merge(messages: readonly WatchMessage[]): WatchMessage[] } = {
   name: "events of several revisions in one answer",
-  merge(told) {
+  merge(messages) {
     const merged: WatchMessage[] = [];
-    for (const message of told) {
+    for (const message of messages) {
       const last = merged.at(-1);
       if (message.events.length === 0) {
         merged.push(message);
@@ -64,12 +64,12 @@ const TTL_APART_MAX = 5;
 export interface Normaliser {
   readonly name: string;
   /** Whether the normaliser applies to this etcd version (such as "3.4.23"). */
-  shows(version: string): boolean;
+  appliesTo(version: string): boolean;
   /**
    * Returns etcd's response as a newer etcd or the other member would have sent it. That is quorate's response if
    * nothing else differs.
    */
-  normalise(step: Step, etcd: Answer, quorate: Answer): Answer;
+  normalise(step: Step, etcd: StepResponse, quorate: StepResponse): StepResponse;
 }
 
 const always = (): boolean => true;
@@ -77,7 +77,7 @@ const always = (): boolean => true;
 export const NORMALISERS: readonly Normaliser[] = [
   {
     name: "order of a transaction's checks",
-    shows: (version) => isBefore(version, 3, 6),
+    appliesTo: (version) => isBefore(version, 3, 6),
     /**
      * Before 3.6, etcd first checks the puts of the branches taken (key, then lease), and then the ranges. So the
      * responses can differ in two ways, and only if the transaction contains both invalid operations.
@@ -85,14 +85,15 @@ export const NORMALISERS: readonly Normaliser[] = [
     normalise(request, etcd, quorate) {
       if (request.kind !== "txn" || etcd.kind !== "refused" || quorate.kind !== "refused") return etcd;
       const ops = [...operations(request)];
-      const putFirst = isPutRefusal(etcd) && isRangeRefusal(quorate) && ops.some(hasPutCheck) && ops.some(hasRevision);
+      const putFirst =
+        isPutRejection(etcd) && isRangeRejection(quorate) && ops.some(hasPutCheck) && ops.some(hasRevision);
       const keyFirst = is(etcd, "KEY_NOT_FOUND") && is(quorate, "LEASE_NOT_FOUND") && ops.some(hasBothPutChecks);
       return putFirst || keyFirst ? quorate : etcd;
     },
   },
   {
     name: "lease of keys only",
-    shows: (version) => !isBefore(version, 3, 7),
+    appliesTo: (version) => !isBefore(version, 3, 7),
     /** Row "`keys_only` Range": quorate fills the lease in, as etcd did until 3.6. etcd does so only where it sorts by values. */
     normalise(request, etcd, quorate) {
       if (quorate.kind !== "granted" || (request.kind !== "range" && request.kind !== "txn")) return etcd;
@@ -103,7 +104,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "watch from below zero",
-    shows: (version) => isBefore(version, 3, 5),
+    appliesTo: (version) => isBefore(version, 3, 5),
     /** Row "Watch `start_revision<0`". */
     normalise(step, etcd, quorate) {
       if (step.kind !== "watch" || step.request.kind !== "create" || (step.request.startRevision ?? 0) >= 0)
@@ -123,7 +124,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "progress out of step",
-    shows: (version) => isBefore(version, 3, 5),
+    appliesTo: (version) => isBefore(version, 3, 5),
     /** Row "Progress request with no watcher, or watcher in the future". */
     normalise(step, etcd, quorate) {
       if (step.kind !== "watch" || step.request.kind !== "progress" || step.inStep) return etcd;
@@ -135,7 +136,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "progress of a watch in the future",
-    shows: (version) => !isBefore(version, 3, 5),
+    appliesTo: (version) => !isBefore(version, 3, 5),
     /** Row "progress that a client requests of a watch from a revision that is still to come". Over gRPC quorate is as silent as etcd. */
     normalise(step, etcd, quorate) {
       if (step.kind !== "watch" || step.request.kind !== "progress" || step.inStep) return etcd;
@@ -147,7 +148,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "change replaced within the compaction revision",
-    shows: always,
+    appliesTo: always,
     /**
      * If a transaction changes a key twice and is compacted at exactly its revision, etcd drops the first change
      * asynchronously. A watcher that starts there may or may not receive it. A filter can hide the second change.
@@ -160,7 +161,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "tombstone at the compaction revision",
-    shows: (version) => isBefore(version, 3, 4, 34) || (version.startsWith("3.5.") && isBefore(version, 3, 5, 16)),
+    appliesTo: (version) => isBefore(version, 3, 4, 34) || (version.startsWith("3.5.") && isBefore(version, 3, 5, 16)),
     /** The row of the same name: the tombstone is dropped in the same way. */
     normalise(step, etcd, quorate) {
       return withDropped(step, etcd, quorate, ({ type }) => type === "delete");
@@ -168,7 +169,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "what a lease has left",
-    shows: always,
+    appliesTo: always,
     normalise(_step, etcd, quorate) {
       if (etcd.kind !== "granted" || etcd.result.kind !== "leaseTimeToLive") return etcd;
       if (quorate.kind !== "granted" || quorate.result.kind !== "leaseTimeToLive") return etcd;
@@ -180,7 +181,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "order of a lease's keys",
-    shows: always,
+    appliesTo: always,
     /** etcd's order is unspecified. */
     normalise(_step, etcd) {
       if (etcd.kind !== "granted" || etcd.result.kind !== "leaseTimeToLive") return etcd;
@@ -189,7 +190,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "order of leases",
-    shows: always,
+    appliesTo: always,
     /** etcd orders by deadline on the leader. Elsewhere the order is unspecified. */
     normalise(_step, etcd) {
       if (etcd.kind !== "granted" || etcd.result.kind !== "leaseList") return etcd;
@@ -199,7 +200,7 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "an id that the server chose",
-    shows: always,
+    appliesTo: always,
     normalise(request, etcd, quorate) {
       if (request.kind !== "leaseGrant" || (request.id ?? 0n) !== 0n) return etcd;
       if (etcd.kind !== "granted" || etcd.result.kind !== "leaseGrant") return etcd;
@@ -210,11 +211,12 @@ export const NORMALISERS: readonly Normaliser[] = [
   },
   {
     name: "a short lease that ended by itself",
-    shows: always,
+    appliesTo: always,
     /** If the machine is paused for seconds, the lease may expire in one store before the program revokes it. */
     normalise(request, etcd, quorate) {
       if (request.kind !== "leaseRevoke" || !SHORT_LEASES.includes(request.id)) return etcd;
-      const isGone = (answer: Answer): boolean => answer.kind === "refused" && is(answer, "LEASE_NOT_FOUND");
+      const isGone = (response: StepResponse): boolean =>
+        response.kind === "refused" && is(response, "LEASE_NOT_FOUND");
       return isGone(etcd) || isGone(quorate) ? quorate : etcd;
     },
   },
@@ -230,20 +232,20 @@ function isPlain(message: WatchMessage, said: Partial<WatchMessage>): boolean {
   );
 }
 
-function withoutLeases<R extends OpAnswer>(op: RequestOp, answer: R): R {
-  if (op.kind === "range" && answer.kind === "range") {
-    if (op.keysOnly !== true || op.sortTarget === "value") return answer;
-    return { ...answer, kvs: answer.kvs.map((kv) => ({ ...kv, lease: "0" })) };
+function withoutLeases<R extends PlainOpResult>(op: RequestOp, response: R): R {
+  if (op.kind === "range" && response.kind === "range") {
+    if (op.keysOnly !== true || op.sortTarget === "value") return response;
+    return { ...response, kvs: response.kvs.map((kv) => ({ ...kv, lease: "0" })) };
   }
-  if (op.kind === "txn" && answer.kind === "txn") {
-    const ops = answer.succeeded ? op.success : op.failure;
-    const results = answer.results.map(({ revision, result }, i) => ({
+  if (op.kind === "txn" && response.kind === "txn") {
+    const ops = response.succeeded ? op.success : op.failure;
+    const results = response.results.map(({ revision, result }, i) => ({
       revision,
       result: withoutLeases(ops[i]!, result),
     }));
-    return { ...answer, results };
+    return { ...response, results };
   }
-  return answer;
+  return response;
 }
 
 /**
@@ -252,10 +254,10 @@ function withoutLeases<R extends OpAnswer>(op: RequestOp, answer: R): R {
  */
 function withDropped(
   step: Step,
-  etcd: Answer,
-  quorate: Answer,
-  mayDrop: (event: EventAnswer, later: readonly EventAnswer[], watcher: Watcher) => boolean,
-): Answer {
+  etcd: StepResponse,
+  quorate: StepResponse,
+  mayDrop: (event: PlainEvent, later: readonly PlainEvent[], watcher: Watcher) => boolean,
+): StepResponse {
   if (step.kind !== "look" || etcd.kind !== "told" || quorate.kind !== "told") return etcd;
   const begin = new Set(step.watchers.filter(({ from, compacted }) => from === compacted).map(({ id }) => id));
   const messages = etcd.messages.map((theirs) => {
@@ -264,7 +266,7 @@ function withDropped(
     if (!begin.has(theirs.watchId) || ours === undefined || watcher === undefined) return theirs;
     const there = ours.events.filter(({ kv }) => kv.modRevision === watcher.compacted);
     const rest = [...theirs.events];
-    const events: EventAnswer[] = [];
+    const events: PlainEvent[] = [];
     // Use quorate's order, so that any other difference remains.
     for (const event of ours.events) {
       if (isDeepStrictEqual(rest[0], event)) events.push(rest.shift()!);
@@ -282,12 +284,12 @@ function isBefore(version: string, ...other: readonly number[]): boolean {
   return i >= 0 && (parts[i] ?? 0) < other[i]!;
 }
 
-function is({ message }: Refusal, code: keyof typeof ERRORS): boolean {
+function is({ message }: Rejection, code: keyof typeof ERRORS): boolean {
   return message === ERRORS[code].message;
 }
 
-const isPutRefusal = (refusal: Refusal): boolean => is(refusal, "KEY_NOT_FOUND") || is(refusal, "LEASE_NOT_FOUND");
-const isRangeRefusal = (refusal: Refusal): boolean => is(refusal, "COMPACTED") || is(refusal, "FUTURE_REVISION");
+const isPutRejection = (refusal: Rejection): boolean => is(refusal, "KEY_NOT_FOUND") || is(refusal, "LEASE_NOT_FOUND");
+const isRangeRejection = (refusal: Rejection): boolean => is(refusal, "COMPACTED") || is(refusal, "FUTURE_REVISION");
 
 const hasLease = (op: RequestOp): boolean => op.kind === "put" && (op.lease ?? 0n) !== 0n;
 const needsKey = (op: RequestOp): boolean => op.kind === "put" && (op.ignoreValue === true || op.ignoreLease === true);

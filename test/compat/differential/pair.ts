@@ -4,7 +4,7 @@ import { EMPTY } from "../../../src/base/bytes.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
 import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
-import type { Answer, CallRequest, Side, Step, Watcher, WatchMessage } from "./answer.ts";
+import type { CallRequest, Side, Step, StepResponse, Watcher, WatchMessage } from "./answer.ts";
 import { batching, type Normaliser } from "./normalisers.ts";
 import { absolute, mapAnswer, mapRequest, mapStep, mapWatch, NOW, relative } from "./revisions.ts";
 import { inTurn, SideStream, sentinel } from "./watching.ts";
@@ -26,7 +26,7 @@ export interface PairOptions {
   readonly quorate: Side;
   readonly normalisers: readonly Normaliser[];
   /** Called with each response on which both agree. */
-  readonly onAnswer: (step: Step, answer: Answer) => void;
+  readonly onAnswer: (step: Step, response: StepResponse) => void;
 }
 
 interface Both<T> {
@@ -43,7 +43,7 @@ interface Watching extends Watcher {
 
 export class Pair implements AsyncDisposable {
   readonly #o: PairOptions;
-  #steps: { readonly step: Step; readonly answer: Answer }[] = [];
+  #steps: { readonly step: Step; readonly response: StepResponse }[] = [];
   /** The revision at which the program began, and the current one. Both are absolute. */
   #base = 1;
   #current = 1;
@@ -90,8 +90,10 @@ export class Pair implements AsyncDisposable {
   async grantUnnamed(ttl: number): Promise<void> {
     const grant: LeaseGrantRequest = { kind: "leaseGrant", ttl };
     const granted = await this.#both(grant, grant);
-    const ids = [granted.etcd, granted.quorate].map((answer) =>
-      answer.kind === "granted" && answer.result.kind === "leaseGrant" ? leaseId(BigInt(answer.result.id)) : undefined,
+    const ids = [granted.etcd, granted.quorate].map((response) =>
+      response.kind === "granted" && response.result.kind === "leaseGrant"
+        ? leaseId(BigInt(response.result.id))
+        : undefined,
     );
     this.#agree(grant, granted.etcd, granted.quorate);
     const [etcd, quorate] = ids;
@@ -105,23 +107,23 @@ export class Pair implements AsyncDisposable {
   async watch(request: WatchRequest): Promise<void> {
     if (request.kind === "create") this.#unseen = true;
     else await this.look();
-    const asked = mapWatch(request, (revision) => this.#absolute(revision));
-    const step: Step = { kind: "watch", request: asked, inStep: this.#isInStep() };
+    const sent = mapWatch(request, (revision) => this.#absolute(revision));
+    const step: Step = { kind: "watch", request: sent, inStep: this.#isInStep() };
     this.#streams ??= await this.#each(step, async (side) => new SideStream(await side.watch()));
     const { etcd, quorate } = this.#streams;
-    const messages = await this.#race(step, etcd.request(asked), quorate.request(asked));
-    const answer = this.#agree(
+    const messages = await this.#race(step, etcd.request(sent), quorate.request(sent));
+    const response = this.#agree(
       step,
       { kind: "told", messages: messages.etcd },
       { kind: "told", messages: messages.quorate },
     );
-    if (answer.kind !== "told") return;
-    for (const { watchId, created, canceled, revision } of answer.messages) {
+    if (response.kind !== "told") return;
+    for (const { watchId, created, canceled, revision } of response.messages) {
       if (canceled && !created) this.#watching.delete(watchId);
-      if (!created || canceled || asked.kind !== "create") continue;
-      const start = asked.startRevision ?? 0;
+      if (!created || canceled || sent.kind !== "create") continue;
+      const start = sent.startRevision ?? 0;
       const from = start === 0 ? revision + 1 : start;
-      this.#watching.set(watchId, { id: watchId, request: asked, from, compacted: this.#compacted, ended: false });
+      this.#watching.set(watchId, { id: watchId, request: sent, from, compacted: this.#compacted, ended: false });
     }
   }
 
@@ -174,7 +176,7 @@ export class Pair implements AsyncDisposable {
   }
 
   /** Compares all that can still be read: every key at every revision since the program began or compacted, every lease. */
-  async askEverything(): Promise<void> {
+  async compareAll(): Promise<void> {
     await this.look();
     const first = Math.max(this.#compacted, this.#base);
     for (let from = first; from <= this.#current; from += OPS_MAX) {
@@ -218,17 +220,17 @@ export class Pair implements AsyncDisposable {
   }
 
   async #call(request: CallRequest): Promise<void> {
-    const asked = mapRequest(request, (revision) => absolute(revision, this.#base, this.#current));
-    const { etcd, quorate } = await this.#both(asked, asked);
-    const answer = this.#agree(asked, etcd, quorate);
-    if (answer.kind !== "granted") return;
-    this.#current = answer.revision;
-    if (asked.kind === "compact") this.#compacted = asked.revision;
-    if (asked.kind === "leaseGrant" && asked.id !== undefined) this.#leases.add(asked.id);
-    if (asked.kind === "leaseRevoke") this.#leases.delete(asked.id);
+    const sent = mapRequest(request, (revision) => absolute(revision, this.#base, this.#current));
+    const { etcd, quorate } = await this.#both(sent, sent);
+    const response = this.#agree(sent, etcd, quorate);
+    if (response.kind !== "granted") return;
+    this.#current = response.revision;
+    if (sent.kind === "compact") this.#compacted = sent.revision;
+    if (sent.kind === "leaseGrant" && sent.id !== undefined) this.#leases.add(sent.id);
+    if (sent.kind === "leaseRevoke") this.#leases.delete(sent.id);
   }
 
-  #both(ofEtcd: CallRequest, ofQuorate: CallRequest): Promise<Both<Answer>> {
+  #both(ofEtcd: CallRequest, ofQuorate: CallRequest): Promise<Both<StepResponse>> {
     return this.#race(ofQuorate, this.#o.etcd.ask(ofEtcd), this.#o.quorate.ask(ofQuorate));
   }
 
@@ -245,14 +247,14 @@ export class Pair implements AsyncDisposable {
     }
   }
 
-  #agree(step: Step, ofEtcd: Answer, quorate: Answer): Answer {
+  #agree(step: Step, ofEtcd: StepResponse, quorate: StepResponse): StepResponse {
     let etcd = ofEtcd;
     for (const normaliser of this.#o.normalisers) etcd = normaliser.normalise(step, etcd, quorate);
     if (!isDeepStrictEqual(etcd, quorate)) {
       const answers = `   etcd:    ${this.#show(ofEtcd)}\n   quorate: ${this.#show(quorate)}`;
       throw new Difference(this.#report(step, answers));
     }
-    this.#steps.push({ step, answer: etcd });
+    this.#steps.push({ step, response: etcd });
     if (!this.#isClearing) this.#o.onAnswer(step, etcd);
     return etcd;
   }
@@ -261,13 +263,13 @@ export class Pair implements AsyncDisposable {
     const toBase = (revision: number): number => relative(revision, this.#base);
     const text = (step: Step): string => show(mapStep(step, toBase));
     const before = this.#steps.map(
-      ({ step, answer }, i) => `${i + 1}. ${text(step)}\n   both:    ${this.#show(answer)}\n`,
+      ({ step, response: answer }, i) => `${i + 1}. ${text(step)}\n   both:    ${this.#show(answer)}\n`,
     );
     return `${before.join("")}${this.#steps.length + 1}. ${text(last)}\n${answers}`;
   }
 
-  #show(answer: Answer): string {
-    return show(mapAnswer(answer, (revision) => relative(revision, this.#base)));
+  #show(response: StepResponse): string {
+    return show(mapAnswer(response, (revision) => relative(revision, this.#base)));
   }
 }
 

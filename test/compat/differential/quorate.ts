@@ -7,7 +7,7 @@ import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { nodeWorld } from "../../../src/platform/node/world.ts";
 import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
-import { type Answer, answerOf, type CallRequest, type Side, type WatchFeed, watchMessageOf } from "./answer.ts";
+import { answerOf, type CallRequest, type Side, type StepResponse, type WatchFeed, watchMessageOf } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
 
 /** The gRPC codes of the errors that mean "not applied". */
@@ -41,7 +41,7 @@ export class Quorate implements Side {
     return new Quorate(server, inProcessClient({ clock, random, channel: server.channel() }));
   }
 
-  async ask(request: CallRequest): Promise<Answer> {
+  async ask(request: CallRequest): Promise<StepResponse> {
     try {
       return answerOf(await this.#client.request(request, { timeoutMs: 60_000 }));
     } catch (error) {

@@ -4,7 +4,7 @@
  */
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
-import type { Answer, CallRequest, KvAnswer, OpAnswer, ResultAnswer, Step, WatchMessage } from "./answer.ts";
+import type { CallRequest, PlainKv, PlainOpResult, PlainResult, Step, StepResponse, WatchMessage } from "./answer.ts";
 
 /** Stands for the current revision when the request is sent. `NOW - 1` is the one before. */
 export const NOW = 1_000_000;
@@ -93,7 +93,7 @@ function mapCompare(compare: Compare, map: (revision: number) => number): Compar
   }
 }
 
-export function mapAnswer(answer: Answer, map: (revision: number) => number): Answer {
+export function mapAnswer(answer: StepResponse, map: (revision: number) => number): StepResponse {
   switch (answer.kind) {
     case "refused":
       return answer;
@@ -117,7 +117,7 @@ function mapMessage(message: WatchMessage, map: (revision: number) => number): W
   };
 }
 
-function mapResult(result: ResultAnswer, map: (revision: number) => number): ResultAnswer {
+function mapResult(result: PlainResult, map: (revision: number) => number): PlainResult {
   switch (result.kind) {
     case "range":
     case "put":
@@ -129,7 +129,7 @@ function mapResult(result: ResultAnswer, map: (revision: number) => number): Res
   }
 }
 
-function mapOpResult(result: OpAnswer, map: (revision: number) => number): OpAnswer {
+function mapOpResult(result: PlainOpResult, map: (revision: number) => number): PlainOpResult {
   switch (result.kind) {
     case "range":
       return { ...result, kvs: result.kvs.map((kv) => mapKv(kv, map)) };
@@ -147,6 +147,6 @@ function mapOpResult(result: OpAnswer, map: (revision: number) => number): OpAns
   }
 }
 
-function mapKv(kv: KvAnswer, map: (revision: number) => number): KvAnswer {
+function mapKv(kv: PlainKv, map: (revision: number) => number): PlainKv {
   return { ...kv, createRevision: map(kv.createRevision), modRevision: map(kv.modRevision) };
 }

@@ -230,9 +230,9 @@ class Pair implements AsyncDisposable {
   async #ask(store: Store, side: number, { by, path, body }: Step): Promise<Json> {
     const token = by === "?" ? "wrong" : this.#tokens[side]!.get(by);
     const text = await store.post(path, body, token === undefined ? {} : { authorization: token });
-    const answer = JSON.parse(text) as Json & { result?: Json };
-    if (typeof answer.token === "string") this.#tokens[side]!.set(String(body.name), answer.token);
-    return comparable(path, answer);
+    const response = JSON.parse(text) as Json & { result?: Json };
+    if (typeof response.token === "string") this.#tokens[side]!.set(String(body.name), response.token);
+    return comparable(path, response);
   }
 
   /** Removes all users and keys. Revisions continue, equal in both stores. */
@@ -263,8 +263,8 @@ class Pair implements AsyncDisposable {
 }
 
 /** What must be the same: everything but ids, terms, sizes, times and tokens. */
-function comparable(path: string, answer: Json & { result?: Json }): Json {
-  const { header, token, error, details, ...rest } = answer.result ?? answer;
+function comparable(path: string, response: Json & { result?: Json }): Json {
+  const { header, token, error, details, ...rest } = response.result ?? response;
   const revision = (header as Json | undefined)?.revision;
   if (path.endsWith("/status") && path.includes("maintenance")) return { isAnswered: rest.code === undefined };
   if (path.endsWith("/member/list")) return { isAnswered: rest.code === undefined, message: rest.message };

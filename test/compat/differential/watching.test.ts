@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
-import { NO_NEWS } from "../../support/service.ts";
+import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 import { bytes } from "../../support/state.ts";
 import type { WatchMessage } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
 import { Quorate } from "./quorate.ts";
 import { SideStream, sentinel } from "./watching.ts";
 
-const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...NO_NEWS, revision: 1, ...more });
+const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...EMPTY_WATCH_RESPONSE, revision: 1, ...more });
 
 test("separates the responses to a request from concurrent watch events", async () => {
   await using quorate = await Quorate.start();

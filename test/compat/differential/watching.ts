@@ -20,7 +20,7 @@ export class SideStream {
   /** Watchers that requested progress notifications. */
   readonly #notified = new Set<number>();
   /** Each watcher's messages since the last look. */
-  readonly #told = new Map<number, WatchMessage[]>();
+  readonly #received = new Map<number, WatchMessage[]>();
 
   constructor(feed: WatchFeed) {
     this.#feed = feed;
@@ -29,17 +29,17 @@ export class SideStream {
   /** Returns the responses to the request: often one message, sometimes none. */
   async request(request: WatchRequest): Promise<WatchMessage[]> {
     for (const each of [request, ...MARKER_REQUESTS]) this.#feed.request(each);
-    const answers: WatchMessage[] = [];
+    const responses: WatchMessage[] = [];
     for (;;) {
       const message = await this.#feed.next();
       const { watchId, created, canceled } = message;
-      if (this.#isNewLeader(message)) continue;
-      if (watchId !== MARKER) answers.push(message);
-      else if (canceled) return answers;
-      if (created && !canceled) this.#told.set(watchId, []);
+      if (this.#routeNotification(message)) continue;
+      if (watchId !== MARKER) responses.push(message);
+      else if (canceled) return responses;
+      if (created && !canceled) this.#received.set(watchId, []);
       if (created && request.kind === "create" && request.progressNotify === true) this.#notified.add(watchId);
       else if (canceled) {
-        this.#told.delete(watchId);
+        this.#received.delete(watchId);
         this.#notified.delete(watchId);
       }
     }
@@ -48,21 +48,21 @@ export class SideStream {
   /** Waits for a message that satisfies `isLast`, and returns all of the watcher's messages since the last look. */
   async look(watchId: number, isLast: (message: WatchMessage) => boolean): Promise<WatchMessage[]> {
     for (;;) {
-      const told = this.#told.get(watchId)!;
-      if (told.length > 0 && isLast(told.at(-1)!)) {
-        this.#told.set(watchId, []);
-        return told;
+      const received = this.#received.get(watchId)!;
+      if (received.length > 0 && isLast(received.at(-1)!)) {
+        this.#received.set(watchId, []);
+        return received;
       }
       const message = await this.#feed.next();
-      if (!this.#isNewLeader(message)) throw new Error(`nobody asked for ${JSON.stringify(message)}`);
+      if (!this.#routeNotification(message)) throw new Error(`nobody asked for ${JSON.stringify(message)}`);
     }
   }
 
   /** Returns the watcher's messages without waiting. */
   take(watchId: number): WatchMessage[] {
-    const told = this.#told.get(watchId)!;
-    this.#told.set(watchId, []);
-    return told;
+    const received = this.#received.get(watchId)!;
+    this.#received.set(watchId, []);
+    return received;
   }
 
   close(): void {
@@ -70,14 +70,14 @@ export class SideStream {
   }
 
   /** Sets aside the messages that respond to no request: events, and cancellations by compaction. */
-  #isNewLeader(message: WatchMessage): boolean {
+  #routeNotification(message: WatchMessage): boolean {
     if (message.events.length === 0 && message.compactRevision === 0) {
       // Progress notifications can come at any time: etcd's after ten minutes, ours also before a compaction.
       return !message.created && !message.canceled && this.#notified.has(message.watchId);
     }
-    const told = this.#told.get(message.watchId);
-    if (told === undefined) throw new Error(`told to a watcher that is not there: ${JSON.stringify(message)}`);
-    told.push(message);
+    const received = this.#received.get(message.watchId);
+    if (received === undefined) throw new Error(`told to a watcher that is not there: ${JSON.stringify(message)}`);
+    received.push(message);
     return true;
   }
 }

@@ -75,7 +75,7 @@ class ControlPlane {
       ...["--authorization-mode=AlwaysAllow", `--token-auth-file=${dir}/tokens.csv`, "--endpoint-reconciler-type=none"],
       "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition",
     ]);
-    await until("the API server is ready", async () => (await ask("GET", "/readyz").catch(() => 0)) === 200);
+    await until("the API server is ready", async () => (await callApi("GET", "/readyz").catch(() => 0)) === 200);
     const config = `--kubeconfig=${dir}/config`;
     plane.#start("controller-manager", port + 1, [config, "--controllers=*,-node-lifecycle-controller"]);
     plane.#start("scheduler", port + 2, [config]);
@@ -107,7 +107,12 @@ async function until(what: string, isSo: () => Promise<boolean>): Promise<void> 
 
 const agent = new Agent({ keepAlive: true });
 /** Resolves with the HTTP status, and reads the response line by line. */
-function ask(method: string, path: string, body?: object, onLine: (line: string) => void = () => {}): Promise<number> {
+function callApi(
+  method: string,
+  path: string,
+  body?: object,
+  onLine: (line: string) => void = () => {},
+): Promise<number> {
   return new Promise((resolve, reject) => {
     const type = method === "PATCH" ? "application/merge-patch+json" : "application/json";
     const headers = { authorization: "Bearer secret", "content-type": type };
@@ -131,7 +136,7 @@ interface Named {
 
 async function list(path: string): Promise<readonly Named[]> {
   let items: readonly Named[] = [];
-  await ask("GET", path, undefined, (line) => {
+  await callApi("GET", path, undefined, (line) => {
     items = (JSON.parse(line) as { items: readonly Named[] }).items;
   });
   return items;
@@ -141,14 +146,14 @@ const names = async (path: string): Promise<Set<string>> =>
   new Set((await list(path)).map(({ metadata }) => metadata.name));
 
 async function must(method: string, path: string, body: object): Promise<void> {
-  const status = await ask(method, path, body);
+  const status = await callApi(method, path, body);
   if (status >= 300) throw new Error(`${method} ${path}: ${status}`);
 }
 
 /** Scales the deployment, and waits until each pod has a node. */
 async function grow(replicas: number): Promise<void> {
   const body = { spec: { replicas } };
-  await until("the deployment has changed", async () => (await ask("PATCH", `${DEPLOYMENTS}/shop`, body)) < 300);
+  await until("the deployment has changed", async () => (await callApi("PATCH", `${DEPLOYMENTS}/shop`, body)) < 300);
   await until(`${replicas} pods have a node`, async () => {
     const pods = await list(PODS);
     return pods.length === replicas && pods.every(({ spec }) => spec?.nodeName === "one");
@@ -156,16 +161,16 @@ async function grow(replicas: number): Promise<void> {
 }
 
 const created = new Set<string>();
-let [refused, longest] = [0, 0];
+let [rejected, longest] = [0, 0];
 /** Creates objects concurrently until `done` resolves. */
 async function write(series: string, done: () => Promise<void>): Promise<void> {
   let [isOver, lastAt] = [false, Date.now()];
   const writers = Array.from({ length: WRITERS }, async (_, writer) => {
     for (let i = 0; !isOver; i++) {
       const name = `${series}-${writer}-${i}`;
-      const status = await ask("POST", OBJECTS, { metadata: { name }, data: { i: String(i) } });
+      const status = await callApi("POST", OBJECTS, { metadata: { name }, data: { i: String(i) } });
       // 409: an earlier attempt of the API server has created it.
-      if (status !== 201 && status !== 409) refused += 1;
+      if (status !== 201 && status !== 409) rejected += 1;
       else {
         created.add(name);
         longest = Math.max(longest, Date.now() - lastAt);
@@ -206,7 +211,7 @@ console.log(`copied ${created.size} objects from etcd`);
 
 const plane = await ControlPlane.on(store);
 const seen = new Set<string>();
-const watching = ask("GET", `${OBJECTS}?watch=true&resourceVersion=0`, undefined, (line) => {
+const watching = callApi("GET", `${OBJECTS}?watch=true&resourceVersion=0`, undefined, (line) => {
   const { type, object } = JSON.parse(line) as { type: string; object: Named };
   if (type === "ADDED") seen.add(object.metadata.name);
 });
@@ -223,7 +228,7 @@ await write("new", async () => {
 const listed = await names(OBJECTS);
 const lost = [...created].filter((name) => !listed.has(name));
 await until("the watch has seen each object", async () => [...created].every((name) => seen.has(name)));
-console.log(`${created.size} objects, ${refused} calls refused, longest time without a new object: ${longest} ms`);
+console.log(`${created.size} objects, ${rejected} calls refused, longest time without a new object: ${longest} ms`);
 console.log(`${lost.length} objects lost, ${(await list(PODS)).length} of 80 pods have a node`);
 agent.destroy();
 await plane.stop();

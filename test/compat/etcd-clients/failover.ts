@@ -10,7 +10,7 @@ import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { flags } from "../../../scripts/arguments.ts";
 import { EtcdCluster, QUORATE } from "../../support/etcd-cluster.ts";
-import { buildGo, switchOn } from "../../support/etcd-programs.ts";
+import { buildGo, enableAuth } from "../../support/etcd-programs.ts";
 
 const { values } = flags({
   options: {
@@ -24,7 +24,7 @@ const PAUSE_MS = 2_000;
 
 const program = buildGo("failover");
 await using cluster = await EtcdCluster.start(values.etcd, 3);
-if (values.user) await switchOn(cluster);
+if (values.user) await enableAuth(cluster);
 const child = spawn(program, {
   env: { ...process.env, ETCD_ENDPOINTS: cluster.endpoints.join(), ...(values.user ? { ETCD_USER: "root" } : {}) },
   stdio: ["pipe", "pipe", "inherit"],

@@ -9,7 +9,7 @@ import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { flags } from "../../../scripts/arguments.ts";
 import { EtcdCluster, QUORATE } from "../../support/etcd-cluster.ts";
-import { hasTool, PROGRAMS, switchOn } from "../../support/etcd-programs.ts";
+import { enableAuth, hasTool, PROGRAMS } from "../../support/etcd-programs.ts";
 
 /** Each writes a key for each line that it reads, and then prints the line. */
 const FILES: Readonly<Record<string, string>> = {
@@ -31,7 +31,7 @@ for (const program of PROGRAMS.filter(({ name }) => chosen.includes(name))) {
   const words = program.prepare();
   const [command = "", ...args] = words.with(-1, join(dirname(words.at(-1)!), FILES[program.name]!));
   await using cluster = await EtcdCluster.start(values.etcd, 3);
-  await switchOn(cluster);
+  await enableAuth(cluster);
   const env = { ...process.env, ETCD_ENDPOINTS: cluster.endpoints.join(), ETCD_USER: "root" };
   const child = spawn(command, args, { env, stdio: ["pipe", "pipe", "inherit"] });
   const ended = once(child, "close");

@@ -14,9 +14,11 @@ import { expectedFile, hasTool, nodeOf, PROGRAMS, transcript } from "../../suppo
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 /** The unit tests of the code that only etcd clients use. */
-const OF_THE_DOOR = ["test/unit/transport/http2", "test/unit/transport/hpack", "test/unit/transport/one-port"].concat(
-  ["grpc", "gateway", "etcd-door"].map((name) => `test/unit/server/${name}`),
-);
+const ETCD_API_TESTS = [
+  "test/unit/transport/http2",
+  "test/unit/transport/hpack",
+  "test/unit/transport/one-port",
+].concat(["grpc", "gateway", "etcd-door"].map((name) => `test/unit/server/${name}`));
 
 const { values } = flags({
   options: {
@@ -40,7 +42,7 @@ if (values.node !== undefined) {
     const run = (...words: readonly string[]): number | null =>
       spawnSync(node, words, { cwd: ROOT, env: { ...process.env, PATH }, stdio: "inherit" }).status;
     console.log(`on Node.js ${spawnSync(node, ["--version"], { encoding: "utf8" }).stdout.trim()}`);
-    const tests = run("node_modules/vitest/vitest.mjs", "run", ...OF_THE_DOOR);
+    const tests = run("node_modules/vitest/vitest.mjs", "run", ...ETCD_API_TESTS);
     const programs = run("--import", "tsx", fileURLToPath(import.meta.url), "--only", chosen.join());
     if (tests !== 0 || programs !== 0) process.exitCode = 1;
   }

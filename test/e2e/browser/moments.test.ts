@@ -4,7 +4,7 @@ import { appendSamples, revisionAt, timeOf } from "../../../src/ui/revision-time
 
 afterEach(() => void vi.useRealTimers());
 const at = (hours: number, minutes: number, seconds = 0) => new Date(2026, 4, 7, hours, minutes, seconds).getTime();
-const MOMENTS = [
+const SAMPLES = [
   { time: at(15, 8, 50), revision: 10 },
   { time: at(15, 9), revision: 20 },
   { time: at(15, 10), revision: 20 },
@@ -13,7 +13,7 @@ const MOMENTS = [
 ];
 
 test("a revision gets the time of the first sample that includes it, unless the samples have a long gap", () => {
-  const times = [5, 10, 11, 20, 21, 30, 31, 40, 41].map((revision) => timeOf(MOMENTS, revision));
+  const times = [5, 10, 11, 20, 21, 30, 31, 40, 41].map((revision) => timeOf(SAMPLES, revision));
   const [about9, about10] = ["about 15:09", "about 15:10"];
   expect(times).toEqual([
     "before 15:08",
@@ -31,13 +31,13 @@ test("a revision gets the time of the first sample that includes it, unless the 
 
 test("a time maps to the revision that the store had then", () => {
   vi.useFakeTimers({ now: at(15, 45) });
-  const revisions = ["15:09", "15:10", "15:11", "15:44", "14:00", "15:50"].map((clock) => revisionAt(MOMENTS, clock));
+  const revisions = ["15:09", "15:10", "15:11", "15:44", "14:00", "15:50"].map((clock) => revisionAt(SAMPLES, clock));
   // There is no sample as old as 14:00, and 15:50 means yesterday.
   expect(revisions).toEqual([20, 20, 30, 40, 10, 10]);
 });
 
 test("keeps only the first and the last sample of a period without changes", () => {
   const quiet = Array.from({ length: 9 }, (_, i) => ({ time: at(16, i), revision: 50 }));
-  expect(appendSamples(MOMENTS, quiet)).toEqual([...MOMENTS, quiet[0], quiet[8]]);
-  expect(appendSamples(MOMENTS, [{ time: at(15, 0), revision: 1 }])).toEqual(MOMENTS);
+  expect(appendSamples(SAMPLES, quiet)).toEqual([...SAMPLES, quiet[0], quiet[8]]);
+  expect(appendSamples(SAMPLES, [{ time: at(15, 0), revision: 1 }])).toEqual(SAMPLES);
 });

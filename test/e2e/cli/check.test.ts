@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { Latencies, LOADS, RateLimiter, verdict } from "../../../src/cli/check-perf.ts";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
 
-function figures(latencies: readonly number[], seconds: number, errors: readonly (readonly [string, number])[] = []) {
+function results(latencies: readonly number[], seconds: number, errors: readonly (readonly [string, number])[] = []) {
   const counted = new Latencies();
   for (const each of latencies) counted.add(each);
   return { latencies: counted, seconds, errors: new Map(errors) };
@@ -11,7 +11,7 @@ function figures(latencies: readonly number[], seconds: number, errors: readonly
 
 describe("verdict", () => {
   test("passes good results", () => {
-    expect(verdict(figures([0.1, 0.3], 1), 2)).toEqual({
+    expect(verdict(results([0.1, 0.3], 1), 2)).toEqual({
       passed: true,
       lines: [
         "PASS: Throughput is 3 writes/s",
@@ -23,7 +23,7 @@ describe("verdict", () => {
   });
 
   test("fails on low throughput, high latency and high variance", () => {
-    expect(verdict(figures([0, 0.6], 1), 10)).toEqual({
+    expect(verdict(results([0, 0.6], 1), 10)).toEqual({
       passed: false,
       lines: [
         ...["FAIL: Throughput too low: 3 writes/s", "Slowest request took too long: 0.600000s"],
@@ -33,7 +33,7 @@ describe("verdict", () => {
   });
 
   test("fails on errors with no successful write", () => {
-    expect(verdict(figures([], 0, [["etcdserver: no leader", 2]]), 150)).toEqual({
+    expect(verdict(results([], 0, [["etcdserver: no leader", 2]]), 150)).toEqual({
       passed: false,
       lines: [
         ...["FAIL: too many errors", "FAIL: ERROR(etcdserver: no leader) -> 2", "FAIL: Throughput too low: 1 writes/s"],
@@ -43,8 +43,8 @@ describe("verdict", () => {
   });
 
   test("needs more than 90% of the target load", () => {
-    expect(verdict(figures(Array(90).fill(0), 1), 100).passed).toBe(false);
-    expect(verdict(figures(Array(91).fill(0), 1), 100).passed).toBe(true);
+    expect(verdict(results(Array(90).fill(0), 1), 100).passed).toBe(false);
+    expect(verdict(results(Array(91).fill(0), 1), 100).passed).toBe(true);
   });
 
   test("the loads are etcdctl's", () => {

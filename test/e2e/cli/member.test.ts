@@ -14,17 +14,17 @@ test("an interrupted replacement prints the command that completes it", async ()
   const place = { peerUrls: ["ws://127.0.0.1:2"], clientUrls: [], isLearner: false };
   const lost: Member = { ...place, id: memberId(2n), name: "n2" };
   const added: unknown[] = [];
-  const answer = (more: object): Response => ({
+  const response = (more: object): Response => ({
     header: new Header(STAMP.clusterId, STAMP.memberId, revision(5), term(2)),
     result: { kind: "members", members: [self, lost], ...more },
   });
   // A member whose cluster loses its quorum between the two changes.
   const service = serviceOf(new NodeClock(), {
     handle: async (request) => {
-      if (request.kind !== "memberAdd") return answer({});
+      if (request.kind !== "memberAdd") return response({});
       added.push(request.peerUrls);
       if (added.length === 1) throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
-      return answer({ member: { ...lost, name: "" } });
+      return response({ member: { ...lost, name: "" } });
     },
   });
   const listener = new ClientListener(service, {

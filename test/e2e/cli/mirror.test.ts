@@ -31,13 +31,13 @@ async function fill(client: Client, keys: number): Promise<void> {
 test("mirror copies all keys, then each change, until Ctrl-C", async () => {
   const [one, two] = [await openNode(), await openNode()];
   const [from, to] = [one.client(), two.client()];
-  const ways = ["--from", one.clientUrl!, "--to", two.clientUrl!];
+  const clusterFlags = ["--from", one.clientUrl!, "--to", two.clientUrl!];
   await fill(from, 500);
   const { id: lease } = await from.lease.grant(60);
   await from.put("lock/a", "held", { lease });
   await to.put("old", "1");
 
-  const refused = await quorate(["mirror", ...ways]);
+  const refused = await quorate(["mirror", ...clusterFlags]);
   expect(refused).toMatchObject({
     code: 1,
     stdout: "",
@@ -45,7 +45,7 @@ test("mirror copies all keys, then each change, until Ctrl-C", async () => {
   });
   expect((await to.get("", { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual(["old"]);
 
-  const running = start(["mirror", ...ways, "--replace"]);
+  const running = start(["mirror", ...clusterFlags, "--replace"]);
   await running.until(({ stdout }) => stdout.includes("\n"));
   expect(running.stdout).toBe("copied 500 keys. Now replicating each change, until Ctrl-C\n");
   await from.put("key/7", "new");
@@ -55,11 +55,11 @@ test("mirror copies all keys, then each change, until Ctrl-C", async () => {
   const watch = to.watch("end");
   await from.put("end", "1");
   await watch.next();
-  expect((await quorate(["diff", ...ways])).stdout).toMatch(
+  expect((await quorate(["diff", ...clusterFlags])).stdout).toMatch(
     /^! key\/9\n! lock\/a\n--from: 501 keys, 2 with leases; --to: 499 keys/,
   );
   await from.lease.revoke(lease);
-  expect(await quorate(["diff", ...ways])).toMatchObject({
+  expect(await quorate(["diff", ...clusterFlags])).toMatchObject({
     code: 0,
     stdout: expect.stringMatching(/\nno difference\n$/),
   });

@@ -73,9 +73,9 @@ test("a snapshot saved under load is inspected, restored as three members, and h
 
   // The old cluster token is rejected, and nothing is created.
   const base = await freeBlock(6);
-  const config = (token: string): string =>
+  const config = (clusterToken: string): string =>
     JSON.stringify({
-      clusterToken: token,
+      clusterToken,
       dir: "restored",
       members: ["n1", "n2", "n3"].map((name, i) => ({
         name,

@@ -37,7 +37,7 @@ const hasEtcdRules = hasPromtool && writeEtcdRules(ETCD_RULES) !== undefined;
 const PROCESS = ["QuorateEventLoopLag", "QuorateFileDescriptorsLow"];
 
 /** Two scenarios with several faults each, and the alerts that must fire. */
-const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], scenario: Scenario])[] = [
+const FAULT_SCENARIOS: readonly (readonly [what: string, alerts: readonly string[], scenario: Scenario])[] = [
   [
     "a slow disk, a full store, a member that is cut off, leases that are gone and an old certificate",
     [
@@ -58,7 +58,7 @@ const TORMENTED: readonly (readonly [what: string, alerts: readonly string[], sc
         }
       },
       load: (cluster, second) => {
-        cluster.ask({ kind: "leaseKeepAlive", id: leaseId(99n) });
+        cluster.send({ kind: "leaseKeepAlive", id: leaseId(99n) });
         if (second >= 140 && second < 160) for (let i = 0; i < 1_500; i++) cluster.put(`many${i}`);
         if (second >= 160 && second < 360) cluster.put(`large${second}`, 20_000);
       },
@@ -100,7 +100,7 @@ test.skipIf(!hasPromtool)(
   },
 );
 
-test.skipIf(!hasPromtool).each(TORMENTED)("alerts and health checks report %s", async (_, firing, scenario) => {
+test.skipIf(!hasPromtool).each(FAULT_SCENARIOS)("alerts and health checks report %s", async (_, firing, scenario) => {
   const scrapes = await watched(scenario);
   scrapes.check(firing, `,alertname=~"${firing.join("|")}"`);
   // Prometheus still reaches a partitioned member, but its peers do not.
@@ -154,7 +154,7 @@ test.skipIf(!hasPromtool)("QuorateApplyStalled fires while a large delete takes 
       if (second === 120) for (let i = 0; i < 200; i++) cluster.put(`many/${i}`);
       if (second !== 130) return;
       pauseMs = 30_000;
-      cluster.ask({ kind: "deleteRange", key: encodeUtf8("many/"), rangeEnd: encodeUtf8("many0") });
+      cluster.send({ kind: "deleteRange", key: encodeUtf8("many/"), rangeEnd: encodeUtf8("many0") });
     },
   });
   scrapes.check(["QuorateApplyStalled"], ',alertname="QuorateApplyStalled"');
@@ -206,7 +206,12 @@ test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
 });
 
 test("every alert is triggered by a test here", () => {
-  const firing = [...TORMENTED.flatMap(([, names]) => names), ...PROCESS, "QuorateClusterDown", "QuorateNoBackup"];
+  const firing = [
+    ...FAULT_SCENARIOS.flatMap(([, names]) => names),
+    ...PROCESS,
+    "QuorateClusterDown",
+    "QuorateNoBackup",
+  ];
   firing.push("QuorateStateHashMismatch", "QuorateApplyStalled");
   expect(firing.sort()).toEqual([...alerts].sort());
 });

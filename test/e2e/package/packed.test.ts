@@ -156,7 +156,7 @@ it("keeps the names of classes and private methods in stack traces", async () =>
 });
 
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
-const PATIENT = { timeout: 600_000 };
+const LONG_TIMEOUT = { timeout: 600_000 };
 it.concurrent.for([
   ["Node.js 20, which built it", async () => process.execPath],
   ["Node.js 20.19", () => nodeOf("20.19.5")],
@@ -167,7 +167,7 @@ it.concurrent.for([
   ["Deno", () => binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.6", "deno"), "run", "-A"],
 ] as const)(
   "%s runs a member, a client, a lock, a watch and the command",
-  PATIENT,
+  LONG_TIMEOUT,
   async ([name, find, ...words], { skip }) => {
     const runtime = await find();
     if (runtime === undefined) return skip(`needs ${name} from npm's registry`);
@@ -191,7 +191,7 @@ it.concurrent.for([
   ["nft", () => installed(...TOOLS)],
 ] as const)(
   "an application bundled with %s runs in another directory",
-  PATIENT,
+  LONG_TIMEOUT,
   async ([tool, find, ...beside], { skip, onTestFinished }) => {
     const tools = await find();
     if (tools === undefined) return skip(`needs ${tool} from npm's registry`);

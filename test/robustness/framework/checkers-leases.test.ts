@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
-import { checkLeases, type LeaseLife, type LeaseSight } from "./checkers/leases.ts";
+import { checkLeases, type LeaseLife, type LeaseObservation } from "./checkers/leases.ts";
 
-const key = (at: number, present: boolean): LeaseSight => ({ kind: "key", at, present });
-const lease = (at: number, lives: boolean, keys: readonly string[] = lives ? ["k"] : []): LeaseSight => ({
+const key = (at: number, present: boolean): LeaseObservation => ({ kind: "key", at, present });
+const lease = (at: number, lives: boolean, keys: readonly string[] = lives ? ["k"] : []): LeaseObservation => ({
   kind: "lease",
   at,
   lives,

@@ -23,7 +23,7 @@ function shrink(operations: readonly Operation[], check: Check): readonly Operat
   const until = (at: number): readonly Operation[] =>
     operations
       .filter(({ invoked }) => invoked <= at)
-      .map((operation) => (operation.returned <= at ? operation : unanswered(operation)));
+      .map((operation) => (operation.returned <= at ? operation : withoutResponse(operation)));
   let low = 0;
   let high = ends.length - 1;
   while (low < high) {
@@ -38,7 +38,7 @@ function shrink(operations: readonly Operation[], check: Check): readonly Operat
   // applied.
   const without = (operation: Operation): Operation | undefined => {
     const reads = operation.request.kind === "get";
-    return operation.outcome === "fail" || reads ? undefined : unanswered(operation);
+    return operation.outcome === "fail" || reads ? undefined : withoutResponse(operation);
   };
   for (let size = Math.max(1, kept.length >> 1); size >= 1 && left > 0; size >>= 1) {
     for (let from = 0; from < kept.length && left > 0; from += size) {
@@ -62,15 +62,15 @@ function shrink(operations: readonly Operation[], check: Check): readonly Operat
 export function withFragment(verdict: Verdict, operations: readonly Operation[], check: Check): Verdict {
   if (verdict.verdict !== "violation" || verdict.fragment !== undefined) return verdict;
   const kept = shrink(operations, check);
-  const answered = kept.filter(({ outcome }) => outcome !== "unknown");
-  const lines = answered.slice(0, LINES_MAX).map(describeOperation);
-  if (answered.length > LINES_MAX) lines.push(`and ${answered.length - LINES_MAX} more`);
-  const hidden = kept.length - answered.length;
+  const completed = kept.filter(({ outcome }) => outcome !== "unknown");
+  const lines = completed.slice(0, LINES_MAX).map(describeOperation);
+  if (completed.length > LINES_MAX) lines.push(`and ${completed.length - LINES_MAX} more`);
+  const hidden = kept.length - completed.length;
   if (hidden > 0) lines.push(`beside ${hidden} writes whose answers do not matter: each may have happened or not`);
   const again = check(kept);
   return { ...verdict, message: again.verdict === "violation" ? again.message : verdict.message, fragment: lines };
 }
 
-function unanswered(operation: Operation): Operation {
+function withoutResponse(operation: Operation): Operation {
   return { ...operation, returned: Infinity, outcome: "unknown", result: undefined };
 }

@@ -13,20 +13,20 @@ import { FASTEST_CLOCK } from "../../../src/testing/nemesis.ts";
 import { checkExactlyOnce } from "./checkers/exactly-once.ts";
 import { checkLeases } from "./checkers/leases.ts";
 import { checkObservations } from "./checkers/observations.ts";
-import { checkRights } from "./checkers/rights.ts";
+import { checkPermissions } from "./checkers/rights.ts";
 import type { RunRecord } from "./checkers/run-record.ts";
 import { ConfigWorkload } from "./workloads/config.ts";
-import { type ContenderOptions, ContenderWorkload, landedEffects } from "./workloads/contenders.ts";
+import { type ContenderOptions, ContenderWorkload, committedWrites } from "./workloads/contenders.ts";
 import { type CallRecord, LeaseWorkload } from "./workloads/leases.ts";
-import { ONCE_PREFIX, OnceWorkload, onceEffect } from "./workloads/once.ts";
-import { RIGHTS_USERS, RightsWorkload } from "./workloads/rights.ts";
+import { ExactlyOnceWorkload, ONCE_PREFIX, onceEffect } from "./workloads/once.ts";
+import { PermissionsWorkload, RBAC_USERS } from "./workloads/rights.ts";
 import { changesOf, type Workload } from "./workloads/workload.ts";
 
 /** One verdict for each guarantee. */
 export type Verdicts = Readonly<Record<string, Verdict>>;
 
 /** The environment of a workload. */
-export interface Scene {
+export interface WorkloadContext {
   readonly clock: Clock;
   readonly random: (label: string) => RandomSource;
   readonly clients: readonly Client[];
@@ -69,24 +69,24 @@ const PROGRESS_MS = 90_000;
 const CATCH_UP_MS = 30_000;
 
 /** To add a workload, append a row. */
-export const LOADS: Readonly<Record<string, (scene: Scene) => Promise<Load>>> = {
+export const LOADS: Readonly<Record<string, (context: WorkloadContext) => Promise<Load>>> = {
   leases,
   once,
-  lock: (scene) => contenders(scene, "lock", false),
-  election: (scene) => contenders(scene, "election", false),
+  lock: (context) => contenders(context, "lock", false),
+  election: (context) => contenders(context, "election", false),
   config,
-  "lock-service": (scene) => contenders(scene, "lock", true),
-  "election-service": (scene) => contenders(scene, "election", true),
+  "lock-service": (context) => contenders(context, "lock", true),
+  "election-service": (context) => contenders(context, "election", true),
   rights,
 };
 
 /** The checks of these workloads read the store's whole history. So members must not compact it by themselves. */
-export const KEEPS_PAST: ReadonlySet<string> = new Set([
+export const NEEDS_FULL_HISTORY: ReadonlySet<string> = new Set([
   ...["watches", "once", "lock", "election", "lock-service", "election-service", "rights"],
 ]);
 
 /** Turns an error of a check into a violation, because members must serve the check's requests. */
-export function answered(checking: Promise<Verdicts>): Promise<Verdicts> {
+export function errorsAsViolations(checking: Promise<Verdicts>): Promise<Verdicts> {
   return checking.catch((error: unknown) => ({ "checks are answered": violation(String(error)) }));
 }
 
@@ -96,17 +96,17 @@ export async function eventually(clock: Clock, holds: () => boolean, limitMs: nu
   return true;
 }
 
-async function leases(scene: Scene): Promise<Load> {
-  const { clock, clients, note, onCall } = scene;
-  const workload = new LeaseWorkload({ clock, random: scene.random("leases"), clients, note, onCall });
+async function leases(context: WorkloadContext): Promise<Load> {
+  const { clock, clients, note, onCall } = context;
+  const workload = new LeaseWorkload({ clock, random: context.random("leases"), clients, note, onCall });
   return {
     workload,
     check: async () => {
-      const faults = scene.faults();
+      const faults = context.faults();
       return {
         "no lease is left behind": await leftLeases(clock, clients[0]!),
         "no lease ends early": checkLeases(workload.lives, {
-          ...(faults.length === 0 ? { mostLateMs: LATE_MS + scene.slackMs } : {}),
+          ...(faults.length === 0 ? { mostLateMs: LATE_MS + context.slackMs } : {}),
           ...(faults.includes("fast clock") ? { fastestClock: FASTEST_CLOCK } : {}),
         }),
       };
@@ -124,22 +124,22 @@ async function leftLeases(clock: Clock, client: Client): Promise<Verdict> {
   return left.length === 0 ? OK : violation(`there still is ${left.join(", ")}`);
 }
 
-async function once(scene: Scene): Promise<Load> {
-  const { clock, clients, note } = scene;
-  const workload = new OnceWorkload({ clock, random: scene.random("once"), clients, note });
+async function once(context: WorkloadContext): Promise<Load> {
+  const { clock, clients, note } = context;
+  const workload = new ExactlyOnceWorkload({ clock, random: context.random("once"), clients, note });
   let stopPauses = (): void => {};
   return {
     workload,
     start: () => {
-      if (scene.faults().length > 0) stopPauses = pauseClients(scene);
+      if (context.faults().length > 0) stopPauses = pauseClients(context);
     },
     resume: async () => {
       stopPauses();
       return {};
     },
     check: async () => {
-      const effects = (await changesOf(clients[0]!, ONCE_PREFIX)).map(({ kv }) => onceEffect(kv));
-      return { "exactly once": checkExactlyOnce(workload.operations, effects) };
+      const writes = (await changesOf(clients[0]!, ONCE_PREFIX)).map(({ kv }) => onceEffect(kv));
+      return { "exactly once": checkExactlyOnce(workload.operations, writes) };
     },
   };
 }
@@ -148,7 +148,7 @@ async function once(scene: Scene): Promise<Load> {
  * Pauses clients at random, so that responses and timeouts arrive while they are paused. Returns a function that stops
  * the pauses.
  */
-function pauseClients({ clock, clients, pause, random }: Scene): () => void {
+function pauseClients({ clock, clients, pause, random }: WorkloadContext): () => void {
   if (pause === undefined) return () => {};
   const chance = random("client pauses");
   let timer: Timer;
@@ -164,11 +164,11 @@ function pauseClients({ clock, clients, pause, random }: Scene): () => void {
   return () => timer.cancel();
 }
 
-async function contenders(scene: Scene, kind: ContenderOptions["kind"], service: boolean): Promise<Load> {
-  const { clock, note, pause, slackMs } = scene;
-  const random = scene.random("recipes");
-  const clients = await scene.open("contender", randomInt(random, 3, 6));
-  const observers = await scene.open("observer", kind === "election" ? 3 : 0);
+async function contenders(context: WorkloadContext, kind: ContenderOptions["kind"], service: boolean): Promise<Load> {
+  const { clock, note, pause, slackMs } = context;
+  const random = context.random("recipes");
+  const clients = await context.open("contender", randomInt(random, 3, 6));
+  const observers = await context.open("observer", kind === "election" ? 3 : 0);
   const workload = new ContenderWorkload({
     ...{ kind, service, clock, random, clients, observers, note },
     pause: pause && ((contender, isPaused) => pause(`contender${contender}`, isPaused)),
@@ -187,12 +187,12 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
       };
     },
     check: async () => {
-      const { tenures, effects, pauses, observed, proclaimed } = workload;
-      const landed = await landedEffects(scene.clients[0]!, kind);
+      const { tenures, effects: writes, pauses, observed, proclaimed } = workload;
+      const committed = await committedWrites(context.clients[0]!, kind);
       const { "one holder at a time": alone, ...guarded } = checkFencing({
         tenures,
-        writes: effects,
-        committed: landed,
+        writes,
+        committed,
         pauses,
         slackMs,
       });
@@ -200,16 +200,16 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
         ...guarded,
         // If the leader's clock runs fast, a lease may expire early. Then there are two holders, and only fencing
         // protects their writes.
-        ...(scene.faults().includes("fast clock") || alone === undefined ? {} : { "one holder at a time": alone }),
+        ...(context.faults().includes("fast clock") || alone === undefined ? {} : { "one holder at a time": alone }),
         ...(observers.length === 0
           ? {}
           : { "observers see leaders in order": checkObservations(observed, proclaimed) }),
       };
     },
     metrics: () => {
-      const { tenures, effects, pauses } = workload;
+      const { tenures, effects: writes, pauses } = workload;
       const count = (outcome: FencedWrite["outcome"]): number =>
-        effects.filter((each) => each.outcome === outcome).length;
+        writes.filter((each) => each.outcome === outcome).length;
       return {
         turns: tenures.length,
         ...{ lost: tenures.filter(({ lost }) => lost).length, stops: pauses.length },
@@ -220,29 +220,29 @@ async function contenders(scene: Scene, kind: ContenderOptions["kind"], service:
   };
 }
 
-async function rights(scene: Scene): Promise<Load> {
-  const { clock, clients, note } = scene;
-  const random = scene.random("rights");
+async function rights(context: WorkloadContext): Promise<Load> {
+  const { clock, clients, note } = context;
+  const random = context.random("rights");
   const users = await Promise.all(
-    RIGHTS_USERS.map(async (name) => ({ name, client: (await scene.open(name, 1, { name, password: name }))[0]! })),
+    RBAC_USERS.map(async (name) => ({ name, client: (await context.open(name, 1, { name, password: name }))[0]! })),
   );
-  const [root] = await scene.open("root", 1, { name: "root", password: "root" });
-  const workload = new RightsWorkload({ clock, random, anybody: clients[0]!, root: root!, users, note });
+  const [root] = await context.open("root", 1, { name: "root", password: "root" });
+  const workload = new PermissionsWorkload({ clock, random, anonymous: clients[0]!, root: root!, users, note });
   return {
     workload,
-    check: async () => ({ "only with the right": checkRights(workload.record(await workload.landed())) }),
+    check: async () => ({ "only with the right": checkPermissions(workload.record(await workload.committedWrites())) }),
     metrics: () => workload.metrics,
   };
 }
 
-async function config(scene: Scene): Promise<Load> {
-  const writers = await scene.open("writer", 2);
-  const watchers = await scene.open("watching", 6);
-  const workload = new ConfigWorkload({ random: scene.random("recipes"), writers, watchers });
+async function config(context: WorkloadContext): Promise<Load> {
+  const writers = await context.open("writer", 2);
+  const watchers = await context.open("watching", 6);
+  const workload = new ConfigWorkload({ random: context.random("recipes"), writers, watchers });
   return {
     workload,
     check: async () => {
-      await eventually(scene.clock, () => workload.caughtUp, CATCH_UP_MS);
+      await eventually(context.clock, () => workload.caughtUp, CATCH_UP_MS);
       const verdicts = workload.verdicts();
       await workload.close();
       return verdicts;

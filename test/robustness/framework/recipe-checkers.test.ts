@@ -1,7 +1,7 @@
 /** The election and config checkers detect injected violations. */
 import { describe, expect, test } from "vitest";
-import { broken } from "../../support/verdicts.ts";
-import { type ConfigRecord, type ConfigSight, type ConfigWrite, checkConfig } from "./checkers/config.ts";
+import { violations } from "../../support/verdicts.ts";
+import { type ConfigObservation, type ConfigRecord, type ConfigWrite, checkConfig } from "./checkers/config.ts";
 import { checkObservations, type Observation } from "./checkers/observations.ts";
 
 describe("observers of an election", () => {
@@ -30,25 +30,25 @@ describe("configs", () => {
     { revision: undefined, text: "ok 6" },
     { revision: 7, text: "ok 7" },
   ];
-  const value = (revision: number, text: string): ConfigSight => ({ kind: "value", revision, text });
-  const invalid = (revision: number): ConfigSight => ({ kind: "invalid", revision });
-  const absent = (revision: number): ConfigSight => ({ kind: "absent", revision });
-  const check = (seen: readonly ConfigSight[], more: Partial<ConfigRecord & { endsInvalid: boolean }> = {}) =>
-    broken(
+  const value = (revision: number, text: string): ConfigObservation => ({ kind: "value", revision, text });
+  const invalid = (revision: number): ConfigObservation => ({ kind: "invalid", revision });
+  const absent = (revision: number): ConfigObservation => ({ kind: "absent", revision });
+  const check = (seen: readonly ConfigObservation[], more: Partial<ConfigRecord & { endsInvalid: boolean }> = {}) =>
+    violations(
       checkConfig([{ name: "w", seen, current: "current" in more ? more.current : "ok 7" }], writes, {
         ...{ isValid: (text) => text.startsWith("ok"), newest: "ok 7" },
         endsInvalid: more.endsInvalid ?? false,
       }),
     );
 
-  test.each<[string, readonly ConfigSight[]]>([
+  test.each<[string, readonly ConfigObservation[]]>([
     ["all of it", [absent(1), value(2, "ok 1"), invalid(3), absent(5), value(6, "ok 6"), value(7, "ok 7")]],
     ["the newest alone", [value(7, "ok 7")]],
   ])("%s: ok", (_name, seen) => {
     expect(check(seen)).toEqual({});
   });
 
-  test.each<[string, readonly ConfigSight[], string, string]>([
+  test.each<[string, readonly ConfigObservation[], string, string]>([
     [
       "an invalid value told as one",
       [value(3, "bad 2"), value(7, "ok 7")],

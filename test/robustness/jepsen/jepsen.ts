@@ -25,7 +25,7 @@ import { checkSerializable } from "../framework/checkers/serializable.ts";
 import { Collector } from "../framework/collector.ts";
 import { checkStore, checkWatchers } from "../framework/final-checks.ts";
 import { withFragment } from "../framework/fragment.ts";
-import { answered, KEEPS_PAST, LOADS, type Load } from "../framework/loads.ts";
+import { errorsAsViolations, LOADS, type Load, NEEDS_FULL_HISTORY } from "../framework/loads.ts";
 import type { RunSummary } from "../framework/report.ts";
 import { KvWorkload, toKeyValue } from "../framework/workloads/kv.ts";
 import { TURN_WORKLOADS, type TurnWorkload } from "../framework/workloads/turns.ts";
@@ -201,7 +201,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
       load = { workload, check: () => workload.check() };
       workload.start();
     } else if (makeLoad !== undefined) {
-      if (KEEPS_PAST.has(options.workloads[0]!)) cluster.compactLimit = () => 0;
+      if (NEEDS_FULL_HISTORY.has(options.workloads[0]!)) cluster.compactLimit = () => 0;
       load = await makeLoad({
         ...{ clock: time, random, clients: await openSome(2 * nodes), open: (_, count) => openSome(count) },
         note: (note, detail) => history.note(time.now(), note, "", detail),
@@ -266,9 +266,9 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     Object.assign(verdicts, await checkStore(await open(urls), time, history, turns));
     if (watches !== undefined && collector !== undefined) {
       const bounds = { compactedTo: cluster.compactedTo, limitMs: SETTLE_MS };
-      Object.assign(verdicts, await answered(checkWatchers(time, watches, collector, bounds)));
+      Object.assign(verdicts, await errorsAsViolations(checkWatchers(time, watches, collector, bounds)));
     }
-    if (load !== undefined) Object.assign(verdicts, await answered(load.check()));
+    if (load !== undefined) Object.assign(verdicts, await errorsAsViolations(load.check()));
     verdicts["no member fails"] = cluster.failures.length === 0 ? OK : violation(cluster.failures.join("; "));
   } finally {
     await Promise.all(clients.map((client) => client.close().catch(() => {})));
@@ -321,7 +321,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
 
 /** Which of the requested faults this machine allows. */
 function allowed(
-  asked: readonly string[],
+  requested: readonly string[],
   dir: string,
 ): {
   readonly kinds: readonly string[];
@@ -331,13 +331,13 @@ function allowed(
 } {
   mkdirSync(dir, { recursive: true, mode: 0o700 });
   const skipped: Record<string, string> = {};
-  const clocks = asked.filter((kind) => kind.endsWith("clock") || kind === "clock jump");
+  const clocks = requested.filter((kind) => kind.endsWith("clock") || kind === "clock jump");
   const faketime = clocks.length === 0 ? undefined : LIBFAKETIME.find((file) => existsSync(file));
   if (faketime === undefined) for (const kind of clocks) skipped[kind] = "libfaketime is not installed";
-  const smallDisks = asked.includes("disk full") && canMount(dir);
-  if (asked.includes("disk full") && !smallDisks)
+  const smallDisks = requested.includes("disk full") && canMount(dir);
+  if (requested.includes("disk full") && !smallDisks)
     skipped["disk full"] = "no small file system can be mounted (needs root)";
-  return { kinds: asked.filter((kind) => skipped[kind] === undefined), skipped, faketime, smallDisks };
+  return { kinds: requested.filter((kind) => skipped[kind] === undefined), skipped, faketime, smallDisks };
 }
 
 /** Faults of real processes that have no counterpart in the simulator. Append new rows. */

@@ -30,7 +30,7 @@ function some(text: string, all: readonly string[], name: string): readonly stri
 }
 
 /** Exits cleanly on signals, so that the members and mounts are cleaned up (process-cluster.ts). */
-function endInOrder(): void {
+function exitOnSignals(): void {
   const parent = process.ppid;
   for (const [signal, number] of Object.entries({ SIGHUP: 1, SIGINT: 2, SIGTERM: 15 })) {
     process.once(signal, () => process.exit(128 + number));
@@ -89,7 +89,7 @@ async function main(): Promise<number> {
   const main = join(root, "dist/cli/main.js");
   if (!existsSync(main)) throw new Error("there is no build: run `npm run build` first");
 
-  endInOrder();
+  exitOnSignals();
   const say = (line: string): void => console.error(line);
   const results: unknown[] = [];
   let ok = true;

@@ -63,7 +63,7 @@ interface Process {
   readonly said: string[];
   isUp: boolean;
   /** The harness requested its exit. */
-  wanted: boolean;
+  exitRequested: boolean;
 }
 
 /** Spare slots: one for each replaced member that is not yet gone, and one for a temporary member. */
@@ -80,11 +80,11 @@ const SLOW_MS = 50;
  * The messages of members that detect disk corruption (docs/reference/errors.md: WAL_CORRUPT, STATE_CORRUPT,
  * DISK_FAILED).
  */
-const DAMAGE = /corrupt|damaged|is missing|disk failed|cannot be read/i;
+const CORRUPTION = /corrupt|damaged|is missing|disk failed|cannot be read/i;
 const FULL = /disk is full|no space left/i;
 const REMOVED = /was removed from the cluster/;
 /** The exit messages of a joining member that no other member could serve (base/errors.ts). */
-const NOBODY =
+const JOIN_FAILED =
   /no endpoint could be reached|connection was lost|timed out|deadline exceeded|no leader|leader changed|server stopped|unhealthy cluster/i;
 const TOKEN = "jepsen";
 
@@ -121,12 +121,12 @@ export class ProcessCluster implements FaultControls {
   readonly #dying = new Map<string, Promise<void>>();
   readonly #rates = new Map<string, number>();
   readonly #mounts: string[] = [];
-  #damagedName: string | undefined;
+  #corruptedName: string | undefined;
   #founders: readonly string[] = [];
   #names: readonly string[] = [];
   #generations = 1;
   #changes: Promise<void> = Promise.resolve();
-  #changesUnderWay = 0;
+  #changesInFlight = 0;
   #admin: Client | undefined;
   #polling: Promise<void> = Promise.resolve();
   #healthText = "";
@@ -285,7 +285,7 @@ export class ProcessCluster implements FaultControls {
     args.push(...flags);
     const translated = program === main ? args : (this.#oldFlags ??= flagsFor(program))(args);
     const child = spawn(process.execPath, translated, { stdio: ["ignore", "pipe", "pipe"], env });
-    const started: Process = { child, said: [], isUp: false, wanted: false };
+    const started: Process = { child, said: [], isUp: false, exitRequested: false };
     this.#processes.set(name, started);
     this.#children.add(child);
     this.#o.note("boot", name, `pid ${child.pid}`);
@@ -310,7 +310,7 @@ export class ProcessCluster implements FaultControls {
     });
     // "close" comes after "exit", once all output has been read.
     child.once("close", (code, signal) => {
-      if (this.#closed || started.wanted) return;
+      if (this.#closed || started.exitRequested) return;
       this.#ended(name, started, `${signal ?? `exit code ${code}`}`);
     });
   }
@@ -319,7 +319,7 @@ export class ProcessCluster implements FaultControls {
   kill(name: string, _power: CrashMode = "process"): void {
     const running = this.#processes.get(name);
     if (running === undefined) return;
-    running.wanted = true;
+    running.exitRequested = true;
     this.#gone(name, running, "SIGKILL");
     running.child.kill("SIGKILL");
   }
@@ -330,7 +330,7 @@ export class ProcessCluster implements FaultControls {
     if (running === undefined) return;
     const ended = new Promise<void>((resolve) => running.child.once("exit", () => resolve()));
     const late = setTimeout(() => running.child.kill("SIGKILL"), 15_000);
-    running.wanted = true;
+    running.exitRequested = true;
     this.#gone(name, running, "SIGTERM");
     running.child.kill("SIGTERM");
     await ended;
@@ -343,23 +343,23 @@ export class ProcessCluster implements FaultControls {
   }
 
   heal(): void {
-    for (const [a, b] of this.#ways()) this.proxy.set(a, b, { held: false });
+    for (const [a, b] of this.#links()) this.proxy.set(a, b, { held: false });
     this.#healthChanged();
   }
 
   setLinkFaults(trouble: Partial<LinkFaults> | undefined): void {
-    for (const [a, b] of this.#ways()) this.proxy.set(a, b, { delayMs: trouble?.delayMs ?? 0 });
+    for (const [a, b] of this.#links()) this.proxy.set(a, b, { delayMs: trouble?.delayMs ?? 0 });
     this.#healthChanged();
   }
 
   limitRate(bytesPerSecond: number): void {
-    for (const [a, b] of this.#ways()) this.proxy.set(a, b, { bytesPerSecond });
+    for (const [a, b] of this.#links()) this.proxy.set(a, b, { bytesPerSecond });
     this.#healthChanged();
   }
 
   /** Breaks peer and client connections at random. */
   breakConnections(chance: number): void {
-    for (const [a, b] of this.#ways()) if (this.#o.random() < chance) this.proxy.sever(a, b);
+    for (const [a, b] of this.#links()) if (this.#o.random() < chance) this.proxy.sever(a, b);
     for (const name of this.#founders) if (this.#o.random() < chance) this.proxy.sever("clients", name);
   }
 
@@ -404,9 +404,9 @@ export class ProcessCluster implements FaultControls {
   }
 
   corruptDisk(name: string): string {
-    if (this.#damagedName !== undefined || this.#changesUnderWay > 0) return "not while another is replaced";
+    if (this.#corruptedName !== undefined || this.#changesInFlight > 0) return "not while another is replaced";
     if (!this.#names.includes(name)) return "gone";
-    this.#damagedName = name;
+    this.#corruptedName = name;
     const running = this.#processes.get(name);
     const flip = (): string => {
       const what = flipByte(join(this.#o.dir, name, "data"), this.#o.random);
@@ -420,17 +420,17 @@ export class ProcessCluster implements FaultControls {
   }
 
   replace(name: string): Promise<void> {
-    return this.#change(this.#damagedName ?? name, async (name) => {
+    return this.#change(this.#corruptedName ?? name, async (name) => {
       this.kill(name);
       await this.#remove(name);
-      if (this.#damagedName === name) this.#damagedName = undefined;
+      if (this.#corruptedName === name) this.#corruptedName = undefined;
       this.#generations += 1;
       await this.#add(`${name.split("-", 1)[0]}-${this.#generations}`, this.#o.random() < 0.5);
     });
   }
 
   async addTemporaryMember(durationMs: number): Promise<void> {
-    if (this.#damagedName !== undefined) return;
+    if (this.#corruptedName !== undefined) return;
     await this.#change(undefined, async () => {
       this.#generations += 1;
       const name = `guest-${this.#generations}`;
@@ -530,11 +530,11 @@ export class ProcessCluster implements FaultControls {
   }
 
   #change(of: string | undefined, work: (name: string) => Promise<void>): Promise<void> {
-    this.#changesUnderWay += 1;
+    this.#changesInFlight += 1;
     const done = this.#changes
       .then(() => (of === undefined || this.#names.includes(of) ? work(of ?? "") : undefined))
       .finally(() => {
-        this.#changesUnderWay -= 1;
+        this.#changesInFlight -= 1;
       });
     this.#changes = done;
     return done;
@@ -563,7 +563,7 @@ export class ProcessCluster implements FaultControls {
   #ended(name: string, was: Process, how: string): void {
     const words = was.said.join("\n");
     if (REMOVED.test(words) && !this.#names.includes(name)) return;
-    if (!was.isUp && this.#joins.has(name) && foundNobody(words)) {
+    if (!was.isUp && this.#joins.has(name) && failedToJoin(words)) {
       // Restart it as an operator would. It has no data yet and has served nothing.
       this.#o.note("stopped by a fault", name, "it found nobody to join");
       this.#o.clock.after(JOIN_AGAIN_MS, () => this.start(name));
@@ -573,7 +573,7 @@ export class ProcessCluster implements FaultControls {
       this.#o.note("stopped by a fault", name, "the disk is full");
       return;
     }
-    if (DAMAGE.test(words) && this.#damagedName === name) {
+    if (CORRUPTION.test(words) && this.#corruptedName === name) {
       this.#o.note("stopped by a fault", name, was.said.at(-1) ?? "");
       if (!was.isUp) this.counters.count("refusal to start");
       void this.replace(name);
@@ -634,7 +634,7 @@ export class ProcessCluster implements FaultControls {
     return !this.proxy.isHeld(from, to) && this.proxy.delayOf(from, to) <= SLOW_MS;
   }
 
-  #ways(): (readonly [string, string])[] {
+  #links(): (readonly [string, string])[] {
     return this.#slots.flatMap((a) => this.#slots.filter((b) => a !== b).map((b) => [a.key, b.key] as const));
   }
 
@@ -673,8 +673,8 @@ export class ProcessCluster implements FaultControls {
 }
 
 /** Whether a joining member exited because no other member could serve it. */
-function foundNobody(said: string): boolean {
-  return NOBODY.test(said);
+function failedToJoin(said: string): boolean {
+  return JOIN_FAILED.test(said);
 }
 
 /** Whether this machine lets us mount a small file system to fill. */

@@ -4,7 +4,7 @@
  */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 
-interface Way {
+interface Link {
   /** Nothing gets through; what was sent waits. */
   held: boolean;
   delayMs: number;
@@ -18,7 +18,7 @@ const WAITING_BYTES_MAX = 1 << 20;
 const RATE_SLICE_MS = 20;
 
 export class FaultProxy {
-  readonly #ways = new Map<string, Way>();
+  readonly #links = new Map<string, Link>();
   readonly #servers: Server[] = [];
   readonly #pipes = new Set<Pipe>();
 
@@ -26,8 +26,8 @@ export class FaultProxy {
   async route(from: string, to: string, targetPort: number): Promise<number> {
     const server = createServer({ allowHalfOpen: false }, (client) => {
       const pipes = [
-        new Pipe(this.#way(from, to), from, to, (pipe) => this.#pipes.delete(pipe)),
-        new Pipe(this.#way(to, from), to, from, (pipe) => this.#pipes.delete(pipe)),
+        new Pipe(this.#link(from, to), from, to, (pipe) => this.#pipes.delete(pipe)),
+        new Pipe(this.#link(to, from), to, from, (pipe) => this.#pipes.delete(pipe)),
       ] as const;
       for (const pipe of pipes) this.#pipes.add(pipe);
       // A dial into a partition is accepted by the local kernel, but gets no response.
@@ -48,17 +48,17 @@ export class FaultProxy {
     return (server.address() as AddressInfo).port;
   }
 
-  set(from: string, to: string, change: Partial<Way>): void {
-    Object.assign(this.#way(from, to), change);
+  set(from: string, to: string, change: Partial<Link>): void {
+    Object.assign(this.#link(from, to), change);
     for (const pipe of this.#pipes) if (pipe.from === from && pipe.to === to) pipe.pump();
   }
 
   isHeld(from: string, to: string): boolean {
-    return this.#way(from, to).held;
+    return this.#link(from, to).held;
   }
 
   delayOf(from: string, to: string): number {
-    return this.#way(from, to).delayMs;
+    return this.#link(from, to).delayMs;
   }
 
   /** Breaks every connection between the two. */
@@ -77,12 +77,12 @@ export class FaultProxy {
     await Promise.all(this.#servers.map((server) => new Promise<void>((resolve) => server.close(() => resolve()))));
   }
 
-  #way(from: string, to: string): Way {
+  #link(from: string, to: string): Link {
     const key = `${from}\n${to}`;
-    let way = this.#ways.get(key);
+    let way = this.#links.get(key);
     if (way === undefined) {
       way = { held: false, delayMs: 0, bytesPerSecond: Infinity };
-      this.#ways.set(key, way);
+      this.#links.set(key, way);
     }
     return way;
   }
@@ -92,7 +92,7 @@ export class FaultProxy {
 class Pipe {
   readonly from: string;
   readonly to: string;
-  readonly #way: Way;
+  readonly #link: Link;
   readonly #onEnd: (pipe: Pipe) => void;
   readonly #queue: { readonly bytes: Buffer; readonly due: number }[] = [];
   #waiting = 0;
@@ -104,8 +104,8 @@ class Pipe {
   #sourceEnded = false;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(way: Way, from: string, to: string, onEnd: (pipe: Pipe) => void) {
-    this.#way = way;
+  constructor(way: Link, from: string, to: string, onEnd: (pipe: Pipe) => void) {
+    this.#link = way;
     this.from = from;
     this.to = to;
     this.#onEnd = onEnd;
@@ -115,7 +115,7 @@ class Pipe {
     this.#source = source;
     this.#target = target;
     source.on("data", (bytes: Buffer) => {
-      this.#queue.push({ bytes, due: performance.now() + this.#way.delayMs });
+      this.#queue.push({ bytes, due: performance.now() + this.#link.delayMs });
       this.#waiting += bytes.length;
       if (this.#waiting > WAITING_BYTES_MAX) source.pause();
       this.pump();
@@ -130,7 +130,7 @@ class Pipe {
 
   pump(): void {
     const target = this.#target;
-    if (this.#way.held || target === undefined || this.#timer !== undefined) return;
+    if (this.#link.held || target === undefined || this.#timer !== undefined) return;
     this.#topUp();
     for (let first = this.#queue[0]; first !== undefined; first = this.#queue[0]) {
       const early = first.due - performance.now();
@@ -154,7 +154,7 @@ class Pipe {
   }
 
   #topUp(): void {
-    const { bytesPerSecond } = this.#way;
+    const { bytesPerSecond } = this.#link;
     const now = performance.now();
     const earned =
       bytesPerSecond === Infinity ? Infinity : this.#credit + ((now - this.#creditAt) * bytesPerSecond) / 1_000;

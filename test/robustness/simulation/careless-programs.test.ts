@@ -21,7 +21,7 @@ const name = fc.constantFrom("q", "r").map(bytes);
 const alarm = { kind: "alarm", member: memberId(7n), alarm: "nospace" } as const;
 const leader = fc.record({ name, key: fc.constantFrom("q/1", "r/2").map(bytes), revision: fc.nat(9), lease });
 /** Every other kind except `moveLeader`, which would only change the routing. */
-const ofTheRest: fc.Arbitrary<Request> = fc.oneof(
+const otherRequests: fc.Arbitrary<Request> = fc.oneof(
   fc.record({ kind: fc.constant("leaseGrant" as const), ttl: fc.constant(60), id: lease }),
   fc.record({ kind: fc.constantFrom("leaseRevoke" as const, "leaseKeepAlive" as const), id: lease }),
   fc.record({ kind: fc.constant("leaseTimeToLive" as const), id: lease, keys: fc.boolean() }),
@@ -57,7 +57,7 @@ const ofTheRest: fc.Arbitrary<Request> = fc.oneof(
 
 /** A list of requests, each with the member that gets it. */
 type Program = readonly (readonly [number, Request])[];
-const program: fc.Arbitrary<Program> = fc.array(fc.tuple(fc.nat(2), fc.oneof(ofKeys, ofTheRest)), {
+const program: fc.Arbitrary<Program> = fc.array(fc.tuple(fc.nat(2), fc.oneof(ofKeys, otherRequests)), {
   minLength: 20,
   maxLength: 60,
   size: "max",
@@ -89,9 +89,9 @@ async function run(
   for (const ended of watching) ended.catch(() => {}); // fails when its client closes
   for (const [who, request] of steps) {
     const given = structuredClone(request);
-    const answering = clients[who]!.request(given, { timeoutMs: 1_000 });
+    const pending = clients[who]!.request(given, { timeoutMs: 1_000 });
     touch(given);
-    const answer = await world.settle(answering.catch(({ code, outcome }) => ({ code, outcome })));
+    const answer = await world.settle(pending.catch(({ code, outcome }) => ({ code, outcome })));
     told.push(structuredClone(answer));
     touch(answer);
   }

@@ -4,10 +4,10 @@ import { Client } from "../../../src/client/client.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { connectChannel } from "../../../src/transport/client-channel.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 test.each([1, 2])("serializable reads, new watches and lists see the client's own writes, seed %d", async (seed) => {
-  const { cluster, world } = await new Story(seed).ready();
+  const { cluster, world } = await new ScriptedCluster(seed).ready();
   const { clock, random, network } = world.host("client").boot();
   const followers = cluster.names.filter((name) => name !== cluster.leader);
   // Begins with the first endpoint, a follower.

@@ -107,18 +107,18 @@ export class LeaseCensus {
   }
 
   /** Records a listing of the leases that was requested at `requestedAt`. */
-  counted(there: ReadonlySet<LeaseId>, requestedAt: number, answeredAt: number): void {
+  counted(there: ReadonlySet<LeaseId>, requestedAt: number, respondedAt: number): void {
     this.#counts += 1;
     for (const [id, lease] of this.#leases) {
       if (!there.has(id)) {
-        lease.endedAt ??= answeredAt;
+        lease.endedAt ??= respondedAt;
         continue;
       }
       if (lease.endedAt !== undefined) {
         this.#violation ??= `lease ${formatId(id)} was there at ${requestedAt.toFixed(1)} ms, though it had ended`;
         continue;
       }
-      const seen = this.#changes.filter((at) => at > lease.renewedAt && at <= answeredAt).length;
+      const seen = this.#changes.filter((at) => at > lease.renewedAt && at <= respondedAt).length;
       const overdue = requestedAt - lease.latest;
       const late = overdue - seen * (lease.ttlMs + this.#electionTimeoutMs);
       this.#mostOverdueMs = Math.max(this.#mostOverdueMs, overdue);

@@ -9,13 +9,13 @@ import type { Response, ResultOf } from "../../../src/protocol/responses.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 import { LeaseCensus } from "./lease-census.ts";
 import { ManyLeases } from "./many-leases.ts";
 
 const ELECTION_MS = 1_000;
 
-class Leases extends Story {
+class Leases extends ScriptedCluster {
   #clients = 0;
 
   async client(...names: readonly string[]): Promise<Client> {
@@ -144,15 +144,15 @@ describe("keep-alive", () => {
     // Shorter than an election timeout, so that the leader stays, and longer than its next expiry check.
     for (const name of story.cluster.names) story.cluster.stallDisk(name, true);
     await story.world.runFor(500);
-    const asked = story.cluster.server(leader)!.handle({ kind: "leaseKeepAlive", id }, { timeoutMs: 5_000 });
-    let answered = false;
-    void asked.finally(() => {
-      answered = true;
+    const pending = story.cluster.server(leader)!.handle({ kind: "leaseKeepAlive", id }, { timeoutMs: 5_000 });
+    let responded = false;
+    void pending.finally(() => {
+      responded = true;
     });
     await story.world.runFor(200);
-    expect(answered).toBe(false);
+    expect(responded).toBe(false);
     for (const name of story.cluster.names) story.cluster.stallDisk(name, false);
-    expect((await story.settle(asked)).result).toEqual({ kind: "leaseKeepAlive", id, ttl: 0 });
+    expect((await story.settle(pending)).result).toEqual({ kind: "leaseKeepAlive", id, ttl: 0 });
     expect(story.cluster.leader).toBe(leader);
     expect(await story.settle(client.get("a"))).toMatchObject({ count: 0 });
   });
@@ -251,9 +251,9 @@ describe("a leader change", () => {
     await story.settle(client.lease.revoke(id));
     const server = story.cluster.server(old)!;
     expect(server.leader().member).toBe(server.id);
-    const asked = failure(server.handle({ kind: "leaseTimeToLive", id }, { timeoutMs: 3_000 }));
+    const pending = failure(server.handle({ kind: "leaseTimeToLive", id }, { timeoutMs: 3_000 }));
     story.cluster.pause(old, false);
-    expect(await story.settle(asked)).toMatchObject({ outcome: "rejected" });
+    expect(await story.settle(pending)).toMatchObject({ outcome: "rejected" });
   });
 
   test("a keep-alive sent to a deposed leader is acknowledged only by the current leader", async () => {
@@ -264,10 +264,10 @@ describe("a leader change", () => {
     story.cluster.pause(leader, true);
     await story.world.runFor(10_000);
     // It waits in the paused leader's socket, along with the new leader's messages.
-    const asked = near.lease.keepAliveOnce(id, { timeoutMs: 5_000 });
+    const pending = near.lease.keepAliveOnce(id, { timeoutMs: 5_000 });
     await story.world.runFor(500);
     story.cluster.pause(leader, false);
-    const { deadline } = await story.settle(asked);
+    const { deadline } = await story.settle(pending);
     const gone = await story.goneAt("a", 60_000);
     expect(gone).toBeGreaterThanOrEqual(deadline);
   });

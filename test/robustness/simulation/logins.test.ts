@@ -8,11 +8,11 @@ import { httpUrl } from "../../../src/protocol/urls.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 type Protocol = "quorate" | "etcd";
 
-class Scene extends Story {
+class Scene extends ScriptedCluster {
   readonly #protocol: Protocol;
 
   constructor(nodes: number, protocol: Protocol) {

@@ -37,7 +37,7 @@ function save(report: SimReport, replay: string, out: string | undefined): void 
 }
 
 /** Measures the simulator's speed: virtual time divided by CPU time, after the JIT has warmed up. */
-async function figure(seconds: number, json: boolean): Promise<void> {
+async function measureSpeed(seconds: number, json: boolean): Promise<void> {
   const quiet = { seed: 1, nodes: 3, clients: 1, thinkMs: 90, faults: [] };
   await simulate({ ...quiet, seconds: WARM_UP_SECONDS });
   const before = process.cpuUsage();
@@ -82,7 +82,7 @@ async function main(): Promise<number> {
     USAGE,
   );
   if (values.figure) {
-    await figure(number(values.virtual, "virtual") ?? 600, values.json);
+    await measureSpeed(number(values.virtual, "virtual") ?? 600, values.json);
     return 0;
   }
   const given = number(values.seed, "seed");

@@ -12,13 +12,13 @@ import { silent } from "../../../src/platform/log.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Server } from "../../../src/server/server.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const ask = (server: Server, request: Request) => server.handle(request, { timeoutMs: 30_000 });
 const ALL = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), serializable: true } as const;
 
 /** Reads a whole backup, and pauses between its parts. */
-async function backup(server: Server, pauseMs: number, story: Story): Promise<void> {
+async function backup(server: Server, pauseMs: number, story: ScriptedCluster): Promise<void> {
   let { result } = await ask(server, { kind: "snapshot" });
   for (let part = 1; result.kind === "snapshot" && !result.isLast; part++) {
     await sleep(story.world.clock, pauseMs);
@@ -26,7 +26,7 @@ async function backup(server: Server, pauseMs: number, story: Story): Promise<vo
   }
 }
 
-const CALLS: Readonly<Record<string, (server: Server, story: Story) => Promise<unknown>>> = {
+const CALLS: Readonly<Record<string, (server: Server, story: ScriptedCluster) => Promise<unknown>>> = {
   defrag: (server) => server.reclaim(SYSTEM_USER),
   backup: (server, story) => backup(server, 0, story),
   "slow backup": (server, story) => backup(server, 200, story),
@@ -41,7 +41,7 @@ const CALLS: Readonly<Record<string, (server: Server, story: Story) => Promise<u
 /** More promises than this in one event are a loop that never yields to the event loop. */
 const PROMISES_MAX = 100_000;
 
-class Maintenance extends Story {
+class Maintenance extends ScriptedCluster {
   readonly warnings: string[];
   /** The error codes of the calls. */
   readonly errors = new Set<string>();

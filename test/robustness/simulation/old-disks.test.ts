@@ -3,9 +3,9 @@ import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { decodeMemberStats } from "../../../src/health/stats.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
-class OldDisks extends Story {
+class OldDisks extends ScriptedCluster {
   async put(value: string): Promise<void> {
     const leader = this.cluster.server(this.cluster.leader!)!;
     for (let i = 0; i < 20; i++) {
@@ -16,7 +16,7 @@ class OldDisks extends Story {
   }
 
   /** Writes, and then rolls back the disks of these members. They are down afterwards. */
-  async goBack(names: readonly string[]): Promise<void> {
+  async rollBack(names: readonly string[]): Promise<void> {
     const back = names.map((name) => this.world.host(name).disk.checkpoint());
     await this.put("new");
     for (const name of names) this.cluster.kill(name, "power loss");
@@ -34,7 +34,7 @@ test("a member with an old copy of its data stops, and its error says how to rec
   const { cluster, world } = story;
   await story.put("old");
   const [old] = story.followers;
-  await story.goBack([old!]);
+  await story.rollBack([old!]);
   for (let start = 0; start < 2; start++) {
     cluster.start(old!);
     expect(await world.until(() => cluster.failures.length > 0, 10_000)).toBe(true);
@@ -80,7 +80,7 @@ test("if a quorum is rolled back, the member with the new data keeps it and repo
   await story.put("old");
   const newest = story.followers[0]!;
   const others = cluster.names.filter((name) => name !== newest);
-  await story.goBack(others);
+  await story.rollBack(others);
   const { applied } = cluster.server(newest)!.status();
   cluster.kill(newest, "process");
   for (const name of others) cluster.start(name);

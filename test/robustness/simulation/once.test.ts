@@ -10,9 +10,9 @@ import type { Connection } from "../../../src/transport/network.ts";
 import { type CutMoment, cutting } from "../../support/cutting.ts";
 import { failure } from "../../support/failure.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
-class Once extends Story {
+class Once extends ScriptedCluster {
   #clients = 0;
 
   async client(through?: (connection: Connection) => Connection): Promise<Client> {
@@ -130,7 +130,7 @@ describe("one write sent to several members", () => {
     const [late] = story.followers as [string];
     const client = await story.register(leader);
     cluster.kill(late, "power loss");
-    const told = await story.settle(story.put(leader, "1", of(client)));
+    const reported = await story.settle(story.put(leader, "1", of(client)));
     // Wait until the leader considers it inactive. The leader retains the log for active followers.
     await world.runFor(3_000);
     for (let i = 0; i < 30; i++) await story.settle(story.put(leader, `other ${i}`, of(client, 2 + i)));
@@ -140,7 +140,7 @@ describe("one write sent to several members", () => {
     expect(cluster.server(late)!.metricSources().status.snapshotsInstalled).toBe(1);
     const target = cluster.server(late)!.id;
     await story.settle(cluster.server(leader)!.handle({ kind: "moveLeader", target }, { timeoutMs: 5_000 }));
-    for (const name of cluster.names) expect(await story.settle(story.put(name, "1", of(client)))).toBe(told);
+    for (const name of cluster.names) expect(await story.settle(story.put(name, "1", of(client)))).toBe(reported);
     expect((await story.values()).filter((value) => value === "1")).toEqual(["1"]);
     expect(new Set(cluster.names.map((name) => cluster.server(name)!.status().stateHash)).size).toBe(1);
   });
@@ -151,13 +151,13 @@ describe("one write sent to several members", () => {
       const { world, cluster } = story;
       const leader = await story.leader();
       const client = await story.register(leader);
-      const told = await story.settle(story.put(leader, "1", of(client)));
+      const reported = await story.settle(story.put(leader, "1", of(client)));
       await world.runFor(500);
       for (const name of cluster.names) cluster.kill(name, "power loss");
       for (const name of cluster.names) cluster.start(name);
       const next = await story.leader();
-      expect(await story.settle(story.put(next, "1", of(client)))).toBe(told);
-      expect(await story.settle(story.put(next, "2", of(client, 2, 2)))).toBe(told + 1);
+      expect(await story.settle(story.put(next, "1", of(client)))).toBe(reported);
+      expect(await story.settle(story.put(next, "2", of(client, 2, 2)))).toBe(reported + 1);
       const error = await story.caught(story.put(next, "1", of(client)));
       expect(error).toMatchObject({ code: "DUPLICATE_SEQUENCE", outcome: "rejected" });
       expect(await story.values()).toEqual(["1", "2"]);
@@ -177,10 +177,10 @@ describe("one write sent to several members", () => {
     const elected = (): string | undefined =>
       cluster.names.find((name) => name !== old && cluster.server(name)?.status().role === "leader");
     expect(await world.until(() => elected() !== undefined, 30_000)).toBe(true);
-    const told = await story.settle(story.put(elected()!, "1", of(client)));
+    const reported = await story.settle(story.put(elected()!, "1", of(client)));
     cluster.heal();
     // The old leader may report any outcome for its own attempt, but not another write's revision.
-    expect([String(told), "rejected", "unknown"]).toContain(await story.settle(first));
+    expect([String(reported), "rejected", "unknown"]).toContain(await story.settle(first));
     expect(await world.until(() => cluster.converged, 30_000)).toBe(true);
     expect(await story.values()).toEqual(["1"]);
   });

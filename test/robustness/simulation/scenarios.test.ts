@@ -4,9 +4,9 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Server } from "../../../src/server/server.ts";
 import { failure } from "../../support/failure.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
-class Scenario extends Story {
+class Scenario extends ScriptedCluster {
   server(name: string): Server {
     const server = this.cluster.server(name);
     expect(server, `${name} is not running`).toBeDefined();

@@ -5,11 +5,11 @@
 import { expect, onTestFinished, test } from "vitest";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const STOPS = /^n1 (stopped|did not open): CLUSTER_MISMATCH .*second cluster.*quorate member replace n1/;
 
-class Grown extends Story {
+class Grown extends ScriptedCluster {
   constructor(seed: number, secret?: string) {
     super(seed, { nodes: 1, server: { secret } });
   }

@@ -22,14 +22,14 @@ function commitSeed(): number {
 }
 
 /** The faults and rare events of all fixed seeds together. */
-const struck = new Counters();
+const coverage = new Counters();
 const drawn = commitSeed();
 
 async function holds(options: SimOptions): Promise<SimReport> {
   const report = await simulate(options);
   if (options.seed !== drawn) {
     for (const counts of [report.faults, report.rareEvents]) {
-      for (const [name, count] of Object.entries(counts)) struck.count(name, count);
+      for (const [name, count] of Object.entries(counts)) coverage.count(name, count);
     }
   }
   const broken = Object.entries(report.verdicts).filter(([, { verdict }]) => verdict !== "ok");
@@ -274,11 +274,11 @@ describe("every fault and rare event is covered", () => {
   });
 
   test.each(FAULT_KINDS)("the fixed seeds inject: %s", (kind) => {
-    expect(struck.get(kind), kind).toBeGreaterThanOrEqual(RARE_AT_LEAST);
+    expect(coverage.get(kind), kind).toBeGreaterThanOrEqual(RARE_AT_LEAST);
   });
 
   test.each(RARE_EVENTS)("the fixed seeds reach: $name", ({ name }) => {
-    expect(struck.get(name), name).toBeGreaterThanOrEqual(RARE_AT_LEAST);
+    expect(coverage.get(name), name).toBeGreaterThanOrEqual(RARE_AT_LEAST);
   });
 });
 

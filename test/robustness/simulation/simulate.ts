@@ -25,7 +25,7 @@ import { checkSerializable } from "../framework/checkers/serializable.ts";
 import { Collector } from "../framework/collector.ts";
 import { checkStore, checkWatchers } from "../framework/final-checks.ts";
 import { withFragment } from "../framework/fragment.ts";
-import { answered, KEEPS_PAST, LOADS } from "../framework/loads.ts";
+import { errorsAsViolations, LOADS, NEEDS_FULL_HISTORY } from "../framework/loads.ts";
 import type { RunSummary } from "../framework/report.ts";
 import { KvWorkload, toKeyValue } from "../framework/workloads/kv.ts";
 import { TURN_WORKLOADS } from "../framework/workloads/turns.ts";
@@ -139,7 +139,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
   const trailing = [1, 3, 20, 5_000];
   const trailingEntries = trailing[randomInt(shape, 0, trailing.length - 1)]!;
   const housekeeping = world.random("housekeeping");
-  const compacts = !KEEPS_PAST.has(workloadName) && housekeeping() < 0.5;
+  const compacts = !NEEDS_FULL_HISTORY.has(workloadName) && housekeeping() < 0.5;
   const applyMs = TURN_WORKLOADS[workloadName]?.applyMs ?? 0;
   const applying = world.random("applying");
   const history = new History<RunRecord>((line) => world.trace.add(line));
@@ -193,7 +193,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     valueBytes: Math.min(LONGEST_VALUE, (options.server?.quotaBackendBytes ?? Infinity) / 10),
     ...(turns === undefined ? {} : { turn: turns.turn() }),
   });
-  if (KEEPS_PAST.has(workloadName)) cluster.compactLimit = () => 0;
+  if (NEEDS_FULL_HISTORY.has(workloadName)) cluster.compactLimit = () => 0;
   const others: Client[] = [];
   const open = async (name: string, count: number, user?: Credentials): Promise<readonly Client[]> => {
     // Users alternate between quorate's native protocol and etcd's.
@@ -276,9 +276,12 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
         (name) => cluster.server(name)?.metricSources().replica.machine.compactRevision ?? 0,
       );
       const bounds = { compactedTo: Math.max(...revisions), limitMs: LIVENESS_MS };
-      Object.assign(verdicts, await world.settle(answered(checkWatchers(world.clock, watches, collector, bounds))));
+      Object.assign(
+        verdicts,
+        await world.settle(errorsAsViolations(checkWatchers(world.clock, watches, collector, bounds))),
+      );
     }
-    if (load !== undefined) Object.assign(verdicts, await world.settle(answered(load.check())));
+    if (load !== undefined) Object.assign(verdicts, await world.settle(errorsAsViolations(load.check())));
   }
   sampler.cancel();
 
@@ -339,10 +342,10 @@ function collectorOf(world: SimulatedWorld, cluster: SimulatedCluster): Collecto
     read: async (at) => {
       const range = { kind: "range", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l"), serializable: true } as const;
       try {
-        const answer = source?.handle({ ...range, revision: at }, { timeoutMs: 2_000 }, SYSTEM_USER);
+        const pending = source?.handle({ ...range, revision: at }, { timeoutMs: 2_000 }, SYSTEM_USER);
         // If the member dies meanwhile, its response never comes.
         const late = new Promise<undefined>((resolve) => world.clock.after(2_500, () => resolve(undefined)));
-        const response = await Promise.race([answer, late]);
+        const response = await Promise.race([pending, late]);
         return response?.result.kind === "range" ? response.result.kvs.map(toKeyValue) : undefined;
       } catch {
         return undefined; // The member is going down, so the collector retries.

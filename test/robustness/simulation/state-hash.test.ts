@@ -7,7 +7,7 @@ import { healthResponse } from "../../../src/server/etcd/http.ts";
 import { renderMetrics } from "../../../src/server/metrics/registry.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const ROUND_MS = 60_000;
 /** Minutes of virtual time take fewer events. */
@@ -50,7 +50,7 @@ test.each([1, 2, 3])("founders that spell addresses differently have the same st
   expect(clientUrls.sort()).toEqual(names.map((name) => `ws://${name}:7400`));
 });
 
-class Mismatch extends Story {
+class Mismatch extends ScriptedCluster {
   /** Changes the state of one member outside the log. Its keys stay the same. */
   diverge(name: string): Server {
     const server = this.cluster.server(name)!;

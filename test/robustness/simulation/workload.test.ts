@@ -20,9 +20,9 @@ import { fromValue, toValue } from "../framework/workloads/values.ts";
 type Bug = "none" | "stale read" | "lost write" | "refused but applied" | "applied twice" | "wrong old state";
 
 /** A store that responds after a delay, applies the request in between, and sometimes does not respond. */
-function store(clock: VirtualClock, bug: Bug): { call: Call; asked: HistoryRequest[] } {
+function store(clock: VirtualClock, bug: Bug): { call: Call; requests: HistoryRequest[] } {
   const random = prng(99);
-  const asked: HistoryRequest[] = [];
+  const requests: HistoryRequest[] = [];
   let state: ModelState = INITIAL;
   const states: ModelState[] = [INITIAL];
   const old = (): ModelState => states[Math.max(0, states.length - 3)]!;
@@ -65,7 +65,7 @@ function store(clock: VirtualClock, bug: Bug): { call: Call; asked: HistoryReque
     await wait(random() * 10);
     return respond(answer, at);
   };
-  return { call: ((request: RequestOp) => perform(toHistory(request))) as unknown as Call, asked };
+  return { call: ((request: RequestOp) => perform(toHistory(request))) as unknown as Call, requests };
 }
 
 const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);

@@ -6,7 +6,7 @@ import { leaseId, revision } from "../../../src/base/ids.ts";
 import { Admission } from "../../../src/client/admission.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { answered, plainAnswer, Script } from "./scripted.ts";
+import { defaultResponse, responseOf, Script } from "./scripted.ts";
 
 const LIMITS = { calls: 2, bytes: 100, waitingCalls: 3, waitingBytes: 1_000 };
 
@@ -107,13 +107,13 @@ describe("a client", () => {
     script.world.clock.every(1, () => {
       for (const answer of waiting.splice(0, perMs)) answer();
     });
-    script.member(1).answer = (request) => {
+    script.member(1).respond = (request) => {
       if (request.kind === "leaseKeepAlive") {
-        return Promise.resolve(answered({ kind: "leaseKeepAlive", id: request.id, ttl: 10 }));
+        return Promise.resolve(responseOf({ kind: "leaseKeepAlive", id: request.id, ttl: 10 }));
       }
-      if (request.kind !== "put") return Promise.resolve(plainAnswer(request));
+      if (request.kind !== "put") return Promise.resolve(defaultResponse(request));
       return new Promise((resolve) => {
-        waiting.push(() => resolve(answered({ kind: "put", revision: revision(5) })));
+        waiting.push(() => resolve(responseOf({ kind: "put", revision: revision(5) })));
         most = Math.max(most, waiting.length);
       });
     };

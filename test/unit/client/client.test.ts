@@ -8,7 +8,7 @@ import type { ClientEvent } from "../../../src/client/events.ts";
 import { inProcessClient } from "../../../src/client/in-process.ts";
 import { compare, op } from "../../../src/client/txn.ts";
 import type { Result, StatusResult } from "../../../src/protocol/responses.ts";
-import { answered, NOTHING, PUT, plainAnswer, Script } from "./scripted.ts";
+import { defaultResponse, NOTHING, PUT, responseOf, Script } from "./scripted.ts";
 
 const b = encodeUtf8;
 const KV = {
@@ -157,17 +157,17 @@ describe("calls", () => {
   ];
   test.each(table)("%s", async (_, act, request, result, expected) => {
     const script = await Script.open(1);
-    script.member(1).answer = async () => answered(result);
+    script.member(1).respond = async () => responseOf(result);
     const outcome = await script.settle(act(script.client));
     expect(script.member(1).calls.map((call) => call.request)).toStrictEqual([request]);
-    expect(outcome).toEqual({ header: answered(result).header, ...expected });
+    expect(outcome).toEqual({ header: responseOf(result).header, ...expected });
   });
 
   test("moveLeader tries each member once to find the leader", async () => {
     const script = await Script.open(3);
     script.member(1).rejects("NOT_LEADER");
     script.member(2).rejects("NOT_LEADER");
-    script.member(3).answer = async () => answered({ kind: "moveLeader" });
+    script.member(3).respond = async () => responseOf({ kind: "moveLeader" });
     await script.settle(script.client.moveLeader(memberId(2n)));
     script.member(3).rejects("NOT_LEADER");
     const { error } = await script.failure(script.client.moveLeader(memberId(2n)));
@@ -177,7 +177,7 @@ describe("calls", () => {
 
   test("each attempt carries the remaining timeout", async () => {
     const script = await Script.open(2, { timeoutMs: 3_000 });
-    script.member(1).answer = async () => {
+    script.member(1).respond = async () => {
       await new Promise<void>((resolve) => script.world.clock.after(1_000, resolve));
       throw new StoreError("STOPPED");
     };
@@ -237,14 +237,14 @@ describe("retries", () => {
 
   test.each(passing)("a write rejected with %s is retried on this or another member", async (code) => {
     const script = await Script.open(2);
-    let refusals = 0;
-    const { answer } = script.member(1);
-    script.member(1).answer = async (request, options) => {
-      if (refusals++ === 0) throw new StoreError(code, { outcome: "rejected" });
+    let rejections = 0;
+    const { respond: answer } = script.member(1);
+    script.member(1).respond = async (request, options) => {
+      if (rejections++ === 0) throw new StoreError(code, { outcome: "rejected" });
       return answer(request, options);
     };
     await script.settle(script.client.put("a", "1"));
-    expect(refusals).toBe(code === "LEADER_CHANGED" ? 2 : 1);
+    expect(rejections).toBe(code === "LEADER_CHANGED" ? 2 : 1);
   });
 
   test.each(passing.filter((code) => code !== "NOT_SUPPORTED_FOR_LEARNER"))(
@@ -260,11 +260,11 @@ describe("retries", () => {
 
   test.each(passing)("a read is retried after %s, whatever its outcome", async (code) => {
     const script = await Script.open(2);
-    let refusals = 0;
-    script.member(1).answer = async (request) => {
-      if (refusals++ === 0)
+    let rejections = 0;
+    script.member(1).respond = async (request) => {
+      if (rejections++ === 0)
         throw new StoreError(code, { outcome: code === "NOT_SUPPORTED_FOR_LEARNER" ? "rejected" : "unknown" });
-      return plainAnswer(request);
+      return defaultResponse(request);
     };
     await script.settle(script.client.get("a"));
   });
@@ -330,7 +330,7 @@ describe("retries", () => {
     for (const member of script.members) member.rejects("NO_LEADER");
     const put = script.client.put("a", "1");
     await script.world.runFor(900);
-    for (const member of script.members) member.answer = async (request) => plainAnswer(request);
+    for (const member of script.members) member.respond = async (request) => defaultResponse(request);
     const begun = script.world.clock.now();
     await script.settle(put);
     expect(script.world.clock.now() - begun).toBeLessThan(500);
@@ -342,7 +342,7 @@ describe("failover", () => {
     const script = await Script.open(3);
     await script.settle(script.client.put("a", "1"));
     script.member(1).dies();
-    script.member(2).refuses();
+    script.member(2).refusesConnections();
     const begun = script.world.clock.now();
     await script.settle(script.client.put("a", "2"));
     expect(script.member(3).calls.length).toBe(1);
@@ -352,7 +352,7 @@ describe("failover", () => {
   test("calls in flight on a dying member are retried elsewhere if that is safe", async () => {
     const script = await Script.open(2);
     const lost: ((error: StoreError) => void)[] = [];
-    script.member(1).answer = () => new Promise((_, reject) => lost.push(reject));
+    script.member(1).respond = () => new Promise((_, reject) => lost.push(reject));
     const write = script.caught(script.client.put("a", "1"));
     const read = script.client.get("a");
     await script.world.until(() => lost.length === 2, 1_000);
@@ -374,7 +374,7 @@ describe("failover", () => {
 
   test("tries recently failed endpoints last", async () => {
     const script = await Script.open(3);
-    script.member(1).refuses();
+    script.member(1).refusesConnections();
     await script.settle(script.client.put("a", "1"));
     expect(script.dialed).toEqual([1, 2]);
     script.member(2).dies();
@@ -393,7 +393,7 @@ describe("failover", () => {
     await script.failure(script.client.put("a", "1"));
     await script.settle(script.client.put("a", "1"));
     expect(script.member(2).calls.length).toBe(1);
-    script.member(1).answer = async (request) => plainAnswer(request);
+    script.member(1).respond = async (request) => defaultResponse(request);
     script.member(2).dies();
     await script.settle(script.client.put("a", "1"));
     expect(script.dialed).toEqual([1, 2]);
@@ -402,7 +402,7 @@ describe("failover", () => {
 
   test("fails with UNAVAILABLE, rejected, at the timeout if no member responds", async () => {
     const script = await Script.open(2);
-    for (const member of script.members) member.refuses();
+    for (const member of script.members) member.refusesConnections();
     const { error, afterMs } = await script.failure(script.client.put("a", "1", { timeoutMs: 700 }));
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
     expect(error.message).toMatch(/^quorate: no endpoint could be reached: member \d refuses; member \d refuses$/);
@@ -412,7 +412,7 @@ describe("failover", () => {
 
   test("finds a member that returns within the timeout, although the first registration timed out", async () => {
     const script = await Script.open(1);
-    script.member(1).refuses();
+    script.member(1).refusesConnections();
     const put = script.client.put("a", "1", { timeoutMs: 20_000 });
     await script.world.runFor(18_000);
     script.member(1).dialed = async () => {};
@@ -426,8 +426,8 @@ describe("failover", () => {
       const { dialed } = script.member(1);
       script.member(1).dialed = () => Promise.reject(new StoreError(code));
       const patient = { timeoutMs: 10_000 };
-      script.member(1).answer = async (request) =>
-        request.kind === "status" ? answered(STATUS) : plainAnswer(request);
+      script.member(1).respond = async (request) =>
+        request.kind === "status" ? responseOf(STATUS) : defaultResponse(request);
       const calls = Promise.all([script.client.put("a", "1", patient), script.client.status("m1", patient)]);
       await script.world.runFor(8_000);
       script.member(1).dialed = dialed;
@@ -488,10 +488,10 @@ describe("failover", () => {
       const script = await Script.open(2, { exactlyOnce });
       script.member(2).rejects("NOT_SUPPORTED_FOR_LEARNER");
       const { dialed } = script.member(1);
-      script.member(1).refuses();
-      const { answer } = script.member(1);
-      script.member(1).answer = async (request, options) =>
-        request.kind === "register" ? answered({ kind: "register", clientId: 3 }) : answer(request, options);
+      script.member(1).refusesConnections();
+      const { respond: answer } = script.member(1);
+      script.member(1).respond = async (request, options) =>
+        request.kind === "register" ? responseOf({ kind: "register", clientId: 3 }) : answer(request, options);
       const call: Promise<unknown> = exactlyOnce ? script.client.put("a", "1") : script.client.get("a");
       await script.settle(script.world.runFor(1_000));
       script.member(1).dialed = dialed;
@@ -538,15 +538,15 @@ describe("status and hashKv", () => {
   test("query only the named endpoint, without affecting other calls", async () => {
     const script = await Script.open(2);
     for (const member of script.members) {
-      member.answer = async (request) =>
-        request.kind === "status" ? answered(STATUS, member.id) : plainAnswer(request);
+      member.respond = async (request) =>
+        request.kind === "status" ? responseOf(STATUS, member.id) : defaultResponse(request);
     }
     await script.settle(script.client.put("a", "1"));
     expect((await script.settle(script.client.status("m2"))).header.memberId).toBe(2n);
     expect((await script.settle(script.client.status("m1"))).header.memberId).toBe(1n);
     await script.settle(script.client.put("a", "1"));
     expect(script.dialed).toEqual([1, 2]);
-    script.member(2).refuses();
+    script.member(2).refusesConnections();
     script.member(2).dies();
     const { error } = await script.failure(script.client.status("m2"));
     expect(error).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
@@ -555,7 +555,7 @@ describe("status and hashKv", () => {
 
   test("may name any address", async () => {
     const script = await Script.open(2, { endpoints: ["m1"] });
-    script.member(2).answer = async () => answered(STATUS, 2);
+    script.member(2).respond = async () => responseOf(STATUS, 2);
     expect((await script.settle(script.client.status("m2"))).header.memberId).toBe(2n);
     expect((await script.settle(script.client.status("m2"))).header.memberId).toBe(2n);
     expect(script.dialed).toEqual([2]);
@@ -566,7 +566,7 @@ describe("status and hashKv", () => {
     const events: string[] = [];
     const listener = { notify: ({ kind }: ClientEvent) => void events.push(kind) };
     const script = await Script.open(70, { endpoints: ["m1"], listener });
-    for (const member of script.members) member.answer = async () => answered(STATUS, member.id);
+    for (const member of script.members) member.respond = async () => responseOf(STATUS, member.id);
     for (const { id } of script.members) await script.settle(script.client.status(`m${id}`));
     expect(script.members.filter(({ open }) => open.size > 0)).toHaveLength(65);
     expect(events).toEqual(Array.from({ length: 70 }, () => "connected"));
@@ -576,7 +576,7 @@ describe("status and hashKv", () => {
 test("querying an address of another cluster first does not affect the endpoints", async () => {
   const script = await Script.open(2, { endpoints: ["m1"] });
   script.member(2).cluster = clusterId(0xbadn);
-  script.member(2).answer = async () => answered(STATUS, 2);
+  script.member(2).respond = async () => responseOf(STATUS, 2);
   await script.settle(script.client.status("m2"));
   await script.settle(script.client.put("a", "1"));
 });
@@ -704,7 +704,7 @@ describe("inProcess", () => {
     const { script, member, client } = await open();
     expect((await script.settle(client.put("a", "1"))).revision).toBe(5);
     expect((await script.settle(client.get("a"))).kvs).toEqual([]);
-    member.answer = async () => answered(STATUS);
+    member.respond = async () => responseOf(STATUS);
     expect((await script.settle(client.status("whatever"))).version).toBe("1");
   });
 
@@ -733,13 +733,13 @@ describe("inProcess", () => {
     member.rejects("LEADER_CHANGED");
     const put = client.put("a", "1");
     await script.world.runFor(100);
-    member.answer = async () => PUT;
+    member.respond = async () => PUT;
     await script.settle(put);
   });
 
   test("times out a call that the member never completes: writes unknown, reads rejected", async () => {
     const { script, member, client } = await open();
-    member.answer = () => new Promise(() => {});
+    member.respond = () => new Promise(() => {});
     const [write, read] = await script.settle(
       Promise.all([
         script.caught(client.put("a", "1", { timeoutMs: 300 })),
@@ -754,7 +754,7 @@ describe("inProcess", () => {
 
   test("signals and close cancel calls", async () => {
     const { script, member, client } = await open();
-    member.answer = () => new Promise(() => {});
+    member.respond = () => new Promise(() => {});
     const aborter = new AbortController();
     const aborted = script.caught(client.put("a", "1", { signal: aborter.signal }));
     const read = script.caught(client.get("a"));

@@ -9,10 +9,10 @@ import { Member, Script } from "./scripted.ts";
 
 test("an election observer learns that its client closed while all members are down", async () => {
   const script = await Script.open(2);
-  for (const member of script.members) member.refuses();
-  const told = script.failure(observeElection(script.client, "e").next());
+  for (const member of script.members) member.refusesConnections();
+  const observed = script.failure(observeElection(script.client, "e").next());
   script.world.clock.after(5_000, () => void script.client.close());
-  const { error, afterMs } = await told;
+  const { error, afterMs } = await observed;
   expect(error.code).toBe("CANCELLED");
   expect(afterMs).toBeLessThan(6_000);
 });

@@ -81,7 +81,7 @@ class Quiet implements HttpClient {
   /** How long a password check takes. */
   loginMs = 0;
   isDead = false;
-  refusesTokens = false;
+  rejectsTokens = false;
 
   open(credentials?: Credentials): Promise<ClientChannel> {
     return this.world.settle(openEtcdChannel(this, { clock: this.world.clock, timeoutMs: 5_000, credentials }));
@@ -98,7 +98,7 @@ class Quiet implements HttpClient {
       resume() {},
       end: () => {
         const { status } = this;
-        if (this.refusesTokens && path === "/etcdserverpb.KV/Put") {
+        if (this.rejectsTokens && path === "/etcdserverpb.KV/Put") {
           call.onEnd(200, { "grpc-status": "16", "grpc-message": "etcdserver: invalid auth token" });
           return;
         }
@@ -171,7 +171,7 @@ test("authentication may exceed the dial timeout while etcd responds to pings", 
 test("a cancelled call does not wait for reauthentication", async () => {
   const etcd = new Quiet();
   const channel = await etcd.open({ name: "ann", password: "ann" });
-  etcd.refusesTokens = true;
+  etcd.rejectsTokens = true;
   etcd.loginMs = 20_000;
   const abort = new AbortController();
   const put = channel.call({ kind: "put", key, value: key }, { timeoutMs: 10_000, signal: abort.signal });

@@ -201,15 +201,15 @@ describe("a put with a ttl", () => {
   });
 
   test("deletes no other key that somebody puts on the lease at the last moment", async () => {
-    const { dispatch: answer } = Server.prototype;
+    const { dispatch } = Server.prototype;
     const { node, client, asked } = await member();
     await client.put("login", "1", { ttl: 100 });
     const { lease } = (await client.get("login")).kvs[0]!;
     const cart = { kind: "put", key: encodeUtf8("cart"), value: encodeUtf8("x"), lease } as const;
     vi.spyOn(Server.prototype, "dispatch").mockImplementation(function (this: Server, request, options, as, caller) {
-      const go = (): void => answer.call(this, request, options, as, caller);
+      const go = (): void => dispatch.call(this, request, options, as, caller);
       if (request.kind !== "leaseRevoke") go();
-      else answer.call(this, cart, { timeoutMs: 1_000 }, as, { resolve: go, reject: caller.reject });
+      else dispatch.call(this, cart, { timeoutMs: 1_000 }, as, { resolve: go, reject: caller.reject });
     });
     await client.put("login", "2", { ttl: 100 });
     expect(asked().map(({ kind }) => kind)).toContain("leaseRevoke");

@@ -3,12 +3,12 @@ import { describe, expect, test } from "vitest";
 import { leaseId, revision } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response } from "../../../src/protocol/responses.ts";
-import { answered, type Member, plainAnswer, Script } from "./scripted.ts";
+import { defaultResponse, type Member, responseOf, Script } from "./scripted.ts";
 
 const LEASE = leaseId(7n);
 
 /** The kinds of the calls that each member has received since the last check. */
-function asked({ members }: Script): string[] {
+function takeCallKinds({ members }: Script): string[] {
   return members.map(({ calls }) =>
     calls
       .splice(0)
@@ -27,7 +27,7 @@ async function following(leader: number | undefined, term = 5): Promise<Script> 
 async function warm(script: Script): Promise<void> {
   await script.settle(script.client.put("a", "1"));
   await script.settle(script.client.put("a", "2"));
-  asked(script);
+  takeCallKinds(script);
 }
 
 describe("preferLeader", () => {
@@ -35,7 +35,7 @@ describe("preferLeader", () => {
     const script = await following(3);
     await script.settle(script.client.put("a", "1"));
     expect(script.dialed).toEqual([1]);
-    expect(asked(script)).toEqual(["put", "", ""]);
+    expect(takeCallKinds(script)).toEqual(["put", "", ""]);
   });
 
   test("later calls all go to the leader, so the client reads its own writes", async () => {
@@ -45,12 +45,12 @@ describe("preferLeader", () => {
     await script.settle(client.put("a", "3"));
     await script.settle(client.get("a"));
     await script.settle(client.get("a", { serializable: true }));
-    expect(asked(script)).toEqual(["", "", "put range range"]);
+    expect(takeCallKinds(script)).toEqual(["", "", "put range range"]);
   });
 
   test("keep-alives and grants switch to the leader; lists and serializable reads do not", async () => {
     const script = await following(2);
-    for (const member of script.members) member.answer = (request) => Promise.resolve(anyAnswer(request, member));
+    for (const member of script.members) member.respond = (request) => Promise.resolve(anyAnswer(request, member));
     const { client } = script;
     for (let i = 0; i < 2; i++) {
       await script.settle(client.get("a", { serializable: true }));
@@ -62,7 +62,7 @@ describe("preferLeader", () => {
     await script.settle(client.lease.keepAliveOnce(LEASE));
     await script.settle(client.lease.keepAliveOnce(LEASE));
     const quiet = "range leaseList memberList range leaseList memberList";
-    expect(asked(script)).toEqual([`${quiet} leaseGrant`, "leaseKeepAlive leaseKeepAlive", ""]);
+    expect(takeCallKinds(script)).toEqual([`${quiet} leaseGrant`, "leaseKeepAlive leaseKeepAlive", ""]);
   });
 
   test("false: every call stays with the member first reached", async () => {
@@ -70,7 +70,7 @@ describe("preferLeader", () => {
     for (const member of script.members) member.follows(3, 5);
     await warm(script);
     await script.settle(script.client.put("a", "3"));
-    expect(asked(script)).toEqual(["put", "", ""]);
+    expect(takeCallKinds(script)).toEqual(["put", "", ""]);
     expect(script.dialed).toEqual([1]);
   });
 
@@ -78,7 +78,7 @@ describe("preferLeader", () => {
     const script = await following(9);
     await warm(script);
     await script.settle(script.client.put("a", "3"));
-    expect(asked(script)).toEqual(["put", "", ""]);
+    expect(takeCallKinds(script)).toEqual(["put", "", ""]);
     // Each member was dialed once to learn its id.
     expect([...script.dialed].sort()).toEqual([1, 2, 3]);
   });
@@ -89,7 +89,7 @@ describe("preferLeader", () => {
     script.member(1).follows(2, 6);
     await script.settle(script.client.put("a", "3"));
     await script.settle(script.client.put("a", "4"));
-    expect(asked(script)).toEqual(["", "put put", ""]);
+    expect(takeCallKinds(script)).toEqual(["", "put put", ""]);
     // The old leader may hang with calls pending.
     expect(script.members.map(({ suspected }) => suspected)).toEqual([0, 0, 1]);
   });
@@ -100,7 +100,7 @@ describe("preferLeader", () => {
     script.member(1).follows(1, 4);
     script.member(2).follows(undefined, 5);
     await script.settle(script.client.put("a", "3"));
-    expect(asked(script)).toEqual(["", "", "put"]);
+    expect(takeCallKinds(script)).toEqual(["", "", "put"]);
   });
 
   test("does not flap between two members that name each other in different terms", async () => {
@@ -110,7 +110,7 @@ describe("preferLeader", () => {
     script.member(3).follows(1, 6);
     await warm(script);
     for (let i = 0; i < 5; i++) await script.settle(script.client.put("a", `${i}`));
-    expect(asked(script)).toEqual(["put put put put put", "", ""]);
+    expect(takeCallKinds(script)).toEqual(["put put put put put", "", ""]);
   });
 
   test("does not return to a leader that reported stepping down", async () => {
@@ -121,7 +121,7 @@ describe("preferLeader", () => {
     script.member(3).follows(undefined, 5);
     await script.world.runFor(10_001);
     await script.settle(script.client.put("a", "3"));
-    expect(asked(script)).toEqual(["range put", "", "range"]);
+    expect(takeCallKinds(script)).toEqual(["range put", "", "range"]);
   });
 
   test("when the leader dies, calls go to a connected member at once, then to the new leader", async () => {
@@ -129,10 +129,10 @@ describe("preferLeader", () => {
     await warm(script);
     script.member(3).dies();
     await script.settle(script.client.put("a", "3"));
-    expect(asked(script)).toEqual(["put", "", ""]);
+    expect(takeCallKinds(script)).toEqual(["put", "", ""]);
     script.member(1).follows(2, 6);
     await script.settle(script.client.put("a", "4"));
-    expect(asked(script)).toEqual(["", "put", ""]);
+    expect(takeCallKinds(script)).toEqual(["", "put", ""]);
   });
 
   test("avoids a failing leader for a while, then tries it again", async () => {
@@ -140,15 +140,15 @@ describe("preferLeader", () => {
     await warm(script);
     script.member(3).rejects("NO_LEADER");
     await script.settle(script.client.get("a"));
-    script.member(3).answer = (request) => Promise.resolve(plainAnswer(request, 3));
+    script.member(3).respond = (request) => Promise.resolve(defaultResponse(request, 3));
     await script.settle(script.client.put("a", "4"));
     // A duplicate report changes nothing.
     script.member(1).follows(3, 5);
     await script.settle(script.client.put("a", "4"));
-    expect(asked(script)).toEqual(["range put put", "", "range"]);
+    expect(takeCallKinds(script)).toEqual(["range put put", "", "range"]);
     await script.world.runFor(10_001);
     await script.settle(script.client.put("a", "5"));
-    expect(asked(script)).toEqual(["", "", "put"]);
+    expect(takeCallKinds(script)).toEqual(["", "", "put"]);
   });
 
   test("returns to a leader that is still connected, without dialing another member", async () => {
@@ -156,25 +156,25 @@ describe("preferLeader", () => {
     await warm(script);
     script.member(1).rejects("NO_LEADER");
     await script.settle(script.client.get("a"));
-    script.member(1).answer = (request) => Promise.resolve(plainAnswer(request, 1));
+    script.member(1).respond = (request) => Promise.resolve(defaultResponse(request, 1));
     await script.world.runFor(10_001);
     await script.settle(script.client.put("a", "4"));
-    expect(asked(script)).toEqual(["range put", "range", ""]);
+    expect(takeCallKinds(script)).toEqual(["range put", "range", ""]);
     expect(script.dialed).toEqual([1, 2]);
   });
 
   test("an unreachable leader delays no call, and is redialed later", async () => {
     const script = await following(3);
-    script.member(3).refuses();
+    script.member(3).refusesConnections();
     await warm(script);
     for (let i = 0; i < 3; i++) await script.settle(script.client.put("a", `${i}`));
-    expect(asked(script)).toEqual(["put put put", "", ""]);
+    expect(takeCallKinds(script)).toEqual(["put put put", "", ""]);
     expect(script.dialed.filter((id) => id === 3)).toHaveLength(1);
     script.member(3).dialed = async () => {};
     await script.world.runFor(10_001);
     await script.settle(script.client.put("a", "5"));
     await script.settle(script.client.put("a", "6"));
-    expect(asked(script)).toEqual(["put", "", "put"]);
+    expect(takeCallKinds(script)).toEqual(["put", "", "put"]);
   });
 
   test("a closed client stops looking for the leader, even with dials pending", async () => {
@@ -196,14 +196,14 @@ describe("preferLeader", () => {
 function anyAnswer(request: Request, { id }: Member): Response {
   switch (request.kind) {
     case "leaseGrant":
-      return answered({ kind: "leaseGrant", revision: revision(5), id: LEASE, ttl: 10 }, id);
+      return responseOf({ kind: "leaseGrant", revision: revision(5), id: LEASE, ttl: 10 }, id);
     case "leaseKeepAlive":
-      return answered({ kind: "leaseKeepAlive", id: LEASE, ttl: 10 }, id);
+      return responseOf({ kind: "leaseKeepAlive", id: LEASE, ttl: 10 }, id);
     case "leaseList":
-      return answered({ kind: "leaseList", leases: [] }, id);
+      return responseOf({ kind: "leaseList", leases: [] }, id);
     case "memberList":
-      return answered({ kind: "members", members: [] }, id);
+      return responseOf({ kind: "members", members: [] }, id);
     default:
-      return plainAnswer(request, id);
+      return defaultResponse(request, id);
   }
 }

@@ -5,10 +5,10 @@ import { leaseId, revision } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
 import type { KeepAlive, LeaseKeepAliveResponse } from "../../../src/client/lease.ts";
 import type { Response, Result } from "../../../src/protocol/responses.ts";
-import { answered, Script } from "./scripted.ts";
+import { responseOf, Script } from "./scripted.ts";
 
 const ID = leaseId(7n);
-const alive = (ttl: number): Response => answered({ kind: "leaseKeepAlive", id: ID, ttl });
+const alive = (ttl: number): Response => responseOf({ kind: "leaseKeepAlive", id: ID, ttl });
 
 describe("calls", () => {
   const table: readonly (readonly [string, (client: Client) => Promise<unknown>, object, Result, object])[] = [
@@ -50,8 +50,8 @@ describe("calls", () => {
   ];
   test.each(table)("%s", async (_name, call, request, result, expected) => {
     const script = await Script.open(1);
-    const response = answered(result);
-    script.member(1).answer = async () => response;
+    const response = responseOf(result);
+    script.member(1).respond = async () => response;
     expect(await script.settle(call(script.client))).toEqual({ header: response.header, ...expected });
     expect(script.member(1).calls.map((each) => each.request)).toEqual([request]);
   });
@@ -59,41 +59,41 @@ describe("calls", () => {
   test("keepAliveOnce counts its deadline from when it was sent; TTL 0 is LEASE_NOT_FOUND", async () => {
     const script = await Script.open(1);
     const { clock } = script.world;
-    script.member(1).answer = () => new Promise((resolve) => clock.after(700, () => resolve(alive(10))));
+    script.member(1).respond = () => new Promise((resolve) => clock.after(700, () => resolve(alive(10))));
     const sentAt = clock.now();
     expect(await script.settle(script.client.lease.keepAliveOnce(ID))).toMatchObject({
       ttl: 10,
       deadline: sentAt + 10_000,
     });
-    script.member(1).answer = async () => alive(0);
+    script.member(1).respond = async () => alive(0);
     const { error } = await script.failure(script.client.lease.keepAliveOnce(ID));
     expect([error.code, error.details]).toEqual(["LEASE_NOT_FOUND", { leaseId: ID }]);
   });
 });
 
 /** Collects the responses until the keep-alive stops. */
-function collect(kept: KeepAlive): { readonly answers: LeaseKeepAliveResponse[]; readonly end: Promise<unknown> } {
-  const answers: LeaseKeepAliveResponse[] = [];
+function collect(kept: KeepAlive): { readonly responses: LeaseKeepAliveResponse[]; readonly end: Promise<unknown> } {
+  const responses: LeaseKeepAliveResponse[] = [];
   const end = (async () => {
-    for await (const answer of kept) answers.push(answer);
+    for await (const response of kept) responses.push(response);
   })().then(
     () => "over",
     (error: unknown) => error,
   );
-  return { answers, end };
+  return { responses, end };
 }
 
 describe("keepAlive", () => {
   test("renews three times per TTL, even without a consumer, and stops on abort", async () => {
     const script = await Script.open(1);
     const stop = new AbortController();
-    script.member(1).answer = async () => alive(6);
+    script.member(1).respond = async () => alive(6);
     const kept = script.client.lease.keepAlive(ID, { signal: stop.signal });
     await script.world.runFor(19_000);
     expect(script.member(1).calls.length).toBe(10);
     expect(kept.deadline).toBe(18_000 + 6_000);
     // Only the newest response was buffered.
-    const { answers, end } = collect(kept);
+    const { responses: answers, end } = collect(kept);
     await script.world.runFor(2_500);
     expect(answers.map(({ deadline }) => deadline)).toEqual([24_000, 26_000]);
     stop.abort();
@@ -104,10 +104,10 @@ describe("keepAlive", () => {
 
   test("leaving the iteration ends it without an error", async () => {
     const script = await Script.open(1);
-    script.member(1).answer = async () => alive(6);
+    script.member(1).respond = async () => alive(6);
     const kept = script.client.lease.keepAlive(ID);
     const first = (async () => {
-      for await (const answer of kept) return answer.ttl;
+      for await (const response of kept) return response.ttl;
       return undefined;
     })();
     expect(await script.settle(first)).toBe(6);
@@ -118,14 +118,14 @@ describe("keepAlive", () => {
 
   test("survives lost connections and failover", async () => {
     const script = await Script.open(2);
-    for (const each of script.members) each.answer = async () => alive(6);
-    const { answers, end } = collect(script.client.lease.keepAlive(ID));
+    for (const each of script.members) each.respond = async () => alive(6);
+    const { responses: answers, end } = collect(script.client.lease.keepAlive(ID));
     await script.world.runFor(3_000);
     script.member(1).dies();
     await script.world.runFor(10_000);
     script.member(2).rejects("NO_LEADER");
     await script.world.runFor(3_000);
-    script.member(2).answer = async () => alive(6);
+    script.member(2).respond = async () => alive(6);
     await script.world.runFor(4_000);
     expect(script.member(2).calls.length).toBeGreaterThan(4);
     for (let i = 1; i < answers.length; i++) {
@@ -139,12 +139,12 @@ describe("keepAlive", () => {
 
   test("fails no later than its deadline when no member responds", async () => {
     const script = await Script.open(1);
-    script.member(1).answer = async () => alive(6);
+    script.member(1).respond = async () => alive(6);
     const kept = script.client.lease.keepAlive(ID);
     const { end } = collect(kept);
     await script.world.runFor(100);
     const { deadline } = kept;
-    script.member(1).answer = () => new Promise(() => {});
+    script.member(1).respond = () => new Promise(() => {});
     const error = await script.settle(end);
     expect(error).toMatchObject({ code: "TIMEOUT", outcome: "unknown" });
     expect((error as StoreError).message).toContain("not renewed before its deadline");
@@ -155,9 +155,9 @@ describe("keepAlive", () => {
   test.each([
     ["the lease has ended", async () => alive(0), "LEASE_NOT_FOUND"],
     ["the request is refused", () => Promise.reject(new StoreError("INVALID_REQUEST")), "INVALID_REQUEST"],
-  ])("fails when %s, and reports it once", async (_name, answer, code) => {
+  ])("fails when %s, and reports it once", async (_name, response, code) => {
     const script = await Script.open(1);
-    script.member(1).answer = answer;
+    script.member(1).respond = response;
     const kept = script.client.lease.keepAlive(ID);
     expect(await script.settle(collect(kept).end)).toMatchObject({ code });
     expect(await kept.next()).toEqual({ done: true, value: undefined });
@@ -167,7 +167,7 @@ describe("keepAlive", () => {
   test("fails long before its deadline when the user loses permission", async () => {
     const script = await Script.open(1);
     let renewals = 0;
-    script.member(1).answer = async () => {
+    script.member(1).respond = async () => {
       if ((renewals += 1) > 1) throw new StoreError("PERMISSION_DENIED");
       return alive(60);
     };
@@ -179,7 +179,7 @@ describe("keepAlive", () => {
   test("a response delayed too long by a paused process does not count as a renewal", async () => {
     const script = await Script.open(1);
     const { clock } = script.world;
-    script.member(1).answer = () => new Promise((resolve) => clock.after(4_000, () => resolve(alive(3))));
+    script.member(1).respond = () => new Promise((resolve) => clock.after(4_000, () => resolve(alive(3))));
     expect(await script.settle(collect(script.client.lease.keepAlive(ID)).end)).toMatchObject({ code: "TIMEOUT" });
   });
 });

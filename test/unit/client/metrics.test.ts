@@ -1,17 +1,17 @@
 import { expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
-import { answered, PUT, Script } from "./scripted.ts";
+import { PUT, responseOf, Script } from "./scripted.ts";
 
 test("a client records its calls, their latency including retries, and their errors", async () => {
   const script = await Script.open(1);
   const { client, world } = script;
   const later = <T>(ms: number, value: T): Promise<T> =>
     new Promise((resolve) => world.clock.after(ms, () => resolve(value)));
-  script.member(1).answer = () => later(3, PUT);
+  script.member(1).respond = () => later(3, PUT);
   await script.settle(client.put("a", "1"));
   await script.settle(client.namespace("b/").put("a", "1"));
   const id = leaseId(7n);
-  script.member(1).answer = () => later(40, answered({ kind: "leaseKeepAlive", id, ttl: 0 }));
+  script.member(1).respond = () => later(40, responseOf({ kind: "leaseKeepAlive", id, ttl: 0 }));
   expect((await script.failure(client.lease.keepAliveOnce(id))).error.code).toBe("LEASE_NOT_FOUND");
   script.member(1).rejects("COMPACTED");
   expect((await script.failure(client.get("a", { revision: 1 }))).error.code).toBe("COMPACTED");

@@ -13,7 +13,7 @@ import type { Request } from "../../../src/protocol/requests.ts";
 import { INFLIGHT_WRITES_MAX } from "../../../src/state-machine/client-sessions.ts";
 import { COMMAND_ERRORS } from "../../../src/state-machine/state-machine.ts";
 import { testSeed } from "../../support/seed.ts";
-import { answered, type Member, NOTHING, PUT, Script } from "./scripted.ts";
+import { type Member, NOTHING, PUT, responseOf, Script } from "./scripted.ts";
 
 const seed = testSeed();
 
@@ -25,10 +25,10 @@ async function open(count: number, options: { timeoutMs?: number } = {}) {
   const writes: { readonly member: number; readonly operation: OperationId }[] = [];
   const answers: (StoreError | "ok" | "never")[] = [];
   for (const member of script.members) {
-    member.answer = async (request, { operation }) => {
+    member.respond = async (request, { operation }) => {
       if (request.kind === "register") {
         asked += 1;
-        return answered({ kind: "register", clientId: ++registered });
+        return responseOf({ kind: "register", clientId: ++registered });
       }
       if (ruleOf(request, "changes") !== "store") return NOTHING;
       if (operation === undefined) expect.fail("a write without a number");
@@ -276,8 +276,8 @@ test("exactly the state machine's errors for a write with a sequence number are 
 describe("giving up", () => {
   test("nothing can have been applied before the registration", async () => {
     const rig = await open(1);
-    const { answer } = rig.script.member(1);
-    rig.script.member(1).answer = () => new Promise(() => {});
+    const { respond: answer } = rig.script.member(1);
+    rig.script.member(1).respond = () => new Promise(() => {});
     const aborter = new AbortController();
     const aborted = rig.script.caught(rig.client.put("a", "", { signal: aborter.signal }));
     const late = rig.script.caught(rig.client.put("b", "", { timeoutMs: 400 }));
@@ -288,14 +288,14 @@ describe("giving up", () => {
       error: { code: "DEADLINE_EXCEEDED", outcome: "rejected" },
     });
     expect(rig.writes).toEqual([]);
-    rig.script.member(1).answer = answer;
+    rig.script.member(1).respond = answer;
   });
 
   test("a registration continues for other calls when the call that started it times out", async () => {
     const rig = await open(1);
-    const { answer } = rig.script.member(1);
+    const { respond: answer } = rig.script.member(1);
     let stalled = true;
-    rig.script.member(1).answer = (request, options) =>
+    rig.script.member(1).respond = (request, options) =>
       stalled
         ? new Promise((_, reject) =>
             rig.script.world.clock.after(Math.min(500, options.timeoutMs), () => reject(failing("TIMEOUT"))),
@@ -323,14 +323,14 @@ describe("giving up", () => {
 
   test("the outcome is unknown if all members die after the write was sent", async () => {
     const rig = await open(2);
-    const { answer } = rig.script.member(1);
+    const { respond: answer } = rig.script.member(1);
     const dies = async (member: Member, request: Request): Promise<never> => {
       for (const each of rig.script.members) each.dies();
       expect(request.kind).toBe("put");
       throw failing("CONNECTION_LOST", "unknown", { message: `member ${member.id} died` });
     };
     for (const member of rig.script.members) {
-      member.answer = (request, options) =>
+      member.respond = (request, options) =>
         request.kind === "register" ? answer(request, options) : dies(member, request);
     }
     const { error } = await rig.script.failure(rig.client.put("a", ""));

@@ -18,17 +18,17 @@ function learner(id: number): Member {
 
 describe("a member that cannot serve the request", () => {
   test("is replaced by another behind the same address, and its connection is closed", async () => {
-    const [refuses, serves] = [learner(1), new Member(2)];
-    const script = await front((n) => (n < 4 ? refuses : serves));
+    const [rejecting, serves] = [learner(1), new Member(2)];
+    const script = await front((n) => (n < 4 ? rejecting : serves));
     await script.settle(script.client.put("a", "1"));
     await script.settle(script.client.put("a", "2"));
-    expect([refuses.calls.length, serves.calls.length]).toEqual([1, 2]);
+    expect([rejecting.calls.length, serves.calls.length]).toEqual([1, 2]);
     expect(script.dials()).toBe(5);
   });
 
   test("is trusted once seven dials reach only it, and then redialed less and less often", async () => {
-    const refuses = learner(1);
-    const script = await front(() => refuses);
+    const rejecting = learner(1);
+    const script = await front(() => rejecting);
     const { error, afterMs } = await script.failure(script.client.put("a", "1"));
     expect(error.code).toBe("NOT_SUPPORTED_FOR_LEARNER");
     expect(afterMs).toBeLessThan(100);
@@ -38,23 +38,23 @@ describe("a member that cannot serve the request", () => {
       await script.world.runFor(100);
     }
     expect(script.dials()).toBeLessThan(40);
-    expect(refuses.open.size).toBe(1);
+    expect(rejecting.open.size).toBe(1);
   });
 });
 
 describe("a member without a leader", () => {
   test("is left after a second or two, even without calls", async () => {
-    const [cutOff, serves] = [new Member(1), new Member(2)];
-    cutOff.follows(1, 5);
+    const [partitioned, serves] = [new Member(1), new Member(2)];
+    partitioned.follows(1, 5);
     serves.follows(2, 6);
-    const script = await front((n) => (n === 0 ? cutOff : serves));
+    const script = await front((n) => (n === 0 ? partitioned : serves));
     await script.settle(script.client.put("a", "1"));
     await script.world.runFor(10_000);
     expect(script.dials()).toBe(1);
-    cutOff.follows(undefined, 5);
+    partitioned.follows(undefined, 5);
     await script.world.runFor(2_100);
     await script.settle(script.client.put("a", "2"));
-    expect([cutOff.calls.length, serves.calls.length]).toEqual([1, 1]);
+    expect([partitioned.calls.length, serves.calls.length]).toEqual([1, 1]);
   });
 
   test("is kept through an election", async () => {

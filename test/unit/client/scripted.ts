@@ -22,23 +22,23 @@ import { failure } from "../../support/failure.ts";
 
 const CLUSTER = clusterId(0xc1n);
 
-export function answered(result: Result, member = 1): Response {
+export function responseOf(result: Result, member = 1): Response {
   return {
     header: { clusterId: CLUSTER, memberId: memberId(member), revision: revision(5), raftTerm: term(2) },
     result,
   };
 }
 
-export const PUT = answered({ kind: "put", revision: revision(5) });
-export const NOTHING = answered({ kind: "range", revision: revision(5), kvs: [], more: false, count: 0 });
+export const PUT = responseOf({ kind: "put", revision: revision(5) });
+export const NOTHING = responseOf({ kind: "range", revision: revision(5), kvs: [], more: false, count: 0 });
 
 /** The default response to a request. */
-export function plainAnswer(request: Request, member = 1): Response {
+export function defaultResponse(request: Request, member = 1): Response {
   switch (request.kind) {
     case "range":
-      return answered({ kind: "range", revision: revision(5), kvs: [], more: false, count: 0 }, member);
+      return responseOf({ kind: "range", revision: revision(5), kvs: [], more: false, count: 0 }, member);
     case "put":
-      return answered({ kind: "put", revision: revision(5) }, member);
+      return responseOf({ kind: "put", revision: revision(5) }, member);
     default:
       throw new TypeError(`no plain answer to ${request.kind}`);
   }
@@ -57,7 +57,7 @@ export class Member {
   /** Channels that are open now. */
   readonly open = new Set<() => void>();
   dialed: () => Promise<void> = async () => {};
-  answer: (request: Request, options: CallOptions) => Promise<Response>;
+  respond: (request: Request, options: CallOptions) => Promise<Response>;
   cluster = CLUSTER;
   leader: LeaderChange | undefined;
   suspected = 0;
@@ -68,16 +68,16 @@ export class Member {
 
   constructor(id: number) {
     this.id = id;
-    this.answer = async (request) => plainAnswer(request, id);
+    this.respond = async (request) => defaultResponse(request, id);
   }
 
-  refuses(): void {
+  refusesConnections(): void {
     this.dialed = () =>
       Promise.reject(new StoreError("UNAVAILABLE", { message: `quorate: member ${this.id} refuses` }));
   }
 
   rejects(code: StoreError["code"], options: StoreErrorOptions = {}): void {
-    this.answer = () => Promise.reject(new StoreError(code, options));
+    this.respond = () => Promise.reject(new StoreError(code, options));
   }
 
   /** Notifies its clients of the leader it follows. */
@@ -89,7 +89,7 @@ export class Member {
   /** Closes its connections, like a crashed process. */
   dies(): void {
     for (const end of this.open) end();
-    this.refuses();
+    this.refusesConnections();
   }
 
   /** The channel of an in-process client. `stopped` is read when a caller subscribes to the channel's closing. */
@@ -101,7 +101,7 @@ export class Member {
       },
       dispatch: (request, options, _, caller) => {
         this.calls.push({ request, options });
-        this.answer(request, options).then(caller.resolve, caller.reject);
+        this.respond(request, options).then(caller.resolve, caller.reject);
       },
       handleNow: () => undefined,
       watch: () => expect.fail("no test of calls opens a watch"),
@@ -138,7 +138,7 @@ export class Member {
       call: async <Q extends Request>(request: Q, options: CallOptions) => {
         if (ended) throw new StoreError("CONNECTION_LOST");
         this.calls.push({ request, options });
-        return (await this.answer(request, options)) as Response<ResultOf<Q>>;
+        return (await this.respond(request, options)) as Response<ResultOf<Q>>;
       },
     };
     this.#channels.add(channel);

@@ -6,7 +6,7 @@ import { compare, op, Txn } from "../../../src/client/txn.ts";
 import type { TxnRequest } from "../../../src/protocol/requests.ts";
 import type { OpResult, TxnResult } from "../../../src/protocol/responses.ts";
 import { thrown } from "../../support/failure.ts";
-import { answered } from "./scripted.ts";
+import { responseOf } from "./scripted.ts";
 
 const b = encodeUtf8;
 
@@ -14,7 +14,7 @@ const b = encodeUtf8;
 function begin(results: readonly OpResult[] = [], succeeded = true) {
   const sent: TxnRequest[] = [];
   const result: TxnResult = { kind: "txn", revision: revision(7), succeeded, results };
-  const { header } = answered(result);
+  const { header } = responseOf(result);
   const txn = new Txn(async (request) => {
     sent.push(request);
     return { header, result };

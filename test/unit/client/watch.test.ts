@@ -11,16 +11,16 @@ import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 import { Script } from "./scripted.ts";
 
 const seed = testSeed();
 
-class Setting extends Story {
+class Fixture extends ScriptedCluster {
   client!: Client;
 
-  static async open(nodes = 1, server: Partial<ServerOptions> = {}): Promise<Setting> {
-    const setting = await new Setting(seed, { nodes, server }).ready();
+  static async open(nodes = 1, server: Partial<ServerOptions> = {}): Promise<Fixture> {
+    const setting = await new Fixture(seed, { nodes, server }).ready();
     setting.client = await setting.another("client", setting.cluster.names);
     onTestFinished(() => setting.settle(setting.client.close()));
     return setting;
@@ -72,7 +72,7 @@ function shown({ events }: WatchResponse): string[] {
 
 describe("a watch delivers", () => {
   test("events after it was opened, with the previous key-value", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     await at.put("a", "1");
     const watch = await at.opened("a", { prevKv: true });
     await at.put("a", "2");
@@ -82,7 +82,7 @@ describe("a watch delivers", () => {
   });
 
   test("a prefix from a past revision, whole revisions at a time", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     await at.put("a/1", "x");
     await at.settle(at.client.txn().then(op.put("a/2", "y"), op.delete("a/1"), op.put("b", "z")).commit());
     const watch = at.client.watch("a/", { prefix: true, startRevision: 1 });
@@ -92,14 +92,14 @@ describe("a watch delivers", () => {
   });
 
   test("nothing below a future start revision", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const watch = await at.opened("a", { startRevision: 4 });
     for (const value of ["2", "3", "4", "5"]) await at.put("a", value);
     expect(await at.events(watch, 2)).toEqual(["4 put a=4", "5 put a=5"]);
   });
 
   test("only the events that pass its filters", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const [deletes, puts] = [await at.opened("a", { noPut: true }), await at.opened("a", { noDelete: true })];
     await at.put("a", "1");
     await at.settle(at.client.delete("a"));
@@ -109,7 +109,7 @@ describe("a watch delivers", () => {
   });
 
   test("progress on request, once it is synced", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const watch = await at.opened("a");
     await at.put("b", "1");
     watch.requestProgress();
@@ -119,14 +119,14 @@ describe("a watch delivers", () => {
   });
 
   test("periodic progress notifications, if requested", async () => {
-    const at = await Setting.open(1, { watchProgressIntervalMs: 1_000 });
+    const at = await Fixture.open(1, { watchProgressIntervalMs: 1_000 });
     const watch = await at.opened("a", { progressNotify: true });
     await at.put("b", "1");
     expect((await at.batch(watch)).revision).toBe(2);
   });
 
   test("the cause of a deletion when a lease expires", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const { id } = await at.settle(at.client.lease.grant(2));
     await at.settle(at.client.put("a", "1", { lease: id }));
     const watch = await at.opened("a");
@@ -134,7 +134,7 @@ describe("a watch delivers", () => {
   });
 
   test("every event after the read of getAndWatch", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     await at.put("a/1", "x");
     const { kvs, watch } = await at.settle(at.client.getAndWatch("a/", { prefix: true }));
     expect(kvs.map((kv) => kv.text())).toEqual(["x"]);
@@ -147,7 +147,7 @@ describe("a watch delivers", () => {
     ["prefix", { prefix: true }],
     ["range", { rangeEnd: Buffer.from("a/2") }],
   ])("getAndWatch reads and watches the same %s, whatever happens to the caller's buffers", async (_, options) => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const key = Buffer.from("a/1");
     const both = at.client.getAndWatch(key, options);
     key.write("b/1");
@@ -159,7 +159,7 @@ describe("a watch delivers", () => {
   });
 
   test("a revision larger than a message whole, reassembled from fragments", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const value = "x".repeat(100_000);
     for (let i = 10; i < 40; i++) await at.put(`a/${i}`, value);
     const watch = await at.opened("a/", { prefix: true, prevKv: true });
@@ -173,7 +173,7 @@ describe("a watch delivers", () => {
   });
 
   test("only its own events when many watches share a connection", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const watches = await Promise.all(Array.from({ length: 200 }, (_, i) => at.opened(`k${i}`)));
     for (let i = 0; i < 200; i += 50) await at.put(`k${i}`);
     for (let i = 0; i < 200; i += 50) expect(await at.events(watches[i]!, 1)).toEqual([`${2 + i / 50} put k${i}=v`]);
@@ -182,7 +182,7 @@ describe("a watch delivers", () => {
 
 describe("watch termination", () => {
   test("fails with the compact revision if its start revision is compacted", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     for (const value of ["1", "2", "3"]) await at.put("a", value);
     await at.settle(at.client.compact(4, { physical: true }));
     const error = await at.failure(at.client.watch("a", { startRevision: 2 }));
@@ -191,7 +191,7 @@ describe("watch termination", () => {
   });
 
   test("close, leaving the loop and an abort each release it on the server", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const controller = new AbortController();
     const [closed, left, signalled] = [
       await at.opened("a"),
@@ -218,7 +218,7 @@ describe("watch termination", () => {
   });
 
   test("fails when its client closes", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const client = await at.another("second", at.cluster.names);
     const watch = await at.opened("a", {}, client);
     const reading = failure(watch.next());
@@ -233,13 +233,13 @@ describe("watch termination", () => {
     ["an empty range", "b", { rangeEnd: "a" }, "watcher range is empty"],
     ["two selections", "a", { prefix: true, rangeEnd: "b" }, "choose one"],
   ])("%s is rejected at once with a specific error", async (_, key, options, text) => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     expect(() => at.client.watch(key, options)).toThrow(text);
     expect(at.cluster.server(at.cluster.names[0]!)!.metricSources().watches.watchers).toBe(0);
   });
 
   test("a second reader is rejected, and the first continues", async () => {
-    const at = await Setting.open();
+    const at = await Fixture.open();
     const watch = await at.opened("a");
     const first = watch.next();
     expect(await at.settle(failure(watch.next()))).toMatchObject({ code: "INVALID_REQUEST" });
@@ -250,11 +250,11 @@ describe("watch termination", () => {
 
 describe("a watch resumes", () => {
   /** Writes in each round while `trouble` injects faults. The watch must deliver every revision once, in order. */
-  async function through(at: Setting, watch: Watch, rounds: number, trouble: (round: number) => void): Promise<void> {
-    const told: number[] = [];
+  async function through(at: Fixture, watch: Watch, rounds: number, trouble: (round: number) => void): Promise<void> {
+    const delivered: number[] = [];
     const reading = (async () => {
       for await (const { events } of watch) {
-        told.push(...events.map(({ kv }) => kv.modRevision));
+        delivered.push(...events.map(({ kv }) => kv.modRevision));
         if (events.some(({ kv }) => kv.text() === "last")) return;
       }
     })();
@@ -266,11 +266,11 @@ describe("a watch resumes", () => {
     const { revision } = await at.put("a", "last");
     await at.settle(reading);
     // A retried put may have been applied twice, so take the count from the store's revision.
-    expect(told).toEqual(Array.from({ length: revision - 1 }, (_, i) => i + 2));
+    expect(delivered).toEqual(Array.from({ length: revision - 1 }, (_, i) => i + 2));
   }
 
   test("when members die, one after the other, the leader among them", async () => {
-    const at = await Setting.open(3);
+    const at = await Fixture.open(3);
     const watch = await at.opened("a");
     let down: string | undefined;
     await through(at, watch, 6, () => {
@@ -281,7 +281,7 @@ describe("a watch resumes", () => {
   });
 
   test("when its only known member dies and restarts", async () => {
-    const at = await Setting.open(3);
+    const at = await Fixture.open(3);
     const name = at.cluster.names.find((each) => each !== at.cluster.leader)!;
     const client = await at.another("second", [name]);
     const watch = await at.opened("a", {}, client);
@@ -292,7 +292,7 @@ describe("a watch resumes", () => {
   }, 30_000);
 
   test("on another member when its own is partitioned", async () => {
-    const at = await Setting.open(3);
+    const at = await Fixture.open(3);
     const { cluster, world } = at;
     const name = cluster.names.find((each) => each !== cluster.leader)!;
     const others = cluster.names.filter((each) => each !== name);
@@ -304,19 +304,19 @@ describe("a watch resumes", () => {
       cluster.partition(other, name);
     }
     const { revision } = await at.settle((await at.another("fourth", others)).put("a", "new", { timeoutMs: 30_000 }));
-    let told: number | undefined;
+    let delivered: number | undefined;
     void quiet.next().then(({ value }) => {
-      told = value?.revision;
+      delivered = value?.revision;
     });
     expect(await at.events(watch, 1)).toEqual([`${revision} put a=new`]);
     await world.runFor(5_000);
-    expect(told).toBeUndefined();
+    expect(delivered).toBeUndefined();
     cluster.heal();
-    expect(await world.until(() => told === revision, 60_000)).toBe(true);
+    expect(await world.until(() => delivered === revision, 60_000)).toBe(true);
   }, 30_000);
 
   test("or fails if the missed revisions are compacted", async () => {
-    const at = await Setting.open(3);
+    const at = await Fixture.open(3);
     const name = at.cluster.names.find((each) => each !== at.cluster.leader)!;
     const client = await at.another("second", [name]);
     const watch = await at.opened("a", {}, client);
@@ -332,8 +332,8 @@ describe("a watch resumes", () => {
 
 describe("a watch whose next revision was compacted while it was disconnected", () => {
   /** `meanwhile` runs while the watch is disconnected, and is then compacted. */
-  async function back(options: WatchOptions, meanwhile: (at: Setting) => Promise<unknown>) {
-    const at = await Setting.open();
+  async function back(options: WatchOptions, meanwhile: (at: Fixture) => Promise<unknown>) {
+    const at = await Fixture.open();
     const { cluster, world } = at;
     const [name] = cluster.names as [string];
     const watch = await at.opened("a", options, await at.another("away", [name]));
@@ -368,15 +368,15 @@ describe("a watch whose next revision was compacted while it was disconnected", 
 });
 
 test("a stalled reader buffers at most one window, blocks no other watch, and later gets everything", async () => {
-  const at = await Setting.open();
+  const at = await Fixture.open();
   const [slow, fast] = [await at.opened("a"), await at.opened("a")];
   const value = "x".repeat(100_000);
   const server = at.cluster.server(at.cluster.names[0]!)!;
-  let told = 0;
+  let delivered = 0;
   const reading = (async () => {
     for await (const { events } of fast) {
-      told += events.length;
-      if (told === 60) return;
+      delivered += events.length;
+      if (delivered === 60) return;
     }
   })();
   for (let i = 0; i < 60; i++) await at.put("a", value);
@@ -390,8 +390,8 @@ test("a stalled reader buffers at most one window, blocks no other watch, and la
 });
 
 describe("in process", () => {
-  async function within(): Promise<{ at: Setting; client: Client }> {
-    const at = await Setting.open();
+  async function within(): Promise<{ at: Fixture; client: Client }> {
+    const at = await Fixture.open();
     const channel = at.cluster.server(at.cluster.names[0]!)!.channel();
     const { clock, random } = at.world.host("inside").boot();
     const client = inProcessClient({ clock, random, channel });

@@ -13,9 +13,9 @@ describe("an idempotent step", () => {
     ["RESULT_EVICTED", "applied"],
   ])("is retried after %s (%s)", async (code, outcome) => {
     const { client } = await member();
-    using bounds = new ClientCallContext(client, {});
+    using context = new ClientCallContext(client, {});
     let attempts = 0;
-    const done = await bounds.retry(async () => {
+    const done = await context.retry(async () => {
       attempts += 1;
       if (attempts === 1) throw new StoreError(code, { outcome });
       return "done";
@@ -25,10 +25,10 @@ describe("an idempotent step", () => {
 
   test("is not retried after a permanent error, whose outcome covers all attempts", async () => {
     const { client } = await member();
-    using bounds = new ClientCallContext(client, {});
+    using context = new ClientCallContext(client, {});
     let attempts = 0;
     const error = await failure(
-      bounds.retry(async () => {
+      context.retry(async () => {
         attempts += 1;
         throw attempts === 1 ? new StoreError("TIMEOUT", { outcome: "unknown" }) : new StoreError("NO_SPACE");
       }),

@@ -7,7 +7,7 @@ import { failure, member, Stage } from "../../support/lock-member.ts";
 const Limits = v.object({ max: v.pipe(v.number(), v.minValue(1)), region: v.optional(v.string(), "eu") });
 
 /** The next `count` updates, each as a short text. */
-async function told<T>(updates: AsyncIterator<ConfigUpdate<T>>, count: number): Promise<string[]> {
+async function nextUpdates<T>(updates: AsyncIterator<ConfigUpdate<T>>, count: number): Promise<string[]> {
   const all: string[] = [];
   while (all.length < count) {
     const next = await updates.next();
@@ -26,25 +26,25 @@ describe("a ConfigWatcher", () => {
     expect(config.current).toEqual({ max: 1, region: "eu" });
     expect(config.revision).toBe(2);
     const updates = config.updates();
-    expect(await told(updates, 1)).toEqual(['{"max":1,"region":"eu"}']);
+    expect(await nextUpdates(updates, 1)).toEqual(['{"max":1,"region":"eu"}']);
     await client.put("limits", '{"max":2,"region":"us"}');
-    expect(await told(updates, 1)).toEqual(['{"max":2,"region":"us"}']);
+    expect(await nextUpdates(updates, 1)).toEqual(['{"max":2,"region":"us"}']);
     for (const bad of ['{"max":0}', "{", '{"max":"2"}']) {
       await client.put("limits", bad);
-      expect(await told(updates, 1)).toEqual(["invalid"]);
+      expect(await nextUpdates(updates, 1)).toEqual(["invalid"]);
       expect(config.current).toEqual({ max: 2, region: "us" });
       expect(config.revision).toBe(3);
     }
     await client.put("limits", '{"max":3}');
-    expect(await told(updates, 1)).toEqual(['{"max":3,"region":"eu"}']);
+    expect(await nextUpdates(updates, 1)).toEqual(['{"max":3,"region":"eu"}']);
     await client.delete("limits");
-    expect(await told(updates, 1)).toEqual(["absent"]);
+    expect(await nextUpdates(updates, 1)).toEqual(["absent"]);
     expect([config.current, config.revision]).toEqual([undefined, undefined]);
     await client.put("limits", '{"max":4}');
-    expect(await told(updates, 1)).toEqual(['{"max":4,"region":"eu"}']);
+    expect(await nextUpdates(updates, 1)).toEqual(['{"max":4,"region":"eu"}']);
     await config.close();
     await config.close();
-    expect(await told(updates, 1)).toEqual(["end"]);
+    expect(await nextUpdates(updates, 1)).toEqual(["end"]);
     expect(config.current).toEqual({ max: 4, region: "eu" });
   });
 
@@ -71,9 +71,9 @@ describe("a ConfigWatcher", () => {
       return value * 2;
     });
     const updates = config.updates();
-    expect(await told(updates, 1)).toEqual(["absent"]);
+    expect(await nextUpdates(updates, 1)).toEqual(["absent"]);
     await client.put("limit", "4");
-    expect(await told(updates, 1)).toEqual(["8"]);
+    expect(await nextUpdates(updates, 1)).toEqual(["8"]);
     await client.put("limit", "11");
     const { value: update } = await updates.next();
     expect(update).toMatchObject({ kind: "invalid", error: { cause: oops }, issues: [{ message: "too much" }] });
@@ -95,17 +95,17 @@ describe("a ConfigWatcher", () => {
     await using config = await ConfigWatcher.open(client, "n", v.number());
     const slow = config.updates();
     const quick = config.updates();
-    expect(await told(quick, 1)).toEqual(["absent"]);
+    expect(await nextUpdates(quick, 1)).toEqual(["absent"]);
     for (const value of ["1", "2", "x", "3", "y", "z"]) {
       await client.put("n", value);
       await quick.next();
     }
-    expect(await told(slow, 2)).toEqual(["3", "invalid"]);
-    expect(await told(config.updates(), 2)).toEqual(["3", "invalid"]);
+    expect(await nextUpdates(slow, 2)).toEqual(["3", "invalid"]);
+    expect(await nextUpdates(config.updates(), 2)).toEqual(["3", "invalid"]);
     await client.put("n", "4");
-    expect(await told(slow, 1)).toEqual(["4"]);
+    expect(await nextUpdates(slow, 1)).toEqual(["4"]);
     await slow.return?.();
-    expect(await told(slow, 1)).toEqual(["end"]);
+    expect(await nextUpdates(slow, 1)).toEqual(["end"]);
   });
 
   test("with a prefix it is a live map, and a transaction appears atomically", async () => {
@@ -144,7 +144,7 @@ describe("a ConfigWatcher", () => {
     for (const value of ["1", "2", "x", "{"]) await client.put("n", value);
     const config = await ConfigWatcher.open(client, "n", v.number());
     expect([config.current, config.revision]).toEqual([2, 3]);
-    expect(await told(config.updates(), 2)).toEqual(["2", "invalid"]);
+    expect(await nextUpdates(config.updates(), 2)).toEqual(["2", "invalid"]);
     await config.close();
     // A value from before a deletion does not count, and neither does one that is compacted.
     await client.delete("n");
@@ -166,9 +166,9 @@ describe("a ConfigWatcher", () => {
     const waiting = failure(updates.next());
     await client.close();
     expect(await waiting).toMatchObject({ code: "CANCELLED" });
-    expect(await told(updates, 1)).toEqual(["end"]);
+    expect(await nextUpdates(updates, 1)).toEqual(["end"]);
     const late = config.updates();
-    expect(await told(late, 1)).toEqual(["absent"]);
+    expect(await nextUpdates(late, 1)).toEqual(["absent"]);
     expect(await failure(late.next())).toMatchObject({ code: "CANCELLED" });
   });
 });
@@ -219,7 +219,7 @@ describe("a ConfigWatcher under faults", () => {
     await stage.settle(client.compact(revision));
     watching.host.resume();
     expect(await stage.world.until(() => config.current === undefined, 10_000)).toBe(true);
-    expect(await told(config.updates(), 2)).toEqual(["absent", "invalid"]);
+    expect(await nextUpdates(config.updates(), 2)).toEqual(["absent", "invalid"]);
     await stage.settle(config.close());
   });
 });

@@ -15,15 +15,15 @@ async function candidate(client: Client, ttl = 30): Promise<{ session: Session; 
 }
 
 /** Returns once there are `count` candidates. */
-async function standing(client: Client, count: number): Promise<void> {
+async function waitForCandidates(client: Client, count: number): Promise<void> {
   while ((await client.get("boss/", { prefix: true })).count < count);
 }
 
 /** The next `count` observed values. */
-async function values(told: AsyncIterator<{ readonly kv: { text(): string } }>, count: number): Promise<string[]> {
+async function values(observed: AsyncIterator<{ readonly kv: { text(): string } }>, count: number): Promise<string[]> {
   const all: string[] = [];
   while (all.length < count) {
-    const next = await told.next();
+    const next = await observed.next();
     if (next.done === true) break;
     all.push(next.value.kv.text());
   }
@@ -104,22 +104,23 @@ describe("the election's keys and transactions are etcd's", () => {
 describe("an election", () => {
   test("has one leader at a time, in campaign order, with increasing fencing tokens", async () => {
     const { client } = await member();
-    const told: string[] = [];
+    const observed: string[] = [];
     const controller = new AbortController();
     const observing = (async () => {
-      for await (const { kv } of observeElection(client, "boss", { signal: controller.signal })) told.push(kv.text());
+      for await (const { kv } of observeElection(client, "boss", { signal: controller.signal }))
+        observed.push(kv.text());
     })();
     const tokens: number[] = [];
     for (const name of ["a", "b", "c"]) {
       const { session, election } = await candidate(client);
       await election.campaign(name);
       tokens.push(election.fencingToken!);
-      while (told.at(-1) !== name) await client.get("x");
+      while (observed.at(-1) !== name) await client.get("x");
       expect(await election.resign()).toBe(true);
       expect(await election.resign()).toBe(false);
       await session.close();
     }
-    expect(told).toEqual(["a", "b", "c"]);
+    expect(observed).toEqual(["a", "b", "c"]);
     expect(tokens).toEqual([...tokens].sort((x, y) => x - y));
     controller.abort();
     expect(await failure(observing)).toMatchObject({ code: "CANCELLED" });
@@ -132,14 +133,14 @@ describe("an election", () => {
       code: "ELECTION_NO_LEADER",
       message: "election: no leader",
     });
-    const told = election.observe();
-    const first = values(told, 1);
+    const observed = election.observe();
+    const first = values(observed, 1);
     await election.campaign("a");
     expect(await first).toEqual(["a"]);
     await election.proclaim("a2");
     await election.proclaim("a3");
-    expect(await values(told, 2)).toEqual(["a2", "a3"]);
-    await told.return();
+    expect(await values(observed, 2)).toEqual(["a2", "a3"]);
+    await observed.return();
   });
 
   test("an observer that missed compacted revisions resumes with the newest value", async () => {
@@ -148,16 +149,16 @@ describe("an election", () => {
     const observer = await stage.client();
     const { election } = await stage.settle(candidate(client));
     await stage.settle(election.campaign("0"));
-    const told = observeElection(observer.client, "boss");
-    expect(await stage.settle(values(told, 1))).toEqual(["0"]);
+    const observed = observeElection(observer.client, "boss");
+    expect(await stage.settle(values(observed, 1))).toEqual(["0"]);
     observer.host.pause();
     stage.world.network.crash("client1");
     for (let i = 1; i <= 5; i++) await stage.settle(election.proclaim(String(i)));
     await stage.settle(client.compact((await stage.settle(client.get("x"))).header.revision));
     observer.host.resume();
-    const next = await stage.settle(values(told, 1));
+    const next = await stage.settle(values(observed, 1));
     expect(next).toEqual(["5"]);
-    await stage.settle(told.return());
+    await stage.settle(observed.return());
   });
 
   test("a campaign that is cancelled is withdrawn", async () => {
@@ -167,7 +168,7 @@ describe("an election", () => {
     await a.election.campaign("a");
     const controller = new AbortController();
     const waiting = failure(b.election.campaign("b", { signal: controller.signal }));
-    await standing(client, 2);
+    await waitForCandidates(client, 2);
     controller.abort("enough");
     expect(await waiting).toMatchObject({ code: "CANCELLED", cause: "enough" });
     expect((await client.get("boss/", { prefix: true })).count).toBe(1);
@@ -210,7 +211,7 @@ describe("a candidate whose lease expires", () => {
     const b = await candidate(client);
     await a.election.campaign("a");
     const waiting = failure(b.election.campaign("b"));
-    await standing(client, 2);
+    await waitForCandidates(client, 2);
     await client.lease.revoke(b.session.lease);
     await a.election.resign();
     expect(await waiting).toMatchObject({ code: "SESSION_LOST" });

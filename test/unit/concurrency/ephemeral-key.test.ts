@@ -89,8 +89,8 @@ test("a rejected value leaves the key unchanged", async () => {
 test("concurrently rejected values do not reappear when the key is registered again", async () => {
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
-  const refused = [1, 2].map(() => failure(here.set(new Uint8Array(20 << 20))));
-  for (const error of await Promise.all(refused)) expect(error).toMatchObject({ code: "REQUEST_TOO_LARGE" });
+  const rejected = [1, 2].map(() => failure(here.set(new Uint8Array(20 << 20))));
+  for (const error of await Promise.all(rejected)) expect(error).toMatchObject({ code: "REQUEST_TOO_LARGE" });
   const { lease } = (await client.get("services/7")).kvs[0]!;
   await client.lease.revoke(lease);
   await vi.waitFor(async () => expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:1"), 20_000);
@@ -129,16 +129,16 @@ test("a value that is set during an outage does not put the key on the lost leas
 test("a value that can't be registered any more is an error", async () => {
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
-  const refuse = () => {
+  const reject = () => {
     throw new StoreError("PERMISSION_DENIED");
   };
-  const refused = [
-    vi.spyOn(client, "put").mockImplementation(refuse),
-    vi.spyOn(client, "txn").mockImplementation(refuse),
+  const rejected = [
+    vi.spyOn(client, "put").mockImplementation(reject),
+    vi.spyOn(client, "txn").mockImplementation(reject),
   ];
   await client.lease.revoke((await client.get("services/7")).kvs[0]!.lease);
   await vi.waitFor(() => expect(here.signal.aborted).toBe(true), 20_000);
-  for (const spy of refused) spy.mockRestore();
+  for (const spy of rejected) spy.mockRestore();
   expect(await failure(here.set("a:2"))).toMatchObject({ code: "PERMISSION_DENIED" });
 });
 

@@ -46,8 +46,8 @@ describe("initializeOnce", () => {
     const first = initializeOnce(
       one.client,
       "setup",
-      async ({ isOwner, fencingToken: token }) => {
-        begun = token;
+      async ({ isOwner, fencingToken }) => {
+        begun = fencingToken;
         one.host.pause(); // Simulates a process pause at this point.
         const { succeeded } = await one.client.txn().if(isOwner()).then(op.put("config", "first")).commit();
         expect(succeeded).toBe(false);
@@ -59,8 +59,8 @@ describe("initializeOnce", () => {
       initializeOnce(
         two.client,
         "setup",
-        async ({ isOwner, fencingToken: token }) => {
-          expect(token).toBeGreaterThan(begun);
+        async ({ isOwner, fencingToken }) => {
+          expect(fencingToken).toBeGreaterThan(begun);
           await two.client.txn().if(isOwner()).then(op.put("config", "second")).commit();
         },
         { ttl: 3 },

@@ -12,9 +12,9 @@ describe("withLock", () => {
     const tokens: number[] = [];
     const results = await Promise.all(
       Array.from({ length: 10 }, (_, i) =>
-        withLock(client, "jobs", async ({ fencingToken: token, isOwner }) => {
+        withLock(client, "jobs", async ({ fencingToken, isOwner }) => {
           expect(++working).toBe(1);
-          tokens.push(token);
+          tokens.push(fencingToken);
           const { succeeded } = await client
             .txn()
             .if(isOwner())
@@ -131,7 +131,7 @@ describe("withLock", () => {
 test.each([
   ["lead", withLeadership],
   ["withLock", withLock],
-] as const)("%s returns the job's result if only the release response was lost", async (_, recipe) => {
+] as const)("%s returns the job's result if only the release response was lost", async (_, primitive) => {
   const stage = await Stage.open(466);
   const { client, host } = await stage.client();
   const { network } = stage.world;
@@ -143,7 +143,7 @@ test.each([
     for (const name of stage.cluster.names) network.cut(name, host.name);
     return ++runs;
   };
-  const done = recipe(client, "job", work, { ttl: 60 });
+  const done = primitive(client, "job", work, { ttl: 60 });
   await stage.world.until(() => runs === 1, 10_000);
   await stage.world.runFor(1_500);
   for (const name of stage.cluster.names) network.heal(name, host.name);

@@ -158,12 +158,12 @@ describe("a mutex", () => {
     const { client } = await member();
     const { mutex, session } = await contender(client);
     await mutex.lock();
-    const { fencingToken: token } = mutex;
+    const { fencingToken } = mutex;
     await mutex.lock();
     await new Mutex(session, "jobs").lock();
     expect(await failure(mutex.lock({ signal: AbortSignal.abort("enough") }))).toMatchObject({ code: "CANCELLED" });
-    expect(mutex.fencingToken).toBe(token);
-    expect((await client.get(mutex.key)).kvs[0]?.createRevision).toBe(token);
+    expect(mutex.fencingToken).toBe(fencingToken);
+    expect((await client.get(mutex.key)).kvs[0]?.createRevision).toBe(fencingToken);
   });
 
   test("when two mutexes share a session, one giving up keeps the other's queue position", async () => {

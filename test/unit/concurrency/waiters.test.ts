@@ -103,14 +103,14 @@ test.each(["lock", "election"] as const)(
 
 /** Enters a queue. The first response is lost, and the caller gives up before the second one arrives. */
 async function giveUpEntering(client: Client, queueKey: QueueKey, hasCreated: boolean): Promise<void> {
-  const repeating = { clock: new NodeClock(), isRetryable: () => true, backoffMs: () => 1 };
+  const retryPolicy = { clock: new NodeClock(), isRetryable: () => true, backoffMs: () => 1 };
   const abort = new AbortController();
-  using wait = new CallContext(repeating, { signal: abort.signal });
+  using context = new CallContext(retryPolicy, { signal: abort.signal });
   let attempts = 0;
   const taking = new Waiters().take(queueKey, EMPTY, {
-    context: wait,
+    context,
     hasCreated: () => hasCreated,
-    detached: (tidying = {}) => new CallContext(repeating, tidying),
+    detached: (tidying = {}) => new CallContext(retryPolicy, tidying),
     deletion: () => new Promise(() => {}),
     send: async (request, call) => {
       const answer = await client.request(request, call);

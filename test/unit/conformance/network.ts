@@ -16,7 +16,7 @@ export type NetworkFactory = (options: { readonly backlogBytes?: number }) => Te
 const LIMITS = { maxFrameBytes: 2 << 20, timeoutMs: 5_000 };
 
 /** Records what one connection receives, and lets a test wait for it. */
-class Ear {
+class Recorder {
   readonly connection: Connection;
   readonly frames: Uint8Array[] = [];
   readonly closes: string[] = [];
@@ -59,7 +59,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
   describe(`${name} as a Network`, () => {
     let net: TestNetwork;
     let listeners: Listener[] = [];
-    let accepted: Ear[] = [];
+    let accepted: Recorder[] = [];
     beforeEach(() => {
       net = create({});
       listeners = [];
@@ -74,16 +74,18 @@ export function networkSuite(name: string, create: NetworkFactory): void {
         url: net.url,
         maxFrameBytes: LIMITS.maxFrameBytes,
         allowedOrigins: [],
-        onConnection: (connection) => accepted.push(new Ear(connection)),
+        onConnection: (connection) => accepted.push(new Recorder(connection)),
         ...options,
       });
       listeners.push(listener);
       return listener;
     }
 
-    async function pair(options: Partial<ListenOptions> = {}): Promise<{ here: Ear; there: Ear; listener: Listener }> {
+    async function pair(
+      options: Partial<ListenOptions> = {},
+    ): Promise<{ here: Recorder; there: Recorder; listener: Listener }> {
       const listener = await listen(options);
-      const here = new Ear(await net.dialling.dial(listener.url, LIMITS));
+      const here = new Recorder(await net.dialling.dial(listener.url, LIMITS));
       await turns(1);
       return { here, there: accepted.at(-1)!, listener };
     }
@@ -106,7 +108,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       const { here, there } = await pair();
       const copies: Uint8Array[] = [];
       let prototype: unknown;
-      const told = new Promise<void>((resolve) => {
+      const received = new Promise<void>((resolve) => {
         there.connection.onFrame = (frame) => {
           prototype = Object.getPrototypeOf(frame);
           copies.push(frame.slice());
@@ -115,7 +117,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
         };
       });
       here.connection.send(Uint8Array.of(1, 2, 3));
-      await told;
+      await received;
       expect(prototype).toBe(Uint8Array.prototype);
       expect(copies).toEqual([Uint8Array.of(1, 2, 3)]);
     });
@@ -127,7 +129,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
         },
       });
       for (let round = 0; round < 20; round++) {
-        const here = new Ear(await net.dialling.dial(listener.url, LIMITS));
+        const here = new Recorder(await net.dialling.dial(listener.url, LIMITS));
         await here.until(() => here.frames.length === 10);
         expect(here.frames.map((frame) => frame[0])).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
         here.connection.close("next");
@@ -166,7 +168,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
 
     test("etcd's spelling of an address works", async () => {
       const listener = await listen();
-      const here = new Ear(await net.dialling.dial(listener.url.replace("ws", "http"), LIMITS));
+      const here = new Recorder(await net.dialling.dial(listener.url.replace("ws", "http"), LIMITS));
       here.connection.send(Uint8Array.of(1));
       await turns(1);
       await accepted[0]!.until(() => accepted[0]!.frames.length === 1);
@@ -212,7 +214,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       const { here, there } = await pair();
       here.connection.close(`${"x".repeat(119)}€ and more`);
       expect(await there.end()).toBe("x".repeat(119));
-      const next = new Ear(await net.dialling.dial(listeners[0]!.url, LIMITS));
+      const next = new Recorder(await net.dialling.dial(listeners[0]!.url, LIMITS));
       await turns(1);
       next.connection.close("€".repeat(50));
       expect(await accepted.at(-1)!.end()).toBe("€".repeat(40));
@@ -220,8 +222,8 @@ export function networkSuite(name: string, create: NetworkFactory): void {
 
     test("an oversized frame from either side closes only its connection", async () => {
       const { here, there, listener } = await pair();
-      const well = new Ear(await net.dialling.dial(listener.url, LIMITS));
-      const small = new Ear(await net.dialling.dial(listener.url, { ...LIMITS, maxFrameBytes: 100 }));
+      const well = new Recorder(await net.dialling.dial(listener.url, LIMITS));
+      const small = new Recorder(await net.dialling.dial(listener.url, { ...LIMITS, maxFrameBytes: 100 }));
       await turns(1);
       here.connection.send(new Uint8Array(LIMITS.maxFrameBytes + 1));
       await here.end();
@@ -238,7 +240,7 @@ export function networkSuite(name: string, create: NetworkFactory): void {
 
     test("a handler that throws closes only its connection", async () => {
       const { here, there, listener } = await pair();
-      const well = new Ear(await net.dialling.dial(listener.url, LIMITS));
+      const well = new Recorder(await net.dialling.dial(listener.url, LIMITS));
       await turns(1);
       there.connection.onFrame = () => {
         throw new RangeError("bad frame");
@@ -254,12 +256,12 @@ export function networkSuite(name: string, create: NetworkFactory): void {
       const listener = await listen({
         onConnection: (connection) => {
           if (count++ === 0) throw new Error("not now");
-          accepted.push(new Ear(connection));
+          accepted.push(new Recorder(connection));
         },
       });
-      const first = await net.dialling.dial(listener.url, LIMITS).then((connection) => new Ear(connection));
+      const first = await net.dialling.dial(listener.url, LIMITS).then((connection) => new Recorder(connection));
       expect(await first.end()).toContain("not now");
-      const second = new Ear(await net.dialling.dial(listener.url, LIMITS));
+      const second = new Recorder(await net.dialling.dial(listener.url, LIMITS));
       second.connection.send(Uint8Array.of(1));
       await turns(1);
       await accepted[0]!.until(() => accepted[0]!.frames.length === 1);

@@ -287,7 +287,7 @@ export function walSuite(name: string, create: DiskFactory): void {
       });
 
       /** Opens twice, because the first failure must not destroy the evidence. */
-      async function refused(code: string, what: RegExp): Promise<void> {
+      async function expectRejected(code: string, what: RegExp): Promise<void> {
         for (let start = 0; start < 2; start++) {
           await expect(openDataDir(disk, { checksum })).rejects.toMatchObject({
             code,
@@ -298,12 +298,12 @@ export function walSuite(name: string, create: DiskFactory): void {
 
       test("a missing record in the middle", async () => {
         await rewrite(async () => [[5, undefined]]);
-        await refused("WAL_CORRUPT", /record 5 is missing/);
+        await expectRejected("WAL_CORRUPT", /record 5 is missing/);
       });
 
       test("a missing last record, which only tail knows of", async () => {
         await rewrite(async (numbers) => [[numbers.at(-1)!, undefined]]);
-        await refused("WAL_CORRUPT", /ends at record 7, but record 8 was written/);
+        await expectRejected("WAL_CORRUPT", /ends at record 7, but record 8 was written/);
       });
 
       test("a corrupt byte", async () => {
@@ -311,7 +311,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         const bytes = await stored(4);
         bytes[30]! ^= 1;
         await rewrite(async () => [[4, bytes]]);
-        await refused("WAL_CORRUPT", /record 4: its checksum/);
+        await expectRejected("WAL_CORRUPT", /record 4: its checksum/);
       });
 
       test("a valid record that is chained to a different predecessor", async () => {
@@ -320,7 +320,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         if (known.kind !== "record") throw new Error(known.kind);
         const { bytes } = encodeRecord(recordKey(5), known.record, 0x1234, checksum);
         await rewrite(async () => [[5, bytes]]);
-        await refused("WAL_CORRUPT", /was written after another record/);
+        await expectRejected("WAL_CORRUPT", /was written after another record/);
       });
 
       test("a last record that differs from the one in tail", async () => {
@@ -334,7 +334,7 @@ export function walSuite(name: string, create: DiskFactory): void {
           checksum,
         );
         await rewrite(async () => [[8, bytes]]);
-        await refused("WAL_CORRUPT", /not the one that tail names/);
+        await expectRejected("WAL_CORRUPT", /not the one that tail names/);
       });
 
       test.each<[string, Partial<WalRecord>, RegExp]>([
@@ -381,7 +381,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         bytes[4] = 2;
         new DataView(bytes.buffer).setUint32(0, checksum(bytes.subarray(4), checksum(recordKey(9), last.crc)));
         await rewrite(async () => [[9, bytes]]);
-        await refused("FORMAT_TOO_NEW", /format 2, this version supports up to 1/);
+        await expectRejected("FORMAT_TOO_NEW", /format 2, this version supports up to 1/);
       });
 
       test("a key that is not a record key", async () => {
@@ -394,31 +394,31 @@ export function walSuite(name: string, create: DiskFactory): void {
           },
         );
         await database.close();
-        await refused("WAL_CORRUPT", /not the number of a record/);
+        await expectRejected("WAL_CORRUPT", /not the number of a record/);
       });
 
       test("an empty log", async () => {
         await rewrite(async (numbers) => numbers.map((number) => [number, undefined] as const));
-        await refused("WAL_CORRUPT", /holds no record/);
+        await expectRejected("WAL_CORRUPT", /holds no record/);
       });
 
       test("a state ahead of the log", async () => {
         await dir!.state.flush(at(77, 1));
         await dir!.close();
-        await refused("WAL_CORRUPT", /state holds entry 77, but the log ends at entry 6/);
+        await expectRejected("WAL_CORRUPT", /state holds entry 77, but the log ends at entry 6/);
       });
 
       test("a state at an entry of another term", async () => {
         await dir!.state.flush(at(4, 0));
         await dir!.close();
-        await refused("STATE_CORRUPT", /entry 4 of term 0, the log one of term 1/);
+        await expectRejected("STATE_CORRUPT", /entry 4 of term 0, the log one of term 1/);
       });
 
       test("a state behind the log's base", async () => {
         dir!.wal.compact(at(3, 1));
         await dir!.wal.append(batch(hard(1, 6)));
         await dir!.close();
-        await refused("STATE_CORRUPT", /last applied entry is 0, but the log begins after entry 3/);
+        await expectRejected("STATE_CORRUPT", /last applied entry is 0, but the log begins after entry 3/);
       });
     });
 

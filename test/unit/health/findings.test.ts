@@ -69,7 +69,7 @@ function verdicts(members: readonly MemberStats[]): (boolean | undefined)[] {
 }
 
 /** For each health issue: members that have it, its text and its suggested command. */
-const PLANTED: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], text: string, command: string]>> = {
+const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], text: string, command: string]>> = {
   ClusterDown: [[], "no member of the cluster responds", "systemctl start quorate"],
   NoLeader: [
     all({ isLeaderless: 1 }),
@@ -192,7 +192,7 @@ test("reports nothing on a healthy cluster, or on a single member without limits
   expect(checkHealth([member(1, { now: alone, peers: [] })])).toEqual([]);
 });
 
-test.each(Object.entries(PLANTED))("%s is reported alone, with a command", (id, [members, text, command]) => {
+test.each(Object.entries(CASES))("%s is reported alone, with a command", (id, [members, text, command]) => {
   expect(checkHealth(members)).toMatchObject([{ id, text, command }]);
   expect(checkHealth(members)).toHaveLength(1);
 });
@@ -219,7 +219,7 @@ test("no command needs systemd on a single-machine cluster that systemd does not
     ...one,
     member: { ...one.member, clientUrls: [`ws://127.0.0.1:${7400 + 2 * i}`], peerUrls: [`ws://[::1]:${7401 + 2 * i}`] },
   });
-  const found = Object.values(PLANTED).flatMap(([members]) => checkHealth(members.map(local), ["127.0.0.1"]));
+  const found = Object.values(CASES).flatMap(([members]) => checkHealth(members.map(local), ["127.0.0.1"]));
   const commands = found.map(({ command }) => command);
   expect(commands.filter((command) => /systemctl/.test(command))).toEqual([]);
   expect(commands).toContain("quorate status");

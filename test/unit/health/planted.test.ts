@@ -25,9 +25,9 @@ test("detects each fault, and the leader logs when it starts and when it is reso
     [other, one],
   ] as const;
   for (const [from, to] of link) world.network.cut(from, to);
-  cluster.ask({ kind: "memberAdd", peerUrls: ["ws://n4:7401"], isLearner: true });
+  cluster.send({ kind: "memberAdd", peerUrls: ["ws://n4:7401"], isLearner: true });
   await world.runFor(130_000);
-  const found = await world.settle(cluster.findings(leader));
+  const found = await world.settle(cluster.healthIssues(leader));
   expect([...new Set(found.map(({ id }) => id))].sort()).toEqual([
     ...["DuplicateClientUrl", "EventLoopLag", "FileDescriptorsLow", "MemberUnstarted", "PeerUnreachable"],
   ]);
@@ -47,17 +47,17 @@ test("a healthy cluster under load raises nothing for ten minutes", async () => 
   await cluster.open({});
   const found = new Set<string>();
   const lease = leaseId(7n);
-  cluster.ask({ kind: "leaseGrant", id: lease, ttl: 10 });
+  cluster.send({ kind: "leaseGrant", id: lease, ttl: 10 });
   for (let second = 0; second < 600; second++) {
     for (let i = 0; i < 5; i++) cluster.put(`k${(5 * second + i) % 500}`, i === 0 ? 20_000 : 100);
-    if (second % 3 === 0) cluster.ask({ kind: "leaseKeepAlive", id: lease });
+    if (second % 3 === 0) cluster.send({ kind: "leaseKeepAlive", id: lease });
     // Bulk changes: a range deletion and a compaction.
-    if (second % 60 === 30) cluster.ask({ kind: "deleteRange", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l") });
-    if (second % 120 === 90) cluster.ask({ kind: "compact", revision: 4 * second });
+    if (second % 60 === 30) cluster.send({ kind: "deleteRange", key: encodeUtf8("k"), rangeEnd: encodeUtf8("l") });
+    if (second % 120 === 90) cluster.send({ kind: "compact", revision: 4 * second });
     await world.runFor(1_000);
     if (second % 10 !== 0) continue;
     for (const name of cluster.servers.keys()) {
-      for (const { text } of await world.settle(cluster.findings(name))) found.add(text);
+      for (const { text } of await world.settle(cluster.healthIssues(name))) found.add(text);
     }
   }
   expect([...found]).toEqual([]);

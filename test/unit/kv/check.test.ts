@@ -262,10 +262,10 @@ describe("checkTxn: duplicate keys", () => {
   test("a wide and deep transaction is checked in little time", () => {
     // 36 levels, each with its own deletes, above 16,384 puts. This fits into a request of 1.5 MiB.
     let leaf = 0;
-    const tree = (floors: number): RequestOp[] =>
-      floors === 0
+    const tree = (levels: number): RequestOp[] =>
+      levels === 0
         ? times(4, () => put(`k${String(leaf++).padStart(6, "0")}`))
-        : [txn(tree(floors - 1), tree(floors - 1))];
+        : [txn(tree(levels - 1), tree(levels - 1))];
     let ops = tree(12);
     for (let i = 0; i < 36; i++) ops = [txn(ops), del(`d${i}`), del(`e${i}`, `e${i}z`)];
     const before = process.cpuUsage();

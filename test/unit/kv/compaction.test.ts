@@ -6,14 +6,15 @@ import { Lessor } from "../../../src/lease/lessor.ts";
 import { decodeHead, StateRecords } from "../../../src/state-machine/records.ts";
 import { StateHash } from "../../../src/state-machine/state-hash.ts";
 import { KEY_SPACE } from "../../../src/state-machine/state-store.ts";
-import { answer, bytes, Member, MemoryState, openMachine, show, text } from "../../support/state.ts";
+import { bytes, Member, MemoryState, openMachine, resultOrCode, show, text } from "../../support/state.ts";
 
 const put = (member: Member, key: string, value = ""): object =>
   member.ask({ kind: "put", key: bytes(key), value: bytes(value) });
 const del = (member: Member, key: string): object => member.ask({ kind: "deleteRange", key: bytes(key) });
-const compact = (member: Member, revision: number): object => answer(() => member.ask({ kind: "compact", revision }));
+const compact = (member: Member, revision: number): object =>
+  resultOrCode(() => member.ask({ kind: "compact", revision }));
 const all = (member: Member, revision = 0): object =>
-  answer(() => member.ask({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision }));
+  resultOrCode(() => member.ask({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision }));
 
 /** The store's records as "key@revision", with a † after tombstones. */
 function stored(member: Member): string[] {

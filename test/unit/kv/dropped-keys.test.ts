@@ -87,7 +87,7 @@ describe("whether a range was unchanged in the compacted revisions", () => {
         isUnchanged = runSlice(asked, budget, 1);
       }
       unpin();
-      const isChanged = source.told.some(
+      const isChanged = source.changes.some(
         (one) => isIn(one.key, key, end) && one.revision >= from && one.revision <= at,
       );
       if (isUnchanged) expect(isChanged, `${key} to ${end} from ${from} to ${at}`).toBe(false);

@@ -8,7 +8,7 @@ import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { HashKvResult } from "../../../src/protocol/responses.ts";
 import { testSeed } from "../../support/seed.ts";
-import { answer, bytes, finishRead, Member } from "../../support/state.ts";
+import { bytes, finishRead, Member, resultOrCode } from "../../support/state.ts";
 import { Model, slowCrc32c } from "./model.ts";
 
 const seed = testSeed();
@@ -79,11 +79,11 @@ describe("hashKv", () => {
       fc.property(fc.array(step, { maxLength: 20, size: "max" }), fc.nat({ max: 5 }), (steps, drops) => {
         const member = new Member();
         const model = new Model();
-        for (const one of steps) expect(answer(() => member.ask(one))).toEqual(model.run(one));
+        for (const one of steps) expect(resultOrCode(() => member.ask(one))).toEqual(model.run(one));
         for (let i = 0; i < drops; i++) member.machine.compactStep(1);
         for (let at = 1; at <= model.revision; at++) {
           const hash = { kind: "hashKv", revision: at } as const;
-          expect(answer(() => member.ask(hash))).toEqual(model.run(hash));
+          expect(resultOrCode(() => member.ask(hash))).toEqual(model.run(hash));
         }
       }),
       { seed, numRuns: 500 },
@@ -130,9 +130,9 @@ describe("hashKv", () => {
   test("rejects compacted and future revisions, but not the compact revision itself", () => {
     const member = program();
     member.ask({ kind: "compact", revision: 4 });
-    expect(answer(() => member.ask({ kind: "hashKv", revision: 3 }))).toEqual({ error: "COMPACTED" });
-    expect(answer(() => member.ask({ kind: "hashKv", revision: 8 }))).toEqual({ error: "FUTURE_REVISION" });
-    expect(answer(() => member.ask({ kind: "hashKv", revision: 4 }))).toMatchObject({ hashRevision: 4 });
+    expect(resultOrCode(() => member.ask({ kind: "hashKv", revision: 3 }))).toEqual({ error: "COMPACTED" });
+    expect(resultOrCode(() => member.ask({ kind: "hashKv", revision: 8 }))).toEqual({ error: "FUTURE_REVISION" });
+    expect(resultOrCode(() => member.ask({ kind: "hashKv", revision: 4 }))).toMatchObject({ hashRevision: 4 });
   });
 
   test("a hash in progress is unaffected by writes and compactions", () => {

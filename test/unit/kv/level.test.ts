@@ -43,7 +43,7 @@ type Asked = Partial<ChildrenRequest> & Pick<ChildrenRequest, "prefix" | "separa
 function read(member: Member, request: Asked, steps = 1_000): ChildrenResult {
   const level: ChildrenRequest = { kind: "children", startAfter: bytes(""), ...request };
   checkChildren(level);
-  return finishRead(member.machine.startLevel(level, 0), steps);
+  return finishRead(member.machine.startChildren(level, 0), steps);
 }
 
 describe("children", () => {
@@ -95,7 +95,7 @@ describe("children", () => {
         member.ask({ kind: "txn", compare: [], success, failure: [] });
       }
       for (const key of ["a/1", "a/2", "big", "c"]) member.ask(put(key));
-      const all = member.machine.startLevel(
+      const all = member.machine.startChildren(
         { kind: "children", prefix: bytes(""), separator: bytes("/"), startAfter: bytes("") },
         0,
       );
@@ -118,8 +118,8 @@ describe("children", () => {
     const member = new Member();
     const ask = (separator: string, revision: number) => () =>
       read(member, { prefix: bytes("a"), separator: bytes(separator), revision });
-    const refused = { code: "INVALID_REQUEST", outcome: "rejected" };
-    expect(ask("", 0)).toThrow(expect.objectContaining(refused));
+    const rejected = { code: "INVALID_REQUEST", outcome: "rejected" };
+    expect(ask("", 0)).toThrow(expect.objectContaining(rejected));
     expect(ask("/", 9)).toThrow(expect.objectContaining({ code: "FUTURE_REVISION" }));
   });
 

@@ -26,11 +26,11 @@ interface Version extends Kv {
 }
 
 /** A response, in a form that is easy to compare and print. */
-export type Answer =
+export type ModelResponse =
   | { readonly kind: "range"; readonly revision: number; readonly kvs: readonly Kv[]; more: boolean; count: number }
   | { readonly kind: "put"; readonly revision: number; readonly prevKv: Kv | undefined }
   | { readonly kind: "deleteRange"; readonly revision: number; deleted: number; prevKvs: readonly Kv[] }
-  | { readonly kind: "txn"; readonly revision: number; succeeded: boolean; results: readonly Answer[] }
+  | { readonly kind: "txn"; readonly revision: number; succeeded: boolean; results: readonly ModelResponse[] }
   | { readonly kind: "compact"; readonly revision: number }
   | { readonly kind: "hashKv"; revision: number; hash: number; compactRevision: number; hashRevision: number }
   | { readonly error: string };
@@ -57,7 +57,7 @@ export class Model {
   #changes = 0;
 
   /** The response to one request. Errors that etcd would return are returned, not thrown. */
-  run(request: Request): Answer {
+  run(request: Request): ModelResponse {
     try {
       return this.#run(request);
     } catch (error) {
@@ -76,7 +76,7 @@ export class Model {
       .map(({ key, create, mod, version, value, lease }) => ({ key, create, mod, version, value, lease }));
   }
 
-  #run(request: Request): Answer {
+  #run(request: Request): ModelResponse {
     switch (request.kind) {
       case "range":
         checkOp(request, MAX_OPS);
@@ -123,7 +123,7 @@ export class Model {
     return this.#changes > 0 ? this.revision + 1 : this.revision;
   }
 
-  #range(request: RangeRequest): Answer {
+  #range(request: RangeRequest): ModelResponse {
     const wanted = request.revision ?? 0;
     const at = wanted <= 0 ? this.#now : wanted;
     const all = this.liveAt(at).filter(({ key }) =>
@@ -171,7 +171,7 @@ export class Model {
     return this.liveAt(at).find((kv) => kv.key === key);
   }
 
-  #put(request: PutRequest): Answer {
+  #put(request: PutRequest): ModelResponse {
     const key = text(request.key);
     const previous = this.#find(key, this.#now);
     const mod = this.revision + 1;
@@ -188,7 +188,11 @@ export class Model {
     return { kind: "put", revision: this.#now, prevKv: request.prevKv ? previous : undefined };
   }
 
-  #delete(request: { key: Uint8Array; rangeEnd?: Uint8Array | undefined; prevKv?: boolean | undefined }): Answer {
+  #delete(request: {
+    key: Uint8Array;
+    rangeEnd?: Uint8Array | undefined;
+    prevKv?: boolean | undefined;
+  }): ModelResponse {
     const end = text(request.rangeEnd ?? new Uint8Array());
     const going = this.liveAt(this.#now).filter(({ key }) => inRange(key, text(request.key), end));
     for (const { key } of going) {
@@ -253,9 +257,9 @@ export class Model {
     walk(txn);
   }
 
-  #execute(txn: TxnRequest, path: boolean[], outermost: boolean): Answer {
+  #execute(txn: TxnRequest, path: boolean[], outermost: boolean): ModelResponse {
     const succeeded = path.shift()!;
-    const results: Answer[] = [];
+    const results: ModelResponse[] = [];
     for (const op of succeeded ? txn.success : txn.failure) {
       if (op.kind === "range") results.push(this.#range(op));
       else if (op.kind === "put") results.push(this.#put(op));
@@ -266,7 +270,7 @@ export class Model {
   }
 
   /** Implements section 3.5 literally, over the records that remain after a finished compaction (section 3.3). */
-  #hash(requested: number): Answer {
+  #hash(requested: number): ModelResponse {
     const at = requested <= 0 ? this.revision : requested;
     if (at < this.compactRevision) throw new ModelError("COMPACTED");
     if (at > this.revision) throw new ModelError("FUTURE_REVISION");

@@ -5,7 +5,7 @@ import { prng, randomInt } from "../../../src/base/prng.ts";
 import type { Request, RequestOp } from "../../../src/protocol/requests.ts";
 import { program, put, request } from "../../support/requests.ts";
 import { testSeed } from "../../support/seed.ts";
-import { answer, bytes, finishRead, Member, show } from "../../support/state.ts";
+import { bytes, finishRead, Member, resultOrCode, show } from "../../support/state.ts";
 import { Model } from "./model.ts";
 
 const seed = testSeed();
@@ -19,7 +19,7 @@ describe("Store", () => {
         const member = new Member();
         const model = new Model();
         for (const request of requests) {
-          const ours = answer(() => member.ask(request, () => randomInt(random, 1, 6)));
+          const ours = resultOrCode(() => member.ask(request, () => randomInt(random, 1, 6)));
           const expected = model.run(request);
           expect(ours).toEqual(expected);
           seen.add("error" in expected ? expected.error : expected.kind);
@@ -32,7 +32,7 @@ describe("Store", () => {
         // Read all keys at every revision that is not compacted.
         for (let at = Math.max(1, model.compactRevision); at <= model.revision; at++) {
           const all = { kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision: at } as const;
-          expect(answer(() => member.ask(all, 3))).toEqual(model.run(all));
+          expect(resultOrCode(() => member.ask(all, 3))).toEqual(model.run(all));
         }
       }),
       { seed, numRuns: 400 },
@@ -58,7 +58,7 @@ describe("Store", () => {
     ]);
     for (const success of writes.flatMap((a) => writes.flatMap((b) => writes.map((c) => [a, b, c])))) {
       const [member, model] = [new Member(), new Model()];
-      const compare = (one: Request): void => expect(answer(() => member.ask(one))).toEqual(model.run(one));
+      const compare = (one: Request): void => expect(resultOrCode(() => member.ask(one))).toEqual(model.run(one));
       for (const key of keys) compare({ kind: "put", key, value: bytes("v") });
       compare({ kind: "txn", compare: [], success, failure: [] });
       compare({ kind: "range", key: bytes("a"), rangeEnd: bytes("c") });
@@ -73,7 +73,7 @@ describe("Store", () => {
         const all = (revision: number) =>
           ({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0"), revision }) as const;
         for (const request of requests) {
-          answer(() => member.ask(request));
+          resultOrCode(() => member.ask(request));
           const { revision, compactRevision } = member.machine;
           if (!seen.has(revision)) seen.set(revision, kvsOf(member, all(revision)));
           for (const [at, kvs] of seen) if (at >= compactRevision) expect(kvsOf(member, all(at))).toEqual(kvs);
@@ -91,7 +91,7 @@ describe("Store", () => {
         fc.integer({ min: 1, max: 6 }),
         (puts, steps) => {
           const member = new Member();
-          for (const one of puts) answer(() => member.ask(one));
+          for (const one of puts) resultOrCode(() => member.ask(one));
           const { revision } = member.machine;
           const at = Math.max(1, revision - 3);
           const request = { kind: "range", key: bytes("a"), rangeEnd: bytes("\0"), revision: at } as const;

@@ -6,7 +6,7 @@ import { runSlice } from "../../../src/kv/time-slicing.ts";
 import { encodeResult } from "../../../src/protocol/codec.ts";
 import type { RangeRequest } from "../../../src/protocol/requests.ts";
 import type { DeleteRangeResult, PutResult, RangeResult } from "../../../src/protocol/responses.ts";
-import { answer, bytes, finishRead, Member, show, text } from "../../support/state.ts";
+import { bytes, finishRead, Member, resultOrCode, show, text } from "../../support/state.ts";
 
 const put = (member: Member, key: string, value = "", more: object = {}): PutResult =>
   member.ask({ kind: "put", key: bytes(key), value: bytes(value), ...more }) as PutResult;
@@ -90,15 +90,15 @@ describe("put", () => {
   test("a rejected put changes nothing, and the lease is checked before the key", () => {
     const member = new Member();
     put(member, "there");
-    const refused = (key: string, more: object): unknown => answer(() => put(member, key, "", more));
-    expect(refused("absent", { ignoreValue: true })).toEqual({ error: "KEY_NOT_FOUND" });
-    expect(refused("absent", { ignoreLease: true })).toEqual({ error: "KEY_NOT_FOUND" });
-    expect(refused("there", { lease: leaseId(7) })).toEqual({ error: "LEASE_NOT_FOUND" });
-    expect(refused("there", { lease: leaseId(-7) })).toEqual({ error: "LEASE_NOT_FOUND" });
-    expect(refused("absent", { lease: leaseId(7), ignoreValue: true })).toEqual({ error: "LEASE_NOT_FOUND" });
-    expect(answer(() => put(member, "there", "", { lease: leaseId(0) }))).toMatchObject({ revision: 3 });
+    const rejected = (key: string, more: object): unknown => resultOrCode(() => put(member, key, "", more));
+    expect(rejected("absent", { ignoreValue: true })).toEqual({ error: "KEY_NOT_FOUND" });
+    expect(rejected("absent", { ignoreLease: true })).toEqual({ error: "KEY_NOT_FOUND" });
+    expect(rejected("there", { lease: leaseId(7) })).toEqual({ error: "LEASE_NOT_FOUND" });
+    expect(rejected("there", { lease: leaseId(-7) })).toEqual({ error: "LEASE_NOT_FOUND" });
+    expect(rejected("absent", { lease: leaseId(7), ignoreValue: true })).toEqual({ error: "LEASE_NOT_FOUND" });
+    expect(resultOrCode(() => put(member, "there", "", { lease: leaseId(0) }))).toMatchObject({ revision: 3 });
     del(member, "there");
-    expect(refused("there", { ignoreValue: true })).toEqual({ error: "KEY_NOT_FOUND" });
+    expect(rejected("there", { ignoreValue: true })).toEqual({ error: "KEY_NOT_FOUND" });
     expect(member.machine.revision).toBe(4);
   });
 });
@@ -225,7 +225,7 @@ describe("range", () => {
   test("rejects future and compacted revisions, but not the compact revision", () => {
     const member = example();
     member.ask({ kind: "compact", revision: 6 });
-    const at = (revision: number): unknown => answer(() => range(member, "\0", "\0", { revision }));
+    const at = (revision: number): unknown => resultOrCode(() => range(member, "\0", "\0", { revision }));
     expect(at(10)).toEqual({ error: "FUTURE_REVISION" });
     expect(at(5)).toEqual({ error: "COMPACTED" });
     expect(at(6)).toMatchObject({ count: 4 });
@@ -259,11 +259,11 @@ describe("range", () => {
     const member = new Member();
     for (let i = 0; i < 100; i++) put(member, `k${i}`);
     const request = { kind: "range", key: bytes("k"), rangeEnd: bytes("l"), keysOnly: true } as const;
-    const room = new ResultLimit(1_000, true);
+    const resultLimit = new ResultLimit(1_000, true);
     const budget = { left: 0 };
     const { revision, store } = member.machine;
-    const result = runSlice(store.range(request, revision, revision, budget, room), budget, 1_000)!;
-    expect(room.exceeded).toBe(true);
+    const result = runSlice(store.range(request, revision, revision, budget, resultLimit), budget, 1_000)!;
+    expect(resultLimit.exceeded).toBe(true);
     expect(encodeResult(result).length).toBeLessThan(1_000);
   });
 

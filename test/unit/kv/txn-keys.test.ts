@@ -11,7 +11,7 @@ import { DEFAULTS } from "../../../src/server/options.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import { program } from "../../support/requests.ts";
 import { testSeed } from "../../support/seed.ts";
-import { answer, bytes, del, Member, PLAIN, put, txn } from "../../support/state.ts";
+import { bytes, del, Member, PLAIN, put, resultOrCode, txn } from "../../support/state.ts";
 
 const seed = testSeed();
 const lease = leaseId(7);
@@ -94,7 +94,8 @@ test("a rejected transaction changes nothing, and its retry gets the same error"
   const member = example();
   const clientId = 9;
   member.apply({ kind: "clientRegister", id: clientId });
-  const everything = (): object => answer(() => member.ask({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0") }));
+  const everything = (): object =>
+    resultOrCode(() => member.ask({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0") }));
   const before = everything();
   for (const maxKeys of [5, 1_000]) {
     const request = { ...txn([put("new"), del("a/", "a0"), get("b")]), maxKeys };

@@ -4,7 +4,7 @@ import { isSerializableTxn } from "../../../src/kv/txn.ts";
 import { isReadOnlyTxn } from "../../../src/protocol/request-table.ts";
 import type { Compare, CompareResult, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { TxnResult } from "../../../src/protocol/responses.ts";
-import { answer, bytes, del, finishRead, Member, put, show, txn } from "../../support/state.ts";
+import { bytes, del, finishRead, Member, put, resultOrCode, show, txn } from "../../support/state.ts";
 
 const get = (key: string, end?: string, more: object = {}): RequestOp => ({
   kind: "range",
@@ -276,7 +276,7 @@ describe("txn rejects before it changes anything", () => {
     const member = example();
     member.ask({ kind: "compact", revision: 4 });
     const records = [...member.state.records.keys()];
-    expect(answer(() => member.ask(request))).toEqual({ error: code });
+    expect(resultOrCode(() => member.ask(request))).toEqual({ error: code });
     expect(member.machine.revision).toBe(6);
     expect([...member.state.records.keys()]).toEqual(records);
     expect(member.ask(get("x"))).toMatchObject({ count: 0, revision: 6 });

@@ -36,8 +36,8 @@ describe("effectiveTtl", () => {
   });
 
   test("rejects a TTL that is too large", () => {
-    const refusal = expect.objectContaining({ code: "LEASE_TTL_TOO_LARGE", outcome: "rejected" });
-    expect(() => effectiveTtl(TTL_MAX + 1, 1_000)).toThrow(refusal);
+    const rejection = expect.objectContaining({ code: "LEASE_TTL_TOO_LARGE", outcome: "rejected" });
+    expect(() => effectiveTtl(TTL_MAX + 1, 1_000)).toThrow(rejection);
   });
 
   test("the minimum is one and a half election timeouts, in whole seconds", () => {
@@ -48,17 +48,17 @@ describe("effectiveTtl", () => {
 describe("Lessor.grant", () => {
   test("stores the lease and notifies the observer", () => {
     const { lessor, records } = lessorOf();
-    const told: string[] = [];
+    const notifications: string[] = [];
     lessor.observer = {
-      granted: ({ id }) => told.push(`granted ${id}`),
-      revoked: ({ id }) => told.push(`revoked ${id}`),
+      granted: ({ id }) => notifications.push(`granted ${id}`),
+      revoked: ({ id }) => notifications.push(`revoked ${id}`),
     };
     const lease = lessor.grant(A, 10);
     expect(lease).toMatchObject({ id: A, grantedTtl: 10, remainingTtl: 10, owner: 0 });
     expect(lessor.lookup(A)).toBe(lease);
     expect([...records.byId.values()]).toEqual([{ id: A, grantedTtl: 10, remainingTtl: 10, owner: 0 }]);
     lessor.revoke(A);
-    expect(told).toEqual([`granted ${A}`, `revoked ${A}`]);
+    expect(notifications).toEqual([`granted ${A}`, `revoked ${A}`]);
   });
 
   test.each([

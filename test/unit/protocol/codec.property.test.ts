@@ -65,12 +65,15 @@ describe(`decode after encode (seed ${seed})`, () => {
   test("gives the same watch request and response", () => {
     fc.assert(
       fc.property(anyWatchRequest, anyWatchResponse, anyStamp, (request, response, other) => {
-        const asked = Uint8Array.from(encodeWatchRequest(request));
-        const told = Uint8Array.from(encodeWatchResponse(response, other));
-        const [decodedRequest, decodedResponse] = [decodeWatchRequest(asked), decodeWatchResponse(told, other)];
+        const requestBytes = Uint8Array.from(encodeWatchRequest(request));
+        const responseBytes = Uint8Array.from(encodeWatchResponse(response, other));
+        const [decodedRequest, decodedResponse] = [
+          decodeWatchRequest(requestBytes),
+          decodeWatchResponse(responseBytes, other),
+        ];
         // The decoded value is a copy, so later changes to the frame do not affect it.
-        asked.fill(0xee);
-        told.fill(0xee);
+        requestBytes.fill(0xee);
+        responseBytes.fill(0xee);
         expect(decodedRequest).toStrictEqual(request);
         expect(decodedResponse).toStrictEqual(response);
         const stamped = within(encodeWatchResponse(response, response.header));
@@ -181,14 +184,14 @@ describe(`hostile bytes (seed ${seed})`, () => {
   });
 
   test("a modified, truncated or extended message is decoded or rejected as a whole, without a crash", () => {
-    const damage = fc.record({
+    const corruption = fc.record({
       at: fc.nat(500),
       byte: fc.nat(255),
       keep: fc.nat(500),
       more: fc.uint8Array({ maxLength: 3 }),
     });
     fc.assert(
-      fc.property(anyRequest, anyResponse, anyError, anyWatchRequest, anyWatchResponse, damage, (...given) => {
+      fc.property(anyRequest, anyResponse, anyError, anyWatchRequest, anyWatchResponse, corruption, (...given) => {
         const [request, response, error, watchRequest, watchResponse, { at, byte, keep, more }] = given;
         for (const encode of [
           () => encodeRequest(request),

@@ -493,8 +493,8 @@ describe("decodeRequest", () => {
   });
 
   test("deeply nested transactions cause an error, not a stack overflow", () => {
-    const floor = [0x94, WIRE.request.txn, 0x90, 0x91];
-    const tower = Uint8Array.from({ length: 1 << 20 }, (_, i) => floor[i % floor.length]!);
+    const level = [0x94, WIRE.request.txn, 0x90, 0x91];
+    const tower = Uint8Array.from({ length: 1 << 20 }, (_, i) => level[i % level.length]!);
     const error = thrown(() => decodeRequest(tower));
     expect(error).toMatchObject({ code: "INVALID_REQUEST" });
     expect(error.message).toContain("nested too deeply");

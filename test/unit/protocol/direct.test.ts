@@ -52,8 +52,8 @@ function expectAnswer(written: Uint8Array, at: number, raftTerm: number, result:
 }
 
 /** The same tables without the fast path. */
-const ANSWERS = new Messages<Result>("kind of result", undefined, RESULTS.table);
-const QUESTIONS = new Messages<Request>("kind of request", undefined, REQUESTS.table);
+const TABLE_RESULTS = new Messages<Result>("kind of result", undefined, RESULTS.table);
+const TABLE_REQUESTS = new Messages<Request>("kind of request", undefined, REQUESTS.table);
 
 function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, table: Messages<M>, message: M): void {
   const bytes = pack(table.write(message));
@@ -67,12 +67,12 @@ function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, ta
 }
 
 test(`responses encode to the same bytes as with the tables (seed ${seed})`, () => {
-  const answers = fc.array(fc.tuple(counter, counter, fc.oneof(range, put)), { minLength: 1, maxLength: 10 });
+  const responses = fc.array(fc.tuple(counter, counter, fc.oneof(range, put)), { minLength: 1, maxLength: 10 });
   fc.assert(
-    fc.property(answers, (given) => {
+    fc.property(responses, (given) => {
       for (const [at, raftTerm, result] of given) {
         expectAnswer(writeResponse(at, raftTerm, result)!, at, raftTerm, result);
-        expectSame(RESULTS, ANSWERS, result);
+        expectSame(RESULTS, TABLE_RESULTS, result);
       }
     }),
     { seed, numRuns: 100 },
@@ -99,7 +99,7 @@ test(`requests encode to the same bytes as with the tables, or fall back to them
   fc.assert(
     fc.property(plain, anyRequest, (one, any) => {
       expect(Buffer.compare(writeRequest(one)!, pack(REQUESTS.write(one)))).toBe(0);
-      for (const request of [one, any]) expectSame(REQUESTS, QUESTIONS, request);
+      for (const request of [one, any]) expectSame(REQUESTS, TABLE_REQUESTS, request);
       expect(Buffer.compare(writeRequest(any) ?? pack(REQUESTS.write(any)), pack(REQUESTS.write(any)))).toBe(0);
     }),
     { seed, numRuns: 500 },

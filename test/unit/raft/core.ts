@@ -195,7 +195,7 @@ export class Core {
   readonly #sessions = new Map<number, number>();
 
   /** Records the sessions of the sent appends. */
-  heard(messages: readonly Outgoing[]): readonly Outgoing[] {
+  recordSessions(messages: readonly Outgoing[]): readonly Outgoing[] {
     for (const { to, message } of messages) {
       if (message.kind === "append") this.#sessions.set(Number(to), message.session);
     }
@@ -217,7 +217,7 @@ export function leader(options: CoreOptions = {}): Core {
   answer("preVoteResponse", "requestPreVote");
   answer("voteResponse", "requestVote");
   if (core.role !== "leader") throw new Error(`not elected: ${core.role}`);
-  core.heard(said);
+  core.recordSessions(said);
   acknowledgeAll(core, said);
   return core;
 }
@@ -231,7 +231,7 @@ export function acknowledgeAll(core: Core, said: readonly Outgoing[], but: reado
       core.raft.step(to, ok(message.term, message.prevIndex + message.entries.length, message.session));
     }
     waiting = core
-      .heard(core.settle())
+      .recordSessions(core.settle())
       .filter(({ message }) => message.kind === "append" && message.entries.length > 0);
   }
 }

@@ -37,8 +37,8 @@ describe("the election timer", () => {
   test("fires at the randomized timeout, with a pre-vote that changes no state (E1, P1)", () => {
     const core = new Core({ config: { electionTimeout: () => 13 } });
     expect(core.tick(12).take()).toEqual([]);
-    const asked = only(core.tick().take(), "requestPreVote");
-    expect(asked.map(({ to, message }) => [to, message.term])).toEqual([
+    const requests = only(core.tick().take(), "requestPreVote");
+    expect(requests.map(({ to, message }) => [to, message.term])).toEqual([
       [2, 1],
       [3, 1],
     ]);
@@ -66,11 +66,11 @@ describe("the election timer", () => {
       .step(2, vote(2, [0, 0]))
       .tick();
     expect(behind.role).toBe("preCandidate");
-    const asked = new Core()
+    const requests = new Core()
       .tick(9)
       .step(2, preVote(1, [0, 0]))
       .tick();
-    expect(asked.role).toBe("preCandidate");
+    expect(requests.role).toBe("preCandidate");
   });
 
   test("never makes a learner or a non-member campaign (E3, M11)", () => {
@@ -525,7 +525,7 @@ describe("a late vote cannot elect a leader that lacks a committed entry (E14, B
    * Member 1 leads. Its entry is on the disk of member 2, but only in the memory of member 3. Then the leader goes
    * silent.
    */
-  const begun = (voters: number): Group => {
+  const setUp = (voters: number): Group => {
     const group = new Group({ voters, manual: true });
     group.elect(1);
     group.propose(1, "precious");
@@ -539,7 +539,7 @@ describe("a late vote cannot elect a leader that lacks a committed entry (E14, B
   };
 
   test("among five members", () => {
-    const group = begun(5);
+    const group = setUp(5);
     // Member 3 requests votes, and member 2 starts to persist its vote.
     group.act(3, (raft) => raft.campaign());
     ask(group, 3, 2);
@@ -569,7 +569,7 @@ describe("a late vote cannot elect a leader that lacks a committed entry (E14, B
   });
 
   test("among three members, with a response to an old pre-vote", () => {
-    const group = begun(3);
+    const group = setUp(3);
     expect(group.node(1).raft.status().commit).toBe(3);
     // Member 3 campaigns twice. One request is still in flight when member 3 loses power.
     group.act(3, (raft) => raft.campaign());

@@ -11,7 +11,7 @@ import { Group, type GroupOptions, m } from "./group.ts";
  * Fixed timeouts, so that a change in randomness changes no trace. Messages are delivered only when the scenario says
  * so.
  */
-function story(options: Partial<GroupOptions> = {}): Group {
+function scenario(options: Partial<GroupOptions> = {}): Group {
   return new Group({
     voters: 3,
     trace: true,
@@ -21,8 +21,8 @@ function story(options: Partial<GroupOptions> = {}): Group {
 }
 
 /** A group with an elected, idle leader. The trace of the election is discarded. */
-function led(options: Partial<GroupOptions> = {}): Group {
-  const group = story(options);
+function withLeader(options: Partial<GroupOptions> = {}): Group {
+  const group = scenario(options);
   group.elect(1);
   group.lines.length = 0;
   return group;
@@ -47,7 +47,7 @@ function writeLog(group: Group, n: number, terms: readonly number[]): void {
 
 describe("exchanges", () => {
   test("first election: pre-vote, vote held until it is durable, the empty entry of the term", () => {
-    const group = story();
+    const group = scenario();
     say(group, "1 hears nobody for ten ticks");
     group.tick(1, 10);
     group.settle();
@@ -55,7 +55,7 @@ describe("exchanges", () => {
   });
 
   test("replication and commit: the leader writes while its followers do", () => {
-    const group = led({ manual: true });
+    const group = withLeader({ manual: true });
     say(group, "two proposals in one burst, and one at a follower");
     group.proposeAll(1, ["a", "b"]);
     group.propose(2, "c");
@@ -64,7 +64,7 @@ describe("exchanges", () => {
   });
 
   test("log conflict: both sides skip whole terms", () => {
-    const group = story();
+    const group = scenario();
     writeLog(group, 1, [2, 2, 5, 5, 5]);
     writeLog(group, 2, [2, 2, 3, 3, 3, 3, 4, 4]);
     writeLog(group, 3, [2, 2, 5, 5]);
@@ -74,7 +74,7 @@ describe("exchanges", () => {
   });
 
   test("pre-vote behind a partition: a returning member does not disrupt the group", () => {
-    const group = led();
+    const group = withLeader();
     say(group, "3 is cut off and asks in vain");
     group.isolate(3);
     group.tick(3, 25);
@@ -91,7 +91,7 @@ describe("exchanges", () => {
   });
 
   test("transfer: the target catches up, campaigns at once, and wins although followers have a leader", () => {
-    const group = led();
+    const group = withLeader();
     say(group, "3 misses an entry");
     group.blocked.add("1>3");
     group.propose(1, "a");
@@ -106,7 +106,7 @@ describe("exchanges", () => {
   });
 
   test("joint change: entered with two voters at once, and left automatically", () => {
-    const group = led({ voters: 3, learners: 1 });
+    const group = withLeader({ voters: 3, learners: 1 });
     group.change(1, {
       steps: [
         { action: "addVoter", id: m(4) },
@@ -118,7 +118,7 @@ describe("exchanges", () => {
   });
 
   test("snapshot: a follower behind the compacted log", () => {
-    const group = led();
+    const group = withLeader();
     group.isolate(3);
     for (const text of ["a", "b", "c"]) group.propose(1, text);
     group.settle();
@@ -135,7 +135,7 @@ describe("exchanges", () => {
   });
 
   test("reads: one round for all pending reads, also from a follower", () => {
-    const group = led();
+    const group = withLeader();
     say(group, "two reads at the leader; the one at a follower comes during their round");
     group.readAll(1, 2);
     group.read(2);

@@ -221,10 +221,10 @@ export class Group {
   }
 
   /** Calls the core, and handles its output. */
-  act(n: number | MemberId, deed: (raft: Raft) => void): void {
+  act(n: number | MemberId, action: (raft: Raft) => void): void {
     const node = this.node(n);
     if (!node.up) return;
-    deed(node.raft);
+    action(node.raft);
     this.pump(node);
   }
 

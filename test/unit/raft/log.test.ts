@@ -100,7 +100,13 @@ describe("RaftLog", () => {
     expect(entryBytes(one)).toBe(5 + ENTRY_OVERHEAD);
   });
 
-  const FLOORS: readonly [string, readonly [number, number], readonly number[], readonly [number, number], number][] = [
+  const CONFLICT_CASES: readonly [
+    string,
+    readonly [number, number],
+    readonly number[],
+    readonly [number, number],
+    number,
+  ][] = [
     ["the last entry, if nothing is asked", [0, 0], [1, 1, 2], [9, 9], 3],
     ["the end of the run of that term", [0, 0], [1, 1, 4, 4], [4, 2], 2],
     ["within a run", [0, 0], [1, 1, 4, 4], [3, 4], 3],
@@ -109,7 +115,7 @@ describe("RaftLog", () => {
     ["what is asked, if it lies below the base", [10, 4], [5], [6, 9], 6],
     ["the empty log's end", [0, 0], [2, 2], [2, 1], 0],
   ];
-  test.each(FLOORS)("findConflictByTerm finds %s (A7, A9)", (_, base, terms, [index, of], expected) => {
+  test.each(CONFLICT_CASES)("findConflictByTerm finds %s (A7, A9)", (_, base, terms, [index, of], expected) => {
     expect(log(base, terms).findConflictByTerm(index, of)).toBe(expected);
   });
 

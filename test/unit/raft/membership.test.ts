@@ -86,7 +86,7 @@ describe("changeConf", () => {
           const result = changeConf(now, how);
           if (!result.ok) continue;
           expect(validateConf(result.conf)).toBeUndefined();
-          expect(quorumsMeet(now, result.conf)).toBe(true);
+          expect(quorumsIntersect(now, result.conf)).toBe(true);
           now = result.conf;
         }
       }),
@@ -95,14 +95,14 @@ describe("changeConf", () => {
   });
 
   /** Whether every quorum of `a` intersects every quorum of `b`. */
-  function quorumsMeet(a: ConfState, b: ConfState): boolean {
-    const decides = (of: ConfState, set: number): boolean =>
+  function quorumsIntersect(a: ConfState, b: ConfState): boolean {
+    const isQuorum = (of: ConfState, set: number): boolean =>
       [of.voters, of.votersOutgoing].every((half) => {
         const have = half.filter((id) => (set & (1 << Number(id))) !== 0).length;
         return half.length === 0 || have >= majority(half.length);
       });
     // If a set is a quorum of one, its complement must not be a quorum of the other.
-    for (let set = 0; set < 1 << 6; set++) if (decides(a, set) && decides(b, ~set & 0x3f)) return false;
+    for (let set = 0; set < 1 << 6; set++) if (isQuorum(a, set) && isQuorum(b, ~set & 0x3f)) return false;
     return true;
   }
 });

@@ -41,9 +41,9 @@ describe("voteResult", () => {
     ["E8: joint, one half is lost", [1, 2, 3], [3, 4, 5], "yyynn", "lost"],
     ["joint, a learner's grant counts for nothing", [1, 2, 3], [], "y..yyy", "pending"],
   ];
-  test.each(CASES)("%s", (_, voters, votersOutgoing, answers, expected) => {
+  test.each(CASES)("%s", (_, voters, votersOutgoing, votes, expected) => {
     const tally = new Map<MemberId, boolean>();
-    [...answers].forEach((c, i) => {
+    [...votes].forEach((c, i) => {
       if (c !== ".") tally.set(m(i + 1), c === "y");
     });
     expect(voteResult(conf(voters, { votersOutgoing }), tally)).toBe(expected);

@@ -52,8 +52,8 @@ describe("readIndex at the leader", () => {
     const core = leader();
     core.raft.readIndex(1);
     core.raft.readIndex(2);
-    const asked = only(core.take(), "heartbeat");
-    expect(asked.map(({ to, message }) => [to, message.readRound])).toEqual([[2, 1]]);
+    const recipients = only(core.take(), "heartbeat");
+    expect(recipients.map(({ to, message }) => [to, message.readRound])).toEqual([[2, 1]]);
     core.raft.readIndex(3);
     expect(only(core.take(), "heartbeat")).toEqual([]);
     core.step(2, beat(1, 1));
@@ -95,26 +95,26 @@ describe("readIndex at the leader", () => {
   });
 
   /** The members that get the heartbeat of the next round. */
-  const asked = (core: Core, ref: number): number[] => {
+  const recipients = (core: Core, ref: number): number[] => {
     core.raft.readIndex(ref);
     return only(core.take(), "heartbeat").map(({ to }) => Number(to));
   };
 
   test("a round goes only to enough voters for a quorum, preferring the latest responders (R2)", () => {
     const core = leader({ conf: conf([1, 2, 3, 4, 5], { learners: [6] }), config: { heartbeatTicks: 5 } });
-    expect(asked(core, 1)).toEqual([2, 3]);
+    expect(recipients(core, 1)).toEqual([2, 3]);
     core.tick().take();
     core.step(5, beat(1, 1)).step(3, beat(1, 1)).take();
     expect(core.reads.length).toBe(1);
-    expect(asked(core, 2).sort()).toEqual([3, 5]);
+    expect(recipients(core, 2).sort()).toEqual([3, 5]);
   });
 
   test("prefers the faster of two equally current voters (R2)", () => {
     const core = leader({ config: { heartbeatTicks: 1 } });
-    expect(asked(core, 1)).toEqual([2]);
+    expect(recipients(core, 1)).toEqual([2]);
     core.tick().take();
     core.step(3, beat(1, 1)).step(2, beat(1, 1)).take();
-    expect(asked(core, 2)).toEqual([3]);
+    expect(recipients(core, 2)).toEqual([3]);
   });
 
   test("a member that forwarded a read is sent the commit index of the response", () => {
@@ -125,7 +125,7 @@ describe("readIndex at the leader", () => {
 
   test("a round without a response goes to all members from the next tick on (R2)", () => {
     const core = leader({ config: { heartbeatTicks: 5 } });
-    expect(asked(core, 1)).toEqual([2]);
+    expect(recipients(core, 1)).toEqual([2]);
     const again = only(core.tick().take(), "heartbeat");
     expect(again.map(({ to, message }) => [to, message.readRound])).toEqual([
       [2, 1],
@@ -135,19 +135,19 @@ describe("readIndex at the leader", () => {
     expect(core.reads.length).toBe(1);
     // No round is in flight, so the next heartbeat comes on schedule.
     expect(only(core.tick().take(), "heartbeat")).toEqual([]);
-    expect(asked(core, 2)).toEqual([3]);
+    expect(recipients(core, 2)).toEqual([3]);
   });
 
   test("in a joint configuration a round goes to all voters (M3)", () => {
     const core = leader({ conf: conf([1, 2, 3], { votersOutgoing: [1, 4, 5] }) });
-    expect(asked(core, 1)).toEqual([2, 3, 4, 5]);
+    expect(recipients(core, 1)).toEqual([2, 3, 4, 5]);
   });
 
   test("a member that rounds never include still gets regular heartbeats", () => {
     const core = leader({ config: { heartbeatTicks: 3 } });
     const heard: number[] = [];
     for (let tick = 1; tick <= 9; tick++) {
-      expect(asked(core, tick)).toEqual([2]);
+      expect(recipients(core, tick)).toEqual([2]);
       core.step(2, beat(1, tick)).take();
       if (only(core.tick().take(), "heartbeat").some(({ to }) => to === 3)) heard.push(tick);
     }
@@ -180,7 +180,7 @@ describe("readIndex at the leader", () => {
       core.sync();
       core.step(2, voted(2, true, kind));
     }
-    core.heard(core.sync());
+    core.recordSessions(core.sync());
     core.raft.readIndex(1);
     expect(only(core.take(), "heartbeat")).toEqual([]);
     core.step(2, beat(2, 0)).step(3, beat(2, 0)).take();
@@ -273,21 +273,21 @@ describe("readIndex at the leader", () => {
     core.raft.readIndex(2);
     core.step(3, { kind: "forwardRead", ref: 30 });
     core.step(2, heartbeat(2));
-    const answers = only(core.take(), "readResponse");
+    const responses = only(core.take(), "readResponse");
     expect(core.readsDropped).toEqual([
       { ref: 1, reason: "noLeader" },
       { ref: 2, reason: "noLeader" },
     ]);
-    expect(answers).toEqual([{ to: 3, message: { kind: "readResponse", ref: 30, index: undefined } }]);
+    expect(responses).toEqual([{ to: 3, message: { kind: "readResponse", ref: 30, index: undefined } }]);
   });
 
   test("drops reads beyond the limit with a specific reason", () => {
     const core = leader({ config: { pendingReadsMax: 2 } });
     for (const ref of [1, 2, 3]) core.raft.readIndex(ref);
     core.step(2, { kind: "forwardRead", ref: 4 });
-    const answers = only(core.take(), "readResponse");
+    const responses = only(core.take(), "readResponse");
     expect(core.readsDropped).toEqual([{ ref: 3, reason: "busy" }]);
-    expect(answers.map(({ to, message }) => [to, message.ref, message.index])).toEqual([[2, 4, undefined]]);
+    expect(responses.map(({ to, message }) => [to, message.ref, message.index])).toEqual([[2, 4, undefined]]);
   });
 
   test("a partitioned leader serves no stale read (B05, B06)", () => {

@@ -29,7 +29,7 @@ describe("proposeConfChange", () => {
       core.sync();
       core.step(2, voted(2, true, kind));
     }
-    core.heard(core.sync());
+    core.recordSessions(core.sync());
     core.raft.proposeConfChange(1, change("addLearner", 4));
     core.step(2, ok(2, 3, core.session(2)));
     core.sync();
@@ -257,12 +257,12 @@ describe("a membership change", () => {
       [4, change("addLearner", 3)],
     ] as const) {
       core.raft.proposeConfChange(index, what);
-      core.heard(core.sync());
+      core.recordSessions(core.sync());
       core.step(2, ok(1, index, core.session(2))).take();
       core.raft.applyConfChange(at(index), what);
       core.raft.applied(at(index));
     }
-    core.heard(core.take());
+    core.recordSessions(core.take());
     expect(core.session(3)).toBeGreaterThan(old);
     core.step(3, ok(1, 3, old));
     expect(core.peer(3).match).toBe(0);

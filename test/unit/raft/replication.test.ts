@@ -81,12 +81,14 @@ describe("a follower's response to an append", () => {
   ];
   test.each(CASES)("%s", (_, message, expected, terms, commit) => {
     const core = new Core({ log: [1, 1, 2, 2], commit: 1 }).step(2, message);
-    const [{ message: answer }] = only(core.sync(), "appendResponse") as [ReturnType<typeof only<"appendResponse">>[0]];
-    const what = answer.rejected
-      ? `refused ${answer.index} hint ${answer.hintIndex}@${answer.hintTerm}`
-      : `ok ${answer.index}`;
+    const [{ message: response }] = only(core.sync(), "appendResponse") as [
+      ReturnType<typeof only<"appendResponse">>[0],
+    ];
+    const what = response.rejected
+      ? `refused ${response.index} hint ${response.hintIndex}@${response.hintTerm}`
+      : `ok ${response.index}`;
     expect(what).toBe(expected);
-    expect(answer).toMatchObject({ term: 4, session: 1 });
+    expect(response).toMatchObject({ term: 4, session: 1 });
     const status = core.raft.status();
     expect(Array.from({ length: status.lastIndex }, (_, i) => core.raft.termAt(at(i + 1)))).toEqual(terms);
     expect(status.commit).toBe(commit);
@@ -371,7 +373,7 @@ describe("commit", () => {
       core.sync();
       core.step(2, { kind, term: term(4), granted: true, commit: at(0), commitTerm: term(0) });
     }
-    core.heard(core.sync());
+    core.recordSessions(core.sync());
     core.step(2, ok(4, 2, core.session(2)));
     expect(core.raft.status()).toMatchObject({ role: "leader", commit: 0 });
     core.step(2, ok(4, 3, core.session(2)));

@@ -131,7 +131,7 @@ describe("a follower that receives a snapshot", () => {
 });
 
 describe("a leader that has compacted entries a follower needs", () => {
-  function released(): Core {
+  function compacted(): Core {
     const core = leader();
     core.raft.propose([1, 2, 3].map((ref) => ({ ref, data: EMPTY })));
     acknowledgeAll(core, core.settle(), [3]);
@@ -146,7 +146,7 @@ describe("a leader that has compacted entries a follower needs", () => {
   const aborts = (core: Core) => core.readys.flatMap(({ abortSnapshots }) => [...abortSnapshots]);
 
   test("has the host stream a snapshot, and sends only heartbeats (N3)", () => {
-    const core = released();
+    const core = compacted();
     expect(streams(core).map(({ to }) => to)).toEqual([m(3)]);
     core.raft.propose([{ ref: 9, data: EMPTY }]);
     core.step(3, beat(1));
@@ -156,7 +156,7 @@ describe("a leader that has compacted entries a follower needs", () => {
   });
 
   test("leaves the snapshot state on an acknowledgement within its log, whatever the stream reports (A11, N5)", () => {
-    const core = released();
+    const core = compacted();
     const { session } = streams(core)[0]!;
     core.step(3, ok(1, 4, session)).take();
     expect(core.peer(3)).toMatchObject({ state: "replicate", match: 4 });
@@ -166,7 +166,7 @@ describe("a leader that has compacted entries a follower needs", () => {
   });
 
   test("probes from its base once the snapshot is sent and the follower responds", () => {
-    const core = released();
+    const core = compacted();
     const { session } = streams(core)[0]!;
     core.raft.snapshotSent(m(3), session, "ok");
     expect(core.peer(3)).toMatchObject({ state: "probe", match: 1, next: 5 });
@@ -176,7 +176,7 @@ describe("a leader that has compacted entries a follower needs", () => {
   });
 
   test("retries a failed stream with a new session once the follower responds", () => {
-    const core = released();
+    const core = compacted();
     const { session } = streams(core)[0]!;
     core.raft.snapshotSent(m(3), session + 1, "ok"); // The session of another attempt.
     expect(core.peer(3).state).toBe("snapshot");
@@ -189,13 +189,13 @@ describe("a leader that has compacted entries a follower needs", () => {
   });
 
   test("aborts the stream when it steps down (N5)", () => {
-    const core = released();
+    const core = compacted();
     core.step(2, heartbeat(2)).take();
     expect(aborts(core)).toEqual(streams(core));
   });
 
   test("aborts the stream when the member is removed (N5)", () => {
-    const core = released();
+    const core = compacted();
     const change = { steps: [{ action: "remove" as const, id: m(3) }], transition: "auto" as const, context: EMPTY };
     core.raft.proposeConfChange(1, change);
     core.sync();
@@ -206,7 +206,7 @@ describe("a leader that has compacted entries a follower needs", () => {
   });
 
   test("streams only to a member that was active since the last quorum check (F7)", () => {
-    const core = released();
+    const core = compacted();
     core.raft.snapshotSent(m(3), streams(core)[0]!.session, "failed");
     core.tick(9).step(2, beat(1)).step(3, beat(1)).tick().take();
     expect(streams(core).length).toBe(1);

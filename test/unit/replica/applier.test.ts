@@ -47,11 +47,11 @@ const ahead = (state: MemoryState, revision: number): number =>
 
 describe("a callback that waits for an entry boundary runs at one", () => {
   test("even if registered between two entries of one iteration, and the next entry is long", async () => {
-    let asked = false;
+    let requested = false;
     let seen: { readonly applied: number; readonly ahead: number } | undefined;
     const rig = applierOf((index) => {
-      if (index !== KEYS || asked) return;
-      asked = true;
+      if (index !== KEYS || requested) return;
+      requested = true;
       void new Promise<void>((resolve) => rig.applier.atBoundary(resolve)).then(() => {
         const { machine } = rig.applier;
         seen = { applied: machine.applied.index, ahead: ahead(rig.state, machine.revision) };

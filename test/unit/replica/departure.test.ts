@@ -27,8 +27,8 @@ function removed(start: ConfState, leads = false, by: "applied" | "informed" = "
     },
   });
   departure.removed(by);
-  const refusal = (): string | undefined => (departure.rejectsCallers ? departure.rejection().message : undefined);
-  return { departure, now, warned, refusal, ended: () => ended?.message, runTo: (ms: number) => run(clock, ms) };
+  const rejection = (): string | undefined => (departure.rejectsCallers ? departure.rejection().message : undefined);
+  return { departure, now, warned, rejection, ended: () => ended?.message, runTo: (ms: number) => run(clock, ms) };
 }
 
 function run(clock: VirtualClock, ms: number): void {
@@ -40,14 +40,14 @@ const GONE = "quorate: member n1 (a1) was removed from the cluster; its director
 test("a removed member serves for an election timeout, then stops if it is not needed", () => {
   const one = removed(conf([other, third]));
   one.runTo(999);
-  expect([one.refusal(), one.ended()]).toEqual([undefined, undefined]);
+  expect([one.rejection(), one.ended()]).toEqual([undefined, undefined]);
   one.runTo(1_000);
   expect([one.ended(), one.warned]).toEqual([GONE, []]);
 });
 
 test("a member that was down when it was removed serves no stale data", () => {
   const one = removed(conf([self, other, third]), false, "informed");
-  expect(one.refusal()).toBe(GONE);
+  expect(one.rejection()).toBe(GONE);
   one.runTo(1_000);
   expect(one.ended()).toBe(GONE);
 });
@@ -64,17 +64,17 @@ test.each([
   expect(new Set(one.warned).size).toBe(1);
   expect(one.warned[0]).toContain(why);
   // The member may be deleted only after it has stopped.
-  expect(one.refusal()).toContain(why);
-  expect(one.refusal()).toContain("leave it running");
-  expect(one.refusal()).not.toContain("can be deleted");
+  expect(one.rejection()).toContain(why);
+  expect(one.rejection()).toContain("leave it running");
+  expect(one.rejection()).not.toContain("can be deleted");
 });
 
 test("stops once it is informed, or once it is no longer needed", () => {
-  const told = removed(conf([other]));
-  told.runTo(10_000);
-  told.departure.removed("informed");
-  told.runTo(10_100);
-  expect(told.ended()).toBe(GONE);
+  const informed = removed(conf([other]));
+  informed.runTo(10_000);
+  informed.departure.removed("informed");
+  informed.runTo(10_100);
+  expect(informed.ended()).toBe(GONE);
 
   const left = removed(conf([other, third], [self, other, third]));
   left.runTo(10_000);

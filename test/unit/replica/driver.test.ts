@@ -10,7 +10,7 @@ import { sleep } from "../../../src/platform/clock.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import type { Append } from "../../../src/raft/message.ts";
 import { entry } from "../../support/storage.ts";
-import { FLUSH_BYTES, OTHER, Pieces } from "./pieces.ts";
+import { FLUSH_BYTES, OTHER, ReplicaFixture } from "./pieces.ts";
 
 /** The first entries of term 1, from the leader. */
 const append = (count: number, more: Partial<Append> = {}): Append => ({
@@ -20,45 +20,45 @@ const append = (count: number, more: Partial<Append> = {}): Append => ({
 });
 
 test("acknowledges an append only when it is on disk, and batches later ones into one more write", async () => {
-  const member = await Pieces.open(3);
+  const member = await ReplicaFixture.open(3);
   member.driver.start();
   member.disk.stall(true);
   for (const count of [1, 2, 3]) member.hear(append(count));
   await member.world.runFor(500);
-  expect(member.answers("appendResponse")).toEqual([]);
+  expect(member.sentOfKind("appendResponse")).toEqual([]);
   member.disk.stall(false);
   await member.world.runFor(50);
-  const answered = member.answers("appendResponse");
+  const answered = member.sentOfKind("appendResponse");
   expect(answered.at(-1)).toMatchObject({ index: 3, rejected: false });
   expect(member.raft.status()).toMatchObject({ lastIndex: 3, persistedIndex: 3, leader: OTHER });
 });
 
 test("a duplicate or late append has no further effect", async () => {
-  const member = await Pieces.open(3);
+  const member = await ReplicaFixture.open(3);
   member.driver.start();
   member.hear(append(3));
   await member.world.runFor(50);
   member.hear(append(3));
   member.hear(append(1));
   await member.world.runFor(50);
-  expect(member.answers("appendResponse").filter(({ rejected }) => rejected)).toEqual([]);
+  expect(member.sentOfKind("appendResponse").filter(({ rejected }) => rejected)).toEqual([]);
   expect(member.raft.status().lastIndex).toBe(3);
   expect(member.failures).toEqual([]);
 });
 
 test("drops a malformed message, and handles the next one", async () => {
-  const member = await Pieces.open(3);
+  const member = await ReplicaFixture.open(3);
   member.driver.start();
   member.driver.onMessage(OTHER, Uint8Array.of(250, 1, 2));
   expect(member.warnings).toEqual(["dropped a malformed message"]);
   member.hear(append(1));
   await member.world.runFor(50);
-  expect(member.answers("appendResponse")).toHaveLength(1);
+  expect(member.sentOfKind("appendResponse")).toHaveLength(1);
   expect(member.failures).toEqual([]);
 });
 
 test("a failed write stops the member, acknowledges nothing, and fails all waiters", async () => {
-  const member = await Pieces.open(3);
+  const member = await ReplicaFixture.open(3);
   member.driver.start();
   await member.world.runFor(50);
   member.disk.failNextWrite("DISK_FULL", "wal");
@@ -69,12 +69,12 @@ test("a failed write stops the member, acknowledges nothing, and fails all waite
   // It sends nothing more, whatever it receives.
   member.hear(append(2));
   await member.world.runFor(5_000);
-  expect(member.answers("appendResponse")).toEqual([]);
+  expect(member.sentOfKind("appendResponse")).toEqual([]);
   await expect(member.driver.written()).rejects.toBeInstanceOf(StoreError);
 });
 
 test("a proposal that times out before there is a leader never reaches the log", async () => {
-  const member = await Pieces.open(1);
+  const member = await ReplicaFixture.open(1);
   member.driver.start();
   const late = member.put("late", 1, 200);
   const error: unknown = await member.world.settle(late.applied.catch((reason: unknown) => reason));
@@ -86,7 +86,7 @@ test("a proposal that times out before there is a leader never reaches the log",
 });
 
 test("a write that takes longer than an election timeout is counted once", async () => {
-  const member = await Pieces.open(1);
+  const member = await ReplicaFixture.open(1);
   await member.lead();
   await member.done("a");
   member.disk.stall(true);
@@ -100,7 +100,7 @@ test("a write that takes longer than an election timeout is counted once", async
 
 describe("proposals that arrive while the leader writes", () => {
   /** The log positions of three puts, the first of which starts a write. */
-  async function placesOf(member: Pieces): Promise<(readonly [index: number, position: number])[]> {
+  async function positionsOf(member: ReplicaFixture): Promise<(readonly [index: number, position: number])[]> {
     await member.lead();
     await member.done("before");
     const first = member.put("a");
@@ -113,7 +113,7 @@ describe("proposals that arrive while the leader writes", () => {
   }
 
   test("share one entry", async () => {
-    expect(await placesOf(await Pieces.open(1))).toEqual([
+    expect(await positionsOf(await ReplicaFixture.open(1))).toEqual([
       [0, 0],
       [1, 0],
       [1, 1],
@@ -122,7 +122,7 @@ describe("proposals that arrive while the leader writes", () => {
   });
 
   test("use no more memory than the flush limit allows, even if a small request writes a large value", async () => {
-    const member = await Pieces.open(1);
+    const member = await ReplicaFixture.open(1);
     await member.lead();
     await member.done("k", FLUSH_BYTES / 2);
     let most = 0;
@@ -146,7 +146,7 @@ describe("group commit: closed-loop callers", () => {
    * and the mean latency.
    */
   async function closedLoop(
-    member: Pieces,
+    member: ReplicaFixture,
     callers: number,
     times: number,
     thinkMs: number,
@@ -169,14 +169,14 @@ describe("group commit: closed-loop callers", () => {
   }
 
   test("share one entry", async () => {
-    const member = await Pieces.open(1);
+    const member = await ReplicaFixture.open(1);
     await member.lead();
     const [entries] = await closedLoop(member, 50, 20, 1);
     expect(entries).toBeLessThan(1.2 * 20);
   });
 
   test("wait no longer than a single caller if their think time is long", async () => {
-    const member = await Pieces.open(1);
+    const member = await ReplicaFixture.open(1);
     await member.lead();
     const [, alone] = await closedLoop(member, 1, 500, 7);
     const [, together] = await closedLoop(member, 3, 500, 7);
@@ -184,7 +184,7 @@ describe("group commit: closed-loop callers", () => {
   });
 
   test("are not slowed to the pace of a slower caller", async () => {
-    const member = await Pieces.open(1);
+    const member = await ReplicaFixture.open(1);
     await member.lead();
     const [, alone] = await closedLoop(member, 1, 300, 0);
     const slower = closedLoop(member, 1, 200, 2.5);
@@ -194,7 +194,7 @@ describe("group commit: closed-loop callers", () => {
   });
 
   test("do not delay callers that arrive at a steady rate", async () => {
-    const member = await Pieces.open(1);
+    const member = await ReplicaFixture.open(1);
     const { clock } = member.world;
     await member.lead();
     const [, alone] = await closedLoop(member, 1, 500, 7);
@@ -212,7 +212,7 @@ describe("group commit: closed-loop callers", () => {
 });
 
 test("starts the next write before it applies committed entries", async () => {
-  const member = await Pieces.open(3);
+  const member = await ReplicaFixture.open(3);
   member.driver.start();
   const empty = (index: number): Entry => ({ ...entry(index, 1), data: EMPTY });
   member.hear(append(0, { entries: [empty(1)] }));
@@ -229,8 +229,8 @@ test("starts the next write before it applies committed entries", async () => {
 });
 
 describe("a commit update", () => {
-  async function leader(): Promise<Pieces> {
-    const member = await Pieces.open(3);
+  async function leader(): Promise<ReplicaFixture> {
+    const member = await ReplicaFixture.open(3);
     await member.leadOthers();
     member.acknowledge();
     await member.world.runFor(50);
@@ -238,16 +238,16 @@ describe("a commit update", () => {
   }
 
   /** Puts a key, which is sent to the others, acknowledged and applied. */
-  async function put(member: Pieces): Promise<void> {
+  async function put(member: ReplicaFixture): Promise<void> {
     member.sent.length = 0;
     const { applied } = member.put("k");
-    await member.world.until(() => member.answers("append").length > 0, 100);
+    await member.world.until(() => member.sentOfKind("append").length > 0, 100);
     member.acknowledge();
     await member.world.settle(applied);
   }
 
-  const updates = (member: Pieces): readonly Append[] =>
-    member.answers("append").filter(({ entries }) => entries.length === 0);
+  const updates = (member: ReplicaFixture): readonly Append[] =>
+    member.sentOfKind("append").filter(({ entries }) => entries.length === 0);
 
   test("is piggybacked on the next put, if that follows at once", async () => {
     const member = await leader();

@@ -1,9 +1,9 @@
 /** When the state is flushed, and how far the Raft log is compacted afterwards. */
 import { expect, test } from "vitest";
-import { FLUSH_BYTES, FLUSH_MS, OTHER, Pieces, TRAILING } from "./pieces.ts";
+import { FLUSH_BYTES, FLUSH_MS, OTHER, ReplicaFixture, TRAILING } from "./pieces.ts";
 
-async function leader(): Promise<Pieces> {
-  const member = await Pieces.open(1);
+async function leader(): Promise<ReplicaFixture> {
+  const member = await ReplicaFixture.open(1);
   await member.lead();
   member.flusher.start();
   return member;
@@ -49,8 +49,8 @@ test("entries after a very large one do not wait until it is on disk", async () 
   const member = await leader();
   const { state } = member.dir;
   member.put("a", 20 * FLUSH_BYTES);
-  const isUnderWay = (): boolean => state.unflushedBytes > 20 * FLUSH_BYTES && state.bufferedBytes < FLUSH_BYTES;
-  expect(await member.world.until(isUnderWay, 10 * FLUSH_MS)).toBe(true);
+  const isFlushing = (): boolean => state.unflushedBytes > 20 * FLUSH_BYTES && state.bufferedBytes < FLUSH_BYTES;
+  expect(await member.world.until(isFlushing, 10 * FLUSH_MS)).toBe(true);
   expect(member.flusher.isOverfull).toBe(false);
 });
 

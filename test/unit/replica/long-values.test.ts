@@ -1,10 +1,10 @@
 /** Pipelining: many large values go to the followers back to back, without waiting for each response. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 test("no message with large values is rejected because earlier ones are still in flight", async () => {
-  const { cluster, world } = await new Story(1, {}, { syncMs: [2, 5] }).ready();
+  const { cluster, world } = await new ScriptedCluster(1, {}, { syncMs: [2, 5] }).ready();
   const servers = cluster.names.map((name) => cluster.server(name)!);
   const leader = cluster.server(cluster.leader!)!;
   const puts = Array.from({ length: 200 }, (_, i) =>

@@ -9,7 +9,7 @@ import { SimulatedWorld } from "../../../src/testing/world.ts";
 
 const A = memberId(1n);
 const B = memberId(2n);
-const STRANGER = memberId(3n);
+const THIRD = memberId(3n);
 const KEEP_ALIVE: Request = { kind: "leaseKeepAlive", id: leaseId(7n) };
 const PROMOTE: Request = { kind: "memberPromote", id: memberId(9n) };
 const ALIVE: Result = { kind: "leaseKeepAlive", id: leaseId(7n), ttl: 5 };
@@ -55,14 +55,14 @@ class Rig {
 describe("a call", () => {
   test("carries the request, its timeout and the response", async () => {
     const rig = new Rig();
-    let asked: unknown;
+    let received: unknown;
     rig.served = async (request, deadline) => {
-      asked = { request, left: deadline - rig.world.clock.now() };
+      received = { request, left: deadline - rig.world.clock.now() };
       return ALIVE;
     };
     const { value, afterMs } = await rig.end(rig.a.call(B, KEEP_ALIVE, 3_000));
     expect([value, afterMs]).toEqual([ALIVE, 20]);
-    expect(asked).toEqual({ request: KEEP_ALIVE, left: 3_000 });
+    expect(received).toEqual({ request: KEEP_ALIVE, left: 3_000 });
     expect(rig.sent.map((message) => message.subarray(0, 2))).toEqual([
       Uint8Array.of(PEER_CALL, 0),
       Uint8Array.of(PEER_CALL, 1),
@@ -116,11 +116,11 @@ describe("a call", () => {
     ["at its deadline, of a question", KEEP_ALIVE, () => {}, "TIMEOUT", "rejected", 3_000],
     ["with the connection", PROMOTE, (rig) => rig.a.peerDown(B), "CONNECTION_LOST", "unknown", 100],
     ["with the connection, of a question", KEEP_ALIVE, (rig) => rig.a.peerDown(B), "CONNECTION_LOST", "rejected", 100],
-    ["not with another's connection", PROMOTE, (rig) => rig.a.peerDown(STRANGER), "TIMEOUT", "unknown", 3_000],
+    ["not with another's connection", PROMOTE, (rig) => rig.a.peerDown(THIRD), "TIMEOUT", "unknown", 3_000],
     [
       "when another leads, of a question",
       KEEP_ALIVE,
-      (rig) => rig.a.leaderChanged(STRANGER),
+      (rig) => rig.a.leaderChanged(THIRD),
       "LEADER_CHANGED",
       "rejected",
       100,
@@ -128,7 +128,7 @@ describe("a call", () => {
     [
       "not when another leads, of what may have happened",
       PROMOTE,
-      (rig) => rig.a.leaderChanged(STRANGER),
+      (rig) => rig.a.leaderChanged(THIRD),
       "TIMEOUT",
       "unknown",
       3_000,
@@ -153,7 +153,7 @@ test("ignores unsolicited messages from any member", async () => {
     rig.a.onMessage(B, Uint8Array.from(bytes));
   }
   // The right call id from the wrong member.
-  rig.a.onMessage(STRANGER, Uint8Array.from([PEER_CALL, 1, ...rig.sent[0]!.subarray(2, 6), 0x90]));
+  rig.a.onMessage(THIRD, Uint8Array.from([PEER_CALL, 1, ...rig.sent[0]!.subarray(2, 6), 0x90]));
   expect(await rig.end(ended)).toMatchObject({ value: { code: "TIMEOUT" }, afterMs: 1_000 });
 });
 

@@ -40,7 +40,7 @@ interface Proposed {
   readonly applied: Promise<Applied>;
 }
 
-export class Pieces {
+export class ReplicaFixture {
   readonly world: SimulatedWorld;
   readonly disk: MemoryDisk;
   readonly sent: Outgoing[] = [];
@@ -57,7 +57,7 @@ export class Pieces {
   readonly #slab = new Slab();
 
   /** Opens a single member, or one member of three. */
-  static async open(members: 1 | 3): Promise<Pieces> {
+  static async open(members: 1 | 3): Promise<ReplicaFixture> {
     const world = new SimulatedWorld({ seed: 1, syncMs: [1, 2] });
     const host = world.host("n1");
     const warnings: string[] = [];
@@ -75,7 +75,7 @@ export class Pieces {
     await world.settle(creating);
     const dir = await world.settle(openDataDir(disk, { checksum, log, clock }));
     const machine = await world.settle(loadStateMachine(dir.state, booted));
-    return new Pieces(world, host.disk, { ...booted, log }, warnings, dir, machine, conf);
+    return new ReplicaFixture(world, host.disk, { ...booted, log }, warnings, dir, machine, conf);
   }
 
   private constructor(
@@ -190,8 +190,8 @@ export class Pieces {
     this.driver.wake();
     for (const kind of ["preVoteResponse", "voteResponse"] as const) {
       const asked = kind === "voteResponse" ? "requestVote" : "requestPreVote";
-      await this.world.until(() => this.answers(asked).length > 0, 1_000);
-      const at = this.answers(asked)[0]!.term;
+      await this.world.until(() => this.sentOfKind(asked).length > 0, 1_000);
+      const at = this.sentOfKind(asked)[0]!.term;
       this.hear({ kind, term: at, granted: true, commit: logIndex(0), commitTerm: term(0) });
     }
     await this.world.until(() => this.driver.soft.role === "leader", 1_000);
@@ -210,7 +210,7 @@ export class Pieces {
     this.driver.wake();
   }
 
-  answers<K extends Message["kind"]>(kind: K): readonly Extract<Message, { readonly kind: K }>[] {
+  sentOfKind<K extends Message["kind"]>(kind: K): readonly Extract<Message, { readonly kind: K }>[] {
     return this.sent.flatMap(({ message }) =>
       message.kind === kind ? [message as Extract<Message, { readonly kind: K }>] : [],
     );

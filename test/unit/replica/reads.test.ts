@@ -8,8 +8,8 @@ const MOST = 100_000;
 
 test("the maximum number of reads survives rejections and retries, one more is rejected, and all complete", async () => {
   const reads = new Reads(1);
-  let answered = 0;
-  const waits = Array.from({ length: MOST }, () => reads.wait(1_000).then(() => answered++));
+  let completed = 0;
+  const waits = Array.from({ length: MOST }, () => reads.wait(1_000).then(() => completed++));
   await expect(reads.wait(1_000)).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS", outcome: "rejected" });
   reads.dropped(reads.begin(0)!, 0);
   reads.leaderChanged();
@@ -21,15 +21,15 @@ test("the maximum number of reads survives rejections and retries, one more is r
   expect(reads.count).toBe(MOST);
   reads.applied(logIndex(7));
   await Promise.all(waits);
-  expect([answered, reads.count]).toEqual([MOST, 0]);
+  expect([completed, reads.count]).toEqual([MOST, 0]);
 }, 30_000);
 
 test("stopping fails all pending reads", async () => {
   const reads = new Reads(1);
   const waits = Array.from({ length: MOST }, () => reads.wait(1_000).catch((error: unknown) => error));
   reads.failAll(new StoreError("STOPPED"));
-  const answers = await Promise.all(waits);
-  expect(answers.every((answer) => StoreError.is(answer, "STOPPED"))).toBe(true);
+  const errors = await Promise.all(waits);
+  expect(errors.every((answer) => StoreError.is(answer, "STOPPED"))).toBe(true);
   expect(reads.count).toBe(0);
 });
 

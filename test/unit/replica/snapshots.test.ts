@@ -45,7 +45,7 @@ class Stream {
 }
 
 async function rig(
-  arrived: ReceiverHost["onReceived"] = async (_from, _message, state) => state.close(),
+  onReceived: ReceiverHost["onReceived"] = async (_from, _message, state) => state.close(),
   gone: () => boolean = () => false,
 ) {
   const world = new SimulatedWorld({ seed: 4 });
@@ -62,7 +62,7 @@ async function rig(
     installing: () => false,
     applied: () => at(1, 1).index,
     onContact: () => {},
-    onReceived: arrived,
+    onReceived,
   });
   let stream = new Stream(world);
   const ends: string[] = [];

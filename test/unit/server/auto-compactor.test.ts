@@ -8,7 +8,7 @@ import type { SoftState } from "../../../src/raft/ready.ts";
 import { AutoCompactor, parseRetention, type Retention } from "../../../src/server/background/compactor.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const SELF = memberId(1n);
 const MINUTE = 60_000;
@@ -19,7 +19,7 @@ class Rig {
   readonly compacted: { readonly atMs: number; readonly revision: number }[] = [];
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
   /** The error with which the next proposals fail. */
-  refusal: StoreError | undefined;
+  error: StoreError | undefined;
   held: Deferred<void> | undefined;
   keys = 1;
   readonly #compactor: AutoCompactor;
@@ -46,12 +46,12 @@ class Rig {
           expect(onlyInTerm).toBe(this.soft.term);
           this.compacted.push({ atMs: clock.now(), revision: command.revision });
           await this.held?.promise;
-          if (this.refusal !== undefined && this.refusal.code !== "COMPACTED") throw this.refusal;
+          if (this.error !== undefined && this.error.code !== "COMPACTED") throw this.error;
           compactRevision = command.revision;
           const place = { index: logIndex(1), term: term(1), position: 0, isLast: true, envelope: undefined };
-          return this.refusal === undefined
+          return this.error === undefined
             ? { ...place, outcome: { ok: true, result: { kind: "compact", revision: revision(9) } } }
-            : { ...place, outcome: { ok: false, error: this.refusal } };
+            : { ...place, outcome: { ok: false, error: this.error } };
         },
       },
     });
@@ -95,11 +95,11 @@ describe("periodic", () => {
 
   test("retries at the next sample after a failure, unless another member has already compacted", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE });
-    rig.refusal = new StoreError("LEADER_CHANGED", { outcome: "unknown" });
+    rig.error = new StoreError("LEADER_CHANGED", { outcome: "unknown" });
     expect(await rig.run(12.5)).toEqual(["10 0", "11 0", "12 1"]);
-    rig.refusal = new StoreError("COMPACTED");
+    rig.error = new StoreError("COMPACTED");
     expect(await rig.run(10)).toEqual(["13 2"]);
-    rig.refusal = undefined;
+    rig.error = undefined;
     expect(await rig.run(1)).toEqual(["23 12"]);
   });
 
@@ -211,7 +211,7 @@ describe("parseRetention", () => {
 describe("a cluster with auto-compaction", () => {
   test("compacts exactly the history older than its period on every member, whichever leads", async () => {
     const server = { autoCompactionRetention: "10s" };
-    const { cluster, world } = await new Story(311, { server }).ready();
+    const { cluster, world } = await new ScriptedCluster(311, { server }).ready();
     const put = async (): Promise<void> => {
       const request = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8("v") } as const;
       await world.settle(cluster.server(cluster.leader!)!.handle(request, { timeoutMs: 5_000 }));
@@ -238,7 +238,7 @@ describe("a cluster with auto-compaction", () => {
       autoCompactionRetention: 0,
       autoCompactionIntervalMs: 100,
     } as const;
-    const { cluster, world } = await new Story(312, { nodes: 1, server }).ready();
+    const { cluster, world } = await new ScriptedCluster(312, { nodes: 1, server }).ready();
     for (let i = 0; i < 20; i++) {
       const request = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8("v") } as const;
       await world.settle(cluster.server("n1")!.handle(request, { timeoutMs: 5_000 }));

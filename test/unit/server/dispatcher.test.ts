@@ -11,16 +11,16 @@ import type { QuotaEnforcer } from "../../../src/server/background/quota.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
 import type { Call, Handlers, Responder } from "../../../src/server/services/handlers.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { answer } from "../../support/client-rig.ts";
+import { responseOf } from "../../support/client-rig.ts";
 
 const { clock } = new SimulatedWorld({ seed: 1 });
 const LIST: Request = { kind: "leaseList" };
-const ANSWER = answer({ kind: "leaseList", leases: [] });
+const RESPONSE = responseOf({ kind: "leaseList", leases: [] });
 
 /** Authentication is disabled. */
 const OPEN = { admit: () => SYSTEM_USER, recheck: () => undefined } as unknown as Authorizer;
 
-const ROOMY = { admit: () => {} } as unknown as QuotaEnforcer;
+const NO_QUOTA = { admit: () => {} } as unknown as QuotaEnforcer;
 
 /** A dispatcher that records each call that reaches a handler. */
 function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
@@ -28,7 +28,7 @@ function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; rea
   const handlers = {
     leaseList: async (_: Request, call: Call) => {
       calls.push(call);
-      return ANSWER;
+      return RESPONSE;
     },
     put: () => {
       throw new StoreError("EMPTY_KEY");
@@ -36,7 +36,7 @@ function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; rea
   };
   const replica = { isLearner, machine: { users: { permissions: {} } } } as Replica;
   return {
-    dispatcher: new Dispatcher(replica, OPEN, ROOMY, {} as Responder, clock, 7_000, handlers as unknown as Handlers),
+    dispatcher: new Dispatcher(replica, OPEN, NO_QUOTA, {} as Responder, clock, 7_000, handlers as unknown as Handlers),
     calls,
   };
 }
@@ -45,7 +45,7 @@ describe("Dispatcher", () => {
   test("caps the consensus timeout at the member's limit, and gives the caller's work its full timeout", async () => {
     const { dispatcher, calls } = dispatcherOf();
     for (const timeoutMs of [1_000, 60_000])
-      expect(await dispatcher.handle(LIST, { timeoutMs }, SYSTEM_USER)).toBe(ANSWER);
+      expect(await dispatcher.handle(LIST, { timeoutMs }, SYSTEM_USER)).toBe(RESPONSE);
     const now = clock.now();
     expect(calls).toMatchObject([
       { deadline: now + 1_000, callerDeadline: now + 1_000 },
@@ -54,20 +54,20 @@ describe("Dispatcher", () => {
   });
 
   test("a synchronous exception in a handler becomes a rejection", async () => {
-    const answered = dispatcherOf().dispatcher.handle(
+    const response = dispatcherOf().dispatcher.handle(
       { kind: "put", key: EMPTY, value: EMPTY },
       { timeoutMs: 1 },
       SYSTEM_USER,
     );
-    await expect(answered).rejects.toMatchObject({ code: "EMPTY_KEY" });
+    await expect(response).rejects.toMatchObject({ code: "EMPTY_KEY" });
   });
 
   test.each(["constructor", "toString", "__proto__", "", undefined])(
     "rejects the unknown request kind %j",
     async (kind) => {
       const { dispatcher } = dispatcherOf();
-      const answered = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, SYSTEM_USER);
-      await expect(answered).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
+      const response = dispatcher.handle({ kind } as unknown as Request, { timeoutMs: 1 }, SYSTEM_USER);
+      await expect(response).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
     },
   );
 

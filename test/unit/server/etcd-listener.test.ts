@@ -40,8 +40,8 @@ describe("errors", () => {
     ["CANCELLED", "unknown"],
     ["DEADLINE_EXCEEDED", "rejected"],
   ] as const)("%s of a write with the outcome %s does not trigger a retry", (code, outcome) => {
-    const refusal = grpcErrorOf(new StoreError(code, { outcome }), put);
-    expect(refusal).toMatchObject({ code: 14, message: "etcdserver: request timed out" });
+    const rejection = grpcErrorOf(new StoreError(code, { outcome }), put);
+    expect(rejection).toMatchObject({ code: 14, message: "etcdserver: request timed out" });
   });
 
   test("of a read keep their own message", () => {
@@ -82,7 +82,7 @@ describe("framing", () => {
   });
 
   test("rejects compressed messages, and oversized ones before they arrive", () => {
-    const refusal = (front: readonly number[]): unknown => {
+    const rejection = (front: readonly number[]): unknown => {
       try {
         new MessageDeframer(100).push(Uint8Array.from(front), () => {});
       } catch (error) {
@@ -90,8 +90,8 @@ describe("framing", () => {
       }
       return undefined;
     };
-    expect(refusal([1, 0, 0, 0, 1])).toMatchObject({ code: 12 });
-    expect(refusal([0, 0, 0, 0, 101])).toMatchObject({
+    expect(rejection([1, 0, 0, 0, 1])).toMatchObject({ code: 12 });
+    expect(rejection([0, 0, 0, 0, 101])).toMatchObject({
       code: 8,
       message: "grpc: received message larger than max (101 vs. 100)",
     });
@@ -171,10 +171,10 @@ describe("incomplete messages", () => {
       version: 1,
       lease: leaseId(0n),
     };
-    const answerTo = (result: Result) => full(result).ask(true, Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x61));
-    expect(await answerTo({ kind: "range", revision: revision(2), more: false, count: 1, kvs: [kv] })).toBe("8");
+    const responseTo = (result: Result) => full(result).ask(true, Uint8Array.of(0, 0, 0, 0, 3, 0x0a, 1, 0x61));
+    expect(await responseTo({ kind: "range", revision: revision(2), more: false, count: 1, kvs: [kv] })).toBe("8");
     // No client retries after this status.
-    expect(await answerTo({ kind: "put", revision: revision(2), prevKv: kv })).toBe("9");
+    expect(await responseTo({ kind: "put", revision: revision(2), prevKv: kv })).toBe("9");
   });
 
   test("of other callers do not fail a put that was applied", async () => {

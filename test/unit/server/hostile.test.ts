@@ -40,7 +40,7 @@ function open(...first: readonly Uint8Array[]): Socket {
 }
 
 /** Everything that the member sends until it closes the connection. */
-async function told(socket: Socket): Promise<string> {
+async function readUntilClosed(socket: Socket): Promise<string> {
   let text = "";
   socket.setEncoding("latin1").on("data", (chunk: string) => {
     text += chunk;
@@ -72,7 +72,7 @@ test("thousands of immediately cancelled calls affect at most their own connecti
   const calls = times(10_001, (i) =>
     Buffer.concat([call(2 * i + 1, "/etcdserverpb.Watch/Watch"), frameOf(TYPE.reset, 0, 2 * i + 1, CANCEL)]),
   );
-  await told(open(GREETING, calls).end());
+  await readUntilClosed(open(GREETING, calls).end());
 });
 
 test.each<[string, () => readonly Uint8Array[], string]>([
@@ -94,7 +94,7 @@ test.each<[string, () => readonly Uint8Array[], string]>([
   ["a head without an end over HTTP/1.1", () => [Buffer.from(`GET / HTTP/1.1\r\na: ${"a".repeat(20_000)}`)], "431"],
   ["a protocol that is none", () => [Buffer.from("\0\x01\x02\x03 and so on\r\n\r\n")], "400"],
 ])("%s closes only that connection", async (_what, bytes, reason) => {
-  expect(await told(open(...bytes()))).toContain(reason);
+  expect(await readUntilClosed(open(...bytes()))).toContain(reason);
 });
 
 /** Sends a range on a new connection with Node's client. Returns the gRPC status and the bytes received. */
@@ -140,9 +140,9 @@ test("a list of 100 MB arrives while another caller has requested it and does no
   for (let i = 0; i < 100; i++) await client.put(`large/${i}`, value);
   // From "l" to "m".
   const all = [0, 0, 0, 0, 6, 0x0a, 1, 0x6c, 0x12, 1, 0x6d];
-  const room = [settingsFrame([[SETTING.windowBytes, LARGEST]]), frameOf(TYPE.window, 0, 0, LARGEST - 65_535)];
-  const asked = [call(1, "/etcdserverpb.KV/Range"), frame(TYPE.data, FLAG.endStream, 1, Uint8Array.from(all))];
-  const still = open(Buffer.from(PREFACE), ...room, ...asked);
+  const windowFrames = [settingsFrame([[SETTING.windowBytes, LARGEST]]), frameOf(TYPE.window, 0, 0, LARGEST - 65_535)];
+  const requestFrames = [call(1, "/etcdserverpb.KV/Range"), frame(TYPE.data, FLAG.endStream, 1, Uint8Array.from(all))];
+  const still = open(Buffer.from(PREFACE), ...windowFrames, ...requestFrames);
   try {
     const { status, bytes } = await range(all);
     expect(status).toBe("0");

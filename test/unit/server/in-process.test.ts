@@ -1,10 +1,10 @@
 /** The channel of a client that runs in its member's process. */
 import { expect, test } from "vitest";
 import { testSeed } from "../../support/seed.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 test("at most 65,536 calls are in flight", async () => {
-  const story = await new Story(testSeed(), { nodes: 1 }).ready();
+  const story = await new ScriptedCluster(testSeed(), { nodes: 1 }).ready();
   const channel = story.cluster.server("n1")!.channel();
   const get = (): Promise<unknown> => channel.call({ kind: "range", key: Uint8Array.of(1) }, { timeoutMs: 60_000 });
   const inFlight = Array.from({ length: 65_536 }, get);

@@ -39,12 +39,12 @@ test("an oversized response is an error, and the connection stays open", async (
   const warnings = new Set<string>();
   const warn = (_: unknown, message: string): void => void warnings.add(message);
   await using reader = await connect({ endpoints: [node.clientUrl!], log: { ...silent, warn } });
-  const refusal = { code: "RESPONSE_TOO_LARGE", message: TOO_LARGE, outcome: "rejected" };
-  await expect(reader.get("b/", { prefix: true })).rejects.toMatchObject(refusal);
-  await expect(reader.get("b/", { prefix: true, sort: { by: "mod" } })).rejects.toMatchObject(refusal);
+  const rejection = { code: "RESPONSE_TOO_LARGE", message: TOO_LARGE, outcome: "rejected" };
+  await expect(reader.get("b/", { prefix: true })).rejects.toMatchObject(rejection);
+  await expect(reader.get("b/", { prefix: true, sort: { by: "mod" } })).rejects.toMatchObject(rejection);
   const half = { rangeEnd: "b/5" };
   const halves = reader.txn().then(op.get("b/", half), op.get("b/5", { rangeEnd: "c" }));
-  await expect(halves.commit()).rejects.toMatchObject(refusal);
+  await expect(halves.commit()).rejects.toMatchObject(rejection);
   expect((await reader.get("b/", { prefix: true, keysOnly: true })).kvs).toHaveLength(LONG);
   warnings.delete("quorate: slow request");
   expect([...warnings]).toEqual([]);
@@ -64,8 +64,8 @@ test("etcd's clients get the same error", async () => {
 test("quorate's client gets the same errors over gRPC, and can read everything in pages", async () => {
   const endpoints = [node.clientUrl!.replace("ws:", "http:")];
   await using reader = await connect({ endpoints, protocol: "etcd" });
-  const refusal = { code: "RESPONSE_TOO_LARGE", message: TOO_LARGE, outcome: "rejected" };
-  await expect(reader.get("b/", { prefix: true })).rejects.toMatchObject(refusal);
+  const rejection = { code: "RESPONSE_TOO_LARGE", message: TOO_LARGE, outcome: "rejected" };
+  await expect(reader.get("b/", { prefix: true })).rejects.toMatchObject(rejection);
   let count = 0;
   for await (const _ of reader.list("")) count += 1;
   expect(count).toBe(SHORT + LONG);

@@ -28,7 +28,7 @@ class Rig {
   /** While set, reads complete at once. */
   readsAtOnce = true;
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
-  readonly keeper: LeaseExpirer;
+  readonly expirer: LeaseExpirer;
   readonly sent: bigint[] = [];
   /** Milliseconds for which the process was paused. */
   stalledMs = 0;
@@ -40,7 +40,7 @@ class Rig {
     const { clock } = this.world;
     const now = (): number => clock.now() + this.stalledMs;
     let drawn = 0;
-    this.keeper = new LeaseExpirer({
+    this.expirer = new LeaseExpirer({
       clock: {
         now,
         wallNow: now,
@@ -77,8 +77,8 @@ class Rig {
         },
       },
     });
-    this.keeper.start();
-    onTestFinished(() => this.keeper.stop());
+    this.expirer.start();
+    onTestFinished(() => this.expirer.stop());
   }
 
   grant(count: number, ttl = 5): void {
@@ -104,11 +104,11 @@ describe("expiry", () => {
     const rig = new Rig();
     rig.soft = { role: "leader", term: term(2), leader: SELF };
     rig.grant(1);
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     await rig.run(10_000);
     expect(rig.proposed).toEqual([]);
     rig.soft = { role: "leader", term: term(1), leader: SELF };
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     await rig.run(4_900);
     expect(rig.proposed).toEqual([]);
     await rig.run(400);
@@ -119,7 +119,7 @@ describe("expiry", () => {
 
   test("retries a rejected revoke, but not one with an unknown outcome", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(2);
     await rig.run(5_300);
     expect(rig.proposed.length).toBe(2);
@@ -134,7 +134,7 @@ describe("expiry", () => {
 
   test("bounds the revokes in flight, and continues as they complete", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(600);
     await rig.run(7_000);
     expect(rig.proposed.length).toBe(256);
@@ -148,7 +148,7 @@ describe("expiry", () => {
 
   test("after a pause, first confirms leadership and handles pending keep-alives", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(1, 5);
     await rig.run(1_000);
     rig.readsAtOnce = false;
@@ -156,7 +156,7 @@ describe("expiry", () => {
     await rig.run(300);
     expect([rig.proposed.length, rig.reads.length]).toEqual([0, 1]);
     // The keep-alive that waited in the socket is handled first.
-    const alive = rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
+    const alive = rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
     await rig.run(0);
     for (const read of rig.reads) read.resolve();
     expect(await rig.world.settle(alive)).toMatchObject({ ttl: 5 });
@@ -168,12 +168,12 @@ describe("expiry", () => {
 
   test("proposes nothing after losing leadership", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(1);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
     // Even before it is notified.
     await rig.run(10_000);
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     await rig.run(10_000);
     expect(rig.proposed).toEqual([]);
   });
@@ -182,23 +182,23 @@ describe("expiry", () => {
 describe("keep-alive", () => {
   test("is not acknowledged if another leader confirmed the read index", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
-    const alive = rig.caught(rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
+    const alive = rig.caught(rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
     await rig.run(0);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     for (const read of rig.reads) read.resolve();
     expect(await alive).toMatchObject({ code: "NOT_LEADER" });
   });
 
   test("is not acknowledged if this member leads again in another term", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
-    const alive = rig.caught(rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
+    const alive = rig.caught(rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
     await rig.run(0);
     rig.soft = { role: "leader", term: term(3), leader: SELF };
     for (const read of rig.reads) read.resolve();
@@ -207,11 +207,11 @@ describe("keep-alive", () => {
 
   test("waits for a read index round that starts after its arrival", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
     let answer: unknown;
-    void rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000).then((result) => {
+    void rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000).then((result) => {
       answer = result;
     });
     await rig.run(1_000);
@@ -223,11 +223,11 @@ describe("keep-alive", () => {
 
   test("waits for a pending revoke, and renews the lease if the revoke is lost", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(2);
     await rig.run(5_300);
     const answers = [100n, 101n].map((id) =>
-      rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(id) }, rig.world.clock.now() + 20_000),
+      rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(id) }, rig.world.clock.now() + 20_000),
     );
     await rig.run(3_000);
     rig.apply(rig.proposed[0]!);
@@ -238,10 +238,10 @@ describe("keep-alive", () => {
 
   test("times out while it waits for a pending revoke", async () => {
     const rig = new Rig();
-    rig.keeper.onRoleChange();
+    rig.expirer.onRoleChange();
     rig.grant(1);
     await rig.run(5_300);
-    const asked = rig.keeper.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, rig.world.clock.now() + 2_000);
+    const asked = rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, rig.world.clock.now() + 2_000);
     expect(await rig.caught(asked)).toMatchObject({ code: "TIMEOUT", outcome: "rejected" });
   });
 
@@ -249,12 +249,12 @@ describe("keep-alive", () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
     const begun = rig.world.clock.now();
-    const error = await rig.caught(rig.keeper.handle({ kind: "leaseKeepAlive", id: ID }, begun + 1_000));
+    const error = await rig.caught(rig.expirer.handle({ kind: "leaseKeepAlive", id: ID }, begun + 1_000));
     expect(error).toMatchObject({ code: "NO_LEADER", outcome: "rejected" });
     expect(rig.world.clock.now() - begun).toBeGreaterThan(900);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
     const later = rig.world.clock.now();
-    await rig.caught(rig.keeper.handle({ kind: "leaseKeepAlive", id: ID }, later + 1_000));
+    await rig.caught(rig.expirer.handle({ kind: "leaseKeepAlive", id: ID }, later + 1_000));
     expect(rig.sent.length).toBeGreaterThan(10);
     expect(new Set(rig.sent)).toEqual(new Set([2n]));
   });
@@ -262,9 +262,9 @@ describe("keep-alive", () => {
   test("fails when the member stops", async () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
-    const ended = rig.caught(rig.keeper.handle({ kind: "leaseKeepAlive", id: ID }, 100_000));
+    const ended = rig.caught(rig.expirer.handle({ kind: "leaseKeepAlive", id: ID }, 100_000));
     await rig.run(100);
-    rig.keeper.stop();
+    rig.expirer.stop();
     expect(await ended).toMatchObject({ code: "STOPPED", outcome: "rejected" });
   });
 });
@@ -276,11 +276,11 @@ describe("grant", () => {
     // positive.
     const taken = leaseId(0x0080_8080_8080_8080n);
     rig.member.apply({ kind: "leaseGrant", id: taken, ttl: 5 });
-    const { id, ttl } = rig.keeper.grantCommand({ kind: "leaseGrant", ttl: -5 });
+    const { id, ttl } = rig.expirer.grantCommand({ kind: "leaseGrant", ttl: -5 });
     expect(id).toBeGreaterThan(0n);
     expect(id).not.toBe(taken);
     expect(ttl).toBe(2);
-    expect(rig.keeper.grantCommand({ kind: "leaseGrant", ttl: 60, id: leaseId(-3n) })).toEqual({
+    expect(rig.expirer.grantCommand({ kind: "leaseGrant", ttl: 60, id: leaseId(-3n) })).toEqual({
       kind: "leaseGrant",
       id: -3n,
       ttl: 60,
@@ -291,7 +291,7 @@ describe("grant", () => {
     "rejects %s",
     (_name, request, code) => {
       const rig = new Rig();
-      expect(() => rig.keeper.grantCommand({ kind: "leaseGrant", ...request })).toThrow(
+      expect(() => rig.expirer.grantCommand({ kind: "leaseGrant", ...request })).toThrow(
         expect.objectContaining({ code, outcome: "rejected" }),
       );
     },

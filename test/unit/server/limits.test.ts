@@ -8,10 +8,10 @@ import type { ClusterOptions } from "../../../src/testing/index.ts";
 import { outcome } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, Member, put } from "../../support/state.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 async function member(options: Partial<ClusterOptions> = {}) {
-  const { cluster, world } = await new Story(testSeed(), { nodes: 1, ...options }).ready();
+  const { cluster, world } = await new ScriptedCluster(testSeed(), { nodes: 1, ...options }).ready();
   await world.runFor(1_000);
   const send = (request: Request): Promise<string> =>
     outcome(cluster.server("n1")!.handle(request, { timeoutMs: 60_000 }));

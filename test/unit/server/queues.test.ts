@@ -20,15 +20,15 @@ import { failure, Stage } from "../../support/lock-member.ts";
 import { openNode } from "../../support/node.ts";
 import { services } from "../../support/queue-services.ts";
 
-const WAYS = ["in process", "over a socket"] as const;
+const TRANSPORTS = ["in process", "over a socket"] as const;
 
-async function open(way: (typeof WAYS)[number]): Promise<{ readonly node: Node; readonly client: Client }> {
+async function open(transport: (typeof TRANSPORTS)[number]): Promise<{ readonly node: Node; readonly client: Client }> {
   const node = await openNode();
-  return { node, client: await another(node, way) };
+  return { node, client: await another(node, transport) };
 }
 
-async function another(node: Node, way: (typeof WAYS)[number]): Promise<Client> {
-  const client = way === "in process" ? node.client() : await connect({ endpoints: [node.clientUrl!] });
+async function another(node: Node, transport: (typeof TRANSPORTS)[number]): Promise<Client> {
+  const client = transport === "in process" ? node.client() : await connect({ endpoints: [node.clientUrl!] });
   onTestFinished(() => client.close());
   return client;
 }
@@ -38,23 +38,23 @@ async function grant(client: Client, ttl = 60): Promise<LeaseId> {
 }
 
 /** Returns once `count` keys exist. */
-async function standing(client: Client, prefix: string, count: number): Promise<readonly string[]> {
+async function waitForKeys(client: Client, prefix: string, count: number): Promise<readonly string[]> {
   for (;;) {
     const { kvs } = await client.get(prefix, { prefix: true, sort: { by: "create", order: "ascend" } });
     if (kvs.length === count) return kvs.map((kv) => kv.keyText());
   }
 }
 
-describe.each(WAYS)("the lock service, %s", (way) => {
+describe.each(TRANSPORTS)("the lock service, %s", (transport) => {
   test("returns etcd's key, queues a second caller, and releases on unlock", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const [a, b] = [await grant(client), await grant(client)];
     const first = await services(client).lock("jobs", { lease: a });
     expect(decodeUtf8(first.key)).toBe(`jobs/${a.toString(16)}`);
     const { kvs } = await client.get(first.key);
     expect(kvs[0]).toMatchObject({ createRevision: first.token, lease: a, value: new Uint8Array(0) });
     const second = services(client).lock("jobs", { lease: b });
-    expect(await standing(client, "jobs/", 2)).toEqual([`jobs/${a.toString(16)}`, `jobs/${b.toString(16)}`]);
+    expect(await waitForKeys(client, "jobs/", 2)).toEqual([`jobs/${a.toString(16)}`, `jobs/${b.toString(16)}`]);
     await services(client).unlock(first.key);
     const { token, header } = await second;
     expect(token).toBeGreaterThan(first.token);
@@ -62,14 +62,14 @@ describe.each(WAYS)("the lock service, %s", (way) => {
   });
 
   test("locking twice with one lease returns the same key and fencing token at once", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const lease = await grant(client);
     const [once, twice] = [await services(client).lock("a", { lease }), await services(client).lock("a", { lease })];
     expect(twice).toMatchObject({ key: once.key, token: once.token });
   });
 
   test("without a lease the member grants one of 60 s", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const { key } = await services(client).lock("a");
     const lease = leaseId(BigInt(`0x${decodeUtf8(key).slice(2)}`));
     expect((await client.lease.timeToLive(lease)).grantedTtl).toBe(60);
@@ -79,7 +79,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     ["is cancelled", (abort: AbortController) => abort.abort(), "CANCELLED"],
     ["has waited for its time", () => {}, "DEADLINE_EXCEEDED"],
   ] as const)("a call that %s leaves neither its queue key nor the lease that it was granted", async (_, end, code) => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const held = await services(client).lock("a", { lease: await grant(client) });
     const leases = (await client.lease.list()).leases.length;
     const lease = await grant(client);
@@ -87,44 +87,44 @@ describe.each(WAYS)("the lock service, %s", (way) => {
     const timeoutMs = code === "CANCELLED" ? undefined : 500;
     const options = { signal: abort.signal, timeoutMs };
     const ends = [services(client).lock("a", { ...options, lease }), services(client).lock("a", options)].map(failure);
-    await standing(client, "a/", 3);
+    await waitForKeys(client, "a/", 3);
     end(abort);
     for (const error of await Promise.all(ends)) expect(error.code).toBe(code);
-    expect(await standing(client, "a/", 1)).toEqual([decodeUtf8(held.key)]);
+    expect(await waitForKeys(client, "a/", 1)).toEqual([decodeUtf8(held.key)]);
     while ((await client.lease.list()).leases.length !== leases + 1);
   });
 
   test("a client that disconnects leaves the queue", async () => {
-    const { node, client } = await open(way);
+    const { node, client } = await open(transport);
     await services(client).lock("a", { lease: await grant(client) });
-    const other = await another(node, way);
+    const other = await another(node, transport);
     const waiting = failure(services(other).lock("a", { lease: await grant(client) }));
-    await standing(client, "a/", 2);
+    await waitForKeys(client, "a/", 2);
     await other.close();
     expect((await waiting).code).toBe("CANCELLED");
-    await standing(client, "a/", 1);
+    await waitForKeys(client, "a/", 1);
   });
 
   test("a waiting call fails with etcd's error when its lease is gone", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     await services(client).lock("a", { lease: await grant(client) });
     const lease = await grant(client);
     const waiting = failure(services(client).lock("a", { lease }));
-    await standing(client, "a/", 2);
+    await waitForKeys(client, "a/", 2);
     await client.lease.revoke(lease);
     expect(await waiting).toMatchObject({ code: "SESSION_LOST", message: "mutex: session is expired" });
   });
 
   test("shares one queue with Mutex, in either order", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     await using session = await Session.open(client, { ttl: 60 });
     await using other = await Session.open(client, { ttl: 60 });
     const [one, two] = [new Mutex(session, "q"), new Mutex(other, "q")];
     await one.lock();
     const service = services(client).lock("q", { lease: await grant(client) });
-    await standing(client, "q/", 2);
+    await waitForKeys(client, "q/", 2);
     const recipe = two.lock();
-    await standing(client, "q/", 3);
+    await waitForKeys(client, "q/", 3);
     await one.unlock();
     const { key } = await service;
     expect(await two.session.client.get(two.key)).toMatchObject({ count: 1 });
@@ -135,12 +135,12 @@ describe.each(WAYS)("the lock service, %s", (way) => {
   });
 
   test("an earlier call does not release a key that a later call of the same lease has taken over", async () => {
-    const { node, client } = await open(way);
+    const { node, client } = await open(transport);
     const [held, lease] = [await services(client).lock("a", { lease: await grant(client) }), await grant(client)];
     const abort = new AbortController();
     const earlier = failure(services(client).lock("a", { lease, signal: abort.signal }));
-    const [, mine] = await standing(client, "a/", 2);
-    const later = services(await another(node, way)).lock("a", { lease });
+    const [, mine] = await waitForKeys(client, "a/", 2);
+    const later = services(await another(node, transport)).lock("a", { lease });
     while ((await client.get(mine!)).kvs[0]?.version !== 2);
     abort.abort();
     expect((await earlier).code).toBe("CANCELLED");
@@ -190,7 +190,7 @@ describe.each(WAYS)("the lock service, %s", (way) => {
       "election: no leader",
     ],
   ] as const)("%s is rejected with a specific error, and nothing changes", async (_, act, code, message) => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const { header } = await client.get("x");
     const error = await failure(act(client));
     expect(error).toMatchObject({ code, outcome: "rejected" });
@@ -199,19 +199,19 @@ describe.each(WAYS)("the lock service, %s", (way) => {
   });
 
   test("unlocking an unlocked key is not an error, as in etcd", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     await services(client).unlock("a/77");
   });
 });
 
-describe.each(WAYS)("the election service, %s", (way) => {
+describe.each(TRANSPORTS)("the election service, %s", (transport) => {
   test("campaign, proclaim, leader, resign; a stale leader is rejected or ignored", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const [a, b] = [await grant(client), await grant(client)];
     const { leader } = await services(client).campaign("e", "one", { lease: a });
     expect(leader).toMatchObject({ name: encodeUtf8("e"), key: encodeUtf8(`e/${a.toString(16)}`), lease: a });
     const next = services(client).campaign("e", "two", { lease: b });
-    await standing(client, "e/", 2);
+    await waitForKeys(client, "e/", 2);
     expect((await services(client).leader("e")).kv.text()).toBe("one");
     await services(client).proclaim(leader, "more");
     expect((await services(client).leader("e")).kv).toMatchObject({ createRevision: leader.revision, version: 2 });
@@ -226,7 +226,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
   });
 
   test("a second campaign with the same lease only changes the value", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     const lease = await grant(client);
     const { leader } = await services(client).campaign("e", "one", { lease });
     const again = await services(client).campaign("e", "two", { lease });
@@ -235,7 +235,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
   });
 
   test("shares one election with Election, which can resume the service's leadership", async () => {
-    const { client } = await open(way);
+    const { client } = await open(transport);
     await using session = await Session.open(client, { ttl: 60 });
     await using other = await Session.open(client, { ttl: 60 });
     const { leader } = await services(client).campaign("e", "service", { lease: session.lease });
@@ -243,7 +243,7 @@ describe.each(WAYS)("the election service, %s", (way) => {
     await election.proclaim("recipe");
     const waiting = new Election(other, "e");
     const elected = waiting.campaign("next");
-    await standing(client, "e/", 2);
+    await waitForKeys(client, "e/", 2);
     const guarded = await client.txn().if(election.isLeader()).then(op.get("x")).commit();
     expect(guarded.succeeded).toBe(true);
     await services(client).resign(leader);
@@ -273,7 +273,7 @@ test("an observer beyond the limit fails with TOO_MANY_REQUESTS", async () => {
 
 describe("services of a cluster", () => {
   /** Two calls with the same lease, at two followers. The second one gives up while its follower is partitioned. */
-  async function cutOff(seed: number) {
+  async function partitioned(seed: number) {
     const stage = await Stage.open(seed);
     const { cluster, world } = stage;
     const { client } = await stage.client();
@@ -308,7 +308,7 @@ describe("services of a cluster", () => {
   }
 
   test("a call that gives up at a partitioned member keeps the lock that its lease acquired earlier", async () => {
-    const { hold, begin, end, cut, heal, held, settle } = await cutOff(4_712);
+    const { hold, begin, end, cut, heal, held, settle } = await partitioned(4_712);
     cut(false);
     const { result } = await hold();
     const given = begin();
@@ -322,7 +322,7 @@ describe("services of a cluster", () => {
     ["was lost", false],
     ["was applied", true],
   ])("a call that gives up, and whose request %s, keeps the lock that a later call acquired", async (_, isDeaf) => {
-    const { hold, begin, end, cut, heal, held, settle } = await cutOff(4_713);
+    const { hold, begin, end, cut, heal, held, settle } = await partitioned(4_713);
     cut(isDeaf);
     const given = begin();
     await new Promise((resolve) => setImmediate(resolve));

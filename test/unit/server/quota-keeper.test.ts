@@ -10,18 +10,18 @@ import { QuotaEnforcer, quotaOf } from "../../../src/server/background/quota.ts"
 import { healthResponse } from "../../../src/server/etcd/http.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
-import { answer } from "../../support/client-rig.ts";
+import { responseOf } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { serviceOf } from "../../support/service.ts";
 import { Member } from "../../support/state.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const QUOTA = 20_000;
 
 async function members(nodes: number, server: Partial<ServerOptions> = {}, memory: { memoryBytes?: number } = {}) {
   const options = { nodes, server: { quotaBackendBytes: QUOTA, flushIntervalMs: 100, ...server } };
-  const { cluster, world } = await new Story(testSeed(), options, memory).ready();
+  const { cluster, world } = await new ScriptedCluster(testSeed(), options, memory).ready();
   await world.runFor(1_000);
   return {
     world,
@@ -30,7 +30,7 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}, memor
       const asked = cluster.server(name)!.handle(request, { timeoutMs: 5_000 });
       return world.settle(asked) as Promise<Response<ResultOf<Q>>>;
     },
-    async refusal(request: Request, name = cluster.leader!): Promise<StoreError> {
+    async rejection(request: Request, name = cluster.leader!): Promise<StoreError> {
       return failure(this.ask(request, name));
     },
     /** Writes until a put is rejected. Returns the number of accepted puts. */
@@ -89,7 +89,7 @@ describe("a member beyond its quota", () => {
     ];
     for (const request of grows) {
       for (const member of c.cluster.names) {
-        expect(await c.refusal(request, member)).toMatchObject({
+        expect(await c.rejection(request, member)).toMatchObject({
           code: "NO_SPACE",
           message: "etcdserver: mvcc: database space exceeded",
           outcome: "rejected",
@@ -106,7 +106,7 @@ describe("a member beyond its quota", () => {
     const c = await members(1);
     await c.fill();
     const huge = "v".repeat(QUOTA);
-    expect((await c.refusal(put("", huge))).code).toBe("NO_SPACE");
+    expect((await c.rejection(put("", huge))).code).toBe("NO_SPACE");
   });
 
   test("clears its alarm once a tenth of the quota is free, and accepts writes again", async () => {
@@ -157,7 +157,7 @@ describe("a member beyond its quota", () => {
     expect((await c.ask(disarm)).result.alarms).toEqual([]);
     await c.world.runFor(5_000);
     expect(await c.alarms()).toEqual([]);
-    expect((await c.refusal(put("k", "v".repeat(500)), name)).code).toBe("NO_SPACE");
+    expect((await c.rejection(put("k", "v".repeat(500)), name)).code).toBe("NO_SPACE");
     await c.world.runFor(200);
     expect(await c.alarms()).toEqual([`${name} nospace`]);
   });
@@ -187,21 +187,21 @@ describe("a member beyond its quota", () => {
     expect(ends.filter(({ status }) => status === "fulfilled").length).toBe(60);
     await c.world.runFor(100);
     expect(await c.alarms()).toEqual(["n1 nospace"]);
-    expect((await c.refusal(put("k", ""))).code).toBe("NO_SPACE");
+    expect((await c.rejection(put("k", ""))).code).toBe("NO_SPACE");
   });
 
   test("is full long before the quota when small keys take half of its memory, until they are compacted", async () => {
     const c = await members(1, { quotaBackendBytes: 0 }, { memoryBytes: 512 << 10 });
     const { id } = c.cluster.server("n1")!;
-    let refused: unknown;
-    for (let i = 0; i < 100 && refused === undefined; i++) {
+    let rejected: unknown;
+    for (let i = 0; i < 100 && rejected === undefined; i++) {
       const success = Array.from({ length: 100 }, (_, at) => put(`${i}/${at}`, ""));
       await c.ask({ kind: "txn", compare: [], success, failure: [] }).catch((error: unknown) => {
-        refused = error;
+        rejected = error;
       });
       await c.world.runFor(200);
     }
-    expect(refused).toMatchObject({ code: "NO_SPACE", outcome: "rejected" });
+    expect(rejected).toMatchObject({ code: "NO_SPACE", outcome: "rejected" });
     expect(await c.alarms()).toEqual(["n1 nospace"]);
     expect((await c.status()).dbSizeInUse).toBeLessThan(1 << 20);
     await c.free();
@@ -221,7 +221,7 @@ describe("a member beyond its quota", () => {
     c.cluster.kill(away, "power loss");
     await c.ask({ kind: "alarm", action: "activate", member: id, alarm: "nospace" });
     await c.world.runFor(5_000);
-    expect((await c.refusal(put("a"))).code).toBe("NO_SPACE");
+    expect((await c.rejection(put("a"))).code).toBe("NO_SPACE");
     await c.ask({ kind: "memberRemove", id });
     await c.ask(put("a"));
   });
@@ -247,7 +247,7 @@ describe("an alarm request", () => {
   test("for a corruption alarm is INVALID_REQUEST, and changes nothing", async () => {
     const c = await members(1);
     const { applied } = c.cluster.server("n1")!.status();
-    const error = await c.refusal({ kind: "alarm", action: "activate", alarm: "corrupt", member: memberId(1n) });
+    const error = await c.rejection({ kind: "alarm", action: "activate", alarm: "corrupt", member: memberId(1n) });
     expect(error).toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
     expect(c.cluster.server("n1")!.status().applied).toBe(applied);
   });
@@ -260,7 +260,7 @@ describe("health", () => {
     const source = serviceOf(clock, {
       alarms: () => [{ member, alarm: "nospace" }],
       leader: () => ({ term: 1, member }),
-      handle: async () => answer({ kind: "range", revision: revision(1), kvs: [], more: false, count: 0 }),
+      handle: async () => responseOf({ kind: "range", revision: revision(1), kvs: [], more: false, count: 0 }),
     });
     expect(await healthResponse("/health", source)).toMatchObject({
       status: 503,
@@ -294,7 +294,7 @@ describe("QuotaEnforcer", () => {
     const world = new SimulatedWorld({ seed: 1 });
     const member = new Member();
     const ends: (() => void)[] = [];
-    const keeper = new QuotaEnforcer({
+    const enforcer = new QuotaEnforcer({
       clock: world.clock,
       log: silent,
       quotaBackendBytes: 1_000,
@@ -306,16 +306,16 @@ describe("QuotaEnforcer", () => {
       },
     });
     const request = put("a");
-    for (let i = 0; i < 5; i++) expect(() => keeper.admit(request)).toThrow();
+    for (let i = 0; i < 5; i++) expect(() => enforcer.admit(request)).toThrow();
     expect(ends.length).toBe(1);
     ends[0]!();
     await world.runFor(1);
-    expect(() => keeper.admit(request)).toThrow();
+    expect(() => enforcer.admit(request)).toThrow();
     expect(ends.length).toBe(2);
-    keeper.stop();
+    enforcer.stop();
     ends[1]!();
     await world.runFor(1);
-    expect(() => keeper.admit(request)).toThrow();
+    expect(() => enforcer.admit(request)).toThrow();
     expect(ends.length).toBe(2);
   });
 });

@@ -4,10 +4,10 @@ import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { type MemoryCall, requestIn } from "../../support/memory-exchange.ts";
 import { testSeed } from "../../support/seed.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 async function cluster(seed: number) {
-  const { cluster, world } = await new Story(seed).ready();
+  const { cluster, world } = await new ScriptedCluster(seed).ready();
   /** With `headers`, the caller may send further messages on this call. */
   const open = (name: string, path: string, body: unknown, headers?: Record<string, string>): Promise<MemoryCall> =>
     world.settle(

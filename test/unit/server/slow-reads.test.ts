@@ -6,7 +6,7 @@ import type { CallOptions } from "../../../src/protocol/channel.ts";
 import type { PutRequest, Request } from "../../../src/protocol/requests.ts";
 import type { Response } from "../../../src/protocol/responses.ts";
 import type { SimulatedWorld } from "../../../src/testing/index.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const KEYS = 10_000;
 const PUTS_PER_TXN = 100;
@@ -19,7 +19,7 @@ async function member(): Promise<{
   readonly begin: (request: Request, call?: Partial<CallOptions>) => Promise<unknown>;
   readonly world: SimulatedWorld;
 }> {
-  const { cluster, world } = await new Story(1, { nodes: 1 }).ready();
+  const { cluster, world } = await new ScriptedCluster(1, { nodes: 1 }).ready();
   const handle = (request: Request, call: Partial<CallOptions> = {}): Promise<Response> =>
     cluster.server("n1")!.handle(request, { timeoutMs: 60_000, ...call });
   const ask = (request: Request, call?: Partial<CallOptions>): Promise<Response> => world.settle(handle(request, call));

@@ -84,17 +84,17 @@ class Rig {
 describe("SnapshotSessions", () => {
   test("produces parts on request, and closes the session with the last one", async () => {
     const rig = new Rig();
-    let answer = await rig.open();
-    expect(answer).toMatchObject({ revision: 41, isLast: false });
-    const { session } = answer;
+    let response = await rig.open();
+    expect(response).toMatchObject({ revision: 41, isLast: false });
+    const { session } = response;
     let parts = 1;
-    let bytesSent = answer.bytes.length;
-    for (; !answer.isLast; parts++) {
+    let bytesSent = response.bytes.length;
+    for (; !response.isLast; parts++) {
       // A slow reader: nothing is prepared beyond what it requested.
       expect(rig.chunks).toBeLessThanOrEqual(5 * parts);
       rig.pass(10_000);
-      answer = await rig.part(session, parts);
-      bytesSent += answer.bytes.length;
+      response = await rig.part(session, parts);
+      bytesSent += response.bytes.length;
     }
     expect(parts).toBeGreaterThan(5);
     expect(bytesSent).toBeGreaterThan(2_000_000);
@@ -106,8 +106,8 @@ describe("SnapshotSessions", () => {
   test("a snapshot of a member without a leader does not count as a backup: others may have newer writes", async () => {
     const rig = new Rig();
     const backup = async (): Promise<number> => {
-      let answer = await rig.open();
-      for (let part = 1; !answer.isLast; part++) answer = await rig.part(answer.session, part);
+      let response = await rig.open();
+      for (let part = 1; !response.isLast; part++) response = await rig.part(response.session, part);
       return rig.sessions.lastBackupAt;
     };
     rig.soft.leader = undefined;

@@ -26,12 +26,12 @@ import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { seededRandom } from "../../support/random.ts";
 import { testSeed } from "../../support/seed.ts";
-import { REQUESTS, Stranger } from "../../support/stranger.ts";
+import { REQUESTS, UntrustedClient } from "../../support/stranger.ts";
 
 const key = encodeUtf8("secret");
 const name = "root";
 /** Canaries: none of these may ever leave the member. The unauthenticated requests do not contain them. */
-const PLANTED = { key: "planted-key", value: "planted-value", user: "planted-user", role: "planted-role" };
+const CANARIES = { key: "planted-key", value: "planted-value", user: "planted-user", role: "planted-role" };
 /** The random keys that the member has generated. One of them signs tokens. */
 const drawn: Uint8Array[] = [];
 
@@ -58,13 +58,13 @@ beforeAll(async () => {
   );
   const ask = (request: Request): Promise<unknown> => server.handle(request, { timeoutMs: 5_000 });
   await ask({ kind: "put", key, value: encodeUtf8("a value that nobody may see") });
-  await ask({ kind: "put", key: encodeUtf8(PLANTED.key), value: encodeUtf8(PLANTED.value) });
+  await ask({ kind: "put", key: encodeUtf8(CANARIES.key), value: encodeUtf8(CANARIES.value) });
   const users: readonly AuthRequest[] = [
     { kind: "userAdd", name, password: "right" },
     { kind: "userGrantRole", name, role: "root" },
-    { kind: "userAdd", name: PLANTED.user, password: "right" },
-    { kind: "roleAdd", name: PLANTED.role },
-    { kind: "userGrantRole", name: PLANTED.user, role: PLANTED.role },
+    { kind: "userAdd", name: CANARIES.user, password: "right" },
+    { kind: "roleAdd", name: CANARIES.role },
+    { kind: "userGrantRole", name: CANARIES.user, role: CANARIES.role },
     { kind: "userAdd", name: "powerless", password: "right" },
     { kind: "authEnable" },
   ];
@@ -99,15 +99,15 @@ const ways: Readonly<Record<string, (request: Request) => Promise<unknown>>> = {
 for (const [way, ask] of Object.entries(ways)) {
   test(`every kind of request is rejected ${way}, and adds no log entry`, async () => {
     const before = server.status().applied;
-    const answered: string[] = [];
+    const accepted: string[] = [];
     for (const request of REQUESTS) {
       const code = await ask(request).then(
         () => "OK",
         ({ code }: { readonly code: string }) => code,
       );
-      if (code !== "UNAUTHENTICATED") answered.push(`${request.kind}: ${code}`);
+      if (code !== "UNAUTHENTICATED") accepted.push(`${request.kind}: ${code}`);
     }
-    expect(answered).toEqual(["authStatus: OK"]);
+    expect(accepted).toEqual(["authStatus: OK"]);
     expect(server.status().applied).toEqual(before);
   });
 }
@@ -127,9 +127,9 @@ test("a watch is rejected, also from a past revision", async () => {
 test("probe endpoints need no authentication, and expose no key, value or name", async () => {
   const base = httpUrl(server.clientUrl!);
   for (const page of ["/health", "/readyz", "/livez", "/version", "/metrics"]) {
-    const answer = await fetch(base + page);
-    expect(answer.status, page).toBe(200);
-    expect(await answer.text()).not.toMatch(/secret|nobody may see|root/);
+    const response = await fetch(base + page);
+    expect(response.status, page).toBe(200);
+    expect(await response.text()).not.toMatch(/secret|nobody may see|root/);
   }
 });
 
@@ -158,21 +158,26 @@ function formsOf(secret: Uint8Array): readonly Buffer[] {
 }
 
 /** The secrets that leak to a caller with this token, each with the request that leaked it. */
-async function toldTo(token: string | undefined, chosen?: (kind: string | undefined) => boolean): Promise<string[]> {
-  const secrets: [string, Uint8Array][] = Object.entries(PLANTED).map(([what, text]) => [what, encodeUtf8(text)]);
+async function leakedTo(token: string | undefined, chosen?: (kind: string | undefined) => boolean): Promise<string[]> {
+  const secrets: [string, Uint8Array][] = Object.entries(CANARIES).map(([what, text]) => [what, encodeUtf8(text)]);
   // Every password hash starts like this.
   secrets.push(["hash", encodeUtf8("$2b$10$")], ...drawn.map((one): [string, Uint8Array] => ["signing key", one]));
   const forms = secrets.flatMap(([what, secret]) => formsOf(secret).map((form) => [what, form] as const));
-  const told = new Set<string>();
+  const leaked = new Set<string>();
   const heard = (bytes: Uint8Array, asked: string): void => {
     const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-    for (const [what, form] of forms) if (all.includes(form)) told.add(`${asked}: ${what}`);
+    for (const [what, form] of forms) if (all.includes(form)) leaked.add(`${asked}: ${what}`);
   };
-  using stranger = new Stranger({ url: server.clientUrl!, random: seededRandom(testSeed()), token, heard });
+  using stranger = new UntrustedClient({
+    url: server.clientUrl!,
+    random: seededRandom(testSeed()),
+    token,
+    onReceived: heard,
+  });
   const end = performance.now() + SECONDS * 1_000;
   do await stranger.round(MALFORMED, chosen);
   while (performance.now() < end);
-  return [...told];
+  return [...leaked];
 }
 
 async function tokenOf(name: string): Promise<string> {
@@ -183,10 +188,10 @@ async function tokenOf(name: string): Promise<string> {
 test(
   "a caller with read permission sees the secrets over every transport, so a leak would be detected",
   async () => {
-    const told = await toldTo(await tokenOf("root"), (kind) => kind === "range" || kind === "userList");
+    const leaked = await leakedTo(await tokenOf("root"), (kind) => kind === "range" || kind === "userList");
     const ways = ["over a WebSocket", "/etcdserverpb.KV/Range", "/v3/kv/range"];
-    expect(told).toEqual(expect.arrayContaining(ways.flatMap((way) => [`${way}: key`, `${way}: value`])));
-    expect(told).toContain("/v3/auth/user/list: user");
+    expect(leaked).toEqual(expect.arrayContaining(ways.flatMap((way) => [`${way}: key`, `${way}: value`])));
+    expect(leaked).toContain("/v3/auth/user/list: user");
   },
   600_000 + SECONDS * 1_000,
 );
@@ -198,7 +203,7 @@ test.each([
   "a caller %s learns nothing, and adds no log entry",
   async (_, token) => {
     const before = server.status().applied;
-    expect(await toldTo(token)).toEqual([]);
+    expect(await leakedTo(token)).toEqual([]);
     expect(server.status().applied).toBe(before);
   },
   600_000 + SECONDS * 1_000,
@@ -212,7 +217,7 @@ test(
     /** Any user may grant a lease, for example, and that adds a log entry. */
     const isOpen = (kind: string | undefined): boolean =>
       kind !== undefined && (requirementOf(kind) === "login" || /^lease/.test(kind));
-    expect(await toldTo(token, (kind) => !isOpen(kind))).toEqual([]);
+    expect(await leakedTo(token, (kind) => !isOpen(kind))).toEqual([]);
     expect(server.status().applied).toBe(before);
     const state = async (): Promise<unknown> => {
       const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) } as const;
@@ -221,7 +226,7 @@ test(
       return answers.map(({ result }) => result);
     };
     const kept = await state();
-    expect(await toldTo(token, isOpen)).toEqual([]);
+    expect(await leakedTo(token, isOpen)).toEqual([]);
     expect(await state()).toEqual(kept);
   },
   600_000 + SECONDS * 1_000,

@@ -8,13 +8,13 @@ import type { ClusterOptions } from "../../../src/testing/index.ts";
 import { outcome } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, del, put, txn } from "../../support/state.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const all: RangeRequest = { kind: "range", key: bytes("k"), rangeEnd: bytes("l") };
 const puts = (count: number, more = {}) => Array.from({ length: count }, (_, i) => put(`k${i}`, "", more));
 
 async function members(options: Partial<ClusterOptions>) {
-  const story = await new Story(testSeed(), options).ready();
+  const story = await new ScriptedCluster(testSeed(), options).ready();
   const send = (name: string, request: Request): Promise<string> =>
     outcome(story.cluster.server(name)!.handle(request, { timeoutMs: 60_000 }));
   return { story, send, ask: (name: string, request: Request) => story.settle(send(name, request)) };

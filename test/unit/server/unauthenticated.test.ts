@@ -27,11 +27,11 @@ import { outcome } from "../../support/failure.ts";
 import { requestIn } from "../../support/memory-exchange.ts";
 import { openNode } from "../../support/node.ts";
 import { testSeed } from "../../support/seed.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 import { enableUsers, PASSWORD } from "../../support/users.ts";
 
 async function withUsers(nodes: number) {
-  const story = await new Story(testSeed(), { nodes }).ready();
+  const story = await new ScriptedCluster(testSeed(), { nodes }).ready();
   await story.settle(enableUsers(await story.settle(story.cluster.client("root"))));
   await story.world.runFor(1_000);
   const server = story.cluster.server("n1")!;
@@ -139,7 +139,7 @@ test("an address without a free password check is rejected whatever its password
 });
 
 test("requests for /metrics that come close together share one response", async () => {
-  const story = await new Story(testSeed(), { nodes: 1 }).ready();
+  const story = await new ScriptedCluster(testSeed(), { nodes: 1 }).ready();
   const server = story.cluster.server("n1")!;
   const pages = vi.spyOn(server, "metricsText");
   const scrape = async (): Promise<number> => {
@@ -184,15 +184,15 @@ test("at most four TLS handshakes begin in one iteration of the event loop, and 
 
   const opened = vi.spyOn(TlsAcceptor.prototype, "open");
   onTestFinished(() => opened.mockRestore());
-  const perTurn: number[] = [];
+  const perIteration: number[] = [];
   let turn = setImmediate(function count() {
-    perTurn.push(opened.mock.calls.length);
+    perIteration.push(opened.mock.calls.length);
     opened.mockClear();
     turn = setImmediate(count);
   });
   onTestFinished(() => clearImmediate(turn));
   await Promise.all(sockets.map(handshake));
-  const begun = [...perTurn, opened.mock.calls.length];
+  const begun = [...perIteration, opened.mock.calls.length];
   expect(begun.reduce((sum, count) => sum + count, 0)).toBe(9);
   expect(Math.max(...begun)).toBeLessThanOrEqual(4);
 });
@@ -252,10 +252,10 @@ test("an unauthenticated frame has at most 8 tokens", async () => {
 });
 
 test("an unauthenticated request does not keep its frame in memory", async () => {
-  const answer = vi.spyOn(Dispatcher.prototype, "dispatch");
-  onTestFinished(() => answer.mockRestore());
+  const dispatchSpy = vi.spyOn(Dispatcher.prototype, "dispatch");
+  onTestFinished(() => dispatchSpy.mockRestore());
   await errorsOfFrame([PUT, { kind: "authenticate", name: "root", password: "wrong" }]);
-  const [, { encoded }] = answer.mock.calls.findLast(([{ kind }]) => kind === "authenticate")!;
+  const [, { encoded }] = dispatchSpy.mock.calls.findLast(([{ kind }]) => kind === "authenticate")!;
   expect(encoded!.buffer.byteLength).toBeLessThan(100);
 });
 

@@ -9,7 +9,7 @@ import type { Response } from "../../../src/protocol/responses.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import type { Server } from "../../../src/server/server.ts";
 import type { SimulatedWorld } from "../../../src/testing/index.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const put = (key: string, bytes: number): PutRequest => ({
   kind: "put",
@@ -27,7 +27,7 @@ class Rig {
   }
 
   static async open(options: Partial<ServerOptions>): Promise<Rig> {
-    const { cluster, world } = await new Story(1, { nodes: 1, server: options }, { syncMs: [2, 5] }).ready();
+    const { cluster, world } = await new ScriptedCluster(1, { nodes: 1, server: options }, { syncMs: [2, 5] }).ready();
     return new Rig(world, cluster.server("n1")!);
   }
 
@@ -48,12 +48,12 @@ class Rig {
 
   /** Runs all requests. Returns the peak of unflushed bytes meanwhile. */
   async mostUnflushed(requests: readonly Request[]): Promise<number> {
-    let answered = 0;
-    for (const request of requests) void this.handle(request).then(() => answered++);
+    let responded = 0;
+    for (const request of requests) void this.handle(request).then(() => responded++);
     let most = 0;
     const look = (): boolean => {
       most = Math.max(most, this.server.metricSources().counts.stateUnflushedBytes);
-      return answered === requests.length;
+      return responded === requests.length;
     };
     expect(await this.world.until(look, 600_000)).toBe(true);
     return most;
@@ -118,7 +118,7 @@ describe("writes that come faster than they are flushed", () => {
   ])("do not starve %s", async (_what, request) => {
     const rig = await Rig.open({ flushBytes: 16 << 10 });
     const { world, server } = rig;
-    let [going, done, answered] = [true, 0, false];
+    let [going, done, responded] = [true, 0, false];
     const load = async (key: string): Promise<void> => {
       for (; going; done++) await rig.handle(put(key, 1_000));
     };
@@ -126,10 +126,10 @@ describe("writes that come faster than they are flushed", () => {
     expect(await world.until(() => done > 2_000, 60_000)).toBe(true);
     const before = done;
     void rig.handle(request(server.metricSources().replica.machine.revision)).then(() => {
-      answered = true;
+      responded = true;
     });
-    expect(await world.until(() => answered || done - before > 20_000, 60_000)).toBe(true);
-    expect(answered).toBe(true);
+    expect(await world.until(() => responded || done - before > 20_000, 60_000)).toBe(true);
+    expect(responded).toBe(true);
     going = false;
     await world.settle(Promise.all(loads));
   });

@@ -56,8 +56,8 @@ describe("the stats of a cluster", () => {
 test("a network disk of unlimited size does not break a member's stats", async () => {
   const cluster = new Cluster();
   await cluster.open({ process: { diskBytes: 2 ** 63, diskFreeBytes: 2 ** 63 } });
-  const answering = cluster.servers.get("n1")!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
-  const { result } = await cluster.world.settle(answering);
+  const pending = cluster.servers.get("n1")!.handle({ kind: "stats" }, { timeoutMs: 5_000 });
+  const { result } = await cluster.world.settle(pending);
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
   const members = decodeMemberStats(result as StatsResult);
   expect(members.map(({ error }) => error)).toEqual([undefined, undefined, undefined]);

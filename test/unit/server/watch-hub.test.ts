@@ -11,7 +11,7 @@ import {
 } from "../../../src/server/watch/hub.ts";
 import type { WatchSource, WireEvent } from "../../../src/server/watch/reader.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
-import { MemorySource, type Told, type Write } from "../../support/memory-source.ts";
+import { type ExpectedEvent, MemorySource, type Write } from "../../support/memory-source.ts";
 import { seededRandom } from "../../support/random.ts";
 import { testSeed } from "../../support/seed.ts";
 
@@ -41,8 +41,13 @@ const DULL = { created: false, canceled: false, compactRevision: 0, cancelReason
 function brief(message: WatchMessage): object {
   const { watchId, revision, events } = message;
   const said = Object.entries(DULL).filter(([name, dull]) => message[name as keyof typeof DULL] !== dull);
-  const told = said.map(([name]) => [name, message[name as keyof typeof DULL]]);
-  return { watchId, revision, ...Object.fromEntries(told), ...(events.length > 0 ? { events: events.map(show) } : {}) };
+  const delivered = said.map(([name]) => [name, message[name as keyof typeof DULL]]);
+  return {
+    watchId,
+    revision,
+    ...Object.fromEntries(delivered),
+    ...(events.length > 0 ? { events: events.map(show) } : {}),
+  };
 }
 
 function show({ type, kv, prevKv }: WireEvent): string {
@@ -302,13 +307,13 @@ describe("many watchers of one key", () => {
     for (let i = 0; i < count; i++) write({ put: "k", value });
     for (let i = 0; i < 400; i++) watch("k", { startRevision: 2 });
     sink.messages = [];
-    let told = 0;
-    while (told < 400) {
+    let delivered = 0;
+    while (delivered < 400) {
       expect(clock.runNext()).toBe(true);
       const events = sink.messages.flatMap((message) => message.events);
       expect(events.length).toBeLessThan(12_000);
       expect(events.reduce((sum, { kv }) => sum + kv.value.length, 0)).toBeLessThan(50 << 20);
-      told += sink.messages.length;
+      delivered += sink.messages.length;
       sink.messages = [];
     }
   });
@@ -327,12 +332,12 @@ describe("watchers that resume from an old revision", () => {
     for (let i = 0; i < 300; i++) {
       at.watch(`idle/${i}`, { startRevision: 2, ...(end === undefined ? {} : { end: `idle/${i}${end}` }) });
     }
-    let turns = 0;
-    while (at.clock.runNext()) turns += 1;
+    let iterations = 0;
+    while (at.clock.runNext()) iterations += 1;
     // Reading revision by revision would take 900 iterations (`LIVE_STEPS`).
-    expect(turns).toBeLessThan(20);
+    expect(iterations).toBeLessThan(20);
     expect(at.failures).toEqual([]);
-    expect(at.sink.take().filter((told) => "events" in told)).toEqual([
+    expect(at.sink.take().filter((delivered) => "events" in delivered)).toEqual([
       { watchId: 7, revision: 3_002, events: ["3002 put idle/7=1"] },
     ]);
   });
@@ -531,11 +536,11 @@ describe("old revisions", () => {
     const source = restarted((past) => {
       for (let i = 0; i < 1_100; i++) past.write({ put: `k/${i}` });
     });
-    const damaged = {
+    const corrupt = {
       store: source.store,
       find: (main: number, sub: number) => (main === 9 ? undefined : source.find(main, sub)),
     };
-    const { messages, failures, hub } = readAll(damaged, {
+    const { messages, failures, hub } = readAll(corrupt, {
       key: encodeUtf8("k/"),
       rangeEnd: encodeUtf8("k0"),
       startRevision: 5,
@@ -744,7 +749,7 @@ describe("a very large revision", () => {
     sink.onSend = () => {
       sink.writable = false;
     };
-    const told: string[] = [];
+    const delivered: string[] = [];
     const parts: [fragment: boolean, events: number, revision: number][] = [];
     for (let turn = 0; turn < 10; turn++) {
       sink.writable = true;
@@ -753,7 +758,7 @@ describe("a very large revision", () => {
       expect(sink.messages.length).toBeLessThanOrEqual(1);
       for (const { fragment, events, revision } of sink.messages) {
         parts.push([fragment, events.length, revision]);
-        told.push(...events.map(({ kv }) => decodeUtf8(kv.key)));
+        delivered.push(...events.map(({ kv }) => decodeUtf8(kv.key)));
       }
       sink.messages = [];
       if (turn === 0 && compactAt > 0) {
@@ -761,7 +766,7 @@ describe("a very large revision", () => {
         source.dropSome(10_000);
       }
     }
-    expect(told).toEqual(many.map(({ put }) => put).filter((key) => key.startsWith(prefix)));
+    expect(delivered).toEqual(many.map(({ put }) => put).filter((key) => key.startsWith(prefix)));
     const stamp = historyBytes === ENOUGH ? 2 : 3;
     const sizes = prefix !== "" ? [100] : compactAt > 0 ? [1_024, 1_976] : [1_024, 1_024, 952];
     expect(parts).toEqual(sizes.map((size, i) => [i < sizes.length - 1, size, stamp]));
@@ -908,9 +913,9 @@ describe("progress", () => {
     stream.resume();
     advance(0);
     advance(3_000);
-    const told = sink.take();
-    expect(told[0]).toEqual({ watchId: 0, revision: 2, events: ["2 put k="] });
-    expect(told[1]).toEqual({ watchId: 0, revision: 2 });
+    const delivered = sink.take();
+    expect(delivered[0]).toEqual({ watchId: 0, revision: 2, events: ["2 put k="] });
+    expect(delivered[1]).toEqual({ watchId: 0, revision: 2 });
   });
 
   test("is sent to thousands of idle watchers before a compaction overtakes them, and no more often", () => {
@@ -927,9 +932,9 @@ describe("progress", () => {
     settle();
     sink.take();
     // Clients know revision 1, and the store is at 101. The next compaction may go past 1.
-    const told = compact(1);
-    expect(told).toHaveLength(10_000);
-    expect(told[0]).toEqual({ watchId: 0, revision: 101 });
+    const delivered = compact(1);
+    expect(delivered).toHaveLength(10_000);
+    expect(delivered[0]).toEqual({ watchId: 0, revision: 101 });
     // Their revision is still in the newer half of the history.
     for (let i = 0; i < 50; i++) write({ put: "busy" });
     expect(compact(40)).toEqual([]);
@@ -1114,11 +1119,11 @@ describe("a snapshot that replaces the state (B51)", () => {
   });
 });
 
-function showTold({ revision, type, key, value, previous }: Told): string {
+function showTold({ revision, type, key, value, previous }: ExpectedEvent): string {
   return `${revision} ${type === "put" ? `put ${key}=${value}` : `delete ${key}`}${previous === undefined ? "" : ` was ${previous}`}`;
 }
 
-const withoutPrevious = (told: string): string => told.replace(/ was .*/, "");
+const withoutPrevious = (delivered: string): string => delivered.replace(/ was .*/, "");
 
 // --- everything combined, at random ---
 
@@ -1132,7 +1137,7 @@ interface Watched {
   readonly start: number;
   /** The watcher resumes from a compacted revision. */
   readonly isLate: boolean;
-  readonly told: string[];
+  readonly delivered: string[];
   lastRevision: number;
   /** The watcher is in the middle of a fragmented response. */
   isPartial: boolean;
@@ -1182,7 +1187,7 @@ describe("watches", () => {
           const { modRevision } = event.kv;
           expect(modRevision).toBeGreaterThanOrEqual(Math.max(one.lastRevision, one.start));
           expect(modRevision).toBeLessThanOrEqual(revision);
-          one.told.push(withoutPrevious(show(event)));
+          one.delivered.push(withoutPrevious(show(event)));
         }
         // A fragmented response continues, or the watcher is cancelled.
         if (one.isPartial) expect(events.length > 0 || message.canceled || !message.fragment).toBe(true);
@@ -1201,7 +1206,7 @@ describe("watches", () => {
         } else if (!message.created) {
           // Bookmarkable: all events up to this revision have been delivered, and none at or below it will follow.
           total.progress! += 1;
-          expect(one.told).toEqual(wanted(one).filter((line) => Number(line.split(" ")[0]) <= revision));
+          expect(one.delivered).toEqual(wanted(one).filter((line) => Number(line.split(" ")[0]) <= revision));
           one.lastRevision = revision + 1;
         }
       }
@@ -1247,7 +1252,7 @@ describe("watches", () => {
         noDelete,
         start,
         isLate: resumed && start < compactRevision,
-        told: [],
+        delivered: [],
         lastRevision: 0,
         isPartial: false,
         ended: "no",
@@ -1317,7 +1322,7 @@ describe("watches", () => {
       const all = wanted(one);
       const complete = one.ended === "no" && !one.stream.closed;
       if (complete && one.isLate) total.passedOver! += 1;
-      expect(one.told, `watcher ${one.id}`).toEqual(complete ? all : all.slice(0, one.told.length));
+      expect(one.delivered, `watcher ${one.id}`).toEqual(complete ? all : all.slice(0, one.delivered.length));
     }
     hub.stop();
     if (source.store.compactRevision < source.store.revision) source.store.compact(source.store.revision);

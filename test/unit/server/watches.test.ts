@@ -7,12 +7,12 @@ import type { Request } from "../../../src/protocol/requests.ts";
 import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { testSeed } from "../../support/seed.ts";
-import { Story } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/story.ts";
 
 const ELECTION_MS = 1_000;
 
 async function members(nodes: number, server: Partial<ServerOptions> = {}) {
-  const story = await new Story(testSeed(), { nodes, server }).ready();
+  const story = await new ScriptedCluster(testSeed(), { nodes, server }).ready();
   const { cluster, world } = story;
   expect(await world.until(() => cluster.converged, 30_000)).toBe(true);
   await world.runFor(100);
@@ -214,22 +214,22 @@ describe("after a snapshot replaces the state (B51)", () => {
     ).toBe(true);
     await at.put("b", "last");
     await at.world.runFor(500);
-    const told = (id: number): number[] =>
+    const delivered = (id: number): number[] =>
       heard.news
         .filter(({ watchId }) => watchId === id)
         .flatMap(({ events }) => events.map(({ kv }) => kv.modRevision));
-    return { heard, told };
+    return { heard, told: delivered };
   }
   const from = (first: number, last: number): number[] => Array.from({ length: last - first + 1 }, (_, i) => first + i);
 
   test("each watcher resumes at its position", async () => {
-    const { told } = await leftBehind(undefined);
-    expect([told(0), told(1), told(2)]).toEqual([from(3, 32), from(20, 32), [33]]);
+    const { told: delivered } = await leftBehind(undefined);
+    expect([delivered(0), delivered(1), delivered(2)]).toEqual([from(3, 32), from(20, 32), [33]]);
   });
 
   test("a watcher is canceled if its missed revisions are compacted", async () => {
-    const { heard, told } = await leftBehind(10);
-    expect([told(0), told(1)]).toEqual([[], from(20, 32)]);
+    const { heard, told: delivered } = await leftBehind(10);
+    expect([delivered(0), delivered(1)]).toEqual([[], from(20, 32)]);
     expect(heard.news.filter(({ watchId }) => watchId === 0)).toMatchObject([{ canceled: true, compactRevision: 10 }]);
   });
 });

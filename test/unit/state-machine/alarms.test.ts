@@ -19,7 +19,7 @@ const add = (id: number): Command => ({
   isLearner: false,
 });
 
-function answered(member: Member, command: Command): unknown {
+function resultOf(member: Member, command: Command): unknown {
   const { outcome } = member.apply(command);
   return outcome.ok ? outcome.result : outcome.error.code;
 }
@@ -28,43 +28,43 @@ describe("alarms", () => {
   test("are raised once, listed by member, and cleared if active", () => {
     const member = new Member();
     const raised = { kind: "alarm", alarms: [{ member: 9n, alarm: "nospace" }] };
-    expect(answered(member, alarm("activate", 9))).toEqual(raised);
+    expect(resultOf(member, alarm("activate", 9))).toEqual(raised);
     const records = member.state.records.size;
     // On a second activation, etcd returns the active alarm.
-    expect(answered(member, alarm("activate", 9))).toEqual(raised);
+    expect(resultOf(member, alarm("activate", 9))).toEqual(raised);
     expect(member.state.records.size).toBe(records);
-    expect(answered(member, alarm("activate", 2))).toMatchObject({ alarms: [{ member: 2n }] });
-    expect(answered(member, alarm("activate", 2, "corrupt"))).toMatchObject({ alarms: [{ alarm: "corrupt" }] });
+    expect(resultOf(member, alarm("activate", 2))).toMatchObject({ alarms: [{ member: 2n }] });
+    expect(resultOf(member, alarm("activate", 2, "corrupt"))).toMatchObject({ alarms: [{ alarm: "corrupt" }] });
     expect(member.machine.alarms.list).toEqual([
       { member: 2n, alarm: "nospace" },
       { member: 2n, alarm: "corrupt" },
       { member: 9n, alarm: "nospace" },
     ]);
-    expect(answered(member, alarm("deactivate", 9, "corrupt"))).toEqual({ kind: "alarm", alarms: [] });
-    expect(answered(member, alarm("deactivate", 3))).toEqual({ kind: "alarm", alarms: [] });
-    expect(answered(member, alarm("deactivate", 9))).toEqual(raised);
+    expect(resultOf(member, alarm("deactivate", 9, "corrupt"))).toEqual({ kind: "alarm", alarms: [] });
+    expect(resultOf(member, alarm("deactivate", 3))).toEqual({ kind: "alarm", alarms: [] });
+    expect(resultOf(member, alarm("deactivate", 9))).toEqual(raised);
     expect(member.machine.alarms.list.map(({ member: id }) => id)).toEqual([2n, 2n]);
   });
 
   test("survive a restart, and still reject writes", () => {
     const member = new Member();
-    answered(member, alarm("activate", 9));
+    resultOf(member, alarm("activate", 9));
     const { stateHash } = member.machine;
     member.reload();
     expect(member.machine.stateHash).toBe(stateHash);
     expect(member.machine.alarms.isActive(memberId(9), "nospace")).toBe(true);
-    expect(answered(member, put("a"))).toBe("NO_SPACE");
-    answered(member, alarm("deactivate", 9));
+    expect(resultOf(member, put("a"))).toBe("NO_SPACE");
+    resultOf(member, alarm("deactivate", 9));
     member.reload();
     expect(member.machine.alarms.list).toEqual([]);
-    expect(answered(member, put("a"))).toMatchObject({ kind: "put", revision: 2 });
+    expect(resultOf(member, put("a"))).toMatchObject({ kind: "put", revision: 2 });
   });
 
   test("a nospace alarm rejects only the requests that add data, without any effect", () => {
     const member = new Member();
-    answered(member, put("a", "1"));
-    answered(member, { kind: "leaseGrant", id: leaseId(7), ttl: 60 });
-    answered(member, alarm("activate", 9));
+    resultOf(member, put("a", "1"));
+    resultOf(member, { kind: "leaseGrant", id: leaseId(7), ttl: 60 });
+    resultOf(member, alarm("activate", 9));
     const refused: Command[] = [
       put("a", "2"),
       // The alarm is checked before the request's other errors.
@@ -74,7 +74,7 @@ describe("alarms", () => {
       txn([txn([{ kind: "range", key: bytes("a") }, put("b")])]),
       { kind: "leaseGrant", id: leaseId(8), ttl: 60 },
     ];
-    for (const command of refused) expect(answered(member, command)).toBe("NO_SPACE");
+    for (const command of refused) expect(resultOf(member, command)).toBe("NO_SPACE");
     expect(member.machine.revision).toBe(2);
     expect(member.machine.lessor.list()).toEqual([7n]);
     const allowed: Command[] = [
@@ -84,24 +84,24 @@ describe("alarms", () => {
       { kind: "leaseRevoke", id: leaseId(7) },
       add(9),
     ];
-    for (const command of allowed) expect(answered(member, command)).toHaveProperty("kind");
+    for (const command of allowed) expect(resultOf(member, command)).toHaveProperty("kind");
     // A "corrupt" alarm alone blocks nothing here.
-    answered(member, alarm("deactivate", 9));
-    answered(member, alarm("activate", 9, "corrupt"));
-    expect(answered(member, put("a", "3"))).toMatchObject({ kind: "put" });
+    resultOf(member, alarm("deactivate", 9));
+    resultOf(member, alarm("activate", 9, "corrupt"));
+    expect(resultOf(member, put("a", "3"))).toMatchObject({ kind: "put" });
   });
 
   test("are removed with their member", () => {
     const member = new Member();
-    answered(member, add(9));
-    answered(member, alarm("activate", 9));
-    answered(member, alarm("activate", 2));
-    expect(answered(member, { kind: "memberRemove", id: memberId(9) })).toMatchObject({ kind: "members" });
+    resultOf(member, add(9));
+    resultOf(member, alarm("activate", 9));
+    resultOf(member, alarm("activate", 2));
+    expect(resultOf(member, { kind: "memberRemove", id: memberId(9) })).toMatchObject({ kind: "members" });
     expect(member.machine.alarms.list).toEqual([{ member: 2n, alarm: "nospace" }]);
-    answered(member, alarm("deactivate", 2));
+    resultOf(member, alarm("deactivate", 2));
     // The member had proposed this before it knew of its removal.
-    expect(answered(member, alarm("activate", 9))).toEqual({ kind: "alarm", alarms: [] });
-    expect(answered(member, put("a"))).toMatchObject({ kind: "put" });
+    expect(resultOf(member, alarm("activate", 9))).toEqual({ kind: "alarm", alarms: [] });
+    expect(resultOf(member, put("a"))).toMatchObject({ kind: "put" });
   });
 
   test("change the state hash, by their identity and whether they are active", () => {

@@ -35,13 +35,13 @@ const swap = (key: string, value: string): TxnRequest => ({
   success: [put(key, value, { prevKv: true })],
   failure: [],
 });
-const told = ({ outcome }: Applied): object =>
+const responses = ({ outcome }: Applied): object =>
   outcome.ok
     ? show(outcome.result)
     : { code: outcome.error.code, outcome: outcome.error.outcome, details: outcome.error.details };
 
 /** The metrics that derive from the state. The others count from the start of the process. */
-function figures({ machine }: Member): object {
+function stateMetrics({ machine }: Member): object {
   const { clients, operations, resultBytes } = machine.metrics.clientSessions;
   return { clients, operations, resultBytes };
 }
@@ -52,24 +52,24 @@ class Pair {
   readonly second = new Member();
 
   apply(command: Command, operation: OperationId = PLAIN): object {
-    const answered = told(this.first.apply(command, 1_000, undefined, true, operation));
+    const result = responses(this.first.apply(command, 1_000, undefined, true, operation));
     this.second.apply(command, 7, undefined, false, operation);
     expect(this.second.machine.stateHash).toBe(this.first.machine.stateHash);
-    expect(figures(this.second)).toEqual(figures(this.first));
-    return answered;
+    expect(stateMetrics(this.second)).toEqual(stateMetrics(this.first));
+    return result;
   }
 
   /** Registers a client and returns its id. */
   register(): number {
-    const answered = this.apply({ kind: "clientRegister" });
-    expect(answered).toEqual({ kind: "register", clientId: this.first.machine.applied.index });
+    const result = this.apply({ kind: "clientRegister" });
+    expect(result).toEqual({ kind: "register", clientId: this.first.machine.applied.index });
     return this.first.machine.applied.index;
   }
 
   /** Restarts the second member, and checks that its sessions are unchanged. */
   restart(): void {
     this.second.reload();
-    expect(figures(this.second)).toEqual(figures(this.first));
+    expect(stateMetrics(this.second)).toEqual(stateMetrics(this.first));
     expect(this.second.machine.stateHash).toBe(this.first.machine.stateHash);
   }
 
@@ -197,7 +197,7 @@ describe("a write of a registered client", () => {
     expect(() => member.machine.save()).toThrow("machine-order");
     const other = new Member(before, applied.index);
     expect(other.machine.stateHash).toBe(stateHash);
-    expect(told(other.apply(command, 1_000, undefined, true, of(1, 1)))).toMatchObject({ deleted: 20 });
+    expect(responses(other.apply(command, 1_000, undefined, true, of(1, 1)))).toMatchObject({ deleted: 20 });
   });
 
   test("returns a response that its caller may modify without affecting retries", () => {
@@ -205,13 +205,13 @@ describe("a write of a registered client", () => {
     member.apply({ kind: "clientRegister" });
     member.apply(put("a", "1"));
     const applied = member.apply(swap("a", "2"), 1_000, undefined, true, of(1, 1));
-    const first = told(applied);
+    const first = responses(applied);
     if (applied.outcome.ok && applied.outcome.result.kind === "txn") {
       const [result] = applied.outcome.result.results;
       if (result?.kind === "put") result.prevKv?.value.fill(0);
     }
-    expect(told(applied)).not.toEqual(first);
-    expect(told(member.apply(swap("a", "2"), 1_000, undefined, true, of(1, 1)))).toEqual(first);
+    expect(responses(applied)).not.toEqual(first);
+    expect(responses(member.apply(swap("a", "2"), 1_000, undefined, true, of(1, 1)))).toEqual(first);
   });
 });
 
@@ -227,17 +227,17 @@ describe("a result that is too large to cache", () => {
     // The overhead besides the value. A large value needs at most two more bytes for its length.
     const overhead = lengthOf(pair) - 1_000;
     const longest = RESULT_BYTES_MAX - overhead;
-    const told: unknown[] = [];
+    const responses: unknown[] = [];
     for (const length of [longest, longest + 1]) {
       pair.apply(put("a", "x".repeat(length)));
-      const operation = of(client, 2 + told.length, 2 + told.length);
+      const operation = of(client, 2 + responses.length, 2 + responses.length);
       expect(pair.apply(put("a", "", { prevKv: true }), operation)).toMatchObject({
         prevKv: { value: "x".repeat(length) },
       });
-      told.push(pair.apply(put("b"), operation));
-      if (told.length === 1) expect(lengthOf(pair)).toBe(RESULT_BYTES_MAX);
+      responses.push(pair.apply(put("b"), operation));
+      if (responses.length === 1) expect(lengthOf(pair)).toBe(RESULT_BYTES_MAX);
     }
-    expect(told).toEqual([expect.objectContaining({ kind: "put" }), notKept(pair.revision())]);
+    expect(responses).toEqual([expect.objectContaining({ kind: "put" }), notKept(pair.revision())]);
   });
 
   test("with many small parts, a few large ones, or more than a member builds without a waiting caller", () => {
@@ -337,7 +337,7 @@ describe("expiry", () => {
 
 const SMALL: ClientSessionLimits = { resultBytes: 400, clients: 3, operations: 9 };
 
-type Answer =
+type ModelResult =
   | { readonly kind: "put" }
   | { readonly kind: "refused" }
   | { readonly kind: "result"; readonly size: number };
@@ -349,7 +349,7 @@ type Move =
       /** `ahead` is relative to the client's highest sequence, and `acknowledges` to its lowest unacknowledged one. */
       readonly ahead: number;
       readonly acknowledges: number;
-      readonly answer: Answer;
+      readonly response: ModelResult;
       /** The request shares the entry of the previous request. */
       readonly joins: boolean;
     }
@@ -366,7 +366,7 @@ const move: fc.Arbitrary<Move> = fc.oneof(
       client: fc.nat(4),
       ahead: fc.oneof({ weight: 4, arbitrary: fc.integer({ min: -3, max: 2 }) }, fc.constantFrom(1_030, 5_000)),
       acknowledges: fc.oneof({ weight: 5, arbitrary: fc.integer({ min: -5, max: 3 }) }, fc.constant(0)),
-      answer: fc.oneof(
+      response: fc.oneof(
         fc.constant({ kind: "put" as const }),
         fc.constant({ kind: "refused" as const }),
         fc.record({
@@ -385,7 +385,7 @@ const move: fc.Arbitrary<Move> = fc.oneof(
 interface ModelOperation {
   readonly sequence: number;
   readonly index: number;
-  answer: string;
+  response: string;
   bytes: number;
 }
 interface ModelClient {
@@ -408,7 +408,7 @@ class Model {
   write(
     index: number,
     { clientId, sequence, lowestUnacknowledged }: OperationId,
-    answer: string,
+    response: string,
     size: number,
   ): string {
     const client = this.clients.find(({ id }) => id === clientId);
@@ -419,17 +419,17 @@ class Model {
     client.operations = client.operations.filter((each) => each.sequence >= client.lowest);
     if (sequence < client.lowest) return "DUPLICATE_SEQUENCE";
     const known = client.operations.find((each) => each.sequence === sequence);
-    if (known !== undefined) return known.answer;
+    if (known !== undefined) return known.response;
     if (sequence >= client.lowest + INFLIGHT_WRITES_MAX) return "TOO_MANY_INFLIGHT_WRITES";
     const kept = size <= RESULT_BYTES_MAX;
     client.operations.push({
       sequence,
       index,
-      answer: kept ? answer : `RESULT_EVICTED ${index}`,
+      response: kept ? response : `RESULT_EVICTED ${index}`,
       bytes: kept ? size : 0,
     });
     this.#bound();
-    return `fresh ${answer}`;
+    return `fresh ${response}`;
   }
 
   expire(clientId: number, lastSequence: number): void {
@@ -449,7 +449,7 @@ class Model {
       if (this.resultBytes() <= SMALL.resultBytes) break;
       if (operation.bytes === 0) continue;
       operation.bytes = 0;
-      operation.answer = `RESULT_EVICTED ${operation.index}`;
+      operation.response = `RESULT_EVICTED ${operation.index}`;
     }
     this.clients.sort((a, b) => a.lastIndex - b.lastIndex);
     while (this.clients.length > SMALL.clients || this.operations().length > SMALL.operations) {
@@ -460,7 +460,7 @@ class Model {
 }
 
 /** A request's position in the log. */
-interface Place {
+interface LogPosition {
   readonly index: number;
   readonly position: number;
 }
@@ -471,7 +471,12 @@ class Subject {
   hash = new StateHash();
   clientSessions = new ClientSessions(this.state, this.hash, undefined, SMALL);
 
-  write(index: number, operation: OperationId, answer: Answer, place: Place = { index, position: 0 }): string {
+  write(
+    index: number,
+    operation: OperationId,
+    response: ModelResult,
+    place: LogPosition = { index, position: 0 },
+  ): string {
     const envelope: Envelope = {
       proposer: memberId(1),
       incarnation: 1,
@@ -492,9 +497,9 @@ class Subject {
       envelope,
       place.index,
       place.position,
-      known === undefined ? endingOf(index, answer) : undefined,
+      known === undefined ? endingOf(index, response) : undefined,
     );
-    return known ?? `fresh ${answerText(index, answer)}`;
+    return known ?? `fresh ${answerText(index, response)}`;
   }
 
   restart(): void {
@@ -506,18 +511,18 @@ class Subject {
   }
 }
 
-function resultOf(index: number, answer: Answer): Result {
+function resultOf(index: number, response: ModelResult): Result {
   const at = revision(index);
-  if (answer.kind !== "result") return { kind: "put", revision: at };
-  const prevKv = { key: bytes("k"), value: new Uint8Array(answer.size), lease: leaseId(0), version: 1 };
+  if (response.kind !== "result") return { kind: "put", revision: at };
+  const prevKv = { key: bytes("k"), value: new Uint8Array(response.size), lease: leaseId(0), version: 1 };
   return { kind: "put", revision: at, prevKv: { ...prevKv, createRevision: revision(1), modRevision: revision(1) } };
 }
 
-function endingOf(index: number, answer: Answer): WriteCompletion {
+function endingOf(index: number, response: ModelResult): WriteCompletion {
   const outcome =
-    answer.kind === "refused"
+    response.kind === "refused"
       ? ({ ok: false, error: new StoreError("KEY_NOT_FOUND", { details: { index } }) } as const)
-      : ({ ok: true, result: resultOf(index, answer) } as const);
+      : ({ ok: true, result: resultOf(index, response) } as const);
   return { outcome, isTruncated: false, revision: index };
 }
 
@@ -526,11 +531,11 @@ function textOf(result: Result): string {
   return `put ${result.revision} ${result.prevKv?.value.length ?? ""}`;
 }
 
-const answerText = (index: number, answer: Answer): string =>
-  answer.kind === "refused" ? "KEY_NOT_FOUND" : textOf(resultOf(index, answer));
+const answerText = (index: number, response: ModelResult): string =>
+  response.kind === "refused" ? "KEY_NOT_FOUND" : textOf(resultOf(index, response));
 
 /** The size as a session counts it: the bytes of the encoded result. */
-function sizeOf(index: number, answer: Answer): number {
+function sizeOf(index: number, response: ModelResult): number {
   const alone = new ClientSessions(new MemoryState(), new StateHash());
   alone.register(1, 0);
   const envelope: Envelope = {
@@ -543,7 +548,7 @@ function sizeOf(index: number, answer: Answer): number {
     user: 0,
     command: { kind: "clientRegister" },
   };
-  alone.applied(envelope, index, 0, endingOf(index, answer));
+  alone.applied(envelope, index, 0, endingOf(index, response));
   const form = alone.record(1)!.operations[0]!.form;
   return form === RESULT_FORM.evicted ? RESULT_BYTES_MAX + 1 : alone.metrics.resultBytes;
 }
@@ -555,7 +560,7 @@ test(`client sessions match the model, and restarted ones agree with running one
       const subject = new Subject();
       const steady = new Subject();
       const known: number[] = [];
-      const places: Place[] = [{ index: 0, position: 0 }];
+      const places: LogPosition[] = [{ index: 0, position: 0 }];
       moves.forEach((one, at) => {
         const index = at + 1;
         const before = places[at]!;
@@ -576,9 +581,14 @@ test(`client sessions match the model, and restarted ones agree with running one
             const sequence = Math.max(1, (client?.lastSequence ?? 0) + one.ahead);
             const lowest = Math.max(1, (client?.lowest ?? 1) + one.acknowledges);
             const operation = of(clientId, sequence, lowest);
-            const expected = model.write(index, operation, answerText(index, one.answer), sizeOf(index, one.answer));
-            expect(subject.write(index, operation, one.answer, place)).toBe(expected);
-            expect(steady.write(index, operation, one.answer, place)).toBe(expected);
+            const expected = model.write(
+              index,
+              operation,
+              answerText(index, one.response),
+              sizeOf(index, one.response),
+            );
+            expect(subject.write(index, operation, one.response, place)).toBe(expected);
+            expect(steady.write(index, operation, one.response, place)).toBe(expected);
             break;
           }
           case "expire": {
@@ -634,7 +644,7 @@ test("a retry in the same entry as its original gets the original's response, an
   );
   const { machine } = member;
   machine.begin({ index: logIndex(2), term: term(1), data, isAwaited: () => true });
-  const answers = [1, 2, 3].map(() => told(machine.step(1_000)!));
+  const answers = [1, 2, 3].map(() => responses(machine.step(1_000)!));
   expect(answers).toEqual([answers[0], answers[0], answers[0]]);
   expect(machine.revision).toBe(2);
   expect(machine.metrics.clientSessions.hits).toBe(2);

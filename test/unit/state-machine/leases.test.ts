@@ -25,7 +25,7 @@ const revoke = (id: LeaseId, at?: number): Command => ({
 });
 const txn = (...success: RequestOp[]): Command => ({ kind: "txn", compare: [], success, failure: [] });
 
-function told(member: Member, command: Command, slice = 1_000): object {
+function resultOf(member: Member, command: Command, slice = 1_000): object {
   const { outcome } = member.apply(command, slice);
   return outcome.ok ? outcome.result : { error: outcome.error.code, details: outcome.error.details };
 }
@@ -46,7 +46,7 @@ function everywhere(member: Member, check: () => void): void {
 describe("grant", () => {
   test("returns id and TTL, and creates no revision", () => {
     const member = new Member();
-    expect(told(member, grant(ONE))).toEqual({ kind: "leaseGrant", revision: 1, id: ONE, ttl: 60 });
+    expect(resultOf(member, grant(ONE))).toEqual({ kind: "leaseGrant", revision: 1, id: ONE, ttl: 60 });
     expect(member.machine.revision).toBe(1);
     everywhere(member, () => expect(member.machine.lessor.list()).toEqual([ONE]));
   });
@@ -55,11 +55,11 @@ describe("grant", () => {
     ["an id that is taken", grant(ONE), { error: "LEASE_EXISTS", details: { leaseId: ONE } }],
     ["a TTL too large", grant(OTHER, 9_000_000_001), { error: "LEASE_TTL_TOO_LARGE", details: {} }],
     ["no id", grant(leaseId(0)), { error: "LEASE_NOT_FOUND", details: { leaseId: 0n } }],
-  ])("rejects %s and changes nothing", (_name, command, refusal) => {
+  ])("rejects %s and changes nothing", (_name, command, rejection) => {
     const member = new Member();
-    told(member, grant(ONE));
+    resultOf(member, grant(ONE));
     const before = new Map(member.state.records);
-    expect(told(member, command)).toEqual(refusal);
+    expect(resultOf(member, command)).toEqual(rejection);
     expect(member.machine.lessor.list()).toEqual([ONE]);
     expect(member.state.records.get(nameOf(ONE))).toEqual(before.get(nameOf(ONE)));
     expect(member.state.records.size).toBe(before.size);
@@ -82,20 +82,20 @@ describe("attachment follows the newest put", () => {
   ];
   test("step by step, and after a restart at each", () => {
     const member = new Member();
-    told(member, grant(ONE));
-    told(member, grant(OTHER));
+    resultOf(member, grant(ONE));
+    resultOf(member, grant(OTHER));
     for (const [name, command, one, other] of steps) {
-      expect(told(member, command), name).not.toHaveProperty("error");
+      expect(resultOf(member, command), name).not.toHaveProperty("error");
       everywhere(member, () => expect([keysOf(member, ONE), keysOf(member, OTHER)], name).toEqual([one, other]));
     }
   });
 
   test("an unknown lease fails the put, and the whole txn", () => {
     const member = new Member();
-    told(member, grant(ONE));
+    resultOf(member, grant(ONE));
     const { revision } = member.machine;
-    expect(told(member, put("a", OTHER))).toMatchObject({ error: "LEASE_NOT_FOUND" });
-    expect(told(member, txn(put("a", ONE), put("b", OTHER)))).toMatchObject({ error: "LEASE_NOT_FOUND" });
+    expect(resultOf(member, put("a", OTHER))).toMatchObject({ error: "LEASE_NOT_FOUND" });
+    expect(resultOf(member, txn(put("a", ONE), put("b", OTHER)))).toMatchObject({ error: "LEASE_NOT_FOUND" });
     expect([member.machine.revision, live(member), keysOf(member, ONE)]).toEqual([revision, [], []]);
   });
 });
@@ -103,16 +103,16 @@ describe("attachment follows the newest put", () => {
 describe("revoke", () => {
   const full = (): Member => {
     const member = new Member();
-    told(member, grant(ONE));
-    for (const key of ["b", "a\xff", "\xff", "a", "a\0"]) told(member, put(key, ONE));
-    told(member, put("stays"));
+    resultOf(member, grant(ONE));
+    for (const key of ["b", "a\xff", "\xff", "a", "a\0"]) resultOf(member, put(key, ONE));
+    resultOf(member, put("stays"));
     return member;
   };
 
   test.each([1, 2, 1_000])("deletes its keys in one revision, in byte order (slices of %i)", (slice) => {
     const member = full();
     const { revision } = member.machine;
-    expect(told(member, revoke(ONE), slice)).toEqual({ kind: "leaseRevoke", revision: revision + 1 });
+    expect(resultOf(member, revoke(ONE), slice)).toEqual({ kind: "leaseRevoke", revision: revision + 1 });
     const changes = [...member.machine.history.changesAt(revision + 1)!];
     expect(changes.map((kv) => [text(kv.key), kv.version, kv.expired])).toEqual(
       ["a", "a\0", "a\xff", "b", "\xff"].map((key) => [key, 0, undefined]),
@@ -123,29 +123,29 @@ describe("revoke", () => {
 
   test("creates no revision without keys, and is rejected for an unknown lease", () => {
     const member = new Member();
-    told(member, grant(ONE));
-    expect(told(member, revoke(ONE))).toEqual({ kind: "leaseRevoke", revision: 1 });
-    expect(told(member, revoke(ONE))).toEqual({ error: "LEASE_NOT_FOUND", details: { leaseId: ONE } });
+    resultOf(member, grant(ONE));
+    expect(resultOf(member, revoke(ONE))).toEqual({ kind: "leaseRevoke", revision: 1 });
+    expect(resultOf(member, revoke(ONE))).toEqual({ error: "LEASE_NOT_FOUND", details: { leaseId: ONE } });
   });
 
   test("with ifEmpty changes nothing while the lease has keys", () => {
     const member = full();
     const ifEmpty: Command = { kind: "leaseRevoke", id: ONE, ifEmpty: true };
     const { revision } = member.machine;
-    expect(told(member, ifEmpty)).toEqual({ kind: "leaseRevoke", revision });
+    expect(resultOf(member, ifEmpty)).toEqual({ kind: "leaseRevoke", revision });
     everywhere(member, () => expect(keysOf(member, ONE)).toHaveLength(5));
-    for (const key of keysOf(member, ONE)) told(member, { kind: "deleteRange", key: Buffer.from(key, "latin1") });
-    expect(told(member, ifEmpty)).toEqual({ kind: "leaseRevoke", revision: revision + 5 });
+    for (const key of keysOf(member, ONE)) resultOf(member, { kind: "deleteRange", key: Buffer.from(key, "latin1") });
+    expect(resultOf(member, ifEmpty)).toEqual({ kind: "leaseRevoke", revision: revision + 5 });
     everywhere(member, () => expect([live(member), member.machine.lessor.list()]).toEqual([["stays"], []]));
   });
 
   test("by expiry is marked in the history and in the stored records", () => {
     const member = full();
     const at = member.machine.revision + 1;
-    expect(told(member, revoke(ONE, 1))).toMatchObject({ revision: at });
+    expect(resultOf(member, revoke(ONE, 1))).toMatchObject({ revision: at });
     const changes = [...member.machine.history.changesAt(at)!];
     expect(changes.map(({ expired, lease }) => [expired, lease])).toEqual(Array(5).fill([true, 0n]));
-    told(member, { kind: "deleteRange", key: bytes("stays") });
+    resultOf(member, { kind: "deleteRange", key: bytes("stays") });
     expect([...member.machine.history.changesAt(at + 1)!]).toEqual([expect.not.objectContaining({ expired: true })]);
   });
 
@@ -162,11 +162,11 @@ describe("revoke", () => {
 
   test("a new lease with the same id has none of the old one's keys", () => {
     const member = full();
-    told(member, revoke(ONE));
-    told(member, grant(ONE, 5));
+    resultOf(member, revoke(ONE));
+    resultOf(member, grant(ONE, 5));
     everywhere(member, () => expect(keysOf(member, ONE)).toEqual([]));
-    told(member, put("new", ONE));
-    told(member, revoke(ONE));
+    resultOf(member, put("new", ONE));
+    resultOf(member, revoke(ONE));
     expect(live(member)).toEqual(["stays"]);
   });
 });
@@ -180,18 +180,18 @@ describe("checkpoint", () => {
 
   test("survives a restart, skips missing leases, and is cleared by the full TTL", () => {
     const member = new Member();
-    told(member, grant(ONE));
+    resultOf(member, grant(ONE));
     const remaining = (): number => member.machine.lessor.lookup(ONE)!.remainingTtl;
-    expect(told(member, checkpoint(1, 20, OTHER, ONE))).toEqual({ kind: "leaseList", leases: [ONE] });
+    expect(resultOf(member, checkpoint(1, 20, OTHER, ONE))).toEqual({ kind: "leaseList", leases: [ONE] });
     everywhere(member, () => expect(remaining()).toBe(20));
-    told(member, checkpoint(1, 60, ONE));
+    resultOf(member, checkpoint(1, 60, ONE));
     everywhere(member, () => expect(remaining()).toBe(60));
   });
 
   test("of another term changes nothing", () => {
     const member = new Member();
-    told(member, grant(ONE));
-    expect(told(member, checkpoint(2, 20, ONE))).toMatchObject({ error: "LEADER_CHANGED" });
+    resultOf(member, grant(ONE));
+    expect(resultOf(member, checkpoint(2, 20, ONE))).toMatchObject({ error: "LEADER_CHANGED" });
     expect(member.machine.lessor.lookup(ONE)!.remainingTtl).toBe(60);
   });
 });
@@ -199,7 +199,7 @@ describe("checkpoint", () => {
 test("the state hash distinguishes leases, their remaining TTLs, and how they ended", () => {
   const hashOf = (...commands: Command[]): string => {
     const member = new Member();
-    for (const command of commands) told(member, command);
+    for (const command of commands) resultOf(member, command);
     return member.machine.stateHash;
   };
   const left = (remainingTtl: number): Command => ({
@@ -226,8 +226,8 @@ test("the state hash distinguishes leases, their remaining TTLs, and how they en
 
 test("a key that refers to a missing lease is STATE_CORRUPT", () => {
   const member = new Member();
-  told(member, grant(ONE));
-  told(member, put("a", ONE));
+  resultOf(member, grant(ONE));
+  resultOf(member, put("a", ONE));
   member.state.records.delete(nameOf(ONE));
   expect(() => member.reload()).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
 });

@@ -19,7 +19,6 @@ import { FROZEN } from "../../support/frozen.ts";
 import { program } from "../../support/requests.ts";
 import { testSeed } from "../../support/seed.ts";
 import {
-  answer,
   bytes,
   del,
   envelopeOf,
@@ -28,6 +27,7 @@ import {
   MemoryState,
   openMachine,
   put,
+  resultOrCode,
   show,
   text,
 } from "../../support/state.ts";
@@ -136,20 +136,20 @@ test("members at different indexes have the same hash checkpoint, unless their d
 
 /** A reference member that applies every entry unsliced, with its results and its state after each entry. */
 function reference(commands: readonly Command[]): {
-  readonly answers: object[];
+  readonly results: object[];
   readonly hashes: string[];
   readonly states: MemoryState[];
 } {
   const member = new Member();
-  const answers: object[] = [];
+  const results: object[] = [];
   const hashes = [member.machine.stateHash];
   const states = [member.flushed()];
   for (const command of commands) {
-    answers.push(shown(member.apply(command, 1_000_000)));
+    results.push(shown(member.apply(command, 1_000_000)));
     hashes.push(member.machine.stateHash);
     states.push(member.flushed());
   }
-  return { answers, hashes, states };
+  return { results, hashes, states };
 }
 
 const slices = (random: RandomSource) => (): number => randomInt(random, 1, 4);
@@ -160,17 +160,17 @@ describe("one log, one state", () => {
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
-        const { answers, hashes } = reference(commands);
+        const { results: answers, hashes } = reference(commands);
         const member = new Member();
         commands.forEach((command, i) => {
           const { machine } = member;
-          const before = answer(() => member.ask(everything()));
+          const before = resultOrCode(() => member.ask(everything()));
           const { revision } = machine;
           const { keys } = machine.metrics;
           const applied = member.apply(command, slices(random), () => {
             interrupted += 1;
             // A partly applied entry is invisible, both to readers and in the state hash.
-            expect(answer(() => member.ask(everything(), slices(random)))).toEqual(before);
+            expect(resultOrCode(() => member.ask(everything(), slices(random)))).toEqual(before);
             expect([machine.revision, machine.applied.index, machine.stateHash]).toEqual([revision, i, hashes[i]]);
             expect(machine.metrics.keys).toBe(keys);
             expect(machine.history.changesAt(revision + 1)).toBeUndefined();
@@ -188,7 +188,7 @@ describe("one log, one state", () => {
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
-        const { answers, hashes } = reference(commands);
+        const { results: answers, hashes } = reference(commands);
         const member = new Member();
         commands.forEach((command, i) => {
           expect(shown(member.apply(command, slices(random)))).toEqual(answers[i]);
@@ -205,7 +205,7 @@ describe("one log, one state", () => {
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
-        const { answers, hashes } = reference(commands);
+        const { results: answers, hashes } = reference(commands);
         let member = new Member();
         let flushed = { state: member.flushed(), index: 0 };
         for (let crashes = 0, i = 0; i < commands.length; ) {
@@ -239,7 +239,7 @@ describe("one log, one state", () => {
     fc.assert(
       fc.property(log, fc.nat(), fc.integer(), (commands, cut, chance) => {
         const random = prng(chance);
-        const { answers, hashes, states } = reference(commands);
+        const { results: answers, hashes, states } = reference(commands);
         const at = cut % (commands.length + 1);
         const sender = states[at]!.copy();
         const dropping = openMachine(sender, at);
@@ -257,7 +257,9 @@ describe("one log, one state", () => {
         expect(attached(receiver)).toEqual(attached(whole));
         expect(receiver.machine.members()).toEqual(whole.machine.members());
         expect(receiver.machine.removedMembers).toEqual(whole.machine.removedMembers);
-        expect(answer(() => receiver.ask({ kind: "hashKv" }))).toEqual(answer(() => whole.ask({ kind: "hashKv" })));
+        expect(resultOrCode(() => receiver.ask({ kind: "hashKv" }))).toEqual(
+          resultOrCode(() => whole.ask({ kind: "hashKv" })),
+        );
       }),
       { seed, numRuns: 120 },
     );
@@ -267,7 +269,7 @@ describe("one log, one state", () => {
     fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
-        const { answers } = reference(commands);
+        const { results: answers } = reference(commands);
         const groups: Command[][] = [];
         for (let i = 0; i < commands.length; i += groups.at(-1)!.length) {
           groups.push(commands.slice(i, i + randomInt(random, 1, 5)));
@@ -316,7 +318,7 @@ describe("one log, one state", () => {
   test(`the proposer's decoded form and the followers' bytes give the same state (seed ${seed})`, () => {
     fc.assert(
       fc.property(log, (commands) => {
-        const { answers, hashes } = reference(commands);
+        const { results: answers, hashes } = reference(commands);
         const { machine } = new Member();
         commands.forEach((command, i) => {
           const envelope = envelopeOf(command, i + 1);
@@ -381,25 +383,25 @@ describe("a long entry", () => {
     const member = new Member();
     for (let i = 0; i < 5_000; i++) member.apply(put(`k${String(i).padStart(5, "0")}`, "v"));
     const { stateHash } = member.machine;
-    let turns = 0;
+    let iterations = 0;
     const before = member.state.records.size;
     const applied = member.apply(del("k", "l"), 100, () => {
-      turns += 1;
+      iterations += 1;
       const done = member.state.records.size - before;
       // A slice may overrun by what one page of keys takes.
-      expect(done).toBeLessThanOrEqual(turns * 200);
-      if (turns % 10 !== 0) return;
+      expect(done).toBeLessThanOrEqual(iterations * 200);
+      if (iterations % 10 !== 0) return;
       expect(member.machine.stateHash).toBe(stateHash);
       expect(member.ask({ kind: "range", key: bytes("k"), rangeEnd: bytes("l"), countOnly: true })).toMatchObject({
         count: 5_000,
         revision: 5_001,
       });
       expect(member.ask({ kind: "range", key: bytes("k00001"), revision: 3 })).toMatchObject({ count: 1 });
-      expect(answer(() => member.ask({ kind: "range", key: bytes("k"), revision: 5_002 }))).toEqual({
+      expect(resultOrCode(() => member.ask({ kind: "range", key: bytes("k"), revision: 5_002 }))).toEqual({
         error: "FUTURE_REVISION",
       });
     });
-    expect(turns).toBeGreaterThan(40);
+    expect(iterations).toBeGreaterThan(40);
     expect(applied.outcome).toMatchObject({ ok: true, result: { deleted: 5_000, revision: 5_002 } });
     expect(member.machine.metrics.keys).toBe(0);
   });
@@ -440,7 +442,7 @@ describe("a read in progress", () => {
     other.close();
     member.dropAll();
     expect(() => other.step(1)).toThrow(InvariantError);
-    expect(answer(() => member.ask(request))).toEqual({ error: "COMPACTED" });
+    expect(resultOrCode(() => member.ask(request))).toEqual({ error: "COMPACTED" });
   });
 
   test("that is rejected pins nothing", () => {
@@ -448,11 +450,11 @@ describe("a read in progress", () => {
     for (let i = 0; i < 5; i++) member.apply(put("k"));
     member.apply({ kind: "compact", revision: 3 });
     const read = { kind: "range", key: bytes("k"), revision: 2 } as const;
-    expect(answer(() => member.ask({ kind: "txn", compare: [], success: [read], failure: [] }))).toEqual({
+    expect(resultOrCode(() => member.ask({ kind: "txn", compare: [], success: [read], failure: [] }))).toEqual({
       error: "COMPACTED",
     });
-    expect(answer(() => member.ask(read))).toEqual({ error: "COMPACTED" });
-    expect(answer(() => member.ask({ kind: "hashKv", revision: 2 }))).toEqual({ error: "COMPACTED" });
+    expect(resultOrCode(() => member.ask(read))).toEqual({ error: "COMPACTED" });
+    expect(resultOrCode(() => member.ask({ kind: "hashKv", revision: 2 }))).toEqual({ error: "COMPACTED" });
     expect(member.machine.compactStep(1_000)).toBe(true);
   });
 });
@@ -468,7 +470,7 @@ describe("results", () => {
   test(`are built only if a caller waits, and the state is the same (seed ${seed})`, () => {
     fc.assert(
       fc.property(log, (commands) => {
-        const { answers, hashes, states } = reference(commands);
+        const { results: answers, hashes, states } = reference(commands);
         const member = new Member();
         commands.forEach((command, i) => {
           const { outcome } = member.apply(command, 3, undefined, false);
@@ -550,20 +552,20 @@ describe("results", () => {
         for (let i = 0; i < 1_000; i++) member.apply(put(`s${i}`));
         return member;
       };
-      const asked = filled();
+      const awaited = filled();
       const others = filled();
       const command = txn(...ops());
-      const { outcome } = asked.apply(command);
+      const { outcome } = awaited.apply(command);
       expect(others.apply(command, 1_000, undefined, false).outcome).toMatchObject({ ok: true });
       expect(outcome).toMatchObject({ ok: false, error: { code: "RESULT_TOO_LARGE", outcome: "applied" } });
-      expect(asked.ask(range("z", "zz"))).toMatchObject({ count: 1 });
-      expect([asked.machine.revision, asked.machine.stateHash]).toEqual([
+      expect(awaited.ask(range("z", "zz"))).toMatchObject({ count: 1 });
+      expect([awaited.machine.revision, awaited.machine.stateHash]).toEqual([
         others.machine.revision,
         others.machine.stateHash,
       ]);
-      expect(asked.machine.metrics).toMatchObject({ txns: 1, puts: others.machine.metrics.puts });
+      expect(awaited.machine.metrics).toMatchObject({ txns: 1, puts: others.machine.metrics.puts });
       // The next request has the whole result limit again.
-      expect(asked.apply(txn(put("y"), range("s", "t"))).outcome).toMatchObject({ ok: true });
+      expect(awaited.apply(txn(put("y"), range("s", "t"))).outcome).toMatchObject({ ok: true });
     },
   );
 });

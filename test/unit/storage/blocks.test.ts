@@ -80,7 +80,7 @@ describe("blocks of revisions", () => {
         for (const [key, value] of records) expect(openRecord(key, value, checksum)).toBeDefined();
         const directory = new Blocks();
         directory.change(blocks, new Set());
-        const living: string[] = [];
+        const live: string[] = [];
         const isInBlock = (name: string): boolean => {
           const [at, sub] = name.split(".").map(Number);
           return directory.find(at!, sub!) !== undefined;
@@ -91,13 +91,13 @@ describe("blocks of revisions", () => {
             expect(openRecord(revisionKey(at, sub), stored.get(toHex(revisionKey(at, sub)))!, checksum)).toEqual(
               payload,
             );
-            living.push(`${at}.${sub}`);
+            live.push(`${at}.${sub}`);
             continue;
           }
           const place = run.slotOf(at, sub);
           expect(recordIn(stored.get(toHex(run.key))!, place).subarray(RECORD_CRC_BYTES)).toEqual(payload);
           if (drops.next().value) run.drop(place, payload.length + 17);
-          else living.push(`${at}.${sub}`);
+          else live.push(`${at}.${sub}`);
         }
         for (const [at, sub] of [
           [main + 1, 0],
@@ -116,9 +116,9 @@ describe("blocks of revisions", () => {
           });
           if (!isPacked) told.push(Buffer.from(value.subarray(RECORD_CRC_BYTES)).toString().trimEnd());
         }
-        expect(told).toEqual(living);
+        expect(told).toEqual(live);
         const summary = (list: typeof blocks) =>
-          list.map(({ key, count, live: living, dead, deadBytes }) => [toHex(key), count, living, dead, deadBytes]);
+          list.map(({ key, count, live, dead, deadBytes }) => [toHex(key), count, live, dead, deadBytes]);
         expect(summary(unpacker.blocks)).toEqual(summary(blocks));
 
         const again = new Unpacker();
@@ -127,7 +127,7 @@ describe("blocks of revisions", () => {
           const record = run.rewritten(stored.get(toHex(run.key))!);
           again.take(run.key, record, (at, sub, _record, isDropped) => left.push(`${at}.${sub} ${isDropped}`));
         }
-        expect(left).toEqual(living.filter((name) => isInBlock(name)).map((name) => `${name} false`));
+        expect(left).toEqual(live.filter((name) => isInBlock(name)).map((name) => `${name} false`));
         expect(summary(again.blocks)).toEqual(summary(blocks));
       }),
       { seed, numRuns: 20 },
@@ -137,22 +137,22 @@ describe("blocks of revisions", () => {
   test("a state drops the revisions of a run a few at a time, and each restart finds the others", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(1, 1), [], checksum);
-    const living = new Set(Array.from({ length: 100 }, (_, i) => i + 1));
+    const live = new Set(Array.from({ length: 100 }, (_, i) => i + 1));
     for (let index = 2; ; index++) {
       const state = await StateBackend.open({ disk, generation: 1, checksum });
       const found: number[] = [];
       await expect(state.scan((key) => void found.push(get32(key, 5)))).resolves.toBeUndefined();
-      expect(found).toEqual(index === 2 ? [] : [...living]);
-      if (index > 2 && living.size === 0) break;
-      if (index === 2) for (const main of living) writeRevision(state, main, Uint8Array.of(main));
+      expect(found).toEqual(index === 2 ? [] : [...live]);
+      if (index > 2 && live.size === 0) break;
+      if (index === 2) for (const main of live) writeRevision(state, main, Uint8Array.of(main));
       else {
-        for (const main of [...living].filter((_, i) => i % 4 === 0)) {
+        for (const main of [...live].filter((_, i) => i % 4 === 0)) {
           state.dropRevision(main, 0, RECORD_CRC_BYTES + 1);
-          living.delete(main);
+          live.delete(main);
         }
       }
       await state.flush(at(index, 1));
-      for (const main of living) expect(payloadIn(state.readRevision(main, 0))).toEqual(Uint8Array.of(main));
+      for (const main of live) expect(payloadIn(state.readRevision(main, 0))).toEqual(Uint8Array.of(main));
       await state.close();
     }
   });

@@ -36,8 +36,8 @@ import {
 const seed = testSeed();
 
 /** What was acknowledged to the process before it crashed. */
-class Told {
-  born = false;
+class Acknowledged {
+  isCreated = false;
   /** Entries 1 to `last` were acknowledged. `tried` is the highest entry whose append was started. */
   last = 0;
   tried = 0;
@@ -46,7 +46,7 @@ class Told {
   incarnation = 0;
 }
 
-type Story = (disk: Disk, told: Told) => Promise<void>;
+type Scenario = (disk: Disk, acked: Acknowledged) => Promise<void>;
 
 /** The index of the leader's snapshot, whose records a follower must hold after installing it. */
 const SNAPSHOT_AT = 60;
@@ -69,66 +69,71 @@ function snapshotChunks(): Promise<Uint8Array[]> {
   return leaderChunks;
 }
 
-async function append(dir: Awaited<ReturnType<typeof open>>, told: Told, from: number, to: number): Promise<void> {
+async function append(
+  dir: Awaited<ReturnType<typeof open>>,
+  acked: Acknowledged,
+  from: number,
+  to: number,
+): Promise<void> {
   for (let index = from; index <= to; index++) {
-    told.tried = index;
+    acked.tried = index;
     await run(dir, index, index);
-    told.last = index;
+    acked.last = index;
   }
 }
 
-const STORIES: Readonly<Record<string, Story>> = {
-  "birth and two starts": async (disk, told) => {
+const SCENARIOS: Readonly<Record<string, Scenario>> = {
+  "birth and two starts": async (disk, acked) => {
     await create(disk);
-    told.born = true;
+    acked.isCreated = true;
     for (let start = 1; start <= 2; start++) {
       const dir = await open(disk, SMALL);
-      told.incarnation = dir.identity.incarnation;
+      acked.incarnation = dir.identity.incarnation;
       await dir.close();
     }
   },
-  "appends, flushes, releases": async (disk, told) => {
+  "appends, flushes, releases": async (disk, acked) => {
     await create(disk);
-    told.born = true;
+    acked.isCreated = true;
     const dir = await open(disk, SMALL);
     for (let round = 0; round < 3; round++) {
-      await append(dir, told, round * 8 + 1, round * 8 + 5);
-      await dir.state.flush(at(told.last, 1));
+      await append(dir, acked, round * 8 + 1, round * 8 + 5);
+      await dir.state.flush(at(acked.last, 1));
       await dir.wal.syncTail();
-      dir.wal.compact(at(told.last - 2, 1));
-      await append(dir, told, told.last + 1, told.last + 3);
+      dir.wal.compact(at(acked.last - 2, 1));
+      await append(dir, acked, acked.last + 1, acked.last + 3);
     }
     await dir.close();
     const again = await resume(disk, SMALL);
-    await append(again, told, told.last + 1, told.last + 2);
-    await again.state.flush(at(told.last, 1));
-    again.wal.compact(at(told.last, 1));
+    await append(again, acked, acked.last + 1, acked.last + 2);
+    await again.state.flush(at(acked.last, 1));
+    again.wal.compact(at(acked.last, 1));
     // Appends continue while old records are being deleted.
-    await append(again, told, told.last + 1, told.last + 3);
+    await append(again, acked, acked.last + 1, acked.last + 3);
     await again.close();
   },
-  "a flush under way, appends beside it": async (disk, told) => {
+  "a flush under way, appends beside it": async (disk, acked) => {
     await create(disk);
-    told.born = true;
+    acked.isCreated = true;
     const dir = await open(disk, SMALL);
-    await append(dir, told, 1, 6);
+    await append(dir, acked, 1, 6);
     const flushed = dir.state.flush(at(6, 1));
     const tail = dir.wal.syncTail();
-    await append(dir, told, 7, 10);
+    await append(dir, acked, 7, 10);
     await flushed;
     await tail;
     dir.wal.compact(at(5, 1));
-    await append(dir, told, 11, 12);
+    await append(dir, acked, 11, 12);
     const second = dir.state.flush(at(12, 1));
-    await append(dir, told, 13, 14);
+    await append(dir, acked, 13, 14);
     await second;
     await dir.close();
   },
-  "a snapshot and the switch to it": async (disk, told) => {
+  "a snapshot and the switch to it": async (disk, acked) => {
     await create(disk);
-    told.born = true;
+    acked.isCreated = true;
     const dir = await open(disk, SMALL);
-    await append(dir, told, 1, 4);
+    await append(dir, acked, 1, 4);
     await dir.state.flush(at(3, 1));
     const receiver = await SnapshotReceiver.begin(disk, {
       generation: 2,
@@ -138,33 +143,33 @@ const STORIES: Readonly<Record<string, Story>> = {
     });
     for (const chunk of await snapshotChunks()) await receiver.chunk(chunk);
     const state: StateBackend = await receiver.finish();
-    told.tried = SNAPSHOT_AT;
+    acked.tried = SNAPSHOT_AT;
     await dir.wal.append(batch(hard(1, SNAPSHOT_AT), { install: { ...at(SNAPSHOT_AT, 1), conf }, entries: [] }), {
       generation: state.generation,
     });
-    told.installed = SNAPSHOT_AT;
-    told.last = SNAPSHOT_AT;
+    acked.installed = SNAPSHOT_AT;
+    acked.last = SNAPSHOT_AT;
     await dir.state.close();
     await disk.remove("state-1");
     for (let index = SNAPSHOT_AT + 1; index <= SNAPSHOT_AT + 3; index++) {
-      told.tried = index;
+      acked.tried = index;
       const one = entry(index, 1, textOf(index));
       await dir.wal.append(batch(hard(1, index - 1), { entries: [one] }));
-      told.last = index;
+      acked.last = index;
       applyEntry(state, one);
     }
-    await state.flush(at(told.last, 1));
-    dir.wal.compact(at(told.last - 1, 1));
-    await append({ ...dir, state }, told, told.last + 1, told.last + 2);
+    await state.flush(at(acked.last, 1));
+    dir.wal.compact(at(acked.last - 1, 1));
+    await append({ ...dir, state }, acked, acked.last + 1, acked.last + 2);
     await state.close();
     await dir.close();
   },
 };
 
-async function check(disk: MemoryDisk, told: Told): Promise<void> {
+async function check(disk: MemoryDisk, acked: Acknowledged): Promise<void> {
   const found = await probeDataDir(disk);
   if (found === "empty") {
-    expect(told.born, "the member was born, and is gone").toBe(false);
+    expect(acked.isCreated, "the member was born, and is gone").toBe(false);
     await clearCreation(disk);
     expect(await disk.list("")).toEqual([]);
     // The member can be created again.
@@ -172,10 +177,10 @@ async function check(disk: MemoryDisk, told: Told): Promise<void> {
   }
   const dir = await open(disk);
   const { last, records } = await survey(dir);
-  expect(last).toBeGreaterThanOrEqual(told.last);
-  expect(last).toBeLessThanOrEqual(told.tried);
-  expect(dir.recovered.base.index).toBeGreaterThanOrEqual(told.installed);
-  expect(dir.identity.incarnation).toBeGreaterThan(told.incarnation);
+  expect(last).toBeGreaterThanOrEqual(acked.last);
+  expect(last).toBeLessThanOrEqual(acked.tried);
+  expect(dir.recovered.base.index).toBeGreaterThanOrEqual(acked.installed);
+  expect(dir.identity.incarnation).toBeGreaterThan(acked.incarnation);
   expect(dir.recovered.hardState.commit).toBeLessThanOrEqual(last);
   expectRecords(records, last);
   expect(await disk.list("")).toEqual([`state-${dir.state.generation}`, "tail", "wal"]);
@@ -183,24 +188,24 @@ async function check(disk: MemoryDisk, told: Told): Promise<void> {
 }
 
 describe(`a crash between every two steps (seed ${seed})`, () => {
-  for (const [name, story] of Object.entries(STORIES)) {
+  for (const [name, scenario] of Object.entries(SCENARIOS)) {
     for (const death of DEATHS) {
       test(`${name}: ${death.name}`, async () => {
         let step = 1;
         for (; step < 2_000; step++) {
           const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed + step) });
-          const told = new Told();
+          const acked = new Acknowledged();
           try {
-            if (!(await crashAt(disk, step, death.strike, (own) => story(own, told)))) break;
-            await check(disk, told);
+            if (!(await crashAt(disk, step, death.strike, (own) => scenario(own, acked)))) break;
+            await check(disk, acked);
             // The member keeps working, and what survived this crash also survives the next.
             const again = await resume(disk, SMALL);
             const before = again.recovered.entries.at(-1)?.index ?? again.recovered.base.index;
-            told.last = before;
-            told.born = true;
-            await append(again, told, before + 1, before + 2);
+            acked.last = before;
+            acked.isCreated = true;
+            await append(again, acked, before + 1, before + 2);
             disk.crash({ keepUnsynced: "none" });
-            await check(disk, told);
+            await check(disk, acked);
           } catch (error) {
             throw new Error(`step ${step}, seed ${seed}`, { cause: error });
           }
@@ -222,10 +227,10 @@ describe(`a crash between every two steps (seed ${seed})`, () => {
         readMs: [0, 1],
       });
       await create(disk);
-      const told = new Told();
-      told.born = true;
+      const acked = new Acknowledged();
+      acked.isCreated = true;
       for (let life = 0; life < 12; life++) {
-        const story: Story = async (own, so) => {
+        const scenario: Scenario = async (own, so) => {
           const dir = await resume(own, SMALL);
           so.incarnation = dir.identity.incarnation;
           let last: number = dir.recovered.entries.at(-1)?.index ?? dir.recovered.base.index;
@@ -242,16 +247,16 @@ describe(`a crash between every two steps (seed ${seed})`, () => {
           await dir.close();
         };
         const death = DEATHS[randomInt(random, 0, DEATHS.length - 1)]!;
-        const ended = !(await crashAt(disk, randomInt(random, 1, 90), death.strike, (own) => story(own, told)));
+        const ended = !(await crashAt(disk, randomInt(random, 1, 90), death.strike, (own) => scenario(own, acked)));
         if (ended) death.strike(disk);
         try {
-          await check(disk, told);
+          await check(disk, acked);
         } catch (error) {
           throw new Error(`round ${round}, life ${life}, ${death.name}, seed ${seed}`, { cause: error });
         }
         const { last } = await restart(disk);
-        told.last = last;
-        told.tried = last;
+        acked.last = last;
+        acked.tried = last;
       }
     }
   });

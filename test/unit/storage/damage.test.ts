@@ -16,7 +16,7 @@ import { at, create, expectRecords, restart, resume, run } from "../../support/s
 const seed = testSeed();
 /** Entries 1 to LAST were acknowledged. */
 const LAST = 400;
-const REFUSALS = ["WAL_CORRUPT", "STATE_CORRUPT"];
+const CORRUPTION_CODES = ["WAL_CORRUPT", "STATE_CORRUPT"];
 
 const root = temporaryDir(afterAll, fastDirectory());
 const image = join(root, "image");
@@ -66,7 +66,7 @@ async function outcome(directory: string): Promise<string | undefined> {
     expectRecords(records, LAST);
     return undefined;
   } catch (error) {
-    if (StoreError.is(error) && REFUSALS.includes(error.code)) return error.code;
+    if (StoreError.is(error) && CORRUPTION_CODES.includes(error.code)) return error.code;
     throw error;
   }
 }
@@ -95,16 +95,16 @@ async function own(file: string): Promise<void> {
 }
 
 /**
- * The outcome of a restart after `damage` corrupts a copy of the image. With `twice`, a failed startup must also fail a
+ * The outcome of a restart after `corrupt` corrupts a copy of the image. With `twice`, a failed startup must also fail a
  * second time.
  */
-async function afterDamage(
-  damage: (directory: string) => Promise<void>,
+async function afterCorruption(
+  corrupt: (directory: string) => Promise<void>,
   twice: boolean = true,
 ): Promise<string | undefined> {
   const directory = await copyImage();
   try {
-    await damage(directory);
+    await corrupt(directory);
     const first = await outcome(directory);
     if (first !== undefined && twice)
       expect(await outcome(directory), `refused with ${first}, then started`).toBeDefined();
@@ -157,9 +157,11 @@ async function flips(
   // Run four at a time, since a startup mostly waits for the disk.
   const worker = async (): Promise<void> => {
     for (const { path, size, byte, bit, twice } of next) {
-      const code = await afterDamage((directory) => flip(join(directory, path), byte, bit), twice).catch((error) => {
-        throw new Error(`bit ${bit} of byte ${byte} of ${path} (${size} bytes), seed ${seed}`, { cause: error });
-      });
+      const code = await afterCorruption((directory) => flip(join(directory, path), byte, bit), twice).catch(
+        (error) => {
+          throw new Error(`bit ${bit} of byte ${byte} of ${path} (${size} bytes), seed ${seed}`, { cause: error });
+        },
+      );
       const what = code ?? "recovered";
       seen[what] = (seen[what] ?? 0) + 1;
     }
@@ -175,7 +177,7 @@ describe(`a corrupt data directory (seed ${seed})`, () => {
     const kinds = ["log", "table", "MANIFEST", "CURRENT", "LOG"].flatMap((kind) => [`wal ${kind}`, `state ${kind}`]);
     for (const kind of [...kinds, "tail"]) expect(filesOf(kind).length, kind).toBeGreaterThan(0);
     expect(filesOf("wal log")[0]!.size).toBeGreaterThan(64 << 10);
-    expect(await afterDamage(async () => {})).toBeUndefined();
+    expect(await afterCorruption(async () => {})).toBeUndefined();
   });
 
   // 365 flips here and 150 below. The number of flips is part of the guarantee.
@@ -208,10 +210,10 @@ describe(`a corrupt data directory (seed ${seed})`, () => {
     ["empty", (file) => own(file).then(() => truncate(file, 0))],
     ["cut in half", (file, size) => own(file).then(() => truncate(file, size >> 1))],
     ["one byte short", (file, size) => own(file).then(() => truncate(file, Math.max(0, size - 1)))],
-  ])("each file %s", async (what, damage) => {
+  ])("each file %s", async (what, corrupt) => {
     const seen = new Set<string>();
     for (const { path, size } of files) {
-      const code = await afterDamage((directory) => damage(join(directory, path), size)).catch((error) => {
+      const code = await afterCorruption((directory) => corrupt(join(directory, path), size)).catch((error) => {
         throw new Error(`${path} ${what}`, { cause: error });
       });
       seen.add(`${kindOf(path)}: ${code ?? "recovered"}`);
@@ -231,7 +233,7 @@ describe(`a corrupt data directory (seed ${seed})`, () => {
   });
 
   test.each(["wal", "state-1", "tail"])("%s as a whole deleted", async (name) => {
-    expect(await afterDamage((directory) => rm(join(directory, name), { recursive: true }))).toBe(
+    expect(await afterCorruption((directory) => rm(join(directory, name), { recursive: true }))).toBe(
       name === "state-1" ? "STATE_CORRUPT" : "WAL_CORRUPT",
     );
   });

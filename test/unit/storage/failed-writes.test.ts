@@ -161,11 +161,11 @@ describe(`in memory (seed ${seed})`, () => {
   });
 
   test("a disk that fills up at any size fails with a specific error, and loses nothing acknowledged", async () => {
-    for (let room = 0; room < 9_000; room += 450) {
-      const disk = newDisk(room);
+    for (let freeBytes = 0; freeBytes < 9_000; freeBytes += 450) {
+      const disk = newDisk(freeBytes);
       await create(disk);
       const dir = await open(disk);
-      disk.fillUp(room);
+      disk.fillUp(freeBytes);
       let acknowledged = 0;
       let code = "none";
       try {
@@ -184,7 +184,7 @@ describe(`in memory (seed ${seed})`, () => {
   });
 
   test("a creation that fails at any write leaves an empty directory or a complete member", async () => {
-    let births = 0;
+    let creations = 0;
     for (let nth = 1; ; nth++) {
       const disk = newDisk(nth);
       let seen = 0;
@@ -197,13 +197,13 @@ describe(`in memory (seed ${seed})`, () => {
       );
       disk.onStep = undefined;
       if (end === "born") break;
-      births++;
+      creations++;
       expect(end).toBe("DISK_FULL");
       disk.crash();
       if ((await probeDataDir(disk)) === "empty") await create(disk);
       expect((await restart(disk)).last).toBe(0);
     }
-    expect(births).toBeGreaterThan(7);
+    expect(creations).toBeGreaterThan(7);
   });
 
   test("a snapshot that cannot be written leaves the member as it was", async () => {

@@ -97,20 +97,20 @@ test("a segment does not grow without bound while the next one is being opened",
 interface Case {
   readonly change: (disk: Disk, names: readonly string[]) => Promise<void>;
   /** Undoes the change. */
-  readonly back: (disk: Disk, names: readonly string[]) => Promise<void>;
+  readonly undo: (disk: Disk, names: readonly string[]) => Promise<void>;
 }
 
 const away = (which: number): Case => ({
   change: (disk, names) => disk.rename(names.at(which)!, "aside"),
-  back: (disk, names) => disk.rename("aside", names.at(which)!),
+  undo: (disk, names) => disk.rename("aside", names.at(which)!),
 });
 const twice = (which: number, name: string): Case => ({
   change: (disk, names) => copy(disk, names.at(which)!, name),
-  back: (disk) => disk.remove(name),
+  undo: (disk) => disk.remove(name),
 });
 const exchanged: Case = {
   change: (disk, names) => swap(disk, names[1]!, names[2]!),
-  back: (disk, names) => swap(disk, names[1]!, names[2]!),
+  undo: (disk, names) => swap(disk, names[1]!, names[2]!),
 };
 
 describe(`segments (seed ${seed})`, () => {
@@ -121,7 +121,7 @@ describe(`segments (seed ${seed})`, () => {
     ["two have changed places", exchanged],
     ["there is a copy behind", twice(2, "wal/900")],
     ["there is a copy of the newest behind", twice(-1, "wal/900")],
-  ])("%s", async (_, { change, back }) => {
+  ])("%s", async (_, { change, undo: back }) => {
     const { disk, names } = await member();
     await change(disk, names);
     for (let start = 0; start < 2; start++) await expect(restart(disk)).rejects.toMatchObject({ code: "WAL_CORRUPT" });

@@ -9,9 +9,9 @@ import { checksum, revisionKey } from "../../support/storage.ts";
 
 const seed = testSeed();
 
-function encoded(tally: KeyspaceChecksum): Uint8Array {
-  const bytes = new Uint8Array(3 + tally.encodedBytes);
-  tally.encodeInto(bytes, 3);
+function encoded(keyspaceChecksum: KeyspaceChecksum): Uint8Array {
+  const bytes = new Uint8Array(3 + keyspaceChecksum.encodedBytes);
+  keyspaceChecksum.encodeInto(bytes, 3);
   return bytes;
 }
 
@@ -24,41 +24,49 @@ const revision = (main: number, sub = 0): readonly [Uint8Array, Uint8Array] => {
   return [key, sealRecord(key, Uint8Array.of(main & 255), checksum)];
 };
 
-function tallyOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): KeyspaceChecksum {
-  const tally = new KeyspaceChecksum();
-  for (const [key, stored] of records) tally.add(key, stored);
-  return tally;
+function checksumOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): KeyspaceChecksum {
+  const keyspaceChecksum = new KeyspaceChecksum();
+  for (const [key, stored] of records) keyspaceChecksum.add(key, stored);
+  return keyspaceChecksum;
 }
 
 describe("KeyspaceChecksum", () => {
   test("golden bytes: highest revision, spaces with counts and sums", () => {
-    const tally = tallyOf([revision(5, 1), lease(1, 9)]);
-    tally.advanceHighest(5, 1);
+    const keyspaceChecksum = checksumOf([revision(5, 1), lease(1, 9)]);
+    keyspaceChecksum.advanceHighest(5, 1);
     const sum = new DataView(lease(1, 9)[1].buffer).getUint32(0).toString(16).padStart(16, "0");
-    expect(toHex(encoded(tally).subarray(3)), FROZEN).toBe(
+    expect(toHex(encoded(keyspaceChecksum).subarray(3)), FROZEN).toBe(
       `${"0000000000000005"}${"00000001"}02${"01"}${"0000000000000001"}${"0000000000000006"}02${"0000000000000001"}${sum}`,
     );
   });
 
   test("a revision is new only if it is above every revision ever written", () => {
-    const tally = new KeyspaceChecksum();
-    expect(tally.advanceHighest(0, 0)).toBe(true);
-    expect(tally.advanceHighest(4, 1)).toBe(true);
-    expect(tally.advanceHighest(4, 1)).toBe(false);
-    expect(tally.advanceHighest(4, 0)).toBe(false);
-    expect(tally.advanceHighest(3, 9)).toBe(false);
-    expect(tally.advanceHighest(4, 2)).toBe(true);
-    expect(tally.clone().advanceHighest(4, 2)).toBe(false);
+    const keyspaceChecksum = new KeyspaceChecksum();
+    expect(keyspaceChecksum.advanceHighest(0, 0)).toBe(true);
+    expect(keyspaceChecksum.advanceHighest(4, 1)).toBe(true);
+    expect(keyspaceChecksum.advanceHighest(4, 1)).toBe(false);
+    expect(keyspaceChecksum.advanceHighest(4, 0)).toBe(false);
+    expect(keyspaceChecksum.advanceHighest(3, 9)).toBe(false);
+    expect(keyspaceChecksum.advanceHighest(4, 2)).toBe(true);
+    expect(keyspaceChecksum.clone().advanceHighest(4, 2)).toBe(false);
   });
 
   test("describes a mismatch", () => {
     const records = [revision(1), revision(2), lease(1, 1), lease(2, 2)];
-    const tally = tallyOf(records);
-    expect(tally.describeMismatch(tallyOf([...records].reverse()))).toBeUndefined();
-    expect(tally.describeMismatch(tallyOf(records.slice(1)))).toMatch(/space 1 should hold 2 records and holds 1/);
-    expect(tallyOf(records.slice(2)).describeMismatch(tally)).toMatch(/space 1 should hold 0 records and holds 2/);
-    expect(tally.describeMismatch(tallyOf([revision(1), revision(3), ...records.slice(2)]))).toMatch(/not the ones/);
-    expect(tally.describeMismatch(tallyOf([...records.slice(0, 3), lease(2, 3)]))).toMatch(/not the ones/);
+    const keyspaceChecksum = checksumOf(records);
+    expect(keyspaceChecksum.describeMismatch(checksumOf([...records].reverse()))).toBeUndefined();
+    expect(keyspaceChecksum.describeMismatch(checksumOf(records.slice(1)))).toMatch(
+      /space 1 should hold 2 records and holds 1/,
+    );
+    expect(checksumOf(records.slice(2)).describeMismatch(keyspaceChecksum)).toMatch(
+      /space 1 should hold 0 records and holds 2/,
+    );
+    expect(keyspaceChecksum.describeMismatch(checksumOf([revision(1), revision(3), ...records.slice(2)]))).toMatch(
+      /not the ones/,
+    );
+    expect(keyspaceChecksum.describeMismatch(checksumOf([...records.slice(0, 3), lease(2, 3)]))).toMatch(
+      /not the ones/,
+    );
   });
 
   test(`matches the set of records, also after encoding and decoding (seed ${seed})`, () => {
@@ -66,28 +74,28 @@ describe("KeyspaceChecksum", () => {
     fc.assert(
       fc.property(fc.array(operation), (operations) => {
         const held = new Map<string, readonly [Uint8Array, Uint8Array]>();
-        let tally = new KeyspaceChecksum();
+        let keyspaceChecksum = new KeyspaceChecksum();
         for (const [id, value, isRevision, removes] of operations) {
           const [key, stored] = isRevision ? revision(id, value) : lease(id, value);
           const old = held.get(toHex(key));
-          if (old !== undefined) tally.subtract(...old);
+          if (old !== undefined) keyspaceChecksum.subtract(...old);
           held.delete(toHex(key));
           if (!removes) {
-            tally.add(key, stored);
+            keyspaceChecksum.add(key, stored);
             held.set(toHex(key), [key, stored]);
           }
-          tally = KeyspaceChecksum.decode(encoded(tally.clone()), 3);
+          keyspaceChecksum = KeyspaceChecksum.decode(encoded(keyspaceChecksum.clone()), 3);
         }
-        expect(tally.describeMismatch(tallyOf([...held.values()]))).toBeUndefined();
+        expect(keyspaceChecksum.describeMismatch(checksumOf([...held.values()]))).toBeUndefined();
         // An empty key space leaves no trace, so equal contents have equal bytes.
-        expect(toHex(encoded(tally))).toBe(toHex(encoded(tallyOf([...held.values()]))));
+        expect(toHex(encoded(keyspaceChecksum))).toBe(toHex(encoded(checksumOf([...held.values()]))));
       }),
       { seed },
     );
   });
 
   test(`random bytes are decoded or rejected, and a wrong length is rejected (seed ${seed})`, () => {
-    const bytes = encoded(tallyOf([revision(1), lease(1, 1)]));
+    const bytes = encoded(checksumOf([revision(1), lease(1, 1)]));
     expect(() => KeyspaceChecksum.decode(Uint8Array.from([...bytes, 0]), 3)).toThrow(RangeError);
     for (let length = 0; length < bytes.length; length++) {
       expect(() => KeyspaceChecksum.decode(bytes.subarray(0, length), 3)).toThrow(RangeError);

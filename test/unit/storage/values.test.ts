@@ -25,7 +25,7 @@ import { temporaryDir } from "../../support/directory.ts";
 import { seededRandom } from "../../support/random.ts";
 import { testSeed } from "../../support/seed.ts";
 import { at, batch, checksum, conf, entry, hard, identity, payloadIn } from "../../support/storage.ts";
-import { crashAt, ofOneLife } from "../../support/storage-member.ts";
+import { crashAt, forOneProcess } from "../../support/storage-member.ts";
 
 const seed = testSeed();
 const SEGMENT = 12 << 10;
@@ -53,10 +53,10 @@ async function open(disk: MemoryDisk): Promise<{ state: StateBackend; values: Va
   return { state, values };
 }
 
-/** The length of a record that `writeLong` writes. */
+/** The length of a record that `writeLarge` writes. */
 const RECORD_BYTES = RECORD_CRC_BYTES + HEAD_BYTES + LARGE_VALUE;
 
-function writeLong(state: StateBackend, main: number): void {
+function writeLarge(state: StateBackend, main: number): void {
   state.writeRevision(main, 0, recordOf(payloadOf(main, LARGE_VALUE)));
 }
 
@@ -99,7 +99,7 @@ async function streamed(snapshot: StateSnapshot): Promise<Model> {
 }
 
 /** A workload on a state, with the expected contents after each flush. */
-class Life {
+class Workload {
   readonly #random: () => number;
   readonly flushed = new Map<number, Model>([[0, new Map()]]);
   readonly #model: Model;
@@ -228,7 +228,7 @@ class Member {
 }
 
 /** Runs `life` until the `step`-th step of the disk, where the process is killed or the power fails. */
-async function oneLife(
+async function runUntilCrash(
   disk: MemoryDisk,
   step: number,
   random: RandomSource,
@@ -251,10 +251,10 @@ describe(`large values (seed ${seed})`, () => {
       await createState(disk, "state-1", at(0, 1), [], checksum);
       let [index, model]: [number, Model] = [0, new Map()];
       for (let life = 0; life < 8; life++) {
-        const told = new Life(random, index, model);
+        const told = new Workload(random, index, model);
         let acknowledged = index;
         try {
-          await oneLife(disk, randomInt(random, 1, 120), random, async (own, isAlive) => {
+          await runUntilCrash(disk, randomInt(random, 1, 120), random, async (own, isAlive) => {
             const { state } = await open(own);
             expect(differences(await contents(state), model)).toEqual([]);
             while (isAlive()) {
@@ -285,7 +285,7 @@ describe(`large values (seed ${seed})`, () => {
       const member = new Member(random);
       for (let life = 0; life < 10; life++) {
         try {
-          await oneLife(disk, randomInt(random, 10, 250), random, async (own, isAlive) => {
+          await runUntilCrash(disk, randomInt(random, 10, 250), random, async (own, isAlive) => {
             const dir = await openDataDir(own, { checksum, segmentBytes: SEGMENT });
             await member.check(dir);
             await member.live(dir, isAlive);
@@ -305,7 +305,7 @@ describe(`large values (seed ${seed})`, () => {
   test("live ones are counted before startup removes a segment", async () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createDataDir(disk, { identity, conf, checksum });
-    const own = ofOneLife(disk);
+    const own = forOneProcess(disk);
     const dir = await openDataDir(own.disk, { checksum, segmentBytes: SEGMENT });
     await dir.state.scan(() => {});
     const member = new Member(prng(seed));
@@ -409,7 +409,7 @@ describe(`large values (seed ${seed})`, () => {
     };
     const first = await open(disk);
     await first.state.scan(() => {});
-    writeLong(first.state, 2);
+    writeLarge(first.state, 2);
     first.state.writeRevision(3, 0, recordOf(short));
     expectHeads(first.state);
     await first.state.flush(at(1, 1));
@@ -460,7 +460,7 @@ describe(`large values (seed ${seed})`, () => {
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const { state, values } = await open(disk);
     await state.scan(() => {});
-    const life = new Life(random, 0, new Map());
+    const life = new Workload(random, 0, new Map());
     for (let round = 0; round < 6; round++) {
       for (let i = 0; i < 6; i++) await life.turn(state);
       const before = life.index;
@@ -479,7 +479,7 @@ describe(`large values (seed ${seed})`, () => {
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const { state, values } = await open(disk);
     await state.scan(() => {});
-    const life = new Life(prng(seed), 0, new Map());
+    const life = new Workload(prng(seed), 0, new Map());
     for (let i = 0; i < 150; i++) {
       await life.turn(state);
       const used = [...life.flushed.get(life.index)!.values()].filter(
@@ -532,7 +532,7 @@ describe(`large values (seed ${seed})`, () => {
     const { state, values } = await open(disk);
     await state.scan(() => {});
     for (let index = 1; index <= 20; index++) {
-      for (let main = 10 * index; main < 10 * index + 10; main++) writeLong(state, main);
+      for (let main = 10 * index; main < 10 * index + 10; main++) writeLarge(state, main);
       await state.flush(at(index, 1));
     }
     const snapshot = state.snapshot();
@@ -577,7 +577,7 @@ describe(`large values (seed ${seed})`, () => {
     const state = await StateBackend.open({ disk, generation: 1, checksum, values });
     await state.scan(() => {});
     for (let main = 1; main <= 2_000; main++) {
-      if (main % 4 === 0) writeLong(state, main);
+      if (main % 4 === 0) writeLarge(state, main);
       else state.writeRevision(main, 0, new Uint8Array(1_900));
     }
     await state.flush(at(1, 1));
@@ -597,7 +597,7 @@ describe(`large values (seed ${seed})`, () => {
     for (const name of ["state-1", "state-2"]) await createState(disk, name, at(0, 1), [], checksum);
     const { state, values } = await open(disk);
     await state.scan(() => {});
-    for (let main = 1; main <= 200; main++) writeLong(state, main);
+    for (let main = 1; main <= 200; main++) writeLarge(state, main);
     await state.flush(at(1, 1));
     const chunks = state.snapshot().stream(1)[Symbol.asyncIterator]();
     await chunks.next();
@@ -616,7 +616,7 @@ describe(`large values (seed ${seed})`, () => {
     for (const name of ["state-1", "state-2"]) await createState(disk, name, at(0, 1), [], checksum);
     const before = await open(disk);
     await before.state.scan(() => {});
-    for (let main = 1; main <= 20; main++) writeLong(before.state, main);
+    for (let main = 1; main <= 20; main++) writeLarge(before.state, main);
     before.state.writeRevision(21, 0, new Uint8Array(30));
     await before.state.flush(at(1, 1));
     await before.state.close();
@@ -689,7 +689,7 @@ describe(`large values (seed ${seed})`, () => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 1), [], checksum);
     const first = await open(disk);
-    await new Life(prng(seed), 0, new Map()).turn(first.state);
+    await new Workload(prng(seed), 0, new Map()).turn(first.state);
     await first.state.close();
     await first.values.close();
     const { state } = await open(disk);

@@ -4,14 +4,14 @@ import { checkLostWrites } from "../../../src/testing/checkers/lost-writes.ts";
 import { History, type HistoryRecord, type HistoryRequest, type HistoryResult } from "../../../src/testing/history.ts";
 import { checkSerializable } from "../../robustness/framework/checkers/serializable.ts";
 
-type Told = HistoryResult extends infer R
+type LineResult = HistoryResult extends infer R
   ? R extends unknown
     ? Omit<R, "member"> & { member?: string }
     : never
   : never;
 
 /** One operation as [from, to, request, response]. Without a response, its outcome is unknown. */
-type Line = readonly [number, number, HistoryRequest, Told?] | { readonly start: string; readonly at: number };
+type Line = readonly [number, number, HistoryRequest, LineResult?] | { readonly start: string; readonly at: number };
 
 function history(lines: readonly Line[]): History {
   const records: HistoryRecord[] = [];
@@ -33,7 +33,7 @@ function history(lines: readonly Line[]): History {
 const put = (key: string, value: string): HistoryRequest => ({ kind: "put", key, value });
 const get = (key: string, serializable = false): HistoryRequest => ({ kind: "get", key, serializable });
 const del = (key: string): HistoryRequest => ({ kind: "delete", key });
-const wrote = (revision: number): Told => ({ kind: "put", revision });
+const wrote = (revision: number): LineResult => ({ kind: "put", revision });
 const kv = (key: string, value: string, create: number, mod: number, version: number) => ({
   key,
   value,
@@ -41,7 +41,7 @@ const kv = (key: string, value: string, create: number, mod: number, version: nu
   mod,
   version,
 });
-const saw = (revision: number, ...kvs: ReturnType<typeof kv>[]): Told => ({ kind: "get", revision, kvs });
+const saw = (revision: number, ...kvs: ReturnType<typeof kv>[]): LineResult => ({ kind: "get", revision, kvs });
 const cas = (key: string, mod: number, value: string): HistoryRequest => ({
   kind: "txn",
   compare: [{ key, target: "mod", is: mod }],
@@ -241,7 +241,7 @@ describe("checkSerializable", () => {
   ];
   const old = saw(2, kv("a", "1", 2, 2, 1));
   const fresh = saw(3, kv("a", "2", 2, 3, 2));
-  const on = (member: string, told: Told): Told => ({ ...told, member });
+  const on = (member: string, told: LineResult): LineResult => ({ ...told, member });
 
   test("a stale read is allowed", () => {
     expect(checkSerializable(history([...writes, [9, 10, get("a", true), old]]).records).verdict).toBe("ok");

@@ -6,14 +6,20 @@ import {
   type Tenure,
   unguardedOverlaps,
 } from "../../../src/testing/checkers/fencing.ts";
-import { broken } from "../../support/verdicts.ts";
+import { violations } from "../../support/verdicts.ts";
 
-const tenure = (holder: string, token: number, from: number, until: number, more: Partial<Tenure> = {}): Tenure => ({
-  ...{ holder, fencingToken: token, from, until, deadline: Infinity, lost: false },
+const tenure = (
+  holder: string,
+  fencingToken: number,
+  from: number,
+  until: number,
+  more: Partial<Tenure> = {},
+): Tenure => ({
+  ...{ holder, fencingToken, from, until, deadline: Infinity, lost: false },
   ...more,
 });
-const effect = (id: string, token: number, outcome: FencedWrite["outcome"] = "committed"): FencedWrite => ({
-  ...{ id, fencingToken: token, outcome },
+const fencedWrite = (id: string, fencingToken: number, outcome: FencedWrite["outcome"] = "committed"): FencedWrite => ({
+  ...{ id, fencingToken, outcome },
   holder: "a",
 });
 
@@ -21,11 +27,11 @@ const effect = (id: string, token: number, outcome: FencedWrite["outcome"] = "co
 const GOOD: Contention = {
   tenures: [tenure("a", 5, 0, 900, { deadline: 300, lost: true }), tenure("b", 7, 400, 700)],
   writes: [
-    effect("1", 5),
-    effect("2", 5, "fenced"),
-    effect("3", 7),
-    effect("4", 7, "unknown"),
-    effect("5", 7, "unknown"),
+    fencedWrite("1", 5),
+    fencedWrite("2", 5, "fenced"),
+    fencedWrite("3", 7),
+    fencedWrite("4", 7, "unknown"),
+    fencedWrite("5", 7, "unknown"),
   ],
   committed: [
     { revision: 10, fencingToken: 5, id: "1" },
@@ -37,7 +43,7 @@ const GOOD: Contention = {
 
 describe("checkFencing", () => {
   test("a good history is ok, and the overlap that no lock prevents is counted", () => {
-    expect(broken(checkFencing(GOOD))).toEqual({});
+    expect(violations(checkFencing(GOOD))).toEqual({});
     expect(unguardedOverlaps(GOOD.tenures)).toBe(1);
     expect(unguardedOverlaps([tenure("a", 5, 0, 1), tenure("b", 6, 1, 2)])).toBe(0);
   });
@@ -48,7 +54,7 @@ describe("checkFencing", () => {
       tenure("a", 5, 200, 300, { kept: true }),
       tenure("a", 5, 350, 390),
     ];
-    expect(broken(checkFencing({ ...GOOD, tenures: [...tenures, tenure("b", 7, 400, 700)] }))).toEqual({});
+    expect(violations(checkFencing({ ...GOOD, tenures: [...tenures, tenure("b", 7, 400, 700)] }))).toEqual({});
   });
 
   const bad: readonly (readonly [string, Partial<Contention>, string, string])[] = [
@@ -145,10 +151,10 @@ describe("checkFencing", () => {
       "should have detected its loss at 300.0",
     ],
   ];
-  test.each(bad)("%s: violation", (_name, planted, promise, message) => {
-    const found = broken(checkFencing({ ...GOOD, ...planted }));
-    expect(Object.keys(found)).toEqual([promise]);
-    expect(found[promise]).toContain(message);
+  test.each(bad)("%s: violation", (_name, injected, guarantee, message) => {
+    const found = violations(checkFencing({ ...GOOD, ...injected }));
+    expect(Object.keys(found)).toEqual([guarantee]);
+    expect(found[guarantee]).toContain(message);
   });
 
   test("consecutive pauses delay when a holder can know of its loss", () => {
@@ -156,7 +162,9 @@ describe("checkFencing", () => {
       { holder: "a", from: 890, until: 900 },
       { holder: "a", from: 200, until: 890 },
     ];
-    expect(broken(checkFencing({ ...GOOD, pauses }))).toEqual({});
-    expect(broken(checkFencing({ ...GOOD, pauses: [{ holder: "a", from: 200, until: 895 }], slackMs: 5 }))).toEqual({});
+    expect(violations(checkFencing({ ...GOOD, pauses }))).toEqual({});
+    expect(violations(checkFencing({ ...GOOD, pauses: [{ holder: "a", from: 200, until: 895 }], slackMs: 5 }))).toEqual(
+      {},
+    );
   });
 });

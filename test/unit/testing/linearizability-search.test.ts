@@ -17,7 +17,7 @@ interface Shape {
 }
 
 /** A history of a correct store: each operation takes effect atomically, between its call and its response. */
-function played(random: RandomSource, { operations, keys, unknown, applied, width }: Shape): Operation[] {
+function generateHistory(random: RandomSource, { operations, keys, unknown, applied, width }: Shape): Operation[] {
   const key = (): string => `k${randomInt(random, 0, keys - 1)}`;
   let state: ModelState = INITIAL;
   const request = (op: number): HistoryRequest => {
@@ -53,9 +53,9 @@ function played(random: RandomSource, { operations, keys, unknown, applied, widt
 }
 
 /** Corrupts one response: a wrong revision, a wrong value, a missing key, or an earlier return. */
-function spoiled(random: RandomSource, operations: readonly Operation[]): Operation[] {
-  const answered = operations.filter(({ outcome }) => outcome === "ok");
-  const victim = answered[randomInt(random, 0, answered.length - 1)];
+function corrupted(random: RandomSource, operations: readonly Operation[]): Operation[] {
+  const completed = operations.filter(({ outcome }) => outcome === "ok");
+  const victim = completed[randomInt(random, 0, completed.length - 1)];
   return operations.map((operation) => {
     const { result } = operation;
     if (operation !== victim || result === undefined) return operation;
@@ -92,8 +92,8 @@ test(`small histories get the same verdict as brute force (seed ${seed})`, () =>
   const counts = { ok: 0, violation: 0, unknown: 0 };
   for (let run = 0; run < 3_000; run++) {
     const shape = { operations: 7, keys: randomInt(random, 1, 3), unknown: 0.45, applied: 0.6, width: 1.5 };
-    const sound = played(random, shape);
-    const operations = random() < 0.6 ? spoiled(random, sound) : sound;
+    const sound = generateHistory(random, shape);
+    const operations = random() < 0.6 ? corrupted(random, sound) : sound;
     const { verdict } = checkLinearizability(operations);
     counts[verdict] += 1;
     const expected = someOrder(operations) ? "ok" : "violation";
@@ -111,14 +111,20 @@ test.each([
   `reaches a verdict when $unknown of all calls on $keys keys have no response (seed ${seed})`,
   ({ keys, unknown }) => {
     for (let run = 0; run < 5; run++) {
-      const operations = played(prng(seed + run), { operations: 1_500, keys, unknown, applied: 0.5, width: 6 });
+      const operations = generateHistory(prng(seed + run), {
+        operations: 1_500,
+        keys,
+        unknown,
+        applied: 0.5,
+        width: 6,
+      });
       expect(checkLinearizability(operations, { maxStates: 500_000 }), `run ${run}`).toEqual({ verdict: "ok" });
     }
   },
 );
 
 test(`the memory of a long search is bounded (seed ${seed})`, () => {
-  const operations = played(prng(seed), { operations: 1_500, keys: 6, unknown: 0.85, applied: 0.5, width: 6 });
+  const operations = generateHistory(prng(seed), { operations: 1_500, keys: 6, unknown: 0.85, applied: 0.5, width: 6 });
   const before = process.memoryUsage().heapUsed;
   const { verdict } = checkLinearizability(operations, { maxStates: 300_000 });
   expect(verdict).not.toBe("violation");

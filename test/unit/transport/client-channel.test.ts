@@ -10,7 +10,7 @@ import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { type ChannelOptions, connectChannel } from "../../../src/transport/client-channel.ts";
 import { FRAME_BYTES, FROM_SERVER } from "../../../src/transport/client-wire.ts";
 import { encodeFrame } from "../../../src/transport/frame.ts";
-import { answer, PUT_ANSWER, Rig, STAMP, URL } from "../../support/client-rig.ts";
+import { PUT_ANSWER, Rig, responseOf, STAMP, URL } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
 
 const put = (key: string, value = "v"): PutRequest => ({ kind: "put", key: encodeUtf8(key), value: encodeUtf8(value) });
@@ -85,7 +85,7 @@ describe("connectChannel", () => {
   test.each([
     ["no frame of messages", Uint8Array.of(0, 0, 1)],
     ["an empty frame", new Uint8Array()],
-    ["an answer before the greeting", encodeFrame([Uint8Array.of(FROM_SERVER.answer, 0, 0, 0, 1)])],
+    ["an answer before the greeting", encodeFrame([Uint8Array.of(FROM_SERVER.response, 0, 0, 0, 1)])],
     ["bytes of another protocol", encodeFrame([Uint8Array.of(FROM_SERVER.hello, 0xff)])],
     ["two greetings", encodeFrame([greeting().slice(4), greeting().slice(4)])],
   ])("a server that sends %s is not a quorate server", async (_, frame) => {
@@ -153,7 +153,7 @@ describe("call", () => {
     const calls = ["a", "b", "c"].map((key) => channel.call(put(key), { timeoutMs: 500 }));
     await rig.until(() => rig.held.length === 3);
     [...rig.held].reverse().forEach(({ request, resolve }) => {
-      resolve(answer({ kind: "put", revision: revision((request as PutRequest).key[0]!) }));
+      resolve(responseOf({ kind: "put", revision: revision((request as PutRequest).key[0]!) }));
     });
     const answers = await rig.world.settle(Promise.all(calls));
     expect(answers.map(({ result }) => result.revision)).toEqual(["a", "b", "c"].map((key) => key.charCodeAt(0)));
@@ -632,14 +632,14 @@ describe("bounds", () => {
     const channel = await rig.channel({ maxReceiveBytes: 500 });
     const at = { createRevision: revision(5), modRevision: revision(5), version: 1, lease: NO_LEASE };
     const kv = { key: encodeUtf8("k"), value: encodeUtf8("x".repeat(1_000)), ...at };
-    const large = answer({ kind: "range", revision: revision(5), kvs: [kv], more: false, count: 1 });
-    const small = answer({ kind: "range", revision: revision(5), kvs: [], more: false, count: 7 });
+    const large = responseOf({ kind: "range", revision: revision(5), kvs: [kv], more: false, count: 1 });
+    const small = responseOf({ kind: "range", revision: revision(5), kvs: [], more: false, count: 7 });
     const calls = [range, put("a"), range].map((request) => channel.call(request, { timeoutMs: 5_000 }));
     const ended = Promise.allSettled(calls);
     await rig.until(() => rig.held.length === 3);
     // All in one frame. The last response must still be read from it.
     rig.held[0]!.resolve(large);
-    rig.held[1]!.resolve(answer({ kind: "put", revision: revision(5), prevKv: kv }));
+    rig.held[1]!.resolve(responseOf({ kind: "put", revision: revision(5), prevKv: kv }));
     rig.held[2]!.resolve(small);
     const details = { bytes: expect.any(Number), maxReceiveBytes: 500 };
     expect(await rig.world.settle(ended)).toMatchObject([
@@ -685,7 +685,7 @@ test("a read's response arrives whole, whatever its size", async () => {
     value: new Uint8Array(500).fill(i),
     lease: NO_LEASE,
   }));
-  const response = answer({ kind: "range", revision: revision(5), kvs, more: false, count: kvs.length });
+  const response = responseOf({ kind: "range", revision: revision(5), kvs, more: false, count: kvs.length });
   const rig = await Rig.open({ handle: async () => response });
   const channel = await rig.channel();
   const received = await rig.world.settle(channel.call(range, { timeoutMs: 5_000 }));

@@ -14,7 +14,7 @@ import {
 } from "../../../src/protocol/codec.ts";
 import type { PutRequest } from "../../../src/protocol/requests.ts";
 import { FROM_CLIENT, FROM_SERVER, readLeader } from "../../../src/transport/client-wire.ts";
-import { answer, PUT_ANSWER, type RawConnection, Rig, STAMP } from "../../support/client-rig.ts";
+import { PUT_ANSWER, type RawConnection, Rig, responseOf, STAMP } from "../../support/client-rig.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const put = (key: string, value = "v"): PutRequest => ({ kind: "put", key: encodeUtf8(key), value: encodeUtf8(value) });
@@ -33,7 +33,7 @@ const KV = {
   lease: NO_LEASE,
 };
 
-const GOT = answer({ kind: "range", revision: revision(5), kvs: [KV], more: false, count: 1 });
+const GOT = responseOf({ kind: "range", revision: revision(5), kvs: [KV], more: false, count: 1 });
 
 async function greeted(rig: Rig): Promise<RawConnection> {
   const raw = await rig.raw();
@@ -44,7 +44,7 @@ async function greeted(rig: Rig): Promise<RawConnection> {
 }
 
 /** Decodes a message into its call number and its response or error. */
-function readAnswer(message: Uint8Array) {
+function readResponse(message: Uint8Array) {
   const call = (message[3]! << 8) | message[4]!;
   if (message[0] === FROM_SERVER.error) return { call, error: decodeError(message, 5) };
   return { call, response: decodeResponse(message, STAMP, 5) };
@@ -187,7 +187,7 @@ describe("protocol violations", () => {
     await rig.until(() => rig.held.length > before);
     rig.held.at(-1)!.resolve(PUT_ANSWER);
     await rig.until(() => other.messages.length === 1);
-    expect(readAnswer(other.messages[0]!)).toEqual({ call: 5, response: PUT_ANSWER });
+    expect(readResponse(other.messages[0]!)).toEqual({ call: 5, response: PUT_ANSWER });
   });
 
   test("a truncated frame closes the connection, after its complete messages are handled", async () => {
@@ -212,12 +212,12 @@ describe("protocol violations", () => {
     const raw = await greeted(rig);
     raw.send(call(1, Uint8Array.of(0xc1)), call(2));
     await rig.until(() => raw.messages.length === 2);
-    const answers = raw.messages.map(readAnswer);
-    expect(answers.find((each) => each.call === 1)!.error).toMatchObject({
+    const responses = raw.messages.map(readResponse);
+    expect(responses.find((each) => each.call === 1)!.error).toMatchObject({
       code: "INVALID_REQUEST",
       outcome: "rejected",
     });
-    expect(answers.find((each) => each.call === 2)!.response).toEqual(PUT_ANSWER);
+    expect(responses.find((each) => each.call === 2)!.response).toEqual(PUT_ANSWER);
     expect(raw.closed).toBeUndefined();
   });
 
@@ -243,7 +243,7 @@ describe("protocol violations", () => {
           steady.messages.length = 0;
           steady.send(call(3));
           await rig.until(() => steady.messages.length === 1);
-          expect(readAnswer(steady.messages[0]!).response).toEqual(PUT_ANSWER);
+          expect(readResponse(steady.messages[0]!).response).toEqual(PUT_ANSWER);
         },
       ),
       { seed, numRuns: 100 },
@@ -258,7 +258,7 @@ describe("the handler", () => {
     const raw = await greeted(rig);
     raw.send(call(1));
     await rig.until(() => raw.messages.length === 1);
-    const { error } = readAnswer(raw.messages[0]!);
+    const { error } = readResponse(raw.messages[0]!);
     expect(error).toMatchObject({ code: "INTERNAL", outcome: "unknown" });
     // Internal details go to the log, not to the caller.
     expect(error!.message).not.toContain("oops");
@@ -268,14 +268,14 @@ describe("the handler", () => {
   test("a response that cannot be encoded is INTERNAL too, and the connection stays open", async () => {
     // A lease id of more than 64 bits. No server responds with one, but the connection must survive it.
     const prevKv = { ...KV, lease: (2n ** 80n) as LeaseId };
-    const strange = answer({ kind: "put", revision: revision(5), prevKv });
-    const answers = [strange, PUT_ANSWER];
-    const rig = await Rig.open({ handle: async () => answers.shift()! });
+    const strange = responseOf({ kind: "put", revision: revision(5), prevKv });
+    const responses = [strange, PUT_ANSWER];
+    const rig = await Rig.open({ handle: async () => responses.shift()! });
     const raw = await greeted(rig);
     raw.send(call(1));
     raw.send(call(2));
     await rig.until(() => raw.messages.length === 2);
-    expect(raw.messages.map(readAnswer)).toMatchObject([{ call: 1, error: { code: "INTERNAL" } }, { call: 2 }]);
+    expect(raw.messages.map(readResponse)).toMatchObject([{ call: 1, error: { code: "INTERNAL" } }, { call: 2 }]);
   });
 
   test("responses share a frame, sent at once with the last pending one, or else at the end of the iteration", async () => {
@@ -294,15 +294,15 @@ describe("the handler", () => {
     await Promise.resolve();
     expect(frames()).toBe(1);
     await rig.until(() => raw.messages.length === 3);
-    expect(raw.messages.map((message) => readAnswer(message).call)).toEqual([1, 2, 3]);
+    expect(raw.messages.map((message) => readResponse(message).call)).toEqual([1, 2, 3]);
     expect(frames()).toBe(1);
   });
 
   test("synchronous requests bypass the handler, and those of one frame get one response frame", async () => {
-    const answers = [GOT, undefined, new StoreError("EMPTY_KEY"), GOT];
+    const responses = [GOT, undefined, new StoreError("EMPTY_KEY"), GOT];
     const rig = await Rig.open({
       handleNow: () => {
-        const next = answers.shift();
+        const next = responses.shift();
         if (next instanceof StoreError) throw next;
         return next;
       },
@@ -313,7 +313,7 @@ describe("the handler", () => {
     raw.send(call(1, get), call(2, get), call(3, get), call(4, get));
     await rig.until(() => raw.messages.length === 3);
     expect(rig.sentByServer.length - before).toBe(1);
-    expect(raw.messages.map(readAnswer)).toMatchObject([
+    expect(raw.messages.map(readResponse)).toMatchObject([
       { call: 1, response: GOT },
       { call: 3, error: { code: "EMPTY_KEY", outcome: "rejected" } },
       { call: 4, response: GOT },
@@ -334,7 +334,7 @@ describe("the handler", () => {
     rig.held[0]!.resolve(PUT_ANSWER);
     rig.held[2]!.resolve(PUT_ANSWER);
     await rig.until(() => raw.messages.length === 2);
-    expect(raw.messages.map((message) => readAnswer(message).call)).toEqual([1, 3]);
+    expect(raw.messages.map((message) => readResponse(message).call)).toEqual([1, 3]);
   });
 
   test("cancellable calls are cancelled when their connection closes", async () => {
@@ -357,7 +357,7 @@ describe("bounds", () => {
     const raw = await greeted(rig);
     raw.send(call(1), call(2), call(3));
     await rig.until(() => raw.messages.length === 1);
-    expect(readAnswer(raw.messages[0]!)).toMatchObject({
+    expect(readResponse(raw.messages[0]!)).toMatchObject({
       call: 3,
       error: { code: "TOO_MANY_REQUESTS", outcome: "rejected" },
     });
@@ -374,7 +374,7 @@ describe("bounds", () => {
     const body = Uint8Array.from(encodeRequest(put("a", "x".repeat(1_000))));
     raw.send(call(1, body), call(2, body), call(3, body));
     await rig.until(() => raw.messages.length === 1);
-    expect(readAnswer(raw.messages[0]!)).toMatchObject({ call: 3, error: { code: "TOO_MANY_REQUESTS" } });
+    expect(readResponse(raw.messages[0]!)).toMatchObject({ call: 3, error: { code: "TOO_MANY_REQUESTS" } });
     rig.held[0]!.reject(new StoreError("NO_SPACE"));
     await rig.until(() => raw.messages.length === 2);
     raw.send(call(3, body));
@@ -383,7 +383,7 @@ describe("bounds", () => {
 
   test("a client that does not read is first rejected and then disconnected, so responses never pile up", async () => {
     const kvs = [{ ...KV, value: new Uint8Array(10_000) }];
-    const large = answer({ kind: "range", revision: revision(5), kvs, more: false, count: 1 });
+    const large = responseOf({ kind: "range", revision: revision(5), kvs, more: false, count: 1 });
     let handled = 0;
     const rig = await Rig.open({
       rejectBacklogBytes: 50_000,
@@ -424,9 +424,9 @@ describe("bounds", () => {
     const kvs = [{ ...KV, value: new Uint8Array(10_000) }];
     const range = { kind: "range", revision: revision(5), kvs, more: false, count: 1 } as const;
     const reads = [range, { kind: "txn", revision: revision(5), succeeded: true, results: [range] } as const].map(
-      answer,
+      responseOf,
     );
-    const written = answer({ kind: "put", revision: revision(6), prevKv: kvs[0] });
+    const written = responseOf({ kind: "put", revision: revision(6), prevKv: kvs[0] });
     const rig = await Rig.open({ rejectBacklogBytes: 50_000, maxBacklogBytes: 100_000 });
     const raw = await greeted(rig);
     raw.send(...Array.from({ length: 50 }, (_, i) => call(i)));
@@ -500,7 +500,7 @@ describe("close", () => {
     const closing = Promise.all([rig.listener.close(), rig.listener.close()]);
     await rig.world.settle(closing);
     await rig.until(() => one.closed !== undefined && two.closed !== undefined);
-    expect(one.messages.map((message) => readAnswer(message).call)).toEqual([1]);
+    expect(one.messages.map((message) => readResponse(message).call)).toEqual([1]);
     expect([one.closed, two.closed]).toEqual(["the server is stopping", "the server is stopping"]);
     expect(rig.held[1]!.call.signal!.aborted).toBe(true);
     await rig.world.settle(rig.listener.close());

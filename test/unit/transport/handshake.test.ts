@@ -30,7 +30,7 @@ type Changes = Partial<HandshakeOptions>;
 /**
  * A dials B. Each side's options can be overridden. Frames on the wire are recorded, and can be modified in transit.
  */
-class Meeting {
+class HandshakePair {
   readonly clock = new VirtualClock();
   readonly a: Side = { peers: [], failures: [], hellos: [] };
   readonly b: Side = { peers: [], failures: [], hellos: [] };
@@ -130,7 +130,7 @@ const failed = (code: string, by: string, text: RegExp) => [{ code, by, text: ex
 
 describe("Handshake", () => {
   test("both sides identify each other, and have handled each other's hello", async () => {
-    const { a, b } = await new Meeting({ secret: "s" }, { secret: "s" }).meet();
+    const { a, b } = await new HandshakePair({ secret: "s" }, { secret: "s" }).meet();
     expect(a).toEqual({
       peers: [{ id: B, incarnation: 7, maxFrameBytes: 2_000, purpose: "messages" }],
       failures: [],
@@ -144,17 +144,17 @@ describe("Handshake", () => {
   });
 
   test("a stream has no hellos", async () => {
-    const { a, b } = await new Meeting().meet(B, "stream");
+    const { a, b } = await new HandshakePair().meet(B, "stream");
     expect([a.peers[0]?.purpose, b.peers[0]?.purpose]).toEqual(["stream", "stream"]);
     expect([a.hellos, b.hellos]).toEqual([[], []]);
   });
 
   test("a query needs the secret but no ids, since the caller does not know them yet", async () => {
     const other = { self: { id: A, clusterId: clusterId(5n), incarnation: 0 }, secret: "s" };
-    const { a, b } = await new Meeting(other, { secret: "s" }).meet(memberId(9n), "query");
+    const { a, b } = await new HandshakePair(other, { secret: "s" }).meet(memberId(9n), "query");
     expect([a.failures, b.failures, a.hellos, b.hellos]).toEqual([[], [], [], []]);
     expect(a.peers[0]?.id).toBe(B);
-    const stranger = await new Meeting({ ...other, secret: "t" }, { secret: "s" }).meet(memberId(9n), "query");
+    const stranger = await new HandshakePair({ ...other, secret: "t" }, { secret: "s" }).meet(memberId(9n), "query");
     expect(stranger.b.failures).toEqual(failed("UNAUTHENTICATED", "this side", /secret/));
   });
 
@@ -165,7 +165,7 @@ describe("Handshake", () => {
       bytes: (length) => Uint8Array.from({ length }, () => next++),
     };
     const hmac = (): Uint8Array => new Uint8Array(32).fill(0xee);
-    const { sent, got } = await new Meeting({ hmac }, { hmac }, counting).meet();
+    const { sent, got } = await new HandshakePair({ hmac }, { hmac }, counting).meet();
     const hex = (frames: readonly Uint8Array[]) => frames.map((frame) => Buffer.from(frame).toString("hex"));
     const head = (kind: number) => `51525450` + `0001` + `0${kind}`;
     expect(hex(sent), FROZEN).toEqual([
@@ -181,7 +181,7 @@ describe("Handshake", () => {
     ]);
   });
 
-  const refusals: readonly (readonly [string, Changes, Changes, bigint, string, RegExp])[] = [
+  const rejections: readonly (readonly [string, Changes, Changes, bigint, string, RegExp])[] = [
     [
       "another cluster",
       { self: { id: A, clusterId: clusterId(0xc2), incarnation: 1 } },
@@ -219,8 +219,8 @@ describe("Handshake", () => {
       /malformed hello/,
     ],
   ];
-  test.each(refusals)("%s is rejected, and both sides know why", async (_what, forA, forB, target, code, text) => {
-    const { a, b } = await new Meeting(forA, forB).meet(memberId(target));
+  test.each(rejections)("%s is rejected, and both sides know why", async (_what, forA, forB, target, code, text) => {
+    const { a, b } = await new HandshakePair(forA, forB).meet(memberId(target));
     expect(b.failures).toEqual(failed(code, "this side", text));
     expect(a.failures).toEqual(failed(code, "the other side", text));
     expect([...a.peers, ...b.peers]).toEqual([]);
@@ -231,33 +231,33 @@ describe("Handshake", () => {
       if (direction === "got" && frame[6] === kind) change(frame);
       return [frame];
     };
-    const cluster = await new Meeting().meet(
+    const cluster = await new HandshakePair().meet(
       B,
       "messages",
       body((frame) => viewOf(frame).setBigUint64(8, 5n), 2),
     );
     expect(cluster.a.failures).toEqual(failed("CLUSTER_MISMATCH", "this side", /not 5/));
     expect(cluster.b.failures).toEqual(failed("CLUSTER_MISMATCH", "the other side", /not 5/));
-    const member = await new Meeting().meet(
+    const member = await new HandshakePair().meet(
       B,
       "messages",
       body((frame) => viewOf(frame).setBigUint64(16, 5n), 2),
     );
     expect(member.a.failures).toEqual(failed("MEMBER_MISMATCH", "this side", /member 5 responded, not b/));
-    const proof = await new Meeting().meet(
+    const proof = await new HandshakePair().meet(
       B,
       "messages",
       body((frame) => void (frame[9]! ^= 1), 4),
     );
     expect(proof.a.failures).toEqual(failed("UNAUTHENTICATED", "this side", /wrong/));
     const admit = (): StoreError => new StoreError("UNAVAILABLE", { message: "no" });
-    const unwanted = await new Meeting({ admit }).meet();
+    const unwanted = await new HandshakePair({ admit }).meet();
     expect(unwanted.a.failures).toEqual(failed("UNAVAILABLE", "this side", /no/));
     expect(unwanted.b.peers).toEqual([]);
   });
 
   test.each(["sent", "got"])("another protocol version is rejected with a specific error (%s)", async (which) => {
-    const { a, b } = await new Meeting().meet(B, "messages", (frame, direction) => {
+    const { a, b } = await new HandshakePair().meet(B, "messages", (frame, direction) => {
       if (direction === which) viewOf(frame).setUint16(4, 2);
       return [frame];
     });
@@ -270,8 +270,8 @@ describe("Handshake", () => {
     for (const kind of [1, 2]) {
       const length = kind === 1 ? 61 : 52;
       for (let at = 7; at < length; at++) {
-        const meeting = new Meeting({ secret: "s" }, { secret: "s" });
-        const { a, b } = await meeting.meet(B, "messages", (frame) => {
+        const pair = new HandshakePair({ secret: "s" }, { secret: "s" });
+        const { a, b } = await pair.meet(B, "messages", (frame) => {
           if (frame[6] === kind) frame[at]! ^= 1;
           return [frame];
         });
@@ -281,9 +281,9 @@ describe("Handshake", () => {
   });
 
   test("a proof cannot be replayed in another handshake", async () => {
-    const first = await new Meeting({ secret: "s" }, { secret: "s" }).meet();
+    const first = await new HandshakePair({ secret: "s" }, { secret: "s" }).meet();
     expect(first.b.peers.length).toBe(1);
-    const second = new Meeting({}, { secret: "s" }, seededRandom(seed + 1));
+    const second = new HandshakePair({}, { secret: "s" }, seededRandom(seed + 1));
     const connection = await second.connect();
     for (const frame of first.sent) connection.send(frame);
     await second.run(2_000);
@@ -294,28 +294,32 @@ describe("Handshake", () => {
   test("a proof cannot be reflected back to its sender", async () => {
     // The attacker responds to A's dial as B, with A's own proof in the welcome.
     let proof: Uint8Array | undefined;
-    const reflected = await new Meeting({ secret: "s" }, { secret: "s" }).meet(B, "messages", (frame, direction) => {
-      if (direction === "sent" && frame[6] === 3) proof = frame.slice();
-      if (direction === "got" && frame[6] === 4) frame.set(proof!.subarray(7), 7);
-      return [frame];
-    });
+    const reflected = await new HandshakePair({ secret: "s" }, { secret: "s" }).meet(
+      B,
+      "messages",
+      (frame, direction) => {
+        if (direction === "sent" && frame[6] === 3) proof = frame.slice();
+        if (direction === "got" && frame[6] === 4) frame.set(proof!.subarray(7), 7);
+        return [frame];
+      },
+    );
     expect(reflected.a.failures).toEqual(failed("UNAUTHENTICATED", "this side", /wrong/));
   });
 
   test("an unauthenticated peer gets no proof to guess the secret from", async () => {
-    const meeting = new Meeting({ secret: "wrong" }, { secret: "s" });
-    await meeting.meet();
-    expect(meeting.got.map((frame) => frame[6])).toEqual([2]);
+    const pair = new HandshakePair({ secret: "wrong" }, { secret: "s" });
+    await pair.meet();
+    expect(pair.got.map((frame) => frame[6])).toEqual([2]);
   });
 
   test("times out on both sides, at whichever step the other goes silent", async () => {
     for (const kind of [1, 2, 3, 4, 5]) {
-      const { a, b } = await new Meeting().meet(B, "messages", (frame) => (frame[6]! >= kind ? [] : [frame]));
+      const { a, b } = await new HandshakePair().meet(B, "messages", (frame) => (frame[6]! >= kind ? [] : [frame]));
       expect([...a.peers, ...b.peers]).toEqual([]);
       for (const { failures } of [a, b])
         expect(failures).toEqual(failed("TIMEOUT", expect.any(String) as never, /1000 ms/));
     }
-    const silent = new Meeting();
+    const silent = new HandshakePair();
     const connection = await silent.connect();
     let reason = "";
     connection.onClose = (text) => {
@@ -332,15 +336,15 @@ describe("Handshake", () => {
         new Promise((resolve) => {
           release = resolve;
         });
-      const meeting = new Meeting(slow === "a" ? { onHello } : {}, slow === "b" ? { onHello } : {});
+      const pair = new HandshakePair(slow === "a" ? { onHello } : {}, slow === "b" ? { onHello } : {});
       let before = -1;
-      meeting.clock.after(500, () => {
-        before = meeting.a.peers.length + meeting.b.peers.length;
+      pair.clock.after(500, () => {
+        before = pair.a.peers.length + pair.b.peers.length;
         release();
       });
-      await meeting.meet();
+      await pair.meet();
       expect(before).toBe(0);
-      expect([meeting.a.peers.length, meeting.b.peers.length]).toEqual([1, 1]);
+      expect([pair.a.peers.length, pair.b.peers.length]).toEqual([1, 1]);
     }
   });
 
@@ -350,16 +354,16 @@ describe("Handshake", () => {
       new Promise((resolve) => {
         release = resolve;
       });
-    const meeting = new Meeting({}, { onHello });
-    await meeting.meet();
-    expect(meeting.b.failures).toEqual(failed("TIMEOUT", expect.any(String) as never, /./));
+    const pair = new HandshakePair({}, { onHello });
+    await pair.meet();
+    expect(pair.b.failures).toEqual(failed("TIMEOUT", expect.any(String) as never, /./));
     release();
-    await meeting.run(100);
-    expect(meeting.b.peers).toEqual([]);
+    await pair.run(100);
+    expect(pair.b.peers).toEqual([]);
   });
 
   test("tolerates duplicated frames", async () => {
-    const { a, b } = await new Meeting({ secret: "s" }, { secret: "s" }).meet(B, "messages", (frame) => [
+    const { a, b } = await new HandshakePair({ secret: "s" }, { secret: "s" }).meet(B, "messages", (frame) => [
       frame,
       frame.slice(),
     ]);
@@ -368,20 +372,20 @@ describe("Handshake", () => {
   });
 
   test("rejects frames above 256 bytes before the proof, and above 64 KiB after it", async () => {
-    const meeting = new Meeting();
-    const connection = await meeting.connect();
+    const pair = new HandshakePair();
+    const connection = await pair.connect();
     connection.send(new Uint8Array(257));
-    await meeting.run(100);
-    expect(meeting.b.failures).toEqual(failed("INVALID_REQUEST", "this side", /frame too large/));
-    const big = await new Meeting({ hello: () => new Uint8Array(64 << 10) }).meet();
+    await pair.run(100);
+    expect(pair.b.failures).toEqual(failed("INVALID_REQUEST", "this side", /frame too large/));
+    const big = await new HandshakePair({ hello: () => new Uint8Array(64 << 10) }).meet();
     expect(big.b.failures).toEqual(failed("INVALID_REQUEST", "this side", /frame too large/));
-    const fits = await new Meeting({ hello: () => new Uint8Array(60 << 10) }).meet();
+    const fits = await new HandshakePair({ hello: () => new Uint8Array(60 << 10) }).meet();
     expect(fits.b.peers.length).toBe(1);
   });
 
   test("accepts a large hello with many members from either side", async () => {
     const long = { hello: () => new Uint8Array(60 << 10) };
-    const { a, b } = await new Meeting(long, long).meet();
+    const { a, b } = await new HandshakePair(long, long).meet();
     expect([a.failures, b.failures]).toEqual([[], []]);
     expect([a.peers.length, b.peers.length]).toEqual([1, 1]);
   });
@@ -400,16 +404,16 @@ describe("Handshake", () => {
           { maxLength: 4 },
         ),
         async (after, frames) => {
-          const meeting = new Meeting({ secret: "s" }, { secret: "s" });
+          const pair = new HandshakePair({ secret: "s" }, { secret: "s" });
           let count = 0;
-          await meeting.meet(B, "messages", (frame, direction) => {
+          await pair.meet(B, "messages", (frame, direction) => {
             if (direction === "got" || count++ < after) return [frame];
             return count === after + 1 ? frames : [];
           });
           // If noise replaces A before its proof, no peer is admitted. After the proof, the noise may be valid input
           // from A.
-          if (after < 2) expect(meeting.b.peers).toEqual([]);
-          expect(meeting.b.peers.length + meeting.b.failures.length).toBe(1);
+          if (after < 2) expect(pair.b.peers).toEqual([]);
+          expect(pair.b.peers.length + pair.b.failures.length).toBe(1);
         },
       ),
       { seed, numRuns: 150 },

@@ -54,18 +54,18 @@ describe("HPACK", () => {
   test("repeated headers use the dynamic table, until the decoder shrinks it", () => {
     const encoder = new HpackEncoder();
     const decoder = new HpackDecoder();
-    const answer = { "content-type": "application/grpc", "x-other": "1", connection: "close" };
-    const told = (): [string[], number] => {
-      const block = encoder.encode(200, answer);
+    const response = { "content-type": "application/grpc", "x-other": "1", connection: "close" };
+    const roundTrip = (): [string[], number] => {
+      const block = encoder.encode(200, response);
       return [decoder.decode(block, 0, block.length).map(({ name, value }) => `${name}: ${value}`), block.length];
     };
     const fields = [":status: 200", "content-type: application/grpc", "x-other: 1"];
-    const [first, long] = told();
-    const [second, short] = told();
+    const [first, long] = roundTrip();
+    const [second, short] = roundTrip();
     expect([first, second]).toEqual([fields, fields]);
     expect(short).toBeLessThan(long - "application/grpc".length);
     encoder.limit(0);
-    const [[third, resized], [fourth, untabled]] = [told(), told()];
+    const [[third, resized], [fourth, untabled]] = [roundTrip(), roundTrip()];
     expect([third, fourth]).toEqual([fields, fields]);
     expect(untabled).toBeGreaterThanOrEqual(long);
     expect(resized).toBe(untabled + 2);

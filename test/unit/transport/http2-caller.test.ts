@@ -76,8 +76,8 @@ test("reports an invalid client certificate, whether a member rejects the call o
   const memberUrl = member.url.replace("wss:", "https:");
   (await dial(memberUrl, certs.client)).close();
   // A member responds to the first call with the error, because gRPC clients would not show a close reason.
-  const stranger = await dial(memberUrl, { trustedCaFile });
-  const call = stranger.request("/etcdserverpb.KV/Range", { "content-type": "application/grpc" });
+  const untrusted = await dial(memberUrl, { trustedCaFile });
+  const call = untrusted.request("/etcdserverpb.KV/Range", { "content-type": "application/grpc" });
   const fields = new Promise<Headers>((resolve) => {
     call.onEnd = (_, all) => resolve(all);
   });
@@ -86,5 +86,5 @@ test("reports an invalid client certificate, whether a member rejects the call o
     "grpc-status": "16",
     "grpc-message": "quorate: TLS handshake failed: a certificate is required",
   });
-  stranger.close();
+  untrusted.close();
 });

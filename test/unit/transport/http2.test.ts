@@ -88,7 +88,7 @@ const number = (value: number): number[] => [value >>> 24, value >>> 16, value >
 /** POST http / */
 const REQUEST = [0x83, 0x86, 0x84];
 const open = (id: number): Uint8Array => frame(TYPE.headers, FLAG.endHeaders, id, REQUEST);
-const asked = (id: number): Uint8Array => frame(TYPE.headers, FLAG.endHeaders | FLAG.endStream, id, REQUEST);
+const wholeRequest = (id: number): Uint8Array => frame(TYPE.headers, FLAG.endHeaders | FLAG.endStream, id, REQUEST);
 
 /** A connection whose peer is scripted frame by frame. */
 class Peer {
@@ -117,8 +117,8 @@ class Peer {
   }
 
   /** The frames that are ready to send: type, stream and payload. */
-  read(room: number = 1 << 20): { type: number; flags: number; id: number; payload: Uint8Array }[] {
-    const bytes = concatBytes(this.connection.output(room));
+  read(capacity: number = 1 << 20): { type: number; flags: number; id: number; payload: Uint8Array }[] {
+    const bytes = concatBytes(this.connection.output(capacity));
     const frames = [];
     for (let at = 0; at < bytes.length; ) {
       const end = at + 9 + (get32(bytes, at) >>> 8);
@@ -190,7 +190,7 @@ describe("HTTP/2 with Node's client", () => {
 describe("streams of an HTTP/2 connection", () => {
   test("an event overtakes a large list, and the list continues", () => {
     const peer = new Peer({}, [[SETTING.windowBytes, 2 ** 31 - 1]]);
-    peer.send(frame(TYPE.window, 0, 0, number(2 ** 31 - 1 - 65_535)), open(1), asked(3));
+    peer.send(frame(TYPE.window, 0, 0, number(2 ** 31 - 1 - 65_535)), open(1), wholeRequest(3));
     const [watch, list] = peer.exchanges;
     watch!.respond(200, {});
     list!.write(new Uint8Array(20 << 20));
@@ -211,7 +211,7 @@ describe("streams of an HTTP/2 connection", () => {
 
   test("sends nothing beyond either window, and a slow reader causes backpressure on the writer", () => {
     const peer = new Peer({}, [[SETTING.windowBytes, 10]]);
-    peer.send(asked(1), asked(3));
+    peer.send(wholeRequest(1), wholeRequest(3));
     const sizes = (): number[][] =>
       peer.read().flatMap(({ type, id, payload }) => (type === TYPE.data ? [[id, payload.length]] : []));
     const [small, large] = peer.exchanges;
@@ -260,7 +260,7 @@ describe("streams of an HTTP/2 connection", () => {
       [TYPE.headers, FLAG.endHeaders | FLAG.endStream],
       [TYPE.reset, 0],
     ]);
-    peer.send(frame(TYPE.data, FLAG.endStream, 1, [1]), asked(3));
+    peer.send(frame(TYPE.data, FLAG.endStream, 1, [1]), wholeRequest(3));
     expect(peer.exchanges).toHaveLength(2);
     expect(peer.aborted).toBe(0);
   });
@@ -294,9 +294,9 @@ describe("streams of an HTTP/2 connection", () => {
 
   test("closing completes pending requests and accepts no new ones", () => {
     const peer = new Peer();
-    peer.send(asked(1));
+    peer.send(wholeRequest(1));
     peer.connection.close();
-    peer.send(asked(3));
+    peer.send(wholeRequest(3));
     expect(peer.ends()).toEqual([`good-bye ${CODE.none}: the member is stopping`]);
     expect([peer.exchanges.length, peer.connection.isOver]).toEqual([1, false]);
     peer.exchanges[0]!.end();
@@ -334,7 +334,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     ["settings of another length", [frame(TYPE.settings, 0, 0, [1])], 6],
     ["a frame inside a header block", [half, frame(TYPE.ping, 0, 0, new Uint8Array(8))], 1],
     ["a body without a request", [frame(TYPE.data, 0, 3, [1])], 1],
-    ["a stream that was passed over", [asked(5), asked(3)], 1],
+    ["a stream that was passed over", [wholeRequest(5), wholeRequest(3)], 1],
     ["more padding than frame", [frame(TYPE.data, FLAG.padded, 1, [9, 1])], 1],
     ["headers that cannot be decoded", [frame(TYPE.headers, FLAG.endHeaders, 3, [0xff, 0xff])], 9],
     ["a window that overflows", [frame(TYPE.window, 0, 0, number(2 ** 31 - 1))], 3],
@@ -348,7 +348,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     peer.send(open(1), ...frames);
     expect(peer.ends()).toEqual([expect.stringMatching(`^good-bye ${code}: .`)]);
     expect([peer.connection.isOver, peer.aborted]).toEqual([true, peer.exchanges.length]);
-    peer.send(asked(101));
+    peer.send(wholeRequest(101));
     expect(peer.read()).toEqual([]);
   });
 
@@ -356,7 +356,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     const peer = new Peer();
     let id = 1;
     const cancel = (count: number): void => {
-      for (; count > 0; count--, id += 2) peer.send(asked(id), frame(TYPE.reset, 0, id, number(8)));
+      for (; count > 0; count--, id += 2) peer.send(wholeRequest(id), frame(TYPE.reset, 0, id, number(8)));
     };
     for (let second = 0; second < 3; second++) {
       cancel(9_000);
@@ -371,7 +371,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     const peer = new Peer();
     const bomb = [...REQUEST, 0x40, 1, 0x61, 0x7f, ...[0x81, 0x1e], ...new Uint8Array(4_000).fill(0x62)];
     const use = new Uint8Array(10_000).fill(0xbe);
-    peer.send(frame(TYPE.headers, FLAG.endHeaders, 1, [...bomb, ...use]), asked(3));
+    peer.send(frame(TYPE.headers, FLAG.endHeaders, 1, [...bomb, ...use]), wholeRequest(3));
     expect(peer.ends()).toEqual([`reset 1: ${CODE.calm}`]);
     expect(peer.exchanges).toHaveLength(1);
   });
@@ -399,7 +399,7 @@ describe("hostile input to an HTTP/2 connection", () => {
 
   test("a larger initial window wakes blocked streams at once, or at the next tick after many changes", () => {
     const peer = new Peer({}, [[SETTING.windowBytes, 0]]);
-    for (let i = 0; i < 1_000; i++) peer.send(asked(2 * i + 1));
+    for (let i = 0; i < 1_000; i++) peer.send(wholeRequest(2 * i + 1));
     peer.exchanges[0]!.write(new Uint8Array(100));
     const sent = (): number =>
       peer.read().reduce((sum, { type, payload }) => sum + (type === TYPE.data ? payload.length : 0), 0);
@@ -415,7 +415,7 @@ describe("hostile input to an HTTP/2 connection", () => {
 
   test("a stalled reader uses bounded memory", () => {
     const stuck = new Peer({ backlogBytes: 1 << 20 });
-    stuck.send(asked(1));
+    stuck.send(wholeRequest(1));
     while (!stuck.connection.isOver) stuck.exchanges[0]!.write(new Uint8Array(1 << 16));
     expect(stuck.ends()).toEqual([expect.stringMatching("bytes are queued for sending")]);
     const deaf = new Peer();
@@ -434,7 +434,7 @@ describe("hostile input to an HTTP/2 connection", () => {
     ["a line break in a value", [...REQUEST, 0, 1, 0x61, 2, 0x61, 0x0a]],
   ])("a request with %s is reset, and others continue", (_what, block) => {
     const peer = new Peer();
-    peer.send(frame(TYPE.headers, FLAG.endHeaders, 1, block), asked(3));
+    peer.send(frame(TYPE.headers, FLAG.endHeaders, 1, block), wholeRequest(3));
     expect(peer.ends()).toEqual([`reset 1: ${CODE.protocol}`]);
     expect(peer.exchanges).toHaveLength(1);
   });

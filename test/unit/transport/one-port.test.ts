@@ -33,15 +33,15 @@ function session(port: number): ClientHttp2Session {
 function ask(client: ClientHttp2Session, headers: Record<string, string> = {}): Promise<string> {
   return new Promise((resolve) => {
     const stream = client.request(headers);
-    let answer = "";
+    let response = "";
     stream.on("response", ({ ":status": status }) => {
-      answer = `${status} `;
+      response = `${status} `;
     });
     stream.setEncoding("utf8");
     stream.on("data", (text: string) => {
-      answer += text;
+      response += text;
     });
-    stream.on("end", () => resolve(answer));
+    stream.on("end", () => resolve(response));
     stream.on("error", ({ message }) => resolve(message));
   });
 }
@@ -51,9 +51,9 @@ async function raw(port: number, text: string): Promise<string> {
   const socket: Socket = tcpConnect(port, "127.0.0.1");
   onTestFinished(() => void socket.destroy());
   socket.write(text);
-  let answer = "";
-  for await (const chunk of socket) answer += String(chunk);
-  return answer;
+  let response = "";
+  for await (const chunk of socket) response += String(chunk);
+  return response;
 }
 
 describe("one port", () => {
@@ -79,38 +79,38 @@ describe("one port", () => {
     ]) {
       await new Promise<void>((resolve) => socket.write(part, () => setImmediate(resolve)));
     }
-    let answer = "";
-    for await (const chunk of socket) answer += String(chunk);
-    expect(answer).toMatch(/ 200 .*HTTP\/1\.1$/s);
+    let response = "";
+    for await (const chunk of socket) response += String(chunk);
+    expect(response).toMatch(/ 200 .*HTTP\/1\.1$/s);
   });
 
   test("opens no WebSocket for a handshake with a body", async () => {
     const { port } = await listen();
     const offer = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n";
     const key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
-    const answer = await raw(port, `GET / HTTP/1.1\r\nHost: localhost\r\n${offer}${key}Content-Length: 3\r\n\r\nabc`);
-    expect(answer).toMatch(/ 200 .*HTTP\/1\.1$/s);
+    const response = await raw(port, `GET / HTTP/1.1\r\nHost: localhost\r\n${offer}${key}Content-Length: 3\r\n\r\nabc`);
+    expect(response).toMatch(/ 200 .*HTTP\/1\.1$/s);
   });
 
   test("rejects a foreign origin over HTTP/2 too", async () => {
-    const asked: HttpExchange[] = [];
-    const { port } = await listen({ onRequest: (exchange) => asked.push(exchange) });
+    const requests: HttpExchange[] = [];
+    const { port } = await listen({ onRequest: (exchange) => requests.push(exchange) });
     const headers = { ":method": "POST", origin: "http://evil.example" };
     expect(await ask(session(port), headers)).toMatch(/^403 /);
-    expect(asked).toEqual([]);
+    expect(requests).toEqual([]);
   });
 
   test("rejects a foreign hostname (DNS rebinding), unless the member has that name", async () => {
-    const asked: HttpExchange[] = [];
+    const requests: HttpExchange[] = [];
     const onRequest = (exchange: HttpExchange): void => {
-      asked.push(exchange);
+      requests.push(exchange);
       sendResponse(exchange, textResponse(200, "here"));
     };
     const { port } = await listen({ onRequest, isOurHost: (host) => host === "db.example" });
     const read = (host: string): Promise<string> =>
       raw(port, `GET /other HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n\r\n`);
     expect(await read(`evil.example:${port}`)).toMatch(/^HTTP\/1.1 403 .*--advertise-client-urls/s);
-    expect(asked).toEqual([]);
+    expect(requests).toEqual([]);
     expect(await read("db.example")).toMatch(/^HTTP\/1.1 200 /);
   });
 
@@ -135,12 +135,12 @@ describe("one port", () => {
   });
 
   test.each(["1.1", "2"])("closing lets a request over HTTP/%s complete", async (version) => {
-    let onAsked = (_exchange: HttpExchange): void => {};
-    const asked = new Promise<HttpExchange>((resolve) => {
-      onAsked = resolve;
+    let onRequested = (_exchange: HttpExchange): void => {};
+    const requests = new Promise<HttpExchange>((resolve) => {
+      onRequested = resolve;
     });
-    const { listener, port } = await listen({ onRequest: (exchange) => onAsked(exchange) });
-    const answer =
+    const { listener, port } = await listen({ onRequest: (exchange) => onRequested(exchange) });
+    const response =
       version === "2"
         ? ask(session(port))
         : new Promise<string>((resolve, reject) => {
@@ -149,10 +149,10 @@ describe("one port", () => {
             });
             request.on("error", reject).end();
           });
-    const exchange = await asked;
+    const exchange = await requests;
     const closed = listener.close();
     sendResponse(exchange, textResponse(200, "in time"));
-    expect(await answer).toBe("200 in time");
+    expect(await response).toBe("200 in time");
     await closed;
   });
 
@@ -167,7 +167,7 @@ describe("one port", () => {
 
   test("an HTTP/2 client gets TOO_MANY_CONNECTIONS when there is no capacity", async () => {
     const { port } = await listen({ reservedFds: Number.MAX_SAFE_INTEGER });
-    const answer = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-    expect(answer).toContain("TOO_MANY_CONNECTIONS: connection limit reached");
+    const response = await raw(port, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    expect(response).toContain("TOO_MANY_CONNECTIONS: connection limit reached");
   });
 });

@@ -8,7 +8,7 @@ import type { RangeResult, Response } from "../../../src/protocol/responses.ts";
 import { pagesOf } from "../../../src/transport/pagination.ts";
 import { STAMP } from "../../support/service.ts";
 
-const ROOM = 4 << 20;
+const RESPONSE_BYTES_MAX = 4 << 20;
 const SHORT = 1_000;
 const SHARED = { createRevision: revision(2), modRevision: revision(2), version: 1, lease: leaseId(0n) };
 const STORE = Array.from({ length: SHORT + 30 }, (_, i) => ({
@@ -21,7 +21,7 @@ async function read(request: RangeRequest): Promise<Response<RangeResult>> {
   const left = STORE.filter(({ key }) => Buffer.compare(key, request.key) >= 0);
   const kvs = left.slice(0, request.limit);
   const bytes = kvs.reduce((sum, { value }) => sum + value.length, 0);
-  if (bytes > ROOM) throw new StoreError("RESPONSE_TOO_LARGE");
+  if (bytes > RESPONSE_BYTES_MAX) throw new StoreError("RESPONSE_TOO_LARGE");
   const header = { ...STAMP, revision: revision(7), raftTerm: term(1) };
   return { header, result: { kind: "range", revision: revision(7), kvs, more: left.length > kvs.length, count: 0 } };
 }
@@ -29,17 +29,17 @@ async function read(request: RangeRequest): Promise<Response<RangeResult>> {
 const all: RangeRequest = { kind: "range", key: encodeUtf8("1"), rangeEnd: encodeUtf8("2") };
 
 test("an oversized page is retried with fewer keys, and no key is missing", async () => {
-  const asked: RangeRequest[] = [];
+  const requests: RangeRequest[] = [];
   const keys: string[] = [];
   const ask = (page: RangeRequest): Promise<Response<RangeResult>> => {
-    asked.push(page);
+    requests.push(page);
     return read(page);
   };
   for await (const { result } of pagesOf(all, ask)) keys.push(...result.kvs.map(({ key }) => String(key)));
   expect(keys).toEqual(STORE.map(({ key }) => String(key)));
   // Each rejected page costs etcd gigabytes, so few pages may be rejected.
-  expect(asked.slice(0, 9).map(({ limit }) => limit)).toEqual([10, 4_096, 512, 1_024, 128, 256, 512, 64, 128]);
-  expect(asked.slice(1).every((page) => page.revision === 7 || page === asked[1])).toBe(true);
+  expect(requests.slice(0, 9).map(({ limit }) => limit)).toEqual([10, 4_096, 512, 1_024, 128, 256, 512, 64, 128]);
+  expect(requests.slice(1).every((page) => page.revision === 7 || page === requests[1])).toBe(true);
 });
 
 test("a limit applies to all pages together", async () => {
@@ -49,6 +49,6 @@ test("a limit applies to all pages together", async () => {
 });
 
 test("a single key that is too large is an error", async () => {
-  const refused = pagesOf(all, () => Promise.reject(new StoreError("RESPONSE_TOO_LARGE")));
-  await expect(refused.next()).rejects.toMatchObject({ code: "RESPONSE_TOO_LARGE" });
+  const rejected = pagesOf(all, () => Promise.reject(new StoreError("RESPONSE_TOO_LARGE")));
+  await expect(rejected.next()).rejects.toMatchObject({ code: "RESPONSE_TOO_LARGE" });
 });

@@ -104,7 +104,7 @@ const listOf = (...members: { readonly id: MemberId; readonly name: string }[]) 
   members.map(({ id, name }) => ({ id, urls: [urlOf(name)] }));
 
 /** Members in a simulated world. */
-class Town {
+class MeshWorld {
   readonly world: SimulatedWorld;
 
   constructor(worldSeed = 1) {
@@ -160,15 +160,15 @@ class Town {
 
 describe("PeerMesh: connecting", () => {
   test("two members connect, exchange hellos, and exchange messages", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected({ secret: "s" }, { secret: "s" });
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected({ secret: "s" }, { secret: "s" });
     expect(one.events).toEqual(["hello m2 m2", "up m2"]);
     expect(two.events).toEqual(["hello m1 m1", "up m1"]);
     expect(one.say(two, "a")).toBe(true);
     expect(two.say(one, "b")).toBe(true);
     one.mesh.flush();
     two.mesh.flush();
-    await town.run(20);
+    await meshWorld.run(20);
     expect(two.received).toEqual(["m1:a"]);
     expect(one.received).toEqual(["m2:b"]);
     expect(one.mesh.connectedSince(two.id)).toBeGreaterThan(0);
@@ -176,24 +176,24 @@ describe("PeerMesh: connecting", () => {
   });
 
   test("only the member with the smaller id dials", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    await town.run(30_000);
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    await meshWorld.run(30_000);
     expect(one.dials).toEqual([urlOf("m2")]);
     expect(two.dials).toEqual([]);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
   });
 
   test("if both dial at once on a slow start, one connection stays and no warning is logged", async () => {
-    const town = new Town();
+    const meshWorld = new MeshWorld();
     for (const [from, to] of [
       ["m1", "m2"],
       ["m2", "m1"],
     ] as const) {
-      town.world.network.delay(from, to, 40);
+      meshWorld.world.network.delay(from, to, 40);
     }
-    const { one, two } = await town.connected();
-    await town.run(5_000);
+    const { one, two } = await meshWorld.connected();
+    await meshWorld.run(5_000);
     expect(two.dials.length).toBeGreaterThan(0);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
     expect([...one.logs, ...two.logs].filter((line) => line.startsWith("warn"))).toEqual([]);
@@ -204,13 +204,13 @@ describe("PeerMesh: connecting", () => {
       ["m1", "m2"],
       ["m2", "m1"],
     ] as const) {
-      const town = new Town();
-      const early = await town.start(first);
+      const meshWorld = new MeshWorld();
+      const early = await meshWorld.start(first);
       early.mesh.setPeers([{ id: idOf(second), urls: [urlOf(second)] }]);
-      await town.run(20_000);
-      const late = await town.start(second);
+      await meshWorld.run(20_000);
+      const late = await meshWorld.start(second);
       late.mesh.setPeers(listOf(early));
-      expect(await town.together(early, late, 1_200)).toBe(true);
+      expect(await meshWorld.together(early, late, 1_200)).toBe(true);
     }
   });
 
@@ -219,45 +219,45 @@ describe("PeerMesh: connecting", () => {
     ["a wrong address", ["ws://nowhere:1"]],
     ["a broken address", ["nonsense"]],
   ])("the larger id dials where the smaller knows %s", async (_what, urls) => {
-    const town = new Town();
-    const one = await town.start("m1");
-    const two = await town.start("m2");
+    const meshWorld = new MeshWorld();
+    const one = await meshWorld.start("m1");
+    const two = await meshWorld.start("m2");
     one.mesh.setPeers([{ id: two.id, urls }]);
     two.mesh.setPeers(listOf(one));
     // At once: a starting member does not wait to be dialled.
-    expect(await town.together(one, two, 200)).toBe(true);
+    expect(await meshWorld.together(one, two, 200)).toBe(true);
     expect(two.dials).toEqual([urlOf("m1")]);
-    await town.run(20_000);
+    await meshWorld.run(20_000);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
   });
 
   test("tries further addresses in turn, and reports a wrong member at one of them", async () => {
-    const town = new Town();
-    const one = await town.start("m1");
-    const two = await town.start("m2");
-    const three = await town.start("m3");
+    const meshWorld = new MeshWorld();
+    const one = await meshWorld.start("m1");
+    const two = await meshWorld.start("m2");
+    const three = await meshWorld.start("m3");
     two.mesh.setPeers(listOf(one));
     one.mesh.setPeers([{ id: two.id, urls: [urlOf("m3"), urlOf("m2")] }]);
-    expect(await town.together(one, two)).toBe(true);
+    expect(await meshWorld.together(one, two)).toBe(true);
     expect(one.logged("MEMBER_MISMATCH")[0]).toContain("this is member 3, not 2");
     expect(three.logged("MEMBER_MISMATCH")[0]).toContain("this is member 3, not 2");
   });
 
   test("new addresses are used at once", async () => {
-    const town = new Town();
-    const one = await town.start("m1");
-    const two = await town.start("m2");
+    const meshWorld = new MeshWorld();
+    const one = await meshWorld.start("m1");
+    const two = await meshWorld.start("m2");
     two.mesh.setPeers(listOf(one));
     one.mesh.setPeers([{ id: two.id, urls: ["ws://nowhere:1"] }]);
-    await town.run(2_000);
+    await meshWorld.run(2_000);
     one.mesh.setPeers(listOf(two));
-    expect(await town.together(one, two, 100)).toBe(true);
+    expect(await meshWorld.together(one, two, 100)).toBe(true);
   });
 
   test("a connection is up only once both sides have handled the other's hello", async () => {
-    const town = new Town();
+    const meshWorld = new MeshWorld();
     let release = (): void => {};
-    const { one, two } = await town.two(
+    const { one, two } = await meshWorld.two(
       {},
       {
         onHello: () =>
@@ -266,32 +266,32 @@ describe("PeerMesh: connecting", () => {
           }),
       },
     );
-    await town.run(1_000);
+    await meshWorld.run(1_000);
     expect([one.mesh.connected(two.id), two.mesh.connected(one.id)]).toEqual([false, false]);
     expect(one.say(two, "early")).toBe(false);
     release();
-    expect(await town.together(one, two, 100)).toBe(true);
-    await town.run(100);
+    expect(await meshWorld.together(one, two, 100)).toBe(true);
+    await meshWorld.run(100);
     expect(two.received).toEqual([]);
   });
 
   test("a rejected hello is retried, and both logs say why", async () => {
-    const town = new Town();
-    let refused = 0;
-    const { one, two } = await town.two(
+    const meshWorld = new MeshWorld();
+    let rejected = 0;
+    const { one, two } = await meshWorld.two(
       {},
       {
         onHello: async () => {
-          if (refused++ < 2) throw new RangeError("malformed hello");
+          if (rejected++ < 2) throw new RangeError("malformed hello");
         },
       },
     );
-    expect(await town.together(one, two)).toBe(true);
+    expect(await meshWorld.together(one, two)).toBe(true);
     expect(one.logged("malformed hello").length).toBe(1);
     expect(two.logged("malformed hello").length).toBe(1);
   });
 
-  const refusals: readonly (readonly [string, Partial<PeerMeshOptions>, Partial<PeerMeshOptions>, string])[] = [
+  const rejections: readonly (readonly [string, Partial<PeerMeshOptions>, Partial<PeerMeshOptions>, string])[] = [
     [
       "another cluster",
       { self: { id: idOf("m1"), clusterId: clusterId(0xc2), incarnation: 1 } },
@@ -302,12 +302,12 @@ describe("PeerMesh: connecting", () => {
     ["a secret where none is", { secret: "s" }, {}, "UNAUTHENTICATED this member has no cluster secret configured"],
     ["another secret", { secret: "s" }, { secret: "t" }, "UNAUTHENTICATED wrong cluster secret"],
   ];
-  test.each(refusals)(
+  test.each(rejections)(
     "%s: never connects, is logged once on both sides, and is retried with backoff",
     async (_what, a, b, text) => {
-      const town = new Town();
-      const { one, two } = await town.two(a, b);
-      await town.run(9_000);
+      const meshWorld = new MeshWorld();
+      const { one, two } = await meshWorld.two(a, b);
+      await meshWorld.run(9_000);
       expect([...one.events, ...two.events]).toEqual([]);
       // Once as the dialling side, and at most once as the listening side.
       for (const { length } of [one.logged(text), two.logged(text)]) expect([1, 2]).toContain(length);
@@ -317,52 +317,54 @@ describe("PeerMesh: connecting", () => {
   );
 
   test("an empty secret is BAD_CONFIG", async () => {
-    expect(() => new Member(new Town().host("m1").boot(), "m1", { secret: "" })).toThrow(/secret is empty/);
+    expect(() => new Member(new MeshWorld().host("m1").boot(), "m1", { secret: "" })).toThrow(/secret is empty/);
   });
 
   test("an unknown member is rejected, and accepted once it is known", async () => {
-    const town = new Town();
-    const one = await town.start("m1");
-    const two = await town.start("m2");
+    const meshWorld = new MeshWorld();
+    const one = await meshWorld.start("m1");
+    const two = await meshWorld.start("m2");
     one.mesh.setPeers(listOf(two));
-    await town.run(3_000);
+    await meshWorld.run(3_000);
     expect(one.logged("MEMBER_NOT_FOUND")[0]).toContain("member 1 is not known to 2 (not yet added, or removed)");
     expect(one.mesh.connected(two.id)).toBe(false);
     two.mesh.setPeers(listOf(one));
-    expect(await town.together(one, two, 1_200)).toBe(true);
+    expect(await meshWorld.together(one, two, 1_200)).toBe(true);
   });
 
   test("a removed member gets its queued messages, is disconnected, and stays out", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
     one.say(two, "you were removed");
     one.mesh.setPeers([]);
     expect(one.mesh.connected(two.id)).toBe(false);
-    await town.run(10_000);
+    await meshWorld.run(10_000);
     expect(two.received).toEqual(["m1:you were removed"]);
     expect(two.events.at(-1)).toMatch(/^down m1 MEMBER_REMOVED: /);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
-    await expect(town.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
-    await expect(town.world.settle(two.mesh.openStream(one.id))).rejects.toMatchObject({ code: "MEMBER_NOT_FOUND" });
+    await expect(meshWorld.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
+    await expect(meshWorld.world.settle(two.mesh.openStream(one.id))).rejects.toMatchObject({
+      code: "MEMBER_NOT_FOUND",
+    });
   });
 
   test("a member that was removed while offline learns it only from an authenticated peer", async () => {
-    const told: string[] = [];
+    const notified: string[] = [];
     const options = (by: string): Partial<PeerMeshOptions> => ({
-      onRemoved: (peer) => told.push(`${nameOf(peer)} ${by}`),
+      onRemoved: (peer) => notified.push(`${nameOf(peer)} ${by}`),
     });
     for (const [first, second] of [
       ["m1", "m2"],
       ["m2", "m1"],
     ] as const) {
-      told.length = 0;
-      const town = new Town();
-      const away = await town.start(first, { secret: "s", ...options("told") });
-      const other = await town.start(second, { secret: "s", isRemoved: (id) => id === away.id });
+      notified.length = 0;
+      const meshWorld = new MeshWorld();
+      const away = await meshWorld.start(first, { secret: "s", ...options("told") });
+      const other = await meshWorld.start(second, { secret: "s", isRemoved: (id) => id === away.id });
       other.mesh.setPeers([]);
       away.mesh.setPeers(listOf(other));
-      await town.run(10_000);
-      expect(told).toContain(`${second} told`);
+      await meshWorld.run(10_000);
+      expect(notified).toContain(`${second} told`);
       expect(away.ups(other)).toBe(0);
       expect(away.logged("MEMBER_REMOVED")[0]).toContain(`member ${away.id} was removed from the cluster`);
       // The other members log nothing, since the removal was intended.
@@ -370,11 +372,11 @@ describe("PeerMesh: connecting", () => {
     }
 
     // An impostor at the peer's address, which lacks the secret but sends the error code.
-    told.length = 0;
-    const town = new Town();
-    const member = await town.start("m1", { secret: "s", ...options("fooled") });
-    await town.world.settle(
-      town
+    notified.length = 0;
+    const meshWorld = new MeshWorld();
+    const member = await meshWorld.start("m1", { secret: "s", ...options("fooled") });
+    await meshWorld.world.settle(
+      meshWorld
         .host("m2")
         .boot()
         .network.listen({
@@ -388,25 +390,25 @@ describe("PeerMesh: connecting", () => {
         }),
     );
     member.mesh.setPeers(listOf({ id: idOf("m2"), name: "m2" }));
-    await town.run(10_000);
+    await meshWorld.run(10_000);
     expect(member.logged("MEMBER_REMOVED")[0]).toContain("believe me");
-    expect(told).toEqual([]);
+    expect(notified).toEqual([]);
   });
 
   test("an address in use is ADDRESS_IN_USE, and a missing one is BAD_CONFIG", async () => {
-    const town = new Town();
-    await town.start("m1");
-    const again = new Member(town.host("m2").boot(), "m2", { listenUrl: urlOf("m1") });
-    await expect(town.world.settle(again.mesh.listen())).rejects.toMatchObject({ code: "ADDRESS_IN_USE" });
-    const bad = new Member(town.host("m3").boot(), "m3", { listenUrl: "nonsense" });
-    await expect(town.world.settle(bad.mesh.listen())).rejects.toMatchObject({ code: "BAD_CONFIG" });
+    const meshWorld = new MeshWorld();
+    await meshWorld.start("m1");
+    const again = new Member(meshWorld.host("m2").boot(), "m2", { listenUrl: urlOf("m1") });
+    await expect(meshWorld.world.settle(again.mesh.listen())).rejects.toMatchObject({ code: "ADDRESS_IN_USE" });
+    const bad = new Member(meshWorld.host("m3").boot(), "m3", { listenUrl: "nonsense" });
+    await expect(meshWorld.world.settle(bad.mesh.listen())).rejects.toMatchObject({ code: "BAD_CONFIG" });
   });
 });
 
 describe("PeerMesh: messages", () => {
   test("one flush is one frame: control first, then bulk, each in order", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
     one.frames.length = 0;
     for (const text of ["b1", "b2"]) one.say(two, text);
     for (const text of ["c1", "c2"]) one.say(two, text, true);
@@ -415,57 +417,57 @@ describe("PeerMesh: messages", () => {
     one.mesh.flush();
     one.mesh.flush();
     expect(one.frames.length).toBe(1);
-    await town.run(10);
+    await meshWorld.run(10);
     expect(two.received).toEqual(["m1:c1", "m1:c2", "m1:b1", "m1:b2", "m1:b3"]);
   });
 
   test("send returns false for an unknown or unconnected peer, and for an empty or oversized message", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected({}, { maxFrameBytes: 1_000 });
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected({}, { maxFrameBytes: 1_000 });
     expect(one.mesh.send(idOf("m9"), Uint8Array.of(1), true)).toBe(false);
     expect(one.mesh.send(two.id, new Uint8Array(0), true)).toBe(false);
     expect(one.mesh.send(two.id, new Uint8Array(985), true)).toBe(false);
     expect(one.mesh.send(two.id, new Uint8Array(984), true)).toBe(true);
     one.mesh.flush();
-    await town.run(10);
+    await meshWorld.run(10);
     expect(two.received.map((line) => line.length)).toEqual([3 + 984]);
-    town.world.network.crash("m2");
-    await town.run(10);
+    meshWorld.world.network.crash("m2");
+    await meshWorld.run(10);
     expect(one.say(two, "x")).toBe(false);
   });
 
   test("a peer on a slow connection gets each large message as soon as it has arrived, not all at once", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
     one.frames.length = 0;
     const long = "x".repeat(1 << 20);
     for (const text of [long, long, long, "short"]) expect(one.say(two, text)).toBe(true);
     one.mesh.flush();
     expect(one.frames.map(({ length }) => length >> 20)).toEqual([1, 1, 1, 0]);
-    await town.run(10);
+    await meshWorld.run(10);
     expect(two.received.map(({ length }) => length)).toEqual(
       [long, long, long, "short"].map((text) => 3 + text.length),
     );
   });
 
   test("splits a flush that exceeds the peer's frame limit into several frames", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected({}, { maxFrameBytes: 1_000 });
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected({}, { maxFrameBytes: 1_000 });
     const texts = Array.from({ length: 40 }, (_, i) => String(i).padEnd(90, "."));
     for (const text of texts) expect(one.say(two, text)).toBe(true);
     one.frames.length = 0;
     one.mesh.flush();
     expect(one.frames.every((frame) => frame.length <= 1_000)).toBe(true);
     expect(one.frames.length).toBe(4);
-    await town.run(10);
+    await meshWorld.run(10);
     expect(two.received).toEqual(texts.map((text) => `m1:${text}`));
     expect(one.mesh.connected(two.id)).toBe(true);
   });
 
   test("queues bulk messages up to 8 MiB plus one message, and control messages up to their own limit", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    town.world.network.cut("m1", "m2");
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    meshWorld.world.network.cut("m1", "m2");
     const fill = (control: boolean): number => {
       let sent = 0;
       for (let i = 0; i < 1_000; i++) {
@@ -482,58 +484,58 @@ describe("PeerMesh: messages", () => {
     expect(bulk + control).toBeGreaterThanOrEqual((12 << 20) - 50_000);
     expect(bulk + control).toBeLessThanOrEqual((12 << 20) + 50_000);
     expect(one.say(two, "x")).toBe(false);
-    town.world.network.heal("m1", "m2");
-    await town.run(100);
+    meshWorld.world.network.heal("m1", "m2");
+    await meshWorld.run(100);
     expect(one.say(two, "x")).toBe(true);
     one.mesh.flush();
-    await town.run(100);
+    await meshWorld.run(100);
     expect(two.received.length).toBe((bulk + control) / 50_000 + 1);
   });
 
   test("messages queued for a closed connection are not sent on the next", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
     expect(one.say(two, "old")).toBe(true);
-    town.cut(one, two);
-    await town.run(4_000);
+    meshWorld.cut(one, two);
+    await meshWorld.run(4_000);
     expect(one.mesh.connected(two.id)).toBe(false);
-    town.heal(one, two);
-    expect(await town.together(one, two)).toBe(true);
+    meshWorld.heal(one, two);
+    expect(await meshWorld.together(one, two)).toBe(true);
     one.mesh.flush();
     one.say(two, "new");
     one.mesh.flush();
-    await town.run(100);
+    await meshWorld.run(100);
     expect(two.received).toEqual(["m1:new"]);
   });
 });
 
 describe("PeerMesh: lost connections", () => {
   test("detects a killed member at once, and reconnects to its next incarnation", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    town.host("m2").kill("process");
-    await town.run(20);
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    meshWorld.host("m2").kill("process");
+    await meshWorld.run(20);
     expect(one.mesh.connected(two.id)).toBe(false);
     expect(one.events.at(-1)).toBe("down m2 connection lost: the other side died");
-    await town.run(5_000);
-    const again = await town.start("m2", { self: { id: two.id, clusterId: CLUSTER, incarnation: 2 } });
+    await meshWorld.run(5_000);
+    const again = await meshWorld.start("m2", { self: { id: two.id, clusterId: CLUSTER, incarnation: 2 } });
     again.mesh.setPeers(listOf(one));
-    expect(await town.together(one, again, 1_200)).toBe(true);
+    expect(await meshWorld.together(one, again, 1_200)).toBe(true);
   });
 
   test("redials with a growing, jittered backoff of at most a quarter of a second", async () => {
-    const town = new Town(seed);
-    const one = await town.start("m1");
-    const other = await town.start("m2");
+    const meshWorld = new MeshWorld(seed);
+    const one = await meshWorld.start("m1");
+    const other = await meshWorld.start("m2");
     const gone = [{ id: idOf("m9"), urls: [urlOf("m9")] }];
     const times: number[] = [];
     const otherTimes: number[] = [];
     one.mesh.setPeers(gone);
     other.mesh.setPeers(gone);
     for (let i = 0; i < 2_000; i++) {
-      await town.run(5);
-      if (one.dials.length > times.length) times.push(town.world.clock.now());
-      if (other.dials.length > otherTimes.length) otherTimes.push(town.world.clock.now());
+      await meshWorld.run(5);
+      if (one.dials.length > times.length) times.push(meshWorld.world.clock.now());
+      if (other.dials.length > otherTimes.length) otherTimes.push(meshWorld.world.clock.now());
     }
     const pauses = times.slice(1).map((time, i) => time - times[i]!);
     expect(pauses[0]).toBeLessThan(120);
@@ -544,12 +546,12 @@ describe("PeerMesh: lost connections", () => {
   });
 
   test("redials at once after a long-lived connection", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    await town.run(10_000);
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    await meshWorld.run(10_000);
     const before = one.dials.length;
-    town.world.network.crash("m2");
-    await town.run(110);
+    meshWorld.world.network.crash("m2");
+    await meshWorld.run(110);
     expect(one.dials.length).toBeGreaterThan(before);
     expect(two.ups(one)).toBe(1);
   });
@@ -557,85 +559,89 @@ describe("PeerMesh: lost connections", () => {
   test.each(["both ways", "one way", "the other way"])(
     "a silent network (%s) is detected within three ping intervals",
     async (how) => {
-      const town = new Town();
-      const { one, two } = await town.connected();
-      await town.run(10_000);
-      if (how !== "the other way") town.world.network.cut("m1", "m2");
-      if (how !== "one way") town.world.network.cut("m2", "m1");
+      const meshWorld = new MeshWorld();
+      const { one, two } = await meshWorld.connected();
+      await meshWorld.run(10_000);
+      if (how !== "the other way") meshWorld.world.network.cut("m1", "m2");
+      if (how !== "one way") meshWorld.world.network.cut("m2", "m1");
       const deaf = how === "one way" ? two : one;
-      await town.run(1_900);
+      await meshWorld.run(1_900);
       expect(deaf.mesh.connected(deaf === one ? two.id : one.id)).toBe(true);
-      await town.run(1_200);
+      await meshWorld.run(1_200);
       expect(deaf.events.at(-1)).toMatch(/^down m\d nothing received for 3000 ms$/);
-      town.heal(one, two);
-      expect(await town.together(one, two, 2_500)).toBe(true);
-      await town.run(10_000);
+      meshWorld.heal(one, two);
+      expect(await meshWorld.together(one, two, 2_500)).toBe(true);
+      await meshWorld.run(10_000);
       expect(one.mesh.connected(two.id) && two.mesh.connected(one.id)).toBe(true);
     },
   );
 
   test("counts connections that stall soon after they open, until one lasts", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
     const silences = (): number => two.mesh.traffic[0]!.stalls;
     for (let times = 1; times <= 3; times++) {
       // As if a large message were lost, and all others waited behind it.
-      town.world.network.cut("m1", "m2");
-      await town.run(3_100);
+      meshWorld.world.network.cut("m1", "m2");
+      await meshWorld.run(3_100);
       expect(silences()).toBe(times);
-      town.heal(one, two);
-      expect(await town.together(one, two)).toBe(true);
+      meshWorld.heal(one, two);
+      expect(await meshWorld.together(one, two)).toBe(true);
     }
-    await town.run(62_000);
+    await meshWorld.run(62_000);
     expect(silences()).toBe(0);
   });
 
   test("idle members stay connected without messages", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    await town.run(60_000);
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    await meshWorld.run(60_000);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
     expect(one.events.some((event) => event.startsWith("down"))).toBe(false);
   });
 
   test("a short process pause closes no connection", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    town.host("m2").pause();
-    await town.run(1_800);
-    town.host("m2").resume();
-    await town.run(10_000);
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    meshWorld.host("m2").pause();
+    await meshWorld.run(1_800);
+    meshWorld.host("m2").resume();
+    await meshWorld.run(10_000);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
   });
 
   test("round trips are measured", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    town.world.network.delay("m1", "m2", 100);
-    await town.run(5_000);
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    meshWorld.world.network.delay("m1", "m2", 100);
+    await meshWorld.run(5_000);
     expect(one.roundTrips.length).toBeGreaterThanOrEqual(4);
     expect(one.roundTrips.every((ms) => ms > 100 && ms < 110)).toBe(true);
     expect(two.roundTrips.length).toBeGreaterThanOrEqual(3);
   });
 
   test("a newer incarnation replaces the old connection, whose late frames are never delivered", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
     // The first incarnation's frames are delayed. It dies, and the next incarnation connects by another route.
     one.say(two, "from the first run");
-    town.world.network.delay("m1", "m2", 400);
+    meshWorld.world.network.delay("m1", "m2", 400);
     one.mesh.flush();
-    town.world.network.delay("m1", "m2", 0);
-    const next = new Member({ ...hostWorld(town, "m1b"), network: town.world.network.endpoint("m1b") }, "m1", {
-      self: { id: one.id, clusterId: CLUSTER, incarnation: 2 },
-      listenUrl: "ws://m1b:7401",
-    });
-    await town.world.settle(next.mesh.listen());
+    meshWorld.world.network.delay("m1", "m2", 0);
+    const next = new Member(
+      { ...hostWorld(meshWorld, "m1b"), network: meshWorld.world.network.endpoint("m1b") },
+      "m1",
+      {
+        self: { id: one.id, clusterId: CLUSTER, incarnation: 2 },
+        listenUrl: "ws://m1b:7401",
+      },
+    );
+    await meshWorld.world.settle(next.mesh.listen());
     next.mesh.setPeers(listOf(two));
-    expect(await town.world.until(() => next.mesh.connected(two.id), 300)).toBe(true);
+    expect(await meshWorld.world.until(() => next.mesh.connected(two.id), 300)).toBe(true);
     next.say(two, "from the second run");
     next.mesh.flush();
-    await town.run(2_000);
+    await meshWorld.run(2_000);
     expect(two.received).toEqual(["m1:from the second run"]);
     expect(two.events).toEqual([
       "hello m1 m1",
@@ -650,32 +656,32 @@ describe("PeerMesh: lost connections", () => {
   });
 
   test("close closes every connection with a reason, accepts no more, and fires no callback afterwards", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    await town.world.settle(two.mesh.openStream(one.id));
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    await meshWorld.world.settle(two.mesh.openStream(one.id));
     const { events } = one;
     const before = events.length;
-    await town.world.settle(Promise.all([one.mesh.close(), one.mesh.close()]));
-    await town.run(100);
+    await meshWorld.world.settle(Promise.all([one.mesh.close(), one.mesh.close()]));
+    await meshWorld.run(100);
     expect(events.length).toBe(before);
     expect(two.events.at(-1)).toBe("down m1 STOPPED: this member is closing");
     expect(one.say(two, "x")).toBe(false);
     one.mesh.flush();
     one.mesh.setPeers(listOf(two));
-    await town.run(10_000);
+    await meshWorld.run(10_000);
     expect(one.dials.length).toBe(1);
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
-    await expect(town.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
+    await expect(meshWorld.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
   });
 
   test("closing during a dial or handshake leaves nothing behind", async () => {
     for (let ms = 0; ms < 15; ms++) {
-      const town = new Town(ms + 1);
-      const { one, two } = await town.two();
-      await town.run(ms);
-      await town.world.settle(one.mesh.close());
+      const meshWorld = new MeshWorld(ms + 1);
+      const { one, two } = await meshWorld.two();
+      await meshWorld.run(ms);
+      await meshWorld.world.settle(one.mesh.close());
       const ups = one.ups(two);
-      await town.run(8_000);
+      await meshWorld.run(8_000);
       expect(one.ups(two)).toBe(ups);
       expect(two.mesh.connected(one.id)).toBe(false);
     }
@@ -683,63 +689,63 @@ describe("PeerMesh: lost connections", () => {
 
   test("closing leaves no timer that would keep its process alive", async () => {
     for (let ms = 0; ms < 15; ms++) {
-      const town = new Town(ms + 1);
-      const { one, two } = await town.two();
-      await town.run(ms);
-      await town.world.settle(Promise.all([one.mesh.close(), two.mesh.close()]));
+      const meshWorld = new MeshWorld(ms + 1);
+      const { one, two } = await meshWorld.two();
+      await meshWorld.run(ms);
+      await meshWorld.world.settle(Promise.all([one.mesh.close(), two.mesh.close()]));
       // The frames in flight have arrived by then.
-      await town.run(20);
-      expect(town.world.clock.nextTime(), `closed after ${ms} ms`).toBeUndefined();
+      await meshWorld.run(20);
+      expect(meshWorld.world.clock.nextTime(), `closed after ${ms} ms`).toBeUndefined();
     }
   });
 });
 
 describe("PeerMesh: streams", () => {
   test.each(["m1", "m2"])("%s opens one, and both sides send on it alongside the messages", async (from) => {
-    const town = new Town();
-    const both = await town.connected({ secret: "s" }, { secret: "s" });
+    const meshWorld = new MeshWorld();
+    const both = await meshWorld.connected({ secret: "s" }, { secret: "s" });
     const [opener, other] = from === "m1" ? [both.one, both.two] : [both.two, both.one];
     const heard: string[] = [];
-    const stream = await town.world.settle(opener.mesh.openStream(other.id));
+    const stream = await meshWorld.world.settle(opener.mesh.openStream(other.id));
     stream.onFrame = (frame) => void heard.push(`opener ${frame.length}`);
     stream.onClose = (reason) => void heard.push(`opener ${reason}`);
     stream.send(new Uint8Array(64 << 10));
-    await town.run(50);
+    await meshWorld.run(50);
     const taken = other.streams[0]!;
     taken.onFrame = (frame) => void heard.push(`other ${frame.length}`);
     taken.onClose = (reason) => void heard.push(`other ${reason}`);
     taken.send(new Uint8Array(1));
     stream.send(new Uint8Array(2));
-    await town.run(50);
+    await meshWorld.run(50);
     taken.close("done");
-    await town.run(50);
+    await meshWorld.run(50);
     expect(heard.sort()).toEqual(["opener 1", "opener done", "other 2", "other done"]);
     expect([opener.ups(other), other.ups(opener)]).toEqual([1, 1]);
   });
 
   test("a peer that cannot be dialled opens the stream itself", async () => {
-    const town = new Town();
-    const [one, two] = [await town.start("m1"), await town.start("m2")];
+    const meshWorld = new MeshWorld();
+    const [one, two] = [await meshWorld.start("m1"), await meshWorld.start("m2")];
     one.mesh.setPeers([{ id: two.id, urls: ["ws://behind-nat:7401"] }]);
     two.mesh.setPeers(listOf(one));
-    expect(await town.together(one, two)).toBe(true);
+    expect(await meshWorld.together(one, two)).toBe(true);
     const heard: number[] = [];
-    const stream = await town.world.settle(one.mesh.openStream(two.id));
+    const stream = await meshWorld.world.settle(one.mesh.openStream(two.id));
     stream.onFrame = (frame) => void heard.push(frame.length);
     stream.send(new Uint8Array(2));
-    await town.run(50);
+    await meshWorld.run(50);
     two.streams[0]!.onFrame = (frame) => void heard.push(frame.length);
     two.streams[0]!.send(new Uint8Array(1));
     stream.send(new Uint8Array(3));
-    await town.run(50);
+    await meshWorld.run(50);
     expect(heard.sort()).toEqual([1, 3]);
     expect([one.streams.length, two.streams.length]).toEqual([0, 1]);
   });
 
   test("handlers set at once lose no frame, on either side", async () => {
-    const town = new Town();
+    const meshWorld = new MeshWorld();
     const heard: number[] = [];
-    const { one, two } = await town.connected(
+    const { one, two } = await meshWorld.connected(
       {},
       {
         onStream: (_from, connection) => {
@@ -749,14 +755,14 @@ describe("PeerMesh: streams", () => {
       },
     );
     for (let i = 0; i < 20; i++) {
-      const stream = await town.world.settle(
+      const stream = await meshWorld.world.settle(
         one.mesh.openStream(two.id).then((connection) => {
           connection.onFrame = (frame) => void heard.push(frame[0]!);
           connection.send(Uint8Array.of(i));
           return connection;
         }),
       );
-      await town.run(20);
+      await meshWorld.run(20);
       stream.close("done");
     }
     expect(heard.filter((n) => n === 100).length).toBe(20);
@@ -764,19 +770,21 @@ describe("PeerMesh: streams", () => {
   });
 
   test("opening one to an unreachable, unknown or rejecting peer fails with a specific error", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected();
-    await expect(town.world.settle(one.mesh.openStream(idOf("m9")))).rejects.toMatchObject({ code: "UNAVAILABLE" });
-    town.cut(one, two);
-    await expect(town.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    await expect(meshWorld.world.settle(one.mesh.openStream(idOf("m9")))).rejects.toMatchObject({
+      code: "UNAVAILABLE",
+    });
+    meshWorld.cut(one, two);
+    await expect(meshWorld.world.settle(one.mesh.openStream(two.id))).rejects.toMatchObject({ code: "UNAVAILABLE" });
   });
 });
 
 describe("PeerMesh: untrusted peers and corrupt frames", () => {
   /** Completes the handshake as m1, and can then send arbitrary frames. */
-  async function rogue(town: Town, target: Member): Promise<Connection> {
-    const world = town.host("rogue").boot();
-    const connection = await town.world.settle(
+  async function rogue(meshWorld: MeshWorld, target: Member): Promise<Connection> {
+    const world = meshWorld.host("rogue").boot();
+    const connection = await meshWorld.world.settle(
       world.network.dial(urlOf(target.name), { maxFrameBytes: 1 << 20, timeoutMs: 1_000 }),
     );
     const done = new Promise<void>((resolve, reject) => {
@@ -798,7 +806,7 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
         { target: target.id, purpose: "messages" },
       );
     });
-    await town.world.settle(done);
+    await meshWorld.world.settle(done);
     return connection;
   }
 
@@ -812,21 +820,21 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
     ["an own frame of no kind", Uint8Array.of(0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0)],
   ];
   test.each(frames)("a malformed frame (%s) closes only that connection, with a reason", async (_what, frame) => {
-    const town = new Town();
-    const two = await town.start("m2");
-    const three = await town.start("m3");
+    const meshWorld = new MeshWorld();
+    const two = await meshWorld.start("m2");
+    const three = await meshWorld.start("m3");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }, ...listOf(three)]);
     three.mesh.setPeers(listOf(two));
-    expect(await town.together(two, three)).toBe(true);
-    const connection = await rogue(town, two);
+    expect(await meshWorld.together(two, three)).toBe(true);
+    const connection = await rogue(meshWorld, two);
     let reason = "";
     connection.onClose = (text) => {
       reason = text;
     };
-    await town.run(10);
+    await meshWorld.run(10);
     expect(two.mesh.connected(idOf("m1"))).toBe(true);
     connection.send(frame);
-    await town.run(100);
+    await meshWorld.run(100);
     expect(reason).toMatch(/^INVALID_REQUEST: malformed frame: /);
     expect(two.logs.some((line) => line.includes("a peer sent a malformed frame"))).toBe(true);
     expect(two.events.at(-1)).toMatch(/^down m1 INVALID_REQUEST/);
@@ -834,45 +842,45 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
   });
 
   test("drops a duplicate frame, but delivers a late one", async () => {
-    const town = new Town();
-    const two = await town.start("m2");
+    const meshWorld = new MeshWorld();
+    const two = await meshWorld.start("m2");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }]);
-    const connection = await rogue(town, two);
-    await town.run(10);
+    const connection = await rogue(meshWorld, two);
+    await meshWorld.run(10);
     for (const number of [1, 1, 3, 2, 3, 2, 4, 0]) connection.send(numbered(number, 0, 0, 0, 1, 64 + number));
-    await town.run(50);
+    await meshWorld.run(50);
     expect(two.received).toEqual(["m1:A", "m1:C", "m1:B", "m1:D"]);
     expect(two.mesh.connected(idOf("m1"))).toBe(true);
   });
 
   test("delivers each message once over a network that duplicates everything", async () => {
-    const town = new Town();
-    town.world.network.duplicate("m1", "m2", 1);
-    town.world.network.duplicate("m2", "m1", 1);
-    const { one, two } = await town.connected();
+    const meshWorld = new MeshWorld();
+    meshWorld.world.network.duplicate("m1", "m2", 1);
+    meshWorld.world.network.duplicate("m2", "m1", 1);
+    const { one, two } = await meshWorld.connected();
     for (let i = 0; i < 100; i++) {
       one.say(two, `${i}`, i % 2 === 0);
       one.mesh.flush();
-      await town.run(5);
+      await meshWorld.run(5);
     }
-    await town.run(1_000);
+    await meshWorld.run(1_000);
     expect(two.received).toEqual(Array.from({ length: 100 }, (_, i) => `m1:${i}`));
   });
 
   test("delivers the messages before the corruption", async () => {
-    const town = new Town();
-    const two = await town.start("m2");
+    const meshWorld = new MeshWorld();
+    const two = await meshWorld.start("m2");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }]);
-    const connection = await rogue(town, two);
-    await town.run(10);
+    const connection = await rogue(meshWorld, two);
+    await meshWorld.run(10);
     connection.send(numbered(1, 0, 0, 0, 1, 65, 0, 0, 0, 5));
-    await town.run(10);
+    await meshWorld.run(10);
     expect(two.received).toEqual(["m1:A"]);
   });
 
   test("a message handler that throws closes that connection, without crashing the event loop", async () => {
-    const town = new Town();
-    const { one, two } = await town.connected(
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected(
       {},
       {
         onMessage: () => {
@@ -882,61 +890,61 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
     );
     one.say(two, "x");
     one.mesh.flush();
-    await town.run(20);
+    await meshWorld.run(20);
     expect(one.events.at(-1)).toMatch(/^down m2 INVALID_REQUEST: malformed frame: cannot read this/);
-    expect(await town.together(one, two)).toBe(true);
+    expect(await meshWorld.together(one, two)).toBe(true);
   });
 
   test("an unsolicited pong gives no round-trip time", async () => {
-    const town = new Town();
-    const two = await town.start("m2");
+    const meshWorld = new MeshWorld();
+    const two = await meshWorld.start("m2");
     two.mesh.setPeers([{ id: idOf("m1"), urls: [] }]);
-    const connection = await rogue(town, two);
-    await town.run(10);
+    const connection = await rogue(meshWorld, two);
+    await meshWorld.run(10);
     for (const at of [-1, 1e300, Number.NaN, Number.POSITIVE_INFINITY, 0]) {
       const pong = new Uint8Array(13);
       pong[4] = 2;
       new DataView(pong.buffer).setFloat64(5, at);
       connection.send(pong);
     }
-    await town.run(50);
+    await meshWorld.run(50);
     expect(two.roundTrips).toEqual([]);
     expect(two.mesh.connected(idOf("m1"))).toBe(true);
   });
 
   test("any number of silent unauthenticated connections block no member, and are closed", async () => {
-    const town = new Town();
-    const two = await town.start("m2");
-    const world = town.host("crowd").boot();
+    const meshWorld = new MeshWorld();
+    const two = await meshWorld.start("m2");
+    const world = meshWorld.host("crowd").boot();
     const reasons: string[] = [];
     for (let i = 0; i < 100; i++) {
-      const connection = await town.world.settle(
+      const connection = await meshWorld.world.settle(
         world.network.dial(urlOf("m2"), { maxFrameBytes: 1_000, timeoutMs: 1_000 }),
       );
       connection.onClose = (reason) => void reasons.push(reason);
     }
-    await town.run(10);
+    await meshWorld.run(10);
     expect(reasons.length).toBe(68);
     expect(reasons.every((reason) => reason === "TOO_MANY_REQUESTS: too many handshakes at once")).toBe(true);
-    const one = await town.start("m1");
+    const one = await meshWorld.start("m1");
     two.mesh.setPeers(listOf(one));
     one.mesh.setPeers(listOf(two));
-    expect(await town.together(one, two, 100)).toBe(true);
-    await town.run(6_000);
+    expect(await meshWorld.together(one, two, 100)).toBe(true);
+    await meshWorld.run(6_000);
     expect(reasons.length).toBe(100);
     expect(two.logged("TOO_MANY_REQUESTS").length).toBe(1);
   });
 
   test(`delivers nothing wrong and recovers under loss, duplication, reordering, partitions and crashes (seed ${seed})`, async () => {
     for (let round = 0; round < 6; round++) {
-      const town = new Town(seed + round);
-      const random = town.world.random("trouble");
+      const meshWorld = new MeshWorld(seed + round);
+      const random = meshWorld.world.random("trouble");
       const names = ["m1", "m2", "m3"];
       const members = new Map<string, Member>();
       let incarnation = 1;
       const start = async (name: string): Promise<void> => {
         const self = { id: idOf(name), clusterId: CLUSTER, incarnation: incarnation++ };
-        const member = await town.start(name, { self, secret: "s" });
+        const member = await meshWorld.start(name, { self, secret: "s" });
         member.mesh.setPeers(names.filter((n) => n !== name).map((n) => ({ id: idOf(n), urls: [urlOf(n)] })));
         members.set(name, member);
       };
@@ -957,7 +965,7 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
       for (let i = 0; i < 60; i++) {
         const from = names[randomInt(random, 0, 2)]!;
         const to = names[randomInt(random, 0, 2)]!;
-        const { network } = town.world;
+        const { network } = meshWorld.world;
         const what = randomInt(random, 0, 6);
         if (what === 0) network.loss(from, to, random() * 0.5);
         else if (what === 1) network.duplicate(from, to, random() * 0.5);
@@ -966,15 +974,15 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
         else if (what === 4) network.cut(from, to);
         else if (what === 5) network.heal(from, to);
         else {
-          town.host(from).kill("process");
+          meshWorld.host(from).kill("process");
           await start(from);
         }
         talk();
-        await town.run(random() * 1_000);
+        await meshWorld.run(random() * 1_000);
       }
       for (const from of names) {
         for (const to of names) {
-          const { network } = town.world;
+          const { network } = meshWorld.world;
           network.heal(from, to);
           network.loss(from, to, 0);
           network.duplicate(from, to, 0);
@@ -984,12 +992,12 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
       }
       const all = [...members.values()];
       const whole = (): boolean => all.every((m) => all.every((o) => o === m || m.mesh.connected(o.id)));
-      expect(await town.world.until(whole, 12_000), `round ${round}`).toBe(true);
-      await town.run(15_000);
+      expect(await meshWorld.world.until(whole, 12_000), `round ${round}`).toBe(true);
+      await meshWorld.run(15_000);
       expect(whole()).toBe(true);
       for (const member of all) member.received.length = 0;
       talk();
-      await town.run(50);
+      await meshWorld.run(50);
       for (const member of all) {
         expect(member.received.length).toBe(2);
         for (const line of member.received) expect(said.has(`${member.name}<${line}`)).toBe(true);
@@ -1004,8 +1012,8 @@ function numbered(number: number, ...rest: number[]): Uint8Array {
 }
 
 /** A host's world without its network. */
-function hostWorld(town: Town, name: string) {
-  const { clock, random, hmac } = town.host(name).boot();
+function hostWorld(meshWorld: MeshWorld, name: string) {
+  const { clock, random, hmac } = meshWorld.host(name).boot();
   return { clock, random, hmac };
 }
 

@@ -83,14 +83,14 @@ const context = (files: TlsFiles) => new CertificateFiles(files, silent).current
 test("HTTP/1.1, HTTP/2 and WebSockets share the port", async () => {
   const { listener, port } = await serve(certs.member);
   const pem = context(certs.client).pem;
-  const answer = await new Promise<string>((resolve, reject) => {
+  const response = await new Promise<string>((resolve, reject) => {
     request({ host: "127.0.0.1", port, ...pem, agent: false }, (response) => {
       response.setEncoding("utf8").on("data", resolve);
     })
       .on("error", reject)
       .end();
   });
-  expect(answer).toBe("HTTP/1.1");
+  expect(response).toBe("HTTP/1.1");
   const session = http2Connect(`https://127.0.0.1:${port}`, pem);
   onTestFinished(() => void session.destroy());
   const over2 = await new Promise<string>((resolve, reject) => {

@@ -8,7 +8,7 @@ import { decodeError, encodeClientHello, encodeWatchRequest } from "../../../src
 import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
 import { type RawConnection, Rig, type RigOptions, STAMP } from "../../support/client-rig.ts";
-import { NO_NEWS } from "../../support/service.ts";
+import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 
 /** The server's side of a stream. */
 class Served {
@@ -25,7 +25,7 @@ class Served {
 
   send(more: Partial<WireWatchResponse> = {}): void {
     this.outlet.send({
-      ...NO_NEWS,
+      ...EMPTY_WATCH_RESPONSE,
       header: { ...STAMP, revision: revision(5), raftTerm: term(2) },
       ...more,
     });

@@ -47,7 +47,10 @@ async function until(holds: () => boolean): Promise<void> {
 }
 
 /** A third-party WebSocket client. */
-async function stranger(url: string, options: ConstructorParameters<typeof WebSocket>[2] = {}): Promise<WebSocket> {
+async function foreignClient(
+  url: string,
+  options: ConstructorParameters<typeof WebSocket>[2] = {},
+): Promise<WebSocket> {
   const socket = new WebSocket(url, options);
   onTestFinished(() => socket.terminate());
   await new Promise<void>((resolve, reject) => {
@@ -105,29 +108,29 @@ describe("the listener of a WebSocketNetwork", () => {
       "https://console.example.evil",
       "https://console.example:444",
     ]) {
-      await expect(stranger(listener.url, { origin })).rejects.toThrow(/403/);
+      await expect(foreignClient(listener.url, { origin })).rejects.toThrow(/403/);
     }
     await expect(
-      stranger(listener.url, { headers: { "sec-websocket-origin": "http://evil.example" } }),
+      foreignClient(listener.url, { headers: { "sec-websocket-origin": "http://evil.example" } }),
     ).rejects.toThrow(/403/);
     expect(heard).toEqual([]);
-    await stranger(listener.url, { origin: "https://console.example" });
-    await stranger(listener.url);
+    await foreignClient(listener.url, { origin: "https://console.example" });
+    await foreignClient(listener.url);
     await until(() => heard.length === 2);
   });
 
   test("does not negotiate compression, although the client offers it", async () => {
     const { listener } = await serve();
-    const socket = await stranger(listener.url, { perMessageDeflate: true });
+    const socket = await foreignClient(listener.url, { perMessageDeflate: true });
     expect(socket.extensions).toBe("");
   });
 
   test("HTTP: serves only GET and HEAD, and failures are 500", async () => {
-    const asked: string[] = [];
+    const requests: string[] = [];
     const { port } = await serve({
       onRequest: (exchange) =>
         serveReads(exchange, async (path) => {
-          asked.push(`${exchange.request.method} ${path}`);
+          requests.push(`${exchange.request.method} ${path}`);
           if (path === "/boom") throw new Error("secret detail");
           return HEALTHY;
         }),
@@ -146,7 +149,7 @@ describe("the listener of a WebSocketNetwork", () => {
       expect(refused.status).toBe(405);
       expect(refused.headers.allow).toBe("GET, HEAD");
     }
-    expect(asked).toEqual(["GET /health?x=1", "HEAD /health", "GET /boom"]);
+    expect(requests).toEqual(["GET /health?x=1", "HEAD /health", "GET /boom"]);
   });
 
   test("HTTP without a handler is 404", async () => {
@@ -188,7 +191,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
 
   test("a text frame closes its connection", async () => {
     const { listener, heard, stillWell } = await withWitness();
-    const socket = await stranger(listener.url);
+    const socket = await foreignClient(listener.url);
     socket.send("text");
     expect(await closeOf(socket)).toBe(1003);
     await until(() => heard[1]!.closed !== undefined);
@@ -198,7 +201,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
 
   test("an oversized frame is rejected by its header, before its payload arrives", async () => {
     const { listener, heard, stillWell, port } = await withWitness();
-    const socket = await stranger(listener.url);
+    const socket = await foreignClient(listener.url);
     socket.send(new Uint8Array((1 << 20) + 1));
     expect(await closeOf(socket)).toBe(1009);
     // By hand: only the header of a frame of 2^62 bytes.
@@ -211,7 +214,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
 
   test("a fragmented frame arrives as one, within the limit", async () => {
     const { listener, heard, stillWell } = await withWitness();
-    const socket = await stranger(listener.url);
+    const socket = await foreignClient(listener.url);
     socket.send(Uint8Array.of(1, 2), { fin: false });
     socket.ping();
     socket.send(Uint8Array.of(3), { fin: false });
@@ -253,12 +256,12 @@ describe("hostile frames on a WebSocketNetwork", () => {
 
   test("limits the bytes that a client may send until it is trusted", async () => {
     const { listener, heard } = await serve({ untrustedBytes: 10_000 });
-    const stingy = await stranger(listener.url);
+    const stingy = await foreignClient(listener.url);
     stingy.send(new Uint8Array(500_000));
     await closeOf(stingy);
     await until(() => heard[0]!.closed !== undefined);
     expect(heard[0]!).toMatchObject({ frames: [], closed: "too many bytes received before authentication" });
-    const known = await stranger(listener.url);
+    const known = await foreignClient(listener.url);
     await until(() => heard.length === 2);
     heard[1]!.connection.trust!();
     known.send(new Uint8Array(500_000));
@@ -287,27 +290,30 @@ describe("dialling with a WebSocketNetwork", () => {
     return `ws://127.0.0.1:${await listen(server)}`;
   }
 
-  const refusal = (url: string, timeoutMs: number): Promise<StoreError> =>
+  const dialError = (url: string, timeoutMs: number): Promise<StoreError> =>
     failure(new WebSocketNetwork().dial(url, { maxFrameBytes: 1_000, timeoutMs }));
 
   test("times out on a server that is silent or sends byte by byte", async () => {
     const silent = await rawServer(() => {});
-    expect(await refusal(silent, 50)).toMatchObject({ code: "UNAVAILABLE", message: expect.stringContaining("50 ms") });
+    expect(await dialError(silent, 50)).toMatchObject({
+      code: "UNAVAILABLE",
+      message: expect.stringContaining("50 ms"),
+    });
     const dripping = await rawServer((socket) => {
       const drip = setInterval(() => socket.write("H"), 5);
       socket.on("close", () => clearInterval(drip));
       socket.write("HTTP/1.1 101 Switching Protocols\r\nX: ");
     });
-    expect(await refusal(dripping, 100)).toMatchObject({ code: "UNAVAILABLE" });
+    expect(await dialError(dripping, 100)).toMatchObject({ code: "UNAVAILABLE" });
   });
 
   test("a server that speaks no HTTP, rejects the upgrade or hangs up is UNAVAILABLE", async () => {
     const noise = await rawServer((socket) => void socket.end("no http\r\n\r\n"));
-    expect((await refusal(noise, 5_000)).code).toBe("UNAVAILABLE");
+    expect((await dialError(noise, 5_000)).code).toBe("UNAVAILABLE");
     const no = await rawServer((socket) => void socket.end("HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n"));
-    expect(await refusal(no, 5_000)).toMatchObject({ code: "UNAVAILABLE", message: expect.stringContaining("503") });
+    expect(await dialError(no, 5_000)).toMatchObject({ code: "UNAVAILABLE", message: expect.stringContaining("503") });
     const gone = await rawServer((socket) => void socket.destroy());
-    expect((await refusal(gone, 5_000)).code).toBe("UNAVAILABLE");
+    expect((await dialError(gone, 5_000)).code).toBe("UNAVAILABLE");
   });
 
   test("frames are masked with zero, so the payload is unchanged on the wire", async () => {

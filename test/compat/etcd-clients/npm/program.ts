@@ -13,7 +13,7 @@ const print = (...parts: readonly unknown[]): void => console.log(...parts);
 interface Call {
   exec(): Promise<unknown>;
 }
-const refusal = async (call: Call | Promise<unknown>): Promise<string> => {
+const rejection = async (call: Call | Promise<unknown>): Promise<string> => {
   try {
     await ("exec" in call ? call.exec() : call);
     return "no error";
@@ -79,7 +79,7 @@ await part("keys", async () => {
   const inside = client.namespace("tenant/");
   await inside.put("a").value("1");
   print("namespace:", await inside.getAll().strings(), await client.get("tenant/a").string());
-  print("no key:", await refusal(client.put("").value("x")));
+  print("no key:", await rejection(client.put("").value("x")));
 });
 
 await part("transactions", async () => {
@@ -119,7 +119,7 @@ await part("leases", async () => {
   const lost = once(short, "lost");
   await client.leaseClient.leaseRevoke({ ID: await short.grant() });
   print("lost:", ((await lost)[0] as Error).name);
-  print("put:", await refusal(client.put("l/b").value("1").lease("123456")));
+  print("put:", await rejection(client.put("l/b").value("1").lease("123456")));
 });
 
 await part("watches", async () => {
@@ -153,7 +153,7 @@ await part("watches", async () => {
 await part("lock and election", async () => {
   const lock = client.lock("mutex").ttl(30);
   await lock.acquire();
-  print("taken:", await refusal(client.lock("mutex").acquire()));
+  print("taken:", await rejection(client.lock("mutex").acquire()));
   await lock.release();
   print("then free:", await client.lock("mutex").do(() => "held"));
   const election = client.election("office", 30);

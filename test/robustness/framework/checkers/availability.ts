@@ -36,7 +36,7 @@ export function checkAvailability(records: readonly RunRecord[], options: Availa
     const begin = successes[i - 1]!;
     const end = successes[i]!;
     if (end - begin <= windowMs) continue;
-    const found = steadyMajority(health, begin, end, windowMs);
+    const found = stableQuorum(health, begin, end, windowMs);
     if (found === undefined) continue;
     const [since, members] = found;
     return violation(
@@ -55,7 +55,7 @@ export function checkAvailability(records: readonly RunRecord[], options: Availa
 }
 
 /** Looks for a quorum that stayed connected for `windowMs`. Returns since when, and its members. */
-function steadyMajority(
+function stableQuorum(
   health: readonly Health[],
   begin: number,
   end: number,

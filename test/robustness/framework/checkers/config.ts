@@ -7,7 +7,7 @@ export interface ConfigWrite {
 }
 
 /** One update that a `ConfigWatcher` reported. */
-export interface ConfigSight {
+export interface ConfigObservation {
   readonly kind: "value" | "invalid" | "absent";
   readonly revision: number;
   /** The value as it was written. */
@@ -17,7 +17,7 @@ export interface ConfigSight {
 /** Everything that one `ConfigWatcher` reported. */
 export interface ConfigRecord {
   readonly name: string;
-  readonly seen: readonly ConfigSight[];
+  readonly seen: readonly ConfigObservation[];
   /** The text of `current` at the end. */
   readonly current: string | undefined;
 }

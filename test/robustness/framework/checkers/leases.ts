@@ -14,10 +14,10 @@ export interface LeaseLife {
   /** The holder has revoked the lease. */
   revoked: boolean;
   /** The results of linearizable reads after the grant, in order. */
-  readonly seen: LeaseSight[];
+  readonly seen: LeaseObservation[];
 }
 
-export type LeaseSight =
+export type LeaseObservation =
   | { readonly kind: "key"; readonly at: number; readonly present: boolean }
   /** `keys` are the attached keys. */
   | { readonly kind: "lease"; readonly at: number; readonly lives: boolean; readonly keys: readonly string[] };
@@ -34,18 +34,21 @@ interface LeaseCheckOptions {
 export function checkLeases(lives: readonly LeaseLife[], options: LeaseCheckOptions = {}): Verdict {
   for (const life of lives) {
     const fault = validate(life, options.mostLateMs, options.fastestClock ?? 1);
-    if (fault !== undefined) return violation(`lease ${life.id} of ${life.key}: ${fault}`, story(life));
+    if (fault !== undefined) return violation(`lease ${life.id} of ${life.key}: ${fault}`, timeline(life));
   }
   return OK;
 }
 
-function story(life: LeaseLife): readonly string[] {
+function timeline(life: LeaseLife): readonly string[] {
   const lines = [
     ...life.renewals.map(({ sentAt, ttlMs }) => [sentAt, `granted or renewed for ${ttlMs} ms (sent)`] as const),
-    ...life.seen.map((sight) =>
-      sight.kind === "key"
-        ? ([sight.at, `its key ${sight.present ? "is there" : "is gone"}`] as const)
-        : ([sight.at, sight.lives ? `it lives, with ${sight.keys.join(", ") || "no key"}` : "it is gone"] as const),
+    ...life.seen.map((observation) =>
+      observation.kind === "key"
+        ? ([observation.at, `its key ${observation.present ? "is there" : "is gone"}`] as const)
+        : ([
+            observation.at,
+            observation.lives ? `it lives, with ${observation.keys.join(", ") || "no key"}` : "it is gone",
+          ] as const),
     ),
   ];
   if (life.attachedAt !== undefined) lines.push([life.attachedAt, `its key ${life.key} was put`]);
@@ -60,29 +63,30 @@ function validate(life: LeaseLife, mostLateMs: number | undefined, fastestClock:
   // If the leader's clock runs fast, the lease may expire this much earlier.
   const deadline = Math.max(...life.renewals.map(({ sentAt, ttlMs }) => sentAt + ttlMs / fastestClock));
   let endedAt: number | undefined;
-  for (const sight of life.seen) {
+  for (const observation of life.seen) {
     const ended =
-      sight.kind === "lease"
-        ? !sight.lives
-        : !sight.present && life.attachedAt !== undefined && sight.at >= life.attachedAt;
-    const at = sight.at.toFixed(1);
+      observation.kind === "lease"
+        ? !observation.lives
+        : !observation.present && life.attachedAt !== undefined && observation.at >= life.attachedAt;
+    const at = observation.at.toFixed(1);
     if (ended) {
-      if (!life.revoked && sight.at < deadline) {
-        return `the ${sight.kind} was gone at ${at} ms, before its deadline at ${deadline.toFixed(1)} ms`;
+      if (!life.revoked && observation.at < deadline) {
+        return `the ${observation.kind} was gone at ${at} ms, before its deadline at ${deadline.toFixed(1)} ms`;
       }
-      endedAt ??= sight.at;
+      endedAt ??= observation.at;
       continue;
     }
     if (endedAt !== undefined) {
       // The key has outlived its lease, or the lease has come back.
-      const alive = sight.kind === "lease" || sight.present;
-      if (alive) return `the ${sight.kind} was there at ${at} ms, though its end was seen at ${endedAt.toFixed(1)} ms`;
+      const alive = observation.kind === "lease" || observation.present;
+      if (alive)
+        return `the ${observation.kind} was there at ${at} ms, though its end was seen at ${endedAt.toFixed(1)} ms`;
     }
-    if (sight.kind === "lease" && life.attachedAt !== undefined && !sight.keys.includes(life.key)) {
+    if (observation.kind === "lease" && life.attachedAt !== undefined && !observation.keys.includes(life.key)) {
       return `it lived at ${at} ms without its key`;
     }
-    if (mostLateMs !== undefined && sight.at > deadline + mostLateMs) {
-      return `the ${sight.kind} was still there at ${at} ms, ${(sight.at - deadline).toFixed(1)} ms after its deadline`;
+    if (mostLateMs !== undefined && observation.at > deadline + mostLateMs) {
+      return `the ${observation.kind} was still there at ${at} ms, ${(observation.at - deadline).toFixed(1)} ms after its deadline`;
     }
   }
   return undefined;

@@ -4,7 +4,7 @@
  */
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 
-export interface GrantedRight {
+export interface GrantedPermission {
   readonly user: string;
   /** The keys that the permission covers. */
   readonly area: string;
@@ -24,7 +24,7 @@ export interface GrantedRight {
 }
 
 /** A user's call, which needs all of these permissions. */
-export interface RightsCall {
+export interface UserCall {
   readonly user: string;
   readonly needs: readonly { readonly area: string; readonly write: boolean }[];
   readonly invoked: number;
@@ -36,7 +36,7 @@ export interface RightsCall {
 }
 
 /** A write of a user, or an event that a user's watch reported. */
-export interface RightsEffect {
+export interface UserEffect {
   readonly user: string;
   readonly area: string;
   readonly revision: number;
@@ -44,14 +44,14 @@ export interface RightsEffect {
   readonly seenAt?: number;
 }
 
-export interface RightsRecord {
-  readonly rights: readonly GrantedRight[];
-  readonly calls: readonly RightsCall[];
-  readonly effects: readonly RightsEffect[];
+export interface PermissionsRecord {
+  readonly permissions: readonly GrantedPermission[];
+  readonly calls: readonly UserCall[];
+  readonly effects: readonly UserEffect[];
 }
 
-export function checkRights({ rights, calls, effects }: RightsRecord): Verdict {
-  const rightsOf = (user: string, area: string, write: boolean): GrantedRight[] =>
+export function checkPermissions({ permissions: rights, calls, effects }: PermissionsRecord): Verdict {
+  const rightsOf = (user: string, area: string, write: boolean): GrantedPermission[] =>
     rights.filter((one) => one.user === user && one.area === area && (write ? one.writes : one.reads));
   for (const { user, area, revision, seenAt } of effects) {
     const isAllowed = rightsOf(user, area, seenAt === undefined).some((right) =>

@@ -39,7 +39,7 @@ export interface WatchedRecord {
 }
 
 /** Every event in the store, by revision. `previous` is the value before, if there was one. */
-export type Happened = ReadonlyMap<number, readonly WatchedEvent[]>;
+export type EventsByRevision = ReadonlyMap<number, readonly WatchedEvent[]>;
 
 /** Options of `checkWatches()`. */
 interface WatchCheckOptions {
@@ -47,7 +47,7 @@ interface WatchCheckOptions {
   readonly compactedTo?: number;
 }
 
-type Check = (record: WatchedRecord, happened: Happened, compactedTo: number) => string | undefined;
+type Check = (record: WatchedRecord, happened: EventsByRevision, compactedTo: number) => string | undefined;
 
 const CHECKS: Readonly<Record<string, Check>> = {
   "watches are ordered": ordered,
@@ -60,7 +60,7 @@ const CHECKS: Readonly<Record<string, Check>> = {
 /** Watches must report all changes in order, none of them twice, and no revision in two batches. */
 export function checkWatches(
   records: readonly WatchedRecord[],
-  happened: Happened,
+  happened: EventsByRevision,
   { compactedTo = 0 }: WatchCheckOptions = {},
 ): Readonly<Record<string, Verdict>> {
   const verdicts: Record<string, Verdict> = {};
@@ -79,7 +79,7 @@ export function checkWatches(
 }
 
 /** What happened, and what the watch reported, around the revision that is the first number in `why`. */
-function around(record: WatchedRecord, happened: Happened, why: string): readonly string[] {
+function around(record: WatchedRecord, happened: EventsByRevision, why: string): readonly string[] {
   const at = Number(/\d+/.exec(why)?.[0] ?? 0);
   const near = (revision: number): boolean => Math.abs(revision - at) <= 2;
   const lines: string[] = [];
@@ -126,7 +126,7 @@ function unique({ segments }: WatchedRecord): string | undefined {
   return undefined;
 }
 
-function atomic(record: WatchedRecord, happened: Happened): string | undefined {
+function atomic(record: WatchedRecord, happened: EventsByRevision): string | undefined {
   const reported = new Set<number>();
   for (const { events } of record.segments.flatMap(({ batches }) => batches)) {
     const counts = new Map<number, number>();
@@ -141,7 +141,7 @@ function atomic(record: WatchedRecord, happened: Happened): string | undefined {
   return undefined;
 }
 
-function reliable(record: WatchedRecord, happened: Happened, compactedTo: number): string | undefined {
+function reliable(record: WatchedRecord, happened: EventsByRevision, compactedTo: number): string | undefined {
   const { segments, prevKv } = record;
   const reported = new Set<string>();
   for (const event of eventsOf(segments)) {
@@ -165,7 +165,7 @@ function reliable(record: WatchedRecord, happened: Happened, compactedTo: number
   return undefined;
 }
 
-function resumable(record: WatchedRecord, happened: Happened): string | undefined {
+function resumable(record: WatchedRecord, happened: EventsByRevision): string | undefined {
   let next: number | undefined;
   for (const { start, batches, compacted } of record.segments) {
     if (next !== undefined && start !== next) return `opened at ${start} after everything below ${next}`;

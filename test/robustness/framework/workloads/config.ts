@@ -4,7 +4,7 @@ import type { Client } from "../../../../src/client/client.ts";
 import { ConfigWatcher } from "../../../../src/concurrency/config-watcher.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import type { Verdict } from "../../../../src/testing/checkers/verdict.ts";
-import { type ConfigRecord, type ConfigSight, type ConfigWrite, checkConfig } from "../checkers/config.ts";
+import { type ConfigObservation, type ConfigRecord, type ConfigWrite, checkConfig } from "../checkers/config.ts";
 import { Workload } from "./workload.ts";
 
 /** Options of `ConfigWorkload`. */
@@ -21,7 +21,7 @@ const SETTLE_MS = 6_000;
 
 interface Watching {
   readonly name: string;
-  readonly seen: ConfigSight[];
+  readonly seen: ConfigObservation[];
   config: ConfigWatcher<string> | undefined;
 }
 
@@ -83,7 +83,7 @@ export class ConfigWorkload extends Workload {
   }
 
   get metrics(): Readonly<Record<string, number>> {
-    const count = (kind: ConfigSight["kind"]): number =>
+    const count = (kind: ConfigObservation["kind"]): number =>
       this.#watching.reduce((sum, { seen }) => sum + seen.filter((sight) => sight.kind === kind).length, 0);
     return { writes: this.#writes.length, values: count("value"), invalid: count("invalid"), absent: count("absent") };
   }

@@ -49,7 +49,7 @@ function effectKey(kind: ContenderOptions["kind"]): string {
 }
 
 /** Reads the committed fenced writes, in the order of their revisions. */
-export async function landedEffects(
+export async function committedWrites(
   client: Client,
   kind: ContenderOptions["kind"],
 ): Promise<readonly CommittedWrite[]> {

@@ -12,8 +12,8 @@ import { Workload } from "./workload.ts";
 /** All keys of the workload begin with this. */
 export const ONCE_PREFIX = "once/";
 
-/** Options of `OnceWorkload`. */
-interface OnceWorkloadOptions {
+/** Options of `ExactlyOnceWorkload`. */
+interface ExactlyOnceWorkloadOptions {
   readonly clock: Clock;
   readonly random: RandomSource;
   readonly clients: readonly Client[];
@@ -34,12 +34,12 @@ const ABORT_CHANCE = 0.04;
  * Clients write values that are unique, so the store's history shows how often each write was applied. Some calls time
  * out soon or are aborted.
  */
-export class OnceWorkload extends Workload {
-  readonly #o: OnceWorkloadOptions;
+export class ExactlyOnceWorkload extends Workload {
+  readonly #o: ExactlyOnceWorkloadOptions;
   readonly operations: OnceOperation[] = [];
   #ids = 0;
 
-  constructor(options: OnceWorkloadOptions) {
+  constructor(options: ExactlyOnceWorkloadOptions) {
     super();
     this.#o = options;
   }

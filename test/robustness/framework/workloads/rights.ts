@@ -11,20 +11,20 @@ import type { PermissionType } from "../../../../src/protocol/permission.ts";
 import { prefixEnd } from "../../../../src/protocol/range.ts";
 import type { Request, RequestOp, TxnRequest } from "../../../../src/protocol/requests.ts";
 import type { Response, ResultOf } from "../../../../src/protocol/responses.ts";
-import type { GrantedRight, RightsCall, RightsEffect, RightsRecord } from "../checkers/rights.ts";
+import type { GrantedPermission, PermissionsRecord, UserCall, UserEffect } from "../checkers/rights.ts";
 import { changesOf, Workload } from "./workload.ts";
 
 const PREFIX = "right/";
 const AREAS = ["a", "b", "c"];
 /** The name of each user is also the password. */
-export const RIGHTS_USERS: readonly string[] = ["ann", "ben", "cat"];
+export const RBAC_USERS: readonly string[] = ["ann", "ben", "cat"];
 const TYPES: readonly PermissionType[] = ["read", "write", "readwrite", "readwrite"];
 /** The mean pause of a user between two calls. */
 const THINK_MS = 60;
 /** The mean duration of a permission. */
-const RIGHT_MS = 2_500;
+const PERMISSION_MS = 2_500;
 /** At most this many permissions exist at one time. */
-const RIGHTS = 12;
+const MAX_PERMISSIONS = 12;
 const TIMEOUT_MS = 5_000;
 
 interface User {
@@ -36,7 +36,7 @@ interface RightsWorkloadOptions {
   readonly clock: Clock;
   readonly random: RandomSource;
   /** An anonymous client. */
-  readonly anybody: Client;
+  readonly anonymous: Client;
   readonly root: Client;
   readonly users: readonly User[];
   readonly note?: (note: string, detail: string) => void;
@@ -44,11 +44,11 @@ interface RightsWorkloadOptions {
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-export class RightsWorkload extends Workload {
+export class PermissionsWorkload extends Workload {
   readonly #o: RightsWorkloadOptions;
-  readonly #rights: Mutable<GrantedRight>[] = [];
-  readonly #calls: RightsCall[] = [];
-  readonly #seen: RightsEffect[] = [];
+  readonly #rights: Mutable<GrantedPermission>[] = [];
+  readonly #calls: UserCall[] = [];
+  readonly #seen: UserEffect[] = [];
   readonly #watches = new Set<{ close(): void }>();
   #values = 0;
 
@@ -66,16 +66,16 @@ export class RightsWorkload extends Workload {
     for (const watch of this.#watches) watch.close();
     await stopped;
     // The checks that follow do not authenticate.
-    await this.#insist(this.#o.root, { kind: "authDisable" });
+    await this.#retry(this.#o.root, { kind: "authDisable" });
   }
 
   get metrics(): Readonly<Record<string, number>> {
-    const count = (end: RightsCall["end"]): number => this.#calls.filter((call) => call.end === end).length;
+    const count = (end: UserCall["end"]): number => this.#calls.filter((call) => call.end === end).length;
     return { rights: this.#rights.length, answered: count("ok"), denied: count("denied"), seen: this.#seen.length };
   }
 
   /** Every write in the history of the store, with its user. */
-  async landed(): Promise<readonly RightsEffect[]> {
+  async committedWrites(): Promise<readonly UserEffect[]> {
     return (await changesOf(this.#o.root, PREFIX)).map(({ kv }) => ({
       user: decodeUtf8(kv.value).split(" ")[0]!,
       area: areaOf(kv.key),
@@ -83,17 +83,17 @@ export class RightsWorkload extends Workload {
     }));
   }
 
-  record(landed: readonly RightsEffect[]): RightsRecord {
-    return { rights: this.#rights, calls: this.#calls, effects: [...landed, ...this.#seen] };
+  record(committedWrites: readonly UserEffect[]): PermissionsRecord {
+    return { permissions: this.#rights, calls: this.#calls, effects: [...committedWrites, ...this.#seen] };
   }
 
   async #run(): Promise<void> {
-    const { anybody, root, users } = this.#o;
+    const { anonymous, root, users } = this.#o;
     const password = (name: string): Request => ({ kind: "userAdd", name, password: name });
-    for (const name of ["root", ...RIGHTS_USERS]) await this.#insist(anybody, password(name), "USER_EXISTS");
-    await this.#insist(anybody, { kind: "userGrantRole", name: "root", role: "root" });
-    await this.#insist(anybody, { kind: "authEnable" }, "UNAUTHENTICATED");
-    const hands = Array.from({ length: RIGHTS }, () => this.#grants(root));
+    for (const name of ["root", ...RBAC_USERS]) await this.#retry(anonymous, password(name), "USER_EXISTS");
+    await this.#retry(anonymous, { kind: "userGrantRole", name: "root", role: "root" });
+    await this.#retry(anonymous, { kind: "authEnable" }, "UNAUTHENTICATED");
+    const hands = Array.from({ length: MAX_PERMISSIONS }, () => this.#grants(root));
     const readers = users.flatMap((user) => [this.#user(user), this.#user(user), this.#watcher(user)]);
     await Promise.all([...hands, ...readers]);
   }
@@ -108,36 +108,36 @@ export class RightsWorkload extends Workload {
 
   async #right(root: Client): Promise<void> {
     const { clock, random, note } = this.#o;
-    const [user, area, type] = [this.#one(RIGHTS_USERS), this.#one(AREAS), this.#one(TYPES)];
+    const [user, area, type] = [this.#one(RBAC_USERS), this.#one(AREAS), this.#one(TYPES)];
     const role = `${user} ${area} ${type} ${++this.#values}`;
     // If the outcome is unknown, the role may still appear at any time. So do not use this role.
     const added = await this.call(() => root.request({ kind: "roleAdd", name: role }, { timeoutMs: TIMEOUT_MS }));
     if (!("value" in added)) return;
-    const right: Mutable<GrantedRight> = {
+    const granted: Mutable<GrantedPermission> = {
       ...{ user, area, reads: type !== "write", writes: type !== "read" },
       ...{ after: added.value.header.revision, possibleFrom: clock.now() },
       ...{ certainFrom: Infinity, certainUntil: Infinity, possibleUntil: Infinity, upTo: Infinity },
     };
-    this.#rights.push(right);
+    this.#rights.push(granted);
     const key = encodeUtf8(`${PREFIX}${area}/`);
-    await this.#insist(root, {
+    await this.#retry(root, {
       kind: "roleGrantPermission",
       name: role,
       permission: { type, key, rangeEnd: prefixEnd(key) },
     });
-    await this.#insist(root, { kind: "userGrantRole", name: user, role });
-    right.certainFrom = clock.now();
+    await this.#retry(root, { kind: "userGrantRole", name: user, role });
+    granted.certainFrom = clock.now();
     note?.("right", role);
-    await sleep(clock, 2 * random() * RIGHT_MS);
-    right.certainUntil = clock.now();
-    const deleted = await this.#insist(root, { kind: "roleDelete", name: role }, "ROLE_NOT_FOUND");
-    right.upTo = (deleted ?? (await this.#insist(root, { kind: "authStatus" })))!.header.revision;
-    right.possibleUntil = clock.now();
+    await sleep(clock, 2 * random() * PERMISSION_MS);
+    granted.certainUntil = clock.now();
+    const deleted = await this.#retry(root, { kind: "roleDelete", name: role }, "ROLE_NOT_FOUND");
+    granted.upTo = (deleted ?? (await this.#retry(root, { kind: "authStatus" })))!.header.revision;
+    granted.possibleUntil = clock.now();
     note?.("right ends", role);
   }
 
   /** Retries an idempotent request until it succeeds, or fails with `done`. */
-  async #insist<Q extends Request>(
+  async #retry<Q extends Request>(
     client: Client,
     request: Q,
     done?: ErrorCode,
@@ -223,7 +223,7 @@ export class RightsWorkload extends Workload {
 
 const areaOf = (key: Uint8Array): string => decodeUtf8(key).split("/")[1]!;
 
-function needsOf(op: RequestOp): RightsCall["needs"] {
+function needsOf(op: RequestOp): UserCall["needs"] {
   switch (op.kind) {
     case "range":
       return [{ area: areaOf(op.key), write: false }];

@@ -3,7 +3,7 @@ import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import type { Watch, WatchOptions } from "../../../../src/client/watch.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
-import { type Happened, matching, type WatchedBatch, type WatchedRecord } from "../checkers/watches.ts";
+import { type EventsByRevision, matching, type WatchedBatch, type WatchedRecord } from "../checkers/watches.ts";
 import { fromValue } from "./values.ts";
 
 /** Options of `WatchWorkload`. */
@@ -100,7 +100,7 @@ export class WatchWorkload {
   }
 
   /** The readers that have not opened a watch yet, or have not reported the last change of their keys. */
-  behind(happened: Happened): readonly string[] {
+  behind(happened: EventsByRevision): readonly string[] {
     const revisions = [...happened.keys()].sort((a, b) => b - a);
     const late = this.#readers.filter(({ kind, segments }) => {
       // A simulation calls this after every event, so look only at the last batch.
