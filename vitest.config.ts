@@ -15,20 +15,20 @@ const ALONE = [
 /** `npm test` leaves out what takes long. `npm run test:all` runs it too, and prints how long each file took. */
 const LONG = [
   "test/{e2e/deploy,e2e/package,regression,compat/client-backends}/*.test.ts",
-  "test/e2e/cli/{arguments,holding,mirror,snapshot,watch}.test.ts",
+  "test/e2e/cli/{arguments,lock-and-elect,mirror,snapshot,watch}.test.ts",
   "test/e2e/upgrade/upgrade.test.ts",
-  "test/integration/{advice,catch-up,damage,durability,tls}.test.ts",
+  "test/integration/{catch-up,corruption,durability,error-advice,tls}.test.ts",
   "test/unit/replica/restore.test.ts",
-  "test/robustness/simulation/{careless-programs,leases,membership,once}.test.ts",
-  "test/unit/storage/{crash,damage,torn-writes}.test.ts",
+  "test/robustness/simulation/{exactly-once,leases,membership,mutating-callers}.test.ts",
+  "test/unit/storage/{corruption,crash,torn-writes}.test.ts",
   "test/e2e/browser/*.test.ts",
 ];
 const LONG_ALONE = [
   "test/{repo/docs-code,repo/contributing,e2e/examples}.test.ts",
   "test/compat/etcd-clients/*.test.ts",
   "test/compat/differential/{differential,users}.test.ts",
-  "test/regression/{fake-timers,restart,same-on-all-members}.test.ts",
-  "test/integration/careless-callers.test.ts",
+  "test/regression/{fake-timers,replica-divergence,restart}.test.ts",
+  "test/integration/untyped-callers.test.ts",
   "test/robustness/simulation/seeds.test.ts",
   "test/mutation/model-check.test.ts",
   "test/{robustness/jepsen/jepsen,unit/testing/linearizability-search}.test.ts",

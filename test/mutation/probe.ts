@@ -10,7 +10,7 @@ import { search } from "../model-check/search.ts";
 import { type SimOptions, simulate } from "../robustness/simulation/simulate.ts";
 import { checkProperty, type PropertyName, Violation } from "../unit/concurrency/properties/run.ts";
 import { chaos } from "../unit/raft/chaos.ts";
-import { guaranteeOf } from "./promises.ts";
+import { guaranteeOf } from "./guarantees.ts";
 
 export type Probe =
   /** The Raft core alone, under the fault injection of test/unit/raft/chaos.ts. */

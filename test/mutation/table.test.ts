@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { applyMutant, readSources } from "../support/mutate.ts";
-import { guaranteeOf } from "./promises.ts";
+import { guaranteeOf } from "./guarantees.ts";
 import { MUTANTS } from "./table.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));

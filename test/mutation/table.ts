@@ -636,13 +636,13 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-values-go-uncounted",
     what: "a start removes a segment of the log before it has counted the values in it that are in use",
     edits: [{ in: "ValueLog.onReleased", find: "this.#isCounted && segment.last < 0", replace: "segment.last < 0" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "are counted before" },
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "are counted before" },
   },
   {
     id: "s-segment-goes-before-the-flush",
     what: "a segment is removed while the flush that moves its values is not on the disk yet",
     edits: [{ in: "StateBackend.sweep", find: "this.#flushing !== undefined ||", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "survive a crash" },
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "survive a crash" },
   },
   {
     id: "s-segment-goes-under-a-snapshot",
@@ -650,7 +650,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "StateBackend.sweep", find: "|| this.#readers > 0", replace: "" }],
     probe: {
       kind: "rule",
-      file: "test/unit/storage/values.test.ts",
+      file: "test/unit/storage/value-log.test.ts",
       name: "are all in a snapshot, however many segments are collected meanwhile",
     },
   },
@@ -658,19 +658,19 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-dead-value-moves",
     what: "values that were dropped move with the others, and their space never comes back",
     edits: [{ in: "StateBackend.#relocateValues", find: "|| block.isDropped(slot)", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "dead ones take no more space" },
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "dead ones take no more space" },
   },
   {
     id: "s-value-moves-twice",
     what: "a value that has moved moves again with its neighbours, and is written over and over",
     edits: [{ in: "StateBackend.#relocateValues", find: "pointerIn(record).segment === from.name", replace: "true" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "a quarter as often" },
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "a quarter as often" },
   },
   {
     id: "s-moved-value-keeps-its-place",
     what: "a value that moves while its neighbours are dropped is looked for at its old place",
     edits: [{ in: "StateBackend.#buildBatch", find: "moved.get(shrunkBlock)", replace: "undefined" }],
-    probe: { kind: "rule", file: "test/unit/storage/values.test.ts", name: "survive a crash" },
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "survive a crash" },
   },
   {
     id: "s-segment-goes-too-early",
@@ -684,7 +684,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "ValueLog.onEntryWritten", find: "=== from ? 1 : 0", replace: "=== from ? 0 : 0" }],
     probe: {
       kind: "rule",
-      file: "test/unit/storage/values.test.ts",
+      file: "test/unit/storage/value-log.test.ts",
       name: "one whose entry was rewritten after a truncation is found at its",
     },
   },
@@ -728,7 +728,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "StateMachine.#finish", find: "position + 1 >= this.#envelopes.length", replace: "true" }],
     probe: {
       kind: "rule",
-      file: "test/unit/state-machine/machine.test.ts",
+      file: "test/unit/state-machine/state-machine.test.ts",
       name: "batched requests behave as they do alone, even with crashes in",
     },
   },
@@ -999,7 +999,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "copyResult", find: "cloneResult(result)", replace: "result" }],
     probe: {
       kind: "rule",
-      file: "test/robustness/simulation/careless-programs.test.ts",
+      file: "test/robustness/simulation/mutating-callers.test.ts",
       name: "mutating arguments and results has no effect on the cluster",
     },
   },
@@ -1021,7 +1021,7 @@ export const MUTANTS: readonly Mutant[] = [
     ],
     probe: {
       kind: "rule",
-      file: "test/unit/state-machine/users.test.ts",
+      file: "test/unit/state-machine/access.test.ts",
       name: "a write is authorized against the users at its position in the log",
     },
   },
@@ -1031,7 +1031,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Users.#save", find: "this.permissions = new Map();", replace: "" }],
     probe: {
       kind: "rule",
-      file: "test/unit/state-machine/users.test.ts",
+      file: "test/unit/state-machine/access.test.ts",
       name: "is applied once its user has permission, because the rejection is not",
     },
   },
@@ -1057,7 +1057,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "StateMachine.#work", find: "this.clientSessions.userOf(clientId) !== user", replace: "false" }],
     probe: {
       kind: "rule",
-      file: "test/unit/state-machine/users.test.ts",
+      file: "test/unit/state-machine/access.test.ts",
       name: "returns its response only to the user that sent it",
     },
   },
@@ -1167,7 +1167,7 @@ export const MUTANTS: readonly Mutant[] = [
         replace: "writeCounter(bytes, 68, hardState.commit);",
       },
     ],
-    probe: { kind: "rule", file: "test/unit/storage/record.test.ts", name: "golden bytes" },
+    probe: { kind: "rule", file: "test/unit/storage/wal-record.test.ts", name: "golden bytes" },
   },
   {
     id: "f-state",
@@ -1229,7 +1229,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Unpacker.isWhole", find: "> HAS_POINTERS", replace: "> 255" }],
     probe: {
       kind: "rule",
-      file: "test/unit/storage/values.test.ts",
+      file: "test/unit/storage/value-log.test.ts",
       name: "are all in a snapshot, however many segments are collected meanwhile",
     },
   },
@@ -1251,7 +1251,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
     probe: {
       kind: "rule",
-      file: "test/unit/replica/turns.test.ts",
+      file: "test/unit/replica/event-loop.test.ts",
       name: "a caller that immediately retries a rejected command does not starve",
     },
   },

@@ -6,8 +6,8 @@ import { expect, it, onTestFinished } from "vitest";
 import { type Client, ConfigWatcher, initializeOnce, putEphemeral, Session, withLock } from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { outcome } from "../support/failure.ts";
+import { ScriptedCluster } from "../support/scripted-cluster.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { ScriptedCluster } from "../support/story.ts";
 
 const call = { timeoutMs: 20_000 };
 

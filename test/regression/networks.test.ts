@@ -24,7 +24,7 @@ it.skipIf(!canIsolate).each([
 ])(
   "a member at %s on a machine with %s advertises a reachable address (needs unshare and ip)",
   async (listen, addresses, advertised) => {
-    const { stdout, stderr } = await run("told-address.ts", [listen], { setUp: network(addresses) }).ended;
+    const { stdout, stderr } = await run("advertised-address.ts", [listen], { setUp: network(addresses) }).ended;
     expect(stdout, stderr).toBe(advertised);
   },
 );

@@ -13,7 +13,7 @@ import type { ServerOptions } from "../../src/server/options.ts";
 import { unlimitedAccount } from "../../src/transport/memory-budget.ts";
 import { GrpcClient, type Json } from "../support/grpc-client.ts";
 import { openNode } from "../support/node.ts";
-import { ScriptedCluster } from "../support/story.ts";
+import { ScriptedCluster } from "../support/scripted-cluster.ts";
 
 /** Resumes as etcd's Go client does. */
 class EtcdWatch {

@@ -3,8 +3,8 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import type { Client, Watch } from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { openClient, openNode } from "../support/node.ts";
+import { ScriptedCluster } from "../support/scripted-cluster.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { ScriptedCluster } from "../support/story.ts";
 
 /** One member on virtual time, a client that watches, and another that writes. */
 class Scene extends ScriptedCluster {

@@ -5,8 +5,8 @@ import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { SimulatedCluster } from "../../src/testing/cluster.ts";
 import type { WorldOptions } from "../../src/testing/world.ts";
+import { ScriptedCluster } from "../support/scripted-cluster.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { ScriptedCluster } from "../support/story.ts";
 
 const SOURCES = fileURLToPath(new URL("../../src", import.meta.url));
 const PUTS = 20;

@@ -10,7 +10,7 @@ import { Server } from "../../src/server/server.ts";
 import type { Host } from "../../src/testing/index.ts";
 import { failure } from "./failure.ts";
 import { openNode } from "./node.ts";
-import { ScriptedCluster } from "./story.ts";
+import { ScriptedCluster } from "./scripted-cluster.ts";
 
 export { failure };
 

@@ -21,7 +21,7 @@ import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
 import { failure } from "../../support/failure.ts";
-import { BACKENDS, type Store } from "./ways.ts";
+import { BACKENDS, type Store } from "./backends.ts";
 
 /** Reads `count` events and formats each as a string. */
 async function nextEvents(watch: Watch, count: number): Promise<string[]> {

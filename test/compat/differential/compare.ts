@@ -9,10 +9,10 @@
  */
 import fc from "fast-check";
 import { isReadOnlyTxn } from "../../../src/protocol/request-table.ts";
-import type { Side, Step, StepResponse, WatchMessages } from "./answer.ts";
 import type { Normaliser } from "./normalisers.ts";
 import { Difference, Pair, type PairOptions } from "./pair.ts";
 import { type Program, programOf } from "./program.ts";
+import type { Side, Step, StepResponse, WatchMessages } from "./response.ts";
 
 export interface ComparisonOptions {
   /** Opens new stores. */

@@ -10,10 +10,10 @@ import { expect, test } from "vitest";
 import { ERRORS } from "../../../src/base/errors.ts";
 import { testSeed } from "../../support/seed.ts";
 import { compareStores } from "./compare.ts";
-import { QuorateViaEtcdApi } from "./doors.ts";
 import { Etcd, findEtcd } from "./etcd.ts";
 import { NORMALISERS } from "./normalisers.ts";
 import { Quorate } from "./quorate.ts";
+import { QuorateViaEtcdApi } from "./quorate-etcd-api.ts";
 
 /**
  * The entry points to quorate, and each one's share of the operations in `npm test`. Below the entry points, all run

@@ -7,9 +7,9 @@ import { join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { WebSocket } from "ws";
 import { fastDirectory } from "../../support/directory.ts";
-import type { CallRequest, Side, StepResponse, WatchFeed } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
 import { bodyOf, parseGatewayResponse, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+import type { CallRequest, Side, StepResponse, WatchFeed } from "./response.ts";
 
 /** The binary to run: `ETCD_BIN`, or Debian's (package etcd-server). `undefined` if it does not run. */
 export function findEtcd(): string | undefined {

@@ -1,6 +1,6 @@
 /** A queue of the unread messages of a watch stream. */
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
-import type { WatchMessage } from "./answer.ts";
+import type { WatchMessage } from "./response.ts";
 
 /** Only catches hangs. A missing message counts as a difference. */
 const TIMEOUT_MS = 60_000;

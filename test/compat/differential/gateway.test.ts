@@ -2,8 +2,8 @@ import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
 import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 import { bytes } from "../../support/state.ts";
-import type { CallRequest } from "./answer.ts";
 import { bodyOf, parseGatewayResponse, pathOf, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+import type { CallRequest } from "./response.ts";
 
 const sent = (request: CallRequest): unknown => JSON.parse(JSON.stringify(bodyOf(request)));
 

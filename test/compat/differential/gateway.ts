@@ -1,6 +1,7 @@
 /** etcd's JSON gateway (etcd-semantics 12.2 and 12.3): encodes a request as path and body, and parses the response. */
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
+import { gatewayError } from "./normalisers.ts";
 import type {
   CallRequest,
   LeaseGrantResponse,
@@ -13,8 +14,7 @@ import type {
   PlainTxn,
   StepResponse,
   WatchMessage,
-} from "./answer.ts";
-import { gatewayError } from "./normalisers.ts";
+} from "./response.ts";
 
 type Json = Readonly<Record<string, unknown>>;
 

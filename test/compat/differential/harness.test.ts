@@ -3,10 +3,10 @@ import { describe, expect, test } from "vitest";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes } from "../../support/state.ts";
-import type { CallRequest, PlainOpResult, Side, StepResponse, WatchFeed, WatchMessage } from "./answer.ts";
 import { type Comparison, compareStores } from "./compare.ts";
 import { NORMALISERS } from "./normalisers.ts";
 import { Quorate } from "./quorate.ts";
+import type { CallRequest, PlainOpResult, Side, StepResponse, WatchFeed, WatchMessage } from "./response.ts";
 
 const seed = testSeed();
 

@@ -4,8 +4,8 @@ import { leaseId } from "../../../src/base/ids.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 import { bytes } from "../../support/state.ts";
-import type { LookStep, PlainEvent, PlainKv, PlainResult, Step, StepResponse, WatchMessage } from "./answer.ts";
 import { batching, gatewayError, NORMALISERS, type Normaliser } from "./normalisers.ts";
+import type { LookStep, PlainEvent, PlainKv, PlainResult, Step, StepResponse, WatchMessage } from "./response.ts";
 
 const named = (name: string): Normaliser => NORMALISERS.find((each) => each.name === name)!;
 const VERSIONS = ["3.4.23", "3.4.34", "3.5.15", "3.5.16", "3.6.0", "3.7.0", "3.10.1", "4.0.0"];

@@ -11,7 +11,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { ERRORS } from "../../../src/base/errors.ts";
 import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
-import type { PlainEvent, PlainOpResult, Rejection, Step, StepResponse, Watcher, WatchMessage } from "./answer.ts";
+import type { PlainEvent, PlainOpResult, Rejection, Step, StepResponse, Watcher, WatchMessage } from "./response.ts";
 
 /** Row "Gateway error JSON": 3.4 repeats the message in a third field. The code and the message are the same. */
 export const gatewayError: { readonly name: string; read(json: unknown): Rejection | undefined } = {

@@ -4,8 +4,8 @@ import { EMPTY } from "../../../src/base/bytes.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
 import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
-import type { CallRequest, Side, Step, StepResponse, Watcher, WatchMessage } from "./answer.ts";
 import { batching, type Normaliser } from "./normalisers.ts";
+import type { CallRequest, Side, Step, StepResponse, Watcher, WatchMessage } from "./response.ts";
 import { absolute, mapAnswer, mapRequest, mapStep, mapWatch, NOW, relative } from "./revisions.ts";
 import { inTurn, SideStream, sentinel } from "./watching.ts";
 

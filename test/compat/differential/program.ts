@@ -13,9 +13,9 @@ import type {
 } from "../../../src/protocol/requests.ts";
 import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
 import { bytes } from "../../support/state.ts";
-import type { CallRequest, LeaseRequest } from "./answer.ts";
 import { operations, SHORT_LEASES } from "./normalisers.ts";
 import type { Pair } from "./pair.ts";
+import type { CallRequest, LeaseRequest } from "./response.ts";
 import { NOW } from "./revisions.ts";
 
 /** One step. Throws `Difference`. */

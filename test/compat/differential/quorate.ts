@@ -7,8 +7,15 @@ import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { nodeWorld } from "../../../src/platform/node/world.ts";
 import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
-import { answerOf, type CallRequest, type Side, type StepResponse, type WatchFeed, watchMessageOf } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
+import {
+  answerOf,
+  type CallRequest,
+  type Side,
+  type StepResponse,
+  type WatchFeed,
+  watchMessageOf,
+} from "./response.ts";
 
 /** The gRPC codes of the errors that mean "not applied". */
 const CODES: Partial<Record<Status, number>> = {

@@ -4,7 +4,7 @@
  */
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
-import type { CallRequest, PlainKv, PlainOpResult, PlainResult, Step, StepResponse, WatchMessage } from "./answer.ts";
+import type { CallRequest, PlainKv, PlainOpResult, PlainResult, Step, StepResponse, WatchMessage } from "./response.ts";
 
 /** Stands for the current revision when the request is sent. `NOW - 1` is the one before. */
 export const NOW = 1_000_000;

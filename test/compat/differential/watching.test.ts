@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
 import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 import { bytes } from "../../support/state.ts";
-import type { WatchMessage } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
 import { Quorate } from "./quorate.ts";
+import type { WatchMessage } from "./response.ts";
 import { SideStream, sentinel } from "./watching.ts";
 
 const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...EMPTY_WATCH_RESPONSE, revision: 1, ...more });

@@ -3,7 +3,7 @@ import { spanOf } from "../../../src/protocol/range.ts";
 import type { TxnRequest } from "../../../src/protocol/requests.ts";
 import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
 import { bytes } from "../../support/state.ts";
-import type { WatchFeed, WatchMessage } from "./answer.ts";
+import type { WatchFeed, WatchMessage } from "./response.ts";
 
 /**
  * A watcher that is created and cancelled after each request, to mark the end of that request's responses. No program

@@ -18,7 +18,7 @@ const ETCD_API_TESTS = [
   "test/unit/transport/http2",
   "test/unit/transport/hpack",
   "test/unit/transport/one-port",
-].concat(["grpc", "gateway", "etcd-door"].map((name) => `test/unit/server/${name}`));
+].concat(["grpc", "gateway", "etcd-listener"].map((name) => `test/unit/server/${name}`));
 
 const { values } = flags({
   options: {

@@ -13,8 +13,8 @@ import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../../src/platform/node/random.ts";
 import { connectChannel } from "../../../src/transport/client-channel.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { cutting } from "../../support/breaking-connection.ts";
 import { quorate, start } from "../../support/cli.ts";
-import { cutting } from "../../support/cutting.ts";
 import { openNode } from "../../support/node.ts";
 import { testSeed } from "../../support/seed.ts";
 

@@ -166,7 +166,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
   const program = `
     import { openSync } from "node:fs";
     import { NodeMetrics } from ${JSON.stringify(join(built(), "node/metrics.js"))};
-    import { figuresText } from ${JSON.stringify(join(built(), "server/metrics/registry.js"))};
+    import { renderMetrics } from ${JSON.stringify(join(built(), "server/metrics/registry.js"))};
     for (let i = 0; i < 100; i++) openSync("/dev/null");
     const metrics = new NodeMetrics();
     // The system answers a moment later.
@@ -179,7 +179,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
     const known = { [Symbol.toPrimitive]: () => "", [Symbol.iterator]: () => [].values(), map: () => [], flatMap: () => [] };
     const nothing = new Proxy(() => nothing, { get: (_, name) => known[name] ?? nothing });
     const member = new Proxy({ process: metrics.process() }, { get: (of, name) => of[name] ?? nothing });
-    process.stdout.write(await metrics.render(() => figuresText(member)), () => process.exit());`;
+    process.stdout.write(await metrics.render(() => renderMetrics(member)), () => process.exit());`;
   const file = join(root, "open.mjs");
   writeFileSync(file, program);
   const page = execFileSync("/bin/sh", ["-c", `ulimit -n 140; exec "$0" "$1"`, process.execPath, file], {

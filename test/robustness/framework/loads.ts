@@ -13,13 +13,13 @@ import { FASTEST_CLOCK } from "../../../src/testing/nemesis.ts";
 import { checkExactlyOnce } from "./checkers/exactly-once.ts";
 import { checkLeases } from "./checkers/leases.ts";
 import { checkObservations } from "./checkers/observations.ts";
-import { checkPermissions } from "./checkers/rights.ts";
+import { checkPermissions } from "./checkers/permissions.ts";
 import type { RunRecord } from "./checkers/run-record.ts";
 import { ConfigWorkload } from "./workloads/config.ts";
 import { type ContenderOptions, ContenderWorkload, committedWrites } from "./workloads/contenders.ts";
+import { ExactlyOnceWorkload, ONCE_PREFIX, onceEffect } from "./workloads/exactly-once.ts";
 import { type CallRecord, LeaseWorkload } from "./workloads/leases.ts";
-import { ExactlyOnceWorkload, ONCE_PREFIX, onceEffect } from "./workloads/once.ts";
-import { PermissionsWorkload, RBAC_USERS } from "./workloads/rights.ts";
+import { PermissionsWorkload, RBAC_USERS } from "./workloads/permissions.ts";
 import { changesOf, type Workload } from "./workloads/workload.ts";
 
 /** One verdict for each guarantee. */

@@ -8,8 +8,8 @@ import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, ResultOf } from "../../../src/protocol/responses.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 import { LeaseCensus } from "./lease-census.ts";
 import { ManyLeases } from "./many-leases.ts";
 

@@ -12,7 +12,7 @@ import { silent } from "../../../src/platform/log.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Server } from "../../../src/server/server.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const ask = (server: Server, request: Request) => server.handle(request, { timeoutMs: 30_000 });
 const ALL = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), serializable: true } as const;

@@ -4,7 +4,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Server } from "../../../src/server/server.ts";
 import { failure } from "../../support/failure.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 class Scenario extends ScriptedCluster {
   server(name: string): Server {

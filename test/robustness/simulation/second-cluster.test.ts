@@ -5,7 +5,7 @@
 import { expect, onTestFinished, test } from "vitest";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const STOPS = /^n1 (stopped|did not open): CLUSTER_MISMATCH .*second cluster.*quorate member replace n1/;
 

@@ -17,7 +17,7 @@ import { SimulatedCluster } from "../../../src/testing/cluster.ts";
 import { History, type Operation } from "../../../src/testing/history.ts";
 import { type FaultKind, Nemesis } from "../../../src/testing/nemesis.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { cutting } from "../../support/cutting.ts";
+import { cutting } from "../../support/breaking-connection.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
 import { CheckedCluster } from "../framework/checked-cluster.ts";
 import type { RunRecord } from "../framework/checkers/run-record.ts";

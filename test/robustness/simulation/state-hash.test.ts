@@ -7,7 +7,7 @@ import { healthResponse } from "../../../src/server/etcd/http.ts";
 import { renderMetrics } from "../../../src/server/metrics/registry.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const ROUND_MS = 60_000;
 /** Minutes of virtual time take fewer events. */

@@ -173,7 +173,7 @@ export class Script {
     // Start at the first endpoint, so that the order is predictable.
     const random = { next: () => 0, bytes: (length: number) => new Uint8Array(length) };
     const endpoints = members.map(({ id }) => `m${id}`);
-    // Scripted members do not support registrations, unless a test covers them (test/unit/client/once.test.ts).
+    // Scripted members do not support registrations, unless a test covers them (test/unit/client/exactly-once.test.ts).
     const client = await Client.open({ clock: world.clock, random, endpoints, dial, exactlyOnce: false, ...options });
     onTestFinished(() => client.close());
     return new Script(world, members, client, dialed);

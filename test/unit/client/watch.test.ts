@@ -9,9 +9,9 @@ import type { WatchReceiver } from "../../../src/protocol/channel.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 import { Script } from "./scripted.ts";
 
 const seed = testSeed();

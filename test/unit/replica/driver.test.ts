@@ -10,7 +10,7 @@ import { sleep } from "../../../src/platform/clock.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import type { Append } from "../../../src/raft/message.ts";
 import { entry } from "../../support/storage.ts";
-import { FLUSH_BYTES, OTHER, ReplicaFixture } from "./pieces.ts";
+import { FLUSH_BYTES, OTHER, ReplicaFixture } from "./replica-fixture.ts";
 
 /** The first entries of term 1, from the leader. */
 const append = (count: number, more: Partial<Append> = {}): Append => ({

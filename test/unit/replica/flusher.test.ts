@@ -1,6 +1,6 @@
 /** When the state is flushed, and how far the Raft log is compacted afterwards. */
 import { expect, test } from "vitest";
-import { FLUSH_BYTES, FLUSH_MS, OTHER, ReplicaFixture, TRAILING } from "./pieces.ts";
+import { FLUSH_BYTES, FLUSH_MS, OTHER, ReplicaFixture, TRAILING } from "./replica-fixture.ts";
 
 async function leader(): Promise<ReplicaFixture> {
   const member = await ReplicaFixture.open(1);

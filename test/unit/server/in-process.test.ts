@@ -1,7 +1,7 @@
 /** The channel of a client that runs in its member's process. */
 import { expect, test } from "vitest";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 test("at most 65,536 calls are in flight", async () => {
   const story = await new ScriptedCluster(testSeed(), { nodes: 1 }).ready();

@@ -6,9 +6,9 @@ import { type UsersOptions, userHandlers } from "../../../src/server/services/au
 import type { Call } from "../../../src/server/services/handlers.ts";
 import type { ClusterOptions } from "../../../src/testing/index.ts";
 import { outcome } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, Member, put } from "../../support/state.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 async function member(options: Partial<ClusterOptions> = {}) {
   const { cluster, world } = await new ScriptedCluster(testSeed(), { nodes: 1, ...options }).ready();

@@ -3,8 +3,8 @@ import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { type MemoryCall, requestIn } from "../../support/memory-exchange.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 async function cluster(seed: number) {
   const { cluster, world } = await new ScriptedCluster(seed).ready();

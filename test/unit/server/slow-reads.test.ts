@@ -6,7 +6,7 @@ import type { CallOptions } from "../../../src/protocol/channel.ts";
 import type { PutRequest, Request } from "../../../src/protocol/requests.ts";
 import type { Response } from "../../../src/protocol/responses.ts";
 import type { SimulatedWorld } from "../../../src/testing/index.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const KEYS = 10_000;
 const PUTS_PER_TXN = 100;

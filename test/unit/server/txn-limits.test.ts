@@ -6,9 +6,9 @@ import type { RangeRequest, Request } from "../../../src/protocol/requests.ts";
 import { healthResponse } from "../../../src/server/etcd/http.ts";
 import type { ClusterOptions } from "../../../src/testing/index.ts";
 import { outcome } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, del, put, txn } from "../../support/state.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 const all: RangeRequest = { kind: "range", key: bytes("k"), rangeEnd: bytes("l") };
 const puts = (count: number, more = {}) => Array.from({ length: count }, (_, i) => put(`k${i}`, "", more));

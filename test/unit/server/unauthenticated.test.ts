@@ -26,8 +26,8 @@ import { CertificateFolder, secureNetwork } from "../../support/certificates.ts"
 import { outcome } from "../../support/failure.ts";
 import { requestIn } from "../../support/memory-exchange.ts";
 import { openNode } from "../../support/node.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 import { enableUsers, PASSWORD } from "../../support/users.ts";
 
 async function withUsers(nodes: number) {

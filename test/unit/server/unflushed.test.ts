@@ -9,7 +9,7 @@ import type { Response } from "../../../src/protocol/responses.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import type { Server } from "../../../src/server/server.ts";
 import type { SimulatedWorld } from "../../../src/testing/index.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const put = (key: string, bytes: number): PutRequest => ({
   kind: "put",

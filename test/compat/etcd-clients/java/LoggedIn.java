@@ -7,7 +7,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.stream.Stream;
 
-/** Logs in, and writes a key for each line on stdin. See test/compat/etcd-clients/logins.ts. */
+/** Logs in, and writes a key for each line on stdin. See test/compat/etcd-clients/auth-failover.ts. */
 public final class LoggedIn {
   public static void main(String[] args) throws Exception {
     String[] endpoints = Stream.of(System.getenv("ETCD_ENDPOINTS").split(",")).map(each -> "http://" + each).toArray(String[]::new);

@@ -1,4 +1,4 @@
-"""Logs in, and writes a key for each line on stdin. See test/compat/etcd-clients/logins.ts."""
+"""Logs in, and writes a key for each line on stdin. See test/compat/etcd-clients/auth-failover.ts."""
 import os
 import sys
 import time

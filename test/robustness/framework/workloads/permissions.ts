@@ -11,7 +11,7 @@ import type { PermissionType } from "../../../../src/protocol/permission.ts";
 import { prefixEnd } from "../../../../src/protocol/range.ts";
 import type { Request, RequestOp, TxnRequest } from "../../../../src/protocol/requests.ts";
 import type { Response, ResultOf } from "../../../../src/protocol/responses.ts";
-import type { GrantedPermission, PermissionsRecord, UserCall, UserEffect } from "../checkers/rights.ts";
+import type { GrantedPermission, PermissionsRecord, UserCall, UserEffect } from "../checkers/permissions.ts";
 import { changesOf, Workload } from "./workload.ts";
 
 const PREFIX = "right/";

@@ -1,7 +1,7 @@
 /** The value log: no large value is lost while members crash and the log is garbage collected. */
 import { expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const KEYS = 15;
 const SIZES = [10, 1_023, 1_024, 3_000, 9_000, 40_000];

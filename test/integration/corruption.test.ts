@@ -1,7 +1,7 @@
 /**
  * Disk corruption: a member starts on a directory with one flipped byte, or one missing or truncated file. It must
  * serve every acknowledged write, or fail to start with a specific error, twice in a row.
- * test/unit/storage/damage.test.ts tests the storage layer alone, more densely.
+ * test/unit/storage/corruption.test.ts tests the storage layer alone, more densely.
  */
 import { cp, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";

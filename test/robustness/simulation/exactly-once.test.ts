@@ -7,10 +7,10 @@ import { compare, op } from "../../../src/client/txn.ts";
 import type { OperationId } from "../../../src/protocol/channel.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import type { Connection } from "../../../src/transport/network.ts";
-import { type CutMoment, cutting } from "../../support/cutting.ts";
+import { type CutMoment, cutting } from "../../support/breaking-connection.ts";
 import { failure } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 class Once extends ScriptedCluster {
   #clients = 0;

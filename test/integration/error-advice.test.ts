@@ -1,6 +1,6 @@
 /**
  * Tests the advice in docs/reference/errors.md: provoke each error, follow its advice, and expect success. This file
- * uses real members. Errors that need faults or minutes are in advice-simulated.ts, and those that need processes are
+ * uses real members. Errors that need faults or minutes are in error-advice-simulated.ts, and those that need processes are
  * listed at the end.
  */
 import { readFileSync } from "node:fs";
@@ -29,7 +29,7 @@ import {
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { listen } from "../support/listen.ts";
 import { services } from "../support/queue-services.ts";
-import { type AdviceCase, SIMULATED, Stage, until } from "./advice-simulated.ts";
+import { type AdviceCase, SIMULATED, Stage, until } from "./error-advice-simulated.ts";
 
 interface Place {
   readonly root: string;
@@ -590,7 +590,7 @@ const ELSEWHERE: Partial<Record<ErrorCode, readonly [file: string, title: string
     "without n3's directory two members serve, and the printed advice",
   ],
   TOO_MANY_CONNECTIONS: [
-    "test/regression/descriptors.test.ts",
+    "test/regression/file-descriptors.test.ts",
     "three members with 128 file descriptors survive 240 clients, and",
   ],
   TOO_MANY_CONFLICTS: ["test/regression/stm.test.ts", "a slow function commits once all writers take a lock"],

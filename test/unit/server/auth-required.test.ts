@@ -26,7 +26,7 @@ import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { seededRandom } from "../../support/random.ts";
 import { testSeed } from "../../support/seed.ts";
-import { REQUESTS, UntrustedClient } from "../../support/stranger.ts";
+import { REQUESTS, UntrustedClient } from "../../support/untrusted-client.ts";
 
 const key = encodeUtf8("secret");
 const name = "root";
@@ -142,7 +142,7 @@ test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $pat
 
 /**
  * Sends the requests for this long, instead of one round: `QUORATE_STRANGER_SECONDS=3600 npx vitest run
- * test/unit/server/strangers.test.ts -t "without a login"`. Without `-t`, each of five tests takes this long.
+ * test/unit/server/auth-required.test.ts -t "without a login"`. Without `-t`, each of five tests takes this long.
  */
 const SECONDS = Number(process.env.QUORATE_STRANGER_SECONDS ?? 0);
 /** How often each request is also sent malformed. */

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { decodeMemberStats } from "../../../src/health/stats.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 class OldDisks extends ScriptedCluster {
   async put(value: string): Promise<void> {

@@ -7,9 +7,9 @@ import { nodeWorld } from "../../../src/platform/node/world.ts";
 import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { GrpcClient, type Json } from "../../support/grpc-client.ts";
-import type { CallRequest, Side, StepResponse, WatchFeed } from "./answer.ts";
 import { Mailbox } from "./feed.ts";
 import { bodyOf, parseGatewayResponse, pathOf, WATCH_PATH, watchBodyOf, watchMessageOfGateway } from "./gateway.ts";
+import type { CallRequest, Side, StepResponse, WatchFeed } from "./response.ts";
 
 /** The method, and its messages without `Request` and `Response`. */
 const METHODS: Readonly<Record<CallRequest["kind"], readonly [string, string]>> = {

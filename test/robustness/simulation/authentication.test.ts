@@ -7,8 +7,8 @@ import type { Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 type Protocol = "quorate" | "etcd";
 

@@ -164,7 +164,10 @@ function calls(of: Client): Readonly<Record<string, readonly [Untyped, Given]>> 
     "new Election": [(...given) => Reflect.construct(Election, given), [session, "x"]],
     "election.campaign": [method(new Election(session, "x"), "campaign"), ["1", {}]],
     "election.leader": [method(new Election(session, "none"), "leader"), [{}]],
-    "Election.resume": [method(Election, "resume"), [session, "x", { key: new Election(session, "x").key, token: 1 }]],
+    "Election.resume": [
+      method(Election, "resume"),
+      [session, "x", { key: new Election(session, "x").key, fencingToken: 1 }],
+    ],
     observeElection: [observeElection as Untyped, [of, "none", {}]],
     stm: [stm as Untyped, [of, () => 1, { prefetch: ["a"] }]],
     "ConfigWatcher.open": [method(ConfigWatcher, "open"), [of, "config", (value: unknown) => value, {}]],

@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 
-const PROGRAM = fileURLToPath(new URL("../support/other-world.mjs", import.meta.url));
+const PROGRAM = fileURLToPath(new URL("../support/vm-context.mjs", import.meta.url));
 
 test.each(["errors", "bytes"])("works where %s come from another realm", (what) => {
   const { stdout, stderr } = spawnSync(process.execPath, ["--experimental-vm-modules", PROGRAM, what], {

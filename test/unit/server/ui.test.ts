@@ -1,6 +1,6 @@
 /**
  * The listener of the member's web UI, called as browsers do. The web UI itself is tested in
- * test/e2e/browser/page.test.ts.
+ * test/e2e/browser/ui.test.ts.
  */
 import { request } from "node:http";
 import { gunzipSync } from "node:zlib";

@@ -1,11 +1,11 @@
 /**
- * Like test/regression/same-on-all-members.test.ts, for inputs that have never made members diverge and must not start
+ * Like test/regression/replica-divergence.test.ts, for inputs that have never made members diverge and must not start
  * to.
  */
 import { describe, expect, test, vi } from "vitest";
 import type { Op } from "../../src/client/txn.ts";
 import { type Client, type Compare, compare, op } from "../../src/index.ts";
-import { bytes, expectSame, expectSameOrRejected, sharedCluster, untyped } from "../support/trio.ts";
+import { bytes, expectSame, expectSameOrRejected, sharedCluster, untyped } from "../support/embedded-cluster.ts";
 
 const put = (more: object) => ({ kind: "put", key: bytes("odd"), value: bytes("2"), ...more });
 

@@ -5,8 +5,8 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import type { Connection } from "../../src/transport/network.ts";
+import { ScriptedCluster } from "../support/scripted-cluster.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { ScriptedCluster } from "../support/story.ts";
 
 /** A connection that drops all traffic once `isDead` returns true. */
 function droppable(inner: Connection, isDead: () => boolean): Connection {

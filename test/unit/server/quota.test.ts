@@ -12,10 +12,10 @@ import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 import { responseOf } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
 import { serviceOf } from "../../support/service.ts";
 import { Member } from "../../support/state.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 const QUOTA = 20_000;
 

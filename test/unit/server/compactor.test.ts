@@ -8,7 +8,7 @@ import type { SoftState } from "../../../src/raft/ready.ts";
 import { AutoCompactor, parseRetention, type Retention } from "../../../src/server/background/compactor.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const SELF = memberId(1n);
 const MINUTE = 60_000;

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { type Client, type MemberId, memberId, op, type ResponseHeader } from "../../src/index.ts";
-import { bytes, expectSame, expectSameOrRejected, sharedCluster, untyped } from "../support/trio.ts";
+import { bytes, expectSame, expectSameOrRejected, sharedCluster, untyped } from "../support/embedded-cluster.ts";
 
 const textOf = async (client: Client, key: string): Promise<string | undefined> =>
   (await client.get(key)).kvs[0]?.text();

@@ -1,5 +1,5 @@
 /**
- * The web UI in a real browser, against a real cluster of three. test/unit/server/page.test.ts has the tests that need
+ * The web UI in a real browser, against a real cluster of three. test/unit/server/ui.test.ts has the tests that need
  * no browser.
  */
 import { createServer } from "node:http";
@@ -14,7 +14,7 @@ import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { EtcdUsers } from "../../support/etcd-users.ts";
-import { FilledCluster } from "../../support/filled.ts";
+import { FilledCluster } from "../../support/filled-cluster.ts";
 import { listen } from "../../support/listen.ts";
 import { openNode } from "../../support/node.ts";
 import { cpuSeconds } from "../../support/process-stats.ts";

@@ -6,8 +6,8 @@ import type { WatchReceiver, WatchStream, WatchStreamOptions } from "../../../sr
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
-import { ScriptedCluster } from "../../support/story.ts";
 
 const ELECTION_MS = 1_000;
 

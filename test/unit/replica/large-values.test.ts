@@ -1,7 +1,7 @@
 /** Pipelining: many large values go to the followers back to back, without waiting for each response. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 test("no message with large values is rejected because earlier ones are still in flight", async () => {
   const { cluster, world } = await new ScriptedCluster(1, {}, { syncMs: [2, 5] }).ready();

@@ -4,7 +4,7 @@ import { Client } from "../../../src/client/client.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { connectChannel } from "../../../src/transport/client-channel.ts";
-import { ScriptedCluster } from "../../support/story.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 test.each([1, 2])("serializable reads, new watches and lists see the client's own writes, seed %d", async (seed) => {
   const { cluster, world } = await new ScriptedCluster(seed).ready();

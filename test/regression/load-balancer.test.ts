@@ -3,8 +3,8 @@ import { expect, it } from "vitest";
 import { type Client, type Node, observeElection, Session } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { openClient, openNode } from "../support/node.ts";
-import { TcpProxy } from "../support/pipe.ts";
 import { services } from "../support/queue-services.ts";
+import { TcpProxy } from "../support/tcp-proxy.ts";
 
 type Options = NonNullable<Parameters<typeof Node.open>[0]>;
 

@@ -14,8 +14,8 @@ import {
 } from "../../src/index.ts";
 import { SimulatedCluster } from "../../src/testing/index.ts";
 import { failure } from "../support/failure.ts";
+import { ScriptedCluster } from "../support/scripted-cluster.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
-import { ScriptedCluster } from "../support/story.ts";
 
 class RecreatedCluster extends ScriptedCluster {
   async client(name: string): Promise<Client> {
