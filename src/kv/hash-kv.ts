@@ -1,6 +1,6 @@
 /** HashKV: etcd's hash over the records of the store, used to compare members (etcd-semantics 3.5). */
 import { encodeUtf8, writeCounter } from "../base/bytes.ts";
-import { crc32c } from "../base/crc32.ts";
+import { crc32c } from "../base/crc32c.ts";
 import { StoreError } from "../base/errors.ts";
 import { revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";

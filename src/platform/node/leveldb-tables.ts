@@ -7,7 +7,7 @@
  */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { crc32c } from "../../base/crc32.ts";
+import { crc32c } from "../../base/crc32c.ts";
 import { setImmediate } from "./real-time.ts";
 
 const LOG_BLOCK_BYTES = 32_768;

@@ -2,7 +2,8 @@ import { crc32 as zlibCrc32 } from "node:zlib";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { crc32, crc32c } from "../../../src/base/crc32.ts";
+import { crc32 } from "../../../src/base/crc32.ts";
+import { crc32c } from "../../../src/base/crc32c.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
