@@ -277,7 +277,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     ({ counts }) => counts.clientSessions.hits,
   ),
   counter(
-    "quorate_watches_refused_total",
+    "quorate_watches_rejected_total",
     "watch streams rejected because of too many watchers",
     ({ watches }) => watches.rejected,
   ),

@@ -254,7 +254,7 @@ test("a member limits its watchers across all streams, and rejects and counts an
   second.create("d");
   await at.world.runFor(10);
   expect(second.error).toMatchObject({ code: "TOO_MANY_REQUESTS" });
-  expect(at.cluster.server(name)!.metricSources().watches).toMatchObject({ watchers: 2, streams: 1, refused: 1 });
+  expect(at.cluster.server(name)!.metricSources().watches).toMatchObject({ watchers: 2, streams: 1, rejected: 1 });
   await at.watch(name);
   await at.watch(name);
   const third = await at.watch(name);
