@@ -136,8 +136,8 @@ export class SimulatedCluster implements FaultControls {
     const booted = host.boot(this.#options.log);
     const boot = host.boots;
     const { applyMs } = this.#options;
-    const turns = applyMs === undefined ? undefined : { steps: APPLY_STEPS, pauseMs: () => applyMs(name) };
-    const world = { ...booted, segmentBytes: SEGMENT_BYTES, turns };
+    const applierPacing = applyMs === undefined ? undefined : { steps: APPLY_STEPS, pauseMs: () => applyMs(name) };
+    const world = { ...booted, segmentBytes: SEGMENT_BYTES, applierPacing };
     const mine = (): boolean => host.up && host.boots === boot;
     this.#note("boot", name, `${boot}`);
     const members = this.#initialMembers.map((each) => ({

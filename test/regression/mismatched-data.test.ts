@@ -30,7 +30,7 @@ test("members restored from different backups reject each other", async () => {
   const root = temporaryDir();
   const [first, second] = await twoBackups(root);
   const peers = await threePeers();
-  const restored = { peers, token: "second" };
+  const restored = { peers, clusterToken: "second" };
   const nodes: Node[] = [];
   onTestFinished(async () => {
     for (const node of nodes) await node.close({ transferLeadership: false });
