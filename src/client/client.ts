@@ -67,7 +67,7 @@ export interface HashKvResponse extends HashKvResult {
 const TIMEOUT_MS = 5_000;
 const DIAL_TIMEOUT_MS = 2_000;
 /** The timeout for each chunk of a snapshot. The member must flush its state to disk before the first chunk. */
-const SNAPSHOT_PART_MS = 30_000;
+const SNAPSHOT_CHUNK_TIMEOUT_MS = 30_000;
 const COMPACT_OPTIONS: Schema<NonNullable<Parameters<Client["compact"]>[1]>> = object({ ...CALL, physical: flag });
 const HASH_OPTIONS: Schema<NonNullable<Parameters<Client["hashKv"]>[1]>> = object({ ...CALL, revision: integer });
 const STATS_OPTIONS: Schema<NonNullable<Parameters<Client["stats"]>[0]>> = object({ ...CALL, pastMs: count });
@@ -301,7 +301,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   snapshot(options: SnapshotOptions = {}): SnapshotStream {
     check(SNAPSHOT_OPTIONS, options);
-    const { endpoint, signal, timeoutMs = SNAPSHOT_PART_MS } = options;
+    const { endpoint, signal, timeoutMs = SNAPSHOT_CHUNK_TIMEOUT_MS } = options;
     const call = { signal, timeoutMs };
     const connectMs = options.timeoutMs ?? this.#timeoutMs;
     return new SnapshotStream({
@@ -419,9 +419,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return admission!.wait(sizeOf(request), deadline, signal).then(
       (until) => this.#request(request, startedAt, until, signal, registrations, admission, trace),
       (error) => {
-        const end = forCaller(error);
-        this.#recordFailure(request, this.#clock.now() - startedAt, 0, end);
-        throw end;
+        const failure = forCaller(error);
+        this.#recordFailure(request, this.#clock.now() - startedAt, 0, failure);
+        throw failure;
       },
     );
   }
@@ -481,18 +481,18 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
             operation?.registration.complete(operation);
             operation = undefined;
           }
-          const pause = backoffMs(attempts, size, this.#random.next());
+          const delayMs = backoffMs(attempts, size, this.#random.next());
           // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
-          if (this.#clock.now() + pause >= deadline) throw error;
-          if (pause > 0) await this.#backoff(request, pause, deadline, signal);
+          if (this.#clock.now() + delayMs >= deadline) throw error;
+          if (delayMs > 0) await this.#backoff(request, delayMs, deadline, signal);
           last = error;
           this.#listener?.notify({ kind: "retry", request: request.kind, attempts, error });
         }
       }
     } catch (error) {
-      const end = forCaller(finalError(error, wasUnknown));
-      this.#recordFailure(request, this.#clock.now() - startedAt, attempts, end);
-      throw end;
+      const failure = forCaller(finalError(error, wasUnknown));
+      this.#recordFailure(request, this.#clock.now() - startedAt, attempts, failure);
+      throw failure;
     } finally {
       operation?.registration.complete(operation);
       admission?.leave(sizeOf(request));
@@ -548,9 +548,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         const isFull = StoreError.is(error, "TOO_MANY_CONNECTIONS");
         const isRetryable = (mayReconnect(error) && !isFull) || mayRetry({ kind: "register" }, error, 0, 0);
         if (this.#closed || signal?.aborted === true || !isRetryable) throw error;
-        const pause = backoffMs(attempts, 1, this.#random.next());
-        if (this.#clock.now() + pause >= deadline) throw error;
-        await this.#backoff(request, pause, deadline, signal);
+        const delayMs = backoffMs(attempts, 1, this.#random.next());
+        if (this.#clock.now() + delayMs >= deadline) throw error;
+        await this.#backoff(request, delayMs, deadline, signal);
       }
     }
   }
@@ -752,8 +752,8 @@ function deadlineError(cause: unknown): StoreError {
 /** No member was reachable, so the request was not sent. */
 function unreachableError(error: unknown): StoreError {
   const { message } = ERRORS.UNAVAILABLE;
-  const isSaid = StoreError.is(error) && error.message.startsWith(`${message}:`);
-  if (isSaid || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
+  const hasPrefix = StoreError.is(error) && error.message.startsWith(`${message}:`);
+  if (hasPrefix || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
   return new StoreError("UNAVAILABLE", { message: `${message}: ${textOf(error)}`, cause: error });
 }
 

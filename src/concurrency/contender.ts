@@ -30,7 +30,7 @@ const waiters = new WeakMap<Session, Waiters>();
 
 /** A `lock()` or `campaign()` in flight. */
 interface Entering {
-  readonly wait: ClientCallContext;
+  readonly context: ClientCallContext;
   /** Resolves when the call completes, with its error if it failed. */
   readonly ended: Deferred<unknown>;
   /** The call's key, once it is in the queue. */
@@ -111,20 +111,20 @@ export class Contender {
     const { session, queueKey } = this;
     const { client, signal } = session;
     session.assertHeld();
-    using wait = new ClientCallContext(client, options, signal);
-    const entering: Entering = { wait, ended: deferred() };
+    using context = new ClientCallContext(client, options, signal);
+    const entering: Entering = { context, ended: deferred() };
     this.#entering = entering;
     // If the call succeeds, its last request has confirmed the key.
     let sentAt = 0;
     try {
       const acquisition = await this.#waiters[how](queueKey, value, {
-        context: wait,
+        context,
         detached: (cleanupOptions = {}) => new ClientCallContext(client, cleanupOptions, signal),
         send: (request, call) => {
           sentAt = client.host.clock.now();
           return client.request(request, call);
         },
-        deletion: (awaited) => deletion(client, awaited, wait),
+        deletion: (awaited) => deletion(client, awaited, context),
         mayWaitFor: requireSameName,
         entered: (waiter) => {
           entering.waiter = waiter;
@@ -166,55 +166,55 @@ export class Contender {
     if (held === undefined && entering === undefined) return undefined;
     const { client, signal } = this.session;
     const wasAlive = !signal.aborted;
-    using wait = new ClientCallContext(client, { ...options, timeoutMs: options.timeoutMs ?? CLEANUP_TIMEOUT_MS });
-    wait.throwIfEnded();
+    using context = new ClientCallContext(client, { ...options, timeoutMs: options.timeoutMs ?? CLEANUP_TIMEOUT_MS });
+    context.throwIfEnded();
     const wasDeleted = this.ownership?.isDeleted === true;
     // Another process takes over as soon as the key is deleted, so the signal aborts before that.
     this.ownership?.end(this.#notHeld());
-    if (entering === undefined) return (await this.#delete(held!, wait, wasAlive)) && !wasDeleted;
+    if (entering === undefined) return (await this.#delete(held!, context, wasAlive)) && !wasDeleted;
 
     entering.isResigned = true;
-    entering.wait.end(new StoreError("CANCELLED"));
+    entering.context.end(new StoreError("CANCELLED"));
     // The call may have won at the last moment. Its key must be deleted even if this caller stops waiting.
     const left = entering.ended.promise.then(async (error) => {
       const waiter = this.#acquisition?.waiter ?? entering.waiter;
-      if (waiter !== undefined) await this.#delete(waiter, wait, wasAlive);
+      if (waiter !== undefined) await this.#delete(waiter, context, wasAlive);
       else if (StoreError.is(error) && error.outcome === "unknown") throw error;
     });
-    await wait.until(left).catch((error: unknown) => {
+    await context.until(left).catch((error: unknown) => {
       throw forCaller(error, "unknown");
     });
     return true;
   }
 
-  async #delete(waiter: QueueWaiter, wait: ClientCallContext, wasAlive: boolean): Promise<boolean> {
+  async #delete(waiter: QueueWaiter, context: ClientCallContext, wasAlive: boolean): Promise<boolean> {
     const { client, signal } = this.session;
     const leaving = this.#leaving?.waiter === waiter ? this.#leaving.done : this.#leave(waiter);
     this.#leaving = { waiter, done: leaving };
     try {
-      return await wait.until(leaving);
+      return await context.until(leaving);
     } catch (error) {
-      if (wait.ended !== undefined) throw forCaller(wait.ended, "unknown");
+      if (context.ended !== undefined) throw forCaller(context.ended, "unknown");
       this.#leaving = undefined;
       if (!signal.aborted) throw error;
     }
     // The session has ended, but its lease may still hold the key, so delete the key now.
-    const had = await this.#leave(waiter, wait).catch((error: unknown) => {
+    const existed = await this.#leave(waiter, context).catch((error: unknown) => {
       // The first attempts may have deleted it.
       throw forCaller(error, "unknown");
     });
     // If the lease expired because no member responded in time, the key existed until then.
-    return had || (wasAlive && client.host.clock.now() >= this.session.deadline);
+    return existed || (wasAlive && client.host.clock.now() >= this.session.deadline);
   }
 
   /** Without a context from the caller, retries the deletion for as long as the session is alive. */
-  async #leave(waiter: QueueWaiter, wait?: ClientCallContext): Promise<boolean> {
+  async #leave(waiter: QueueWaiter, context?: ClientCallContext): Promise<boolean> {
     const { client, signal } = this.session;
-    using lasting = new ClientCallContext(client, {}, signal);
-    const sendWithRetries = withRetries(wait ?? lasting, (request, call) => client.request(request, call));
-    const had = await this.#waiters.leave(waiter, sendWithRetries, wait === undefined);
+    using sessionContext = new ClientCallContext(client, {}, signal);
+    const sendWithRetries = withRetries(context ?? sessionContext, (request, call) => client.request(request, call));
+    const existed = await this.#waiters.leave(waiter, sendWithRetries, context === undefined);
     if (this.#acquisition?.waiter === waiter) this.#acquisition = undefined;
-    return had;
+    return existed;
   }
 }
 
@@ -226,9 +226,9 @@ function resigned(cause: StoreError): StoreError {
 function deletion(
   client: ClientView,
   awaited: readonly AwaitedKey[],
-  wait: CallContext,
+  context: CallContext,
 ): Promise<Uint8Array | undefined> {
-  return wait.retry(async ({ signal }) => {
+  return context.retry(async ({ signal }) => {
     const watches = awaited.map(({ from, key }) => client.watch(key, { startRevision: from, noPut: true, signal }));
     try {
       return await Promise.race(

@@ -81,7 +81,7 @@ export interface WatchSender {
   ended(error: StoreError): void;
 }
 
-/** The listener calls `resume` once the outlet is writable again. */
+/** The listener calls `resume` once the sender is writable again. */
 export interface ServedWatch {
   request(request: WatchRequest | ObserveRequest): void;
   resume(): void;

@@ -23,8 +23,8 @@ function acknowledge(core: CoreState, to: MemberId, session: number, index: LogI
   const waiting = core.messagesAfter;
   const last = waiting.at(-1);
   if (last?.to === to && last.message.kind === "appendResponse") {
-    const { rejected, session: at, term: when } = last.message;
-    if (!rejected && at === session && when === core.term) {
+    const { rejected, session: lastSession, term: lastTerm } = last.message;
+    if (!rejected && lastSession === session && lastTerm === core.term) {
       if (last.message.index >= index) return;
       waiting.pop();
     }

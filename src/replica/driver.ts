@@ -384,11 +384,11 @@ export class Driver {
         raft.proposeConfChange(proposals.proposeBatch([proposal], forwardedIn).ref, change);
         continue;
       }
-      const isAlone = !canBatch(envelope.command, data.length);
-      if (isAlone || group.length === GROUP_REQUESTS_MAX || bytes + data.length > this.#o.groupBytes) close();
+      const needsOwnEntry = !canBatch(envelope.command, data.length);
+      if (needsOwnEntry || group.length === GROUP_REQUESTS_MAX || bytes + data.length > this.#o.groupBytes) close();
       group.push(proposal);
       bytes += data.length;
-      if (isAlone) close();
+      if (needsOwnEntry) close();
     }
     close();
     if (entries.length > 0) raft.propose(entries);

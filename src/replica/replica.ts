@@ -166,11 +166,11 @@ export class Replica {
     const onFailure = (error: unknown): void => this.fail(error);
     const electionTicks = Math.max(2, Math.round(electionTimeoutMs / tickMs));
     // Most objects below get all of these options. The type of each object says which ones it uses.
-    const on = { ...world, ...options, self: memberId, incarnation, isRunning: () => this.isRunning, onFailure };
+    const common = { ...world, ...options, self: memberId, incarnation, isRunning: () => this.isRunning, onFailure };
     this.#proposals = new Proposals(incarnation);
     this.#reads = new Reads(incarnation);
     this.#membership = new Membership(dir.state, {
-      ...on,
+      ...common,
       listed,
       raft: () => this.#raft,
       machine: () => this.machine,
@@ -181,7 +181,7 @@ export class Replica {
     this.#raft = this.#makeRaft(electionTicks, machine.applied.index);
     this.#applier = new Applier(machine, world.clock, this.#applierHost(), world.applierPacing);
     this.#mesh = listenPeerUrl === undefined ? undefined : new PeerMesh(this.#meshOptions(listenPeerUrl));
-    const core = { ...on, raft: this.#raft, wal: dir.wal, applier: this.#applier, mesh: this.#mesh };
+    const core = { ...common, raft: this.#raft, wal: dir.wal, applier: this.#applier, mesh: this.#mesh };
     this.#driver = new Driver(
       {
         ...core,
@@ -205,12 +205,12 @@ export class Replica {
       isOver: () => this.isStopped,
     });
     this.#calls = this.#makeCalls();
-    this.peerVersions = new PeerVersions({ ...on, replica: this });
+    this.peerVersions = new PeerVersions({ ...common, replica: this });
     this.#compaction = new CompactionRunner({ ...core, flusher: this.#flusher });
     this.#space = new SpaceReclaimer(() => this.#state, world.log);
-    this.#secondCluster = new SecondClusterGuard({ ...on, replica: this });
+    this.#secondCluster = new SecondClusterGuard({ ...common, replica: this });
     this.#removal = new Removal({
-      ...on,
+      ...common,
       conf: () => this.conf,
       isLeader: () => this.soft.role === "leader",
       stop: onFailure,
@@ -551,14 +551,14 @@ export class Replica {
     // closed here.
     const states = [this.#state, this.#catchUp.incoming?.state].filter((state) => state !== this.#dir.state);
     const observers = this.#observers.map((observer) => observer.close?.());
-    const ends = [
+    const results = [
       ...(await Promise.allSettled([...observers, this.#mesh?.close(), this.#catchUp.close()])),
       ...(await Promise.allSettled(states.map((state) => state?.close()))),
       // Releases the lock on the data directory, so it comes last.
       ...(await Promise.allSettled([this.#dir.close()])),
     ];
-    for (const end of ends) {
-      if (end.status === "rejected") this.#world.log.warn({ error: String(end.reason) }, "close failed");
+    for (const result of results) {
+      if (result.status === "rejected") this.#world.log.warn({ error: String(result.reason) }, "close failed");
     }
     this.#world.clock.end();
   }

@@ -45,7 +45,7 @@ import { Dispatcher } from "./services/dispatcher.ts";
 import { Responder } from "./services/handlers.ts";
 import { kvHandlers, readNow, validateRequest } from "./services/kv.ts";
 import { leaseHandlers } from "./services/lease.ts";
-import { Queues } from "./services/locks.ts";
+import { LockService } from "./services/locks.ts";
 import { hashKv, maintenanceHandlers } from "./services/maintenance.ts";
 import { MemberService } from "./services/members.ts";
 import { SnapshotSessions } from "./services/snapshot-sessions.ts";
@@ -68,7 +68,7 @@ export class Server implements Service {
   readonly #leases: LeaseExpirer;
   readonly #publisher: Publisher;
   readonly #watches: Watches;
-  readonly #queues: Queues;
+  readonly #locks: LockService;
   readonly #members: MemberService;
   readonly #status: MemberStatus;
   readonly #stats: StatsCollector;
@@ -140,13 +140,13 @@ export class Server implements Service {
     const snapshots = new SnapshotSessions(deps);
     this.#listeners = new Listeners(this, deps);
     this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
-    this.#queues = new Queues({
+    this.#locks = new LockService({
       ...deps,
       isOwn: ({ proposer, incarnation }) => proposer === replica.id && incarnation === replica.incarnation,
       call: (request, call, user) => this.#dispatcher.handle(request, call, user),
-      watch: (outlet, watch, user) => this.#watches.open(outlet, watch, user),
+      watch: (sender, watch, user) => this.#watches.open(sender, watch, user),
     });
-    this.#watches = new Watches({ ...deps, retention, observe: (...args) => this.#queues.observe(...args) });
+    this.#watches = new Watches({ ...deps, retention, observe: (...args) => this.#locks.observe(...args) });
     this.#status = new MemberStatus({ ...deps, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
     this.#stats = new StatsCollector({
@@ -169,7 +169,7 @@ export class Server implements Service {
       new SessionExpirer(deps),
       // Watchers get a change after all observers above have handled it.
       this.#watches,
-      this.#queues,
+      this.#locks,
       snapshots,
       // Clients that are notified of a new leader may use it immediately.
       { onRoleChange: (soft) => this.#notifyLeaderChange(soft), close: () => this.#listeners.close() },
@@ -187,7 +187,7 @@ export class Server implements Service {
       ...leaseHandlers(handlerDeps),
       ...maintenanceHandlers({ ...handlerDeps, memberStatus: this.#status, stats: this.#stats }),
       ...this.#members.handlers,
-      ...this.#queues.handlers,
+      ...this.#locks.handlers,
       ...userHandlers(handlerDeps),
     });
   }
@@ -215,7 +215,7 @@ export class Server implements Service {
     if (transferLeadership) await replica.transferLeadership();
     if (replica.isStopped) return;
     // Fail the lock waiters before the replica stops: each has a key in the queue, and must still delete it.
-    this.#queues.end(new StoreError("STOPPED"));
+    this.#locks.end(new StoreError("STOPPED"));
     await replica.drain();
     this.#watches.shutDown();
     await this.#listeners.close();
@@ -273,9 +273,9 @@ export class Server implements Service {
     return readNow(this.#replica, this.#responder, request, own, admit);
   }
 
-  watch(outlet: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {
-    if (this.isRunning) return this.#watches.open(outlet, options, identity);
-    this.clock.defer(() => outlet.ended(new StoreError("STOPPED")));
+  watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {
+    if (this.isRunning) return this.#watches.open(sender, options, identity);
+    this.clock.defer(() => sender.ended(new StoreError("STOPPED")));
     return { request() {}, resume() {}, close() {} };
   }
 

@@ -43,8 +43,8 @@ export interface Service {
    * iteration.
    */
   handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined;
-  /** Never throws: if the stream is rejected, `outlet.ended` is called in a later event loop iteration. */
-  watch(outlet: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch;
+  /** Never throws: if the stream is rejected, `sender.ended` is called in a later event loop iteration. */
+  watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch;
   /** The leader that this member knows. */
   leader(): LeaderChange;
   /** The member has had no leader for a few election timeouts. It then rejects callers that require one. */

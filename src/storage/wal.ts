@@ -189,8 +189,8 @@ export class Wal {
     // The caller of `append` gets the error.
     await this.#writing?.catch(() => {});
     await this.#collecting;
-    const ends = await Promise.allSettled([this.#tail.close(), this.#segments.close()]);
-    for (const end of ends) if (end.status === "rejected") throw end.reason;
+    const results = await Promise.allSettled([this.#tail.close(), this.#segments.close()]);
+    for (const result of results) if (result.status === "rejected") throw result.reason;
   }
 
   /** Updates `WalState`, and returns the record that makes the change durable. */

@@ -138,7 +138,7 @@ export class SimulatedCluster implements FaultControls {
     const { applyMs } = this.#options;
     const applierPacing = applyMs === undefined ? undefined : { steps: APPLY_STEPS, pauseMs: () => applyMs(name) };
     const world = { ...booted, segmentBytes: SEGMENT_BYTES, applierPacing };
-    const mine = (): boolean => host.up && host.boots === boot;
+    const isCurrentBoot = (): boolean => host.up && host.boots === boot;
     this.#note("boot", name, `${boot}`);
     const members = this.#initialMembers.map((each) => ({
       name: each,
@@ -153,17 +153,17 @@ export class SimulatedCluster implements FaultControls {
       listenClientUrl: SimulatedCluster.clientUrl(name),
     }).then(
       (server) => {
-        if (!mine()) return;
+        if (!isCurrentBoot()) return;
         this.#servers.set(name, server);
         this.#ids.set(name, formatId(server.id));
         this.#memberIds.set(name, server.id);
         this.#note("start", formatId(server.id), name);
         void server.stopped.then((error) => {
-          if (mine() && error !== undefined) this.#onStopped(name, error, "stopped");
+          if (isCurrentBoot() && error !== undefined) this.#onStopped(name, error, "stopped");
         });
       },
       (error) => {
-        if (mine()) this.#onStopped(name, error, "did not open");
+        if (isCurrentBoot()) this.#onStopped(name, error, "did not open");
       },
     );
   }

@@ -28,7 +28,7 @@ const WAITING_BYTES = 64;
 export interface WatchFlowHost {
   /** Is charged for the stream and its watchers. Default: no limit. */
   readonly account?: MemoryAccount | undefined;
-  open(outlet: WatchSender): ServedWatch;
+  open(sender: WatchSender): ServedWatch;
   /** Sends the message, and returns how many bytes of the window it has used. */
   deliver(response: WireWatchResponse): number;
   /**

@@ -19,7 +19,7 @@ import { ruleOf } from "../../src/protocol/request-table.ts";
 import type { Compare, RangeRequest, Request } from "../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../src/protocol/responses.ts";
 import type { WatchCreate, WireWatchResponse } from "../../src/protocol/watch.ts";
-import { Queues } from "../../src/server/services/locks.ts";
+import { LockService } from "../../src/server/services/locks.ts";
 import type { Command } from "../../src/state-machine/command.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
 import { envelopeOf, Member } from "../support/state.ts";
@@ -387,7 +387,7 @@ class LiveProgram implements Live<ToProgram, View> {
   }
 
   #service(): Lock {
-    const queues = new Queues({
+    const queues = new LockService({
       clock: this.#clock,
       requestTimeoutMs: 5_000,
       isOwn: () => true,

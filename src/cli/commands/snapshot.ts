@@ -130,9 +130,9 @@ async function restore(file: string, options: RestoreFlags): Promise<void> {
   const { targets, cluster } = await planOf(options);
   // Check all directories first. Otherwise the command could stop half-way at one that is not empty.
   for (const { dir } of targets) await requireNewDir(dir);
-  for (const { name, dir, peers, token } of targets) {
+  for (const { name, dir, peers, clusterToken } of targets) {
     const { memberId, revision } = await restoreSnapshot({
-      ...{ file, dir, name, peers, clusterToken: token, bumpRevision, withoutUsers },
+      ...{ file, dir, name, peers, clusterToken, bumpRevision, withoutUsers },
       ...(markCompacted === true ? { markCompacted } : {}),
     });
     process.stderr.write(`restored member ${name} (${formatId(memberId)}) at revision ${revision} into ${dir}\n`);
@@ -149,7 +149,7 @@ interface RestoreTarget {
   readonly name: string;
   readonly dir: string;
   readonly peers: readonly StaticMember[] | undefined;
-  readonly token: string | undefined;
+  readonly clusterToken: string | undefined;
 }
 
 interface Plan {
@@ -174,14 +174,14 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
       fail("badArguments", `${config} has no member "${name}" (it has ${peers.map((peer) => peer.name).join(", ")})`);
     }
     const targets = chosen.map((member) => ({
-      ...{ name: member.name, peers, token: cluster.clusterToken },
+      ...{ name: member.name, peers, clusterToken: cluster.clusterToken },
       dir: dataDir === undefined || whole !== undefined ? member.dir : resolve(dataDir),
     }));
     return { targets, cluster: whole === undefined ? undefined : cluster };
   }
   const own = name ?? "default";
   const dir = resolve(dataDir ?? `quorate-data/${own}`);
-  if (initialCluster === undefined) return { targets: [{ name: own, dir, peers: undefined, token: undefined }] };
+  if (initialCluster === undefined) return { targets: [{ name: own, dir, peers: undefined, clusterToken: undefined }] };
   const advertised = options.initialAdvertisePeerUrls;
   const listed = initialCluster.find((member) => member.name === own)?.peerUrl;
   if (listed === undefined) fail("badArguments", `--initial-cluster has no member "${own}"`);
@@ -189,5 +189,5 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
     fail("badArguments", `--initial-cluster has ${own}=${listed} but should have ${own}=${advertised}`);
   }
   const { DEFAULT_CLUSTER_TOKEN } = await import("../../replica/options.ts");
-  return { targets: [{ name: own, dir, peers: initialCluster, token: token ?? DEFAULT_CLUSTER_TOKEN }] };
+  return { targets: [{ name: own, dir, peers: initialCluster, clusterToken: token ?? DEFAULT_CLUSTER_TOKEN }] };
 }

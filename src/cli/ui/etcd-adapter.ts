@@ -207,7 +207,7 @@ export class EtcdUiBackend implements SocketHost {
 /** An etcd member reports fewer stats than a quorate member. */
 function statsOf(member: Member, status: StatusResult, time: number): WireStats {
   const { version, leader, revision, raftTerm, raftIndex, raftAppliedIndex, dbSize, dbSizeInUse } = status;
-  const figures = {
+  const stats = {
     time,
     hasLeader: Number(leader !== undefined),
     isLeader: Number(leader === member.id),
@@ -220,7 +220,7 @@ function statsOf(member: Member, status: StatusResult, time: number): WireStats 
     dbSizeInUseBytes: dbSizeInUse,
     quotaBackendBytes: status.dbSizeQuota,
   };
-  const [names, now] = [Object.keys(figures), Object.values(figures)];
+  const [names, now] = [Object.keys(stats), Object.values(stats)];
   return { member, version, leader, clockAheadMs: 0, names, now, samples: [], peers: [] };
 }
 

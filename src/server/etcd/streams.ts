@@ -160,7 +160,7 @@ function observe(service: Service): Streaming<{ readonly name: Uint8Array }, unk
       const flow = new WatchFlow(
         {
           account: call.account,
-          open: (outlet) => service.watch(outlet, { requireLeader: call.requireLeader }, call.identity),
+          open: (sender) => service.watch(sender, { requireLeader: call.requireLeader }, call.identity),
           deliver({ header, events: [event] }) {
             if (event !== undefined) call.send({ header, kv: event.kv });
             return 0;

@@ -46,13 +46,13 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
       const flow: WatchFlow = new WatchFlow(
         {
           account: call.account,
-          open: (outlet) => {
+          open: (sender) => {
             const options = {
               requireLeader: call.requireLeader,
               asEtcd: true,
               unrequestedProgress: acceptsEmptyResponses(call),
             };
-            return service.watch(outlet, options, call.identity);
+            return service.watch(sender, options, call.identity);
           },
           deliver(response) {
             call.send(withLastEventRevision(response));

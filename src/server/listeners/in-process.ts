@@ -111,7 +111,7 @@ export class InProcessChannel implements Channel {
     };
     const flow: WatchFlow = new WatchFlow(
       {
-        open: (outlet) => this.#service.watch(outlet, options, this.#identity),
+        open: (sender) => this.#service.watch(sender, options, this.#identity),
         deliver: (response) => {
           const bytes = response.events.reduce((sum, event) => sum + weightOf(event), MESSAGE_BYTES);
           // Copy the events, because the member's history uses the same bytes.

@@ -556,7 +556,7 @@ class SocketSession {
     const flow: WatchFlow = new WatchFlow(
       {
         account: this.#account,
-        open: (outlet) => this.#service.watch(outlet, options, this.#identity),
+        open: (sender) => this.#service.watch(sender, options, this.#identity),
         deliver: (response) => {
           const [bytes, shared] = this.#sharedEvents.encode(response, this.#stamp);
           this.#send(FROM_SERVER.events, stream, bytes, shared);

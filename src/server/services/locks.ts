@@ -46,7 +46,7 @@ const LEASE_TTL = 60;
 const WAITING_MAX = 16_384;
 const RETRY_MS = 100;
 
-export interface QueuesOptions {
+export interface LockServiceOptions {
   readonly clock: Clock;
   /** The timeout of one attempt of a request. */
   readonly requestTimeoutMs: number;
@@ -54,7 +54,7 @@ export interface QueuesOptions {
   readonly isOwn: (envelope: Envelope) => boolean;
   /** Handles a request as if a client had sent it. */
   readonly call: (request: Request, options: CallOptions, user: Identity) => Promise<Response>;
-  readonly watch: (outlet: WatchSender, options: WatchStreamOptions, user: Identity) => ServedWatch;
+  readonly watch: (sender: WatchSender, options: WatchStreamOptions, user: Identity) => ServedWatch;
 }
 
 interface QueueCallOptions extends CallOptions {
@@ -66,8 +66,8 @@ export interface QueueServiceResponse {
   readonly result: QueueResult;
 }
 
-export class Queues implements ReplicaObserver {
-  readonly #o: QueuesOptions;
+export class LockService implements ReplicaObserver {
+  readonly #o: LockServiceOptions;
   readonly #waiters = new Waiters();
   /** The waiting calls and observers. */
   readonly #waiting = new Set<CallContext>();
@@ -82,7 +82,7 @@ export class Queues implements ReplicaObserver {
   onApplied: ReplicaObserver["onApplied"];
   #isStopped = false;
 
-  constructor(options: QueuesOptions) {
+  constructor(options: LockServiceOptions) {
     this.#o = options;
   }
 
@@ -128,9 +128,9 @@ export class Queues implements ReplicaObserver {
   }
 
   /**
-   * Streams the leaders of an election to `outlet`. A slow consumer may miss some leaders, but always gets the latest.
+   * Streams the leaders of an election to `sender`. A slow consumer may miss some leaders, but always gets the latest.
    */
-  observe(name: Uint8Array, outlet: WatchSender, user: Identity): Pick<ServedWatch, "resume" | "close"> {
+  observe(name: Uint8Array, sender: WatchSender, user: Identity): Pick<ServedWatch, "resume" | "close"> {
     const isFull = this.#isFull;
     const context = this.#newContext(this.#waiting, {});
     // Do not throw: the request may have been queued on the stream, where no caller would catch the error.
@@ -144,7 +144,7 @@ export class Queues implements ReplicaObserver {
         await context.until(
           new Promise<void>((resolve) => {
             resumed = () => {
-              if (outlet.writable) resolve();
+              if (sender.writable) resolve();
             };
             resumed();
           }),
@@ -152,7 +152,7 @@ export class Queues implements ReplicaObserver {
         const { header, result } = await context.retry((call) => this.#call(first(prefix), this.#attempt(user, call)));
         const [kv] = result.kvs;
         if (kv !== undefined && isNewLeader(sent, kv)) {
-          outlet.send(leaderUpdate(header, kv));
+          sender.send(leaderUpdate(header, kv));
           sent = kv;
         }
         // Read the leader again after any change to its key. If there is no leader, wait for any change in the queue.
@@ -161,7 +161,7 @@ export class Queues implements ReplicaObserver {
       }
     };
     sendLeaders().catch((error) =>
-      outlet.ended(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })),
+      sender.ended(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error })),
     );
     return { resume: () => resumed(), close: () => context.end(new StoreError("CANCELLED")) };
   }

@@ -47,7 +47,7 @@ export interface WatchesOptions {
   /** Sends the leaders of an election to a stream. */
   readonly observe: (
     name: Uint8Array,
-    outlet: WatchSender,
+    sender: WatchSender,
     identity: Identity,
   ) => Pick<ServedWatch, "resume" | "close">;
   readonly authenticator: Authenticator;
@@ -133,26 +133,26 @@ export class Watches implements ReplicaObserver {
     for (const open of [...this.#open]) open.check();
   }
 
-  /** If the stream is rejected, `outlet.ended` gets the reason in a later event loop iteration. */
+  /** If the stream is rejected, `sender.ended` gets the reason in a later event loop iteration. */
   open(
-    outlet: WatchSender,
+    sender: WatchSender,
     { requireLeader = false, asEtcd = false, unrequestedProgress = false }: WatchStreamOptions,
     identity: Identity,
   ): ServedWatch {
     const isAuthenticated = this.#o.authenticator.isAuthenticated(identity);
     const rejection = this.#rejection(requireLeader, identity, isAuthenticated);
     if (rejection !== undefined) {
-      this.#o.clock.defer(() => outlet.ended(rejection));
+      this.#o.clock.defer(() => sender.ended(rejection));
       return { request() {}, resume() {}, close() {} };
     }
     const sink: WatchSink = {
       get writable() {
-        return outlet.writable;
+        return sender.writable;
       },
       // Copy field by field: a spread costs more than everything else here, and one change may go to thousands of
       // watchers.
       send: (update) =>
-        outlet.send({
+        sender.send({
           header: this.#headerOf(update.revision),
           watchId: update.watchId,
           created: update.created,
@@ -184,7 +184,7 @@ export class Watches implements ReplicaObserver {
       end: (error) => {
         if (!this.#open.has(open)) return;
         close();
-        outlet.ended(error);
+        sender.ended(error);
       },
     };
     this.#open.add(open);
@@ -196,7 +196,7 @@ export class Watches implements ReplicaObserver {
         if (this.#hub.watchers < this.#o.maxWatchers) permissions.create(request);
         else open.end(this.#tooMany());
       } else if (request.kind === "observe" && observer === undefined) {
-        observer = this.#observe(request.name, outlet, identity, (error) => open.end(error));
+        observer = this.#observe(request.name, sender, identity, (error) => open.end(error));
       } else open.end(new StoreError("INVALID_REQUEST"));
     };
     return {
@@ -223,15 +223,15 @@ export class Watches implements ReplicaObserver {
 
   #observe(
     name: Uint8Array,
-    outlet: WatchSender,
+    sender: WatchSender,
     identity: Identity,
     ended: (error: StoreError) => void,
   ): Pick<ServedWatch, "resume" | "close"> {
     const to: WatchSender = {
       get writable() {
-        return outlet.writable;
+        return sender.writable;
       },
-      send: (response) => outlet.send(response),
+      send: (response) => sender.send(response),
       ended,
     };
     return this.#o.observe(name, to, identity);

@@ -14,7 +14,7 @@ import { Session } from "../../../src/concurrency/session.ts";
 import { connect } from "../../../src/node/connect.ts";
 import type { Node } from "../../../src/node/node.ts";
 import type { WatchSender } from "../../../src/protocol/channel.ts";
-import { Queues } from "../../../src/server/services/locks.ts";
+import { LockService } from "../../../src/server/services/locks.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import { failure, Stage } from "../../support/lock-member.ts";
 import { openNode } from "../../support/node.ts";
@@ -253,7 +253,7 @@ describe.each(TRANSPORTS)("the election service, %s", (transport) => {
 });
 
 test("an observer beyond the limit fails with TOO_MANY_REQUESTS", async () => {
-  const queues = new Queues({
+  const queues = new LockService({
     clock: new VirtualClock(),
     requestTimeoutMs: 1_000,
     isOwn: () => false,
