@@ -12,7 +12,7 @@ export type Outcome = "rejected" | "unknown" | "applied";
  * The outcome of a call whose caller gets no response. Clients and members all use this table, because a wrong outcome
  * causes a lost or duplicated write.
  *
- *    the request is    unsent      sent        answered
+ *    the request is    unsent      sent        responded
  *    a read            rejected    rejected    rejected
  *    a write           rejected    unknown     applied
  */

@@ -77,7 +77,7 @@ const REQUEST: Schema<Request> = schema(
 );
 /** If members are at their connection limit, a call fails after this time. Further retries would only add load. */
 const CONNECTION_LIMIT_RETRY_MS = 2_000;
-/** The fraction of the default call timeout that a registration may take. */
+/** The fraction of the default call timeout that registering a client session may take. */
 const REGISTRATION_SHARE = 0.8;
 /** A probe: every member serves this read locally, but a removed member rejects it. */
 const PROBE_READ: RangeRequest = { kind: "range", key: new Uint8Array(1), serializable: true };

@@ -129,8 +129,8 @@ export abstract class Keys {
 
   /**
    * Lists the direct children of `prefix`: its folders and keys. A folder name ends with the separator (default `/`). A
-   * folder with a million keys costs no more than one with a thousand. For the next page, pass the last entry's key as
-   * `after`.
+   * folder with a million keys costs no more than one with a thousand. To continue, pass the last entry's key as
+   * `startAfter`.
    *
    * While authentication is enabled, the response omits everything that the user has no permission to read. Throws
    * `COMPACTED`, `FUTURE_REVISION`, `INVALID_REQUEST`, `TIMEOUT`, `UNAVAILABLE`.

@@ -83,8 +83,10 @@ export function isFinal(error: StoreError): boolean {
 }
 
 /**
- * The next step after a failed attempt of a write with a sequence number. "retry": retry with the same number. "retryAsNew":
- * retry with a new number, which is safe only if the write certainly was not applied. "fail": fail the call.
+ * The next step after a failed attempt of a write with a sequence number.
+ * - "retry": retry with the same number.
+ * - "retryAsNew": retry with a new number. That is safe only if the write certainly was not applied.
+ * - "fail": fail the call.
  */
 export function nextStep(
   error: unknown,

@@ -58,7 +58,7 @@ const OPTIONS: Schema<StmOptions> = object({
 
 const MAX_ATTEMPTS = 50;
 const BACKOFF_MAX_MS = 500;
-/** A turn expires after this time, plus twice the duration of the first run. */
+/** A call's turn on its keys (key-turns.ts) expires after this time, plus twice the duration of the first run. */
 const TURN_MS = 1_000;
 /** A failed commit rereads the keys only if their values total at most this size, because members cache its result. */
 const REREAD_BYTES_MAX = 64 << 10;

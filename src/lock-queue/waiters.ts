@@ -33,7 +33,7 @@ export const CLEANUP_TIMEOUT_MS = 5_000;
 
 /** A key in a queue, and the callers that share it. */
 interface SharedKey {
-  /** The key's create revision. */
+  /** The fencing token: the key's create revision. */
   readonly token: Revision;
   /** The key's mod revision, as known to these callers. */
   written: Revision;

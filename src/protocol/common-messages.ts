@@ -64,7 +64,7 @@ const KEY_VALUE = tuple<KeyValue>({
   lease: [6, lease],
 });
 
-/** Encodes key-values without the field table, which would make watch events 10% slower (bench/run.ts). */
+/** Encodes key-values without the field table, which would make watch events 10% slower. */
 export const keyValue: Field<KeyValue> = {
   ...KEY_VALUE,
   write: ({ key, createRevision, modRevision, version, value, lease }) =>

@@ -63,7 +63,7 @@ export interface WatchUpdate {
   readonly events: readonly WireEvent[];
 }
 
-/** etcd's WireWatchResponse. The header's revision is 0 if a compaction cancelled the watcher. */
+/** etcd's WatchResponse. The header's revision is 0 if a compaction cancelled the watcher. */
 export interface WireWatchResponse extends WatchUpdate {
   readonly header: ResponseHeader;
 }

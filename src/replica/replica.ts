@@ -1,7 +1,7 @@
 /**
  * The replica: the replicated log of one member. Callers propose commands, wait until a read is linearizable, and read
- * the state machine. The other components of the member observe the log (`ReplicaObserver`), and get events in the order of their
- * list.
+ * the state machine. The other components of the member observe the log (`ReplicaObserver`). They get each event in
+ * the order in which they were passed to `start`.
  */
 
 import { InvariantError } from "../base/assert.ts";
@@ -73,7 +73,7 @@ export interface ProposeOptions {
 }
 
 export interface SubmitOptions extends ProposeOptions {
-  /** The user whose permissions apply: a user's number, `JOIN_FAILED` or `SYSTEM_USER`. */
+  /** The user whose permissions apply: a user's number, `ANONYMOUS` or `SYSTEM_USER`. */
   readonly user: number;
 }
 

@@ -185,7 +185,7 @@ export interface Envelope {
   readonly clientId: number;
   readonly sequence: number;
   readonly lowestUnacknowledged: number;
-  /** The user that sent the command, `JOIN_FAILED` or `SYSTEM_USER`. */
+  /** The user that sent the command, `ANONYMOUS` or `SYSTEM_USER`. */
   readonly user: number;
   readonly command: Command;
 }

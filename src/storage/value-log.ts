@@ -90,7 +90,7 @@ export interface ValueSegment {
   database: Database | undefined;
   /** The WAL still writes to this segment, or needs its records. */
   isNeededByWal: boolean;
-  /** A start has opened this segment, so LevelDB has rewritten it as tables. Each read then copies a whole record. */
+  /** LevelDB has rewritten this segment as tables when a restart opened it. Each read then copies a whole record. */
   readonly hasTables: boolean;
   /** The WAL has written a large value to this segment. */
   hasValues: boolean;

@@ -14,7 +14,7 @@
  * Each proof covers both nonces, both ids and the side that gives it, so it cannot be replayed. "ready" means that this
  * side has handled the other's hello. The connection is up when both sides are ready.
  *
- * A stream (`openStream`) and a one-off query (`ask`, the purpose "query") have no hellos. A member without data
+ * A stream (`openStream`) and a one-off query (`openQuery`, the purpose "query") have no hellos. A member without data
  * sends a query to learn its own id, so the ids in its frames are ignored.
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body

@@ -29,7 +29,7 @@ import { WatchIndex } from "./watcher-index.ts";
 
 export type { WatchCreate };
 
-/** etcd's WireWatchResponse without its header. The owner of the sink adds the header, with `revision`. */
+/** etcd's WatchResponse without its header. The owner of the sink adds the header, with `revision`. */
 export interface WatchMessage extends WatchUpdate {
   /** 0 if the watcher was canceled because of a compaction. */
   readonly revision: number;
@@ -50,7 +50,7 @@ export interface WatchHubOptions {
   readonly random: Random;
   /** The state is corrupt, or an invariant is violated. The hub has stopped, and the member must stop too. */
   readonly onFailure: (error: unknown) => void;
-  /** etcd's `watch-progress-notify-interval`: at least 100. Default 10 minutes. */
+  /** etcd's `watch-progress-notify-interval`: at least 100 ms. Default 10 minutes. */
   readonly progressIntervalMs?: number | undefined;
   /** Messages of at least this size are split if the watcher requested fragments. Default 2 MiB. */
   readonly fragmentBytes?: number | undefined;

@@ -12,7 +12,7 @@ import type { KeyValue } from "../../protocol/key-value.ts";
 import { holds, type Span } from "../../protocol/range.ts";
 import { type WireEvent, weightOf } from "../../protocol/watch.ts";
 
-/** `Machine` implements this. */
+/** `StateMachine` implements this. */
 export interface WatchSource {
   readonly store: Store;
   /** Undefined if there is no such record. Version 0 is a tombstone. Throws `STATE_CORRUPT` for a corrupt record. */

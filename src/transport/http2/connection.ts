@@ -629,7 +629,7 @@ export class Http2Connection implements StreamOwner {
     else this.#o.onOutput(false);
   }
 
-  /** Returns the frames to send now: all control frames, and about `receiveWindow` bytes of responses. */
+  /** Returns the frames to send now: all control frames, and about `maxBytes` bytes of responses. */
   output(maxBytes: number): readonly Uint8Array[] {
     // If the last `output` threw, the shared writer still has another connection's bytes.
     if (writer.length > 0) writer.take();

@@ -185,7 +185,7 @@ export class TlsAcceptor {
   }
 
   /**
-   * `opened` gets the encrypted socket, and a reason if the socket must be refused. If the handshake failed, it gets
+   * `opened` gets the encrypted socket, and a reason if the socket must be rejected. If the handshake failed, it gets
    * only the reason. Without `stream`, TLS reads `plain` itself.
    */
   open(plain: Socket, stream: CiphertextStream | undefined, opened: OnOpened): void {

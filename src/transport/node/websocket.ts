@@ -388,7 +388,7 @@ class WebSocketListener implements Listener {
   readonly #ciphertexts = new WeakMap<object, CiphertextStream>();
   /** The TLS socket above each plain one, once the handshake is over. */
   readonly #secured = new WeakMap<object, Socket>();
-  /** Reads the plain sockets below TLS. A socket that was refused never speaks, so it stays throttled. */
+  /** Reads the plain sockets below TLS. A socket that was rejected never sends data, so it stays throttled. */
   readonly #tlsThrottle = new ReadThrottle(
     clock,
     (plain) => {
