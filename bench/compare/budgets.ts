@@ -7,7 +7,7 @@ import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER } from "./loads.ts";
 import { MEMORY_CASE } from "./memory.ts";
-import { PIPE } from "./upper-bound.ts";
+import { UPPER_BOUND } from "./upper-bound.ts";
 
 export interface Verdict {
   readonly budget: string;
@@ -26,10 +26,10 @@ const MEETS: Readonly<Record<Sign, (measured: number, bound: number) => boolean>
 };
 
 export function verdicts(samples: readonly Sample[]): Verdict[] {
-  const of = (contender: string, question: string, name: string, figure: string): number | undefined =>
-    summary(samples, question, name, contender, figure)?.median;
-  const ratio = (question: string, name: string, figure: string, base = "etcd"): number | undefined =>
-    divided(of("quorate", question, name, figure), of(base, question, name, figure));
+  const of = (contender: string, benchmark: string, name: string, metric: string): number | undefined =>
+    summary(samples, benchmark, name, contender, metric)?.median;
+  const ratio = (benchmark: string, name: string, metric: string, base = "etcd"): number | undefined =>
+    divided(of("quorate", benchmark, name, metric), of(base, benchmark, name, metric));
   const list: Verdict[] = [];
   const add = (budget: string, measured: number | undefined, unit: string, sign: Sign, bound: number) =>
     list.push({
@@ -42,9 +42,9 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
 
   add("put 256 B, 1 client: p50", ratio("put", "1 client", "p50Ms"), "x etcd", "<=", 0.65);
   add("put 256 B, 1 client: ops/s", ratio("put", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
-  add("the same on young members", ratio("young", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
+  add("the same on young members", ratio("cold-start", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
   for (const clients of ["1 client", "10 clients", "100 clients", "1,000 clients"]) {
-    const share = ratio("put", clients, "opsPerSecond", PIPE.name);
+    const share = ratio("put", clients, "opsPerSecond", UPPER_BOUND.name);
     add(`put 256 B, ${clients}, beside the pipe`, share, "x pipe", ">=", clients === "1 client" ? 0.8 : 0.75);
   }
   for (const clients of ["100 clients", "1,000 clients"]) {
@@ -55,15 +55,15 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
     add(`a large range, ${name}: time`, ratio("large-range", name, "meanMs"), "x etcd", "<=", 0.01);
   }
   add("linearizable get, 100 clients: ops/s", ratio("get", "100 clients", "opsPerSecond"), "x etcd", ">=", 10);
-  for (const [name, figure, sign, bound] of [
+  for (const [name, metric, sign, bound] of [
     ["put 256 B, 100 clients", "opsPerSecond", ">=", 1.4],
     ["put 256 B, 1,000 clients", "opsPerSecond", ">=", 1.4],
     ["get, 100 clients", "opsPerSecond", ">=", 1.2],
     ["serializable get, 100 clients", "opsPerSecond", ">=", 1],
     [LAST_WATCHER, "p50Ms", "<=", 0.7],
   ] as const) {
-    const what = figure === "p50Ms" ? "p50" : "ops/s";
-    add(`by etcd's Go client: ${name}: ${what}`, ratio("clientv3", name, figure), "x etcd", sign, bound);
+    const what = metric === "p50Ms" ? "p50" : "ops/s";
+    add(`by etcd's Go client: ${name}: ${what}`, ratio("clientv3", name, metric), "x etcd", sign, bound);
   }
   add("many watchers: ops/s", ratio("watch-many", "100 clients", "opsPerSecond"), "x etcd", ">=", 2.5);
   const crowd = ratio("kubernetes", SERVING, "membersSeconds");
@@ -71,11 +71,11 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
   add("serializable get in process", of("quorate", "embedded", EMBEDDED_GET, "opsPerSecond"), "ops/s", ">=", 500_000);
   add("memory per node", of("quorate", "memory", MEMORY_CASE, "mbPerNode"), "MB", "<=", 80);
   add("memory per node", ratio("memory", MEMORY_CASE, "mbPerNode"), "x etcd", "<", 1);
-  for (const [which, figure, bound] of [
+  for (const [which, metric, bound] of [
     ["median", "failOverMs", 1],
     ["worst round", "worstMs", 3],
   ] as const) {
-    const failOver = of("quorate", "fail-over", FAIL_OVER_CASE, figure);
+    const failOver = of("quorate", "fail-over", FAIL_OVER_CASE, metric);
     add(`fail-over, ${which}`, divided(failOver, ELECTION_TIMEOUT_MS), "election timeouts", "<=", bound);
   }
   const [small, large] = [10_000, 1_000_000].map(keysCase);

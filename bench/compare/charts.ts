@@ -15,7 +15,7 @@ export function writeCharts(dir: string, samples: readonly Sample[]): void {
     title: "put 256 B, 3 nodes: latency at throughput",
     xTitle: "puts a second (number: clients)",
     yTitle: "p99, ms",
-    x: (_, figures) => figures("opsPerSecond"),
+    x: (_, metrics) => metrics("opsPerSecond"),
     y: "p99Ms",
     label: clientsOf,
   });
@@ -35,18 +35,18 @@ interface Axes {
   readonly title: string;
   readonly xTitle: string;
   readonly yTitle: string;
-  readonly x: (of: string, figures: (name: string) => number | undefined) => number | undefined;
+  readonly x: (of: string, metrics: (name: string) => number | undefined) => number | undefined;
   readonly y: string;
   readonly label?: (of: string) => string;
 }
 
-function chart(samples: readonly Sample[], question: string, axes: Axes): Chart | undefined {
-  const own = samples.filter((sample) => sample.question === question);
+function chart(samples: readonly Sample[], benchmark: string, axes: Axes): Chart | undefined {
+  const own = samples.filter((sample) => sample.benchmark === benchmark);
   const series = [...new Set(own.map(({ contender }) => contender))].map((name) => ({
     name,
     points: [...new Set(own.map(({ of }) => of))].flatMap((of): Point[] => {
-      const figures = (figure: string): number | undefined => summary(samples, question, of, name, figure)?.median;
-      const [x, y] = [axes.x(of, figures), figures(axes.y)];
+      const metrics = (metric: string): number | undefined => summary(samples, benchmark, of, name, metric)?.median;
+      const [x, y] = [axes.x(of, metrics), metrics(axes.y)];
       // A logarithmic axis needs positive values.
       if (x === undefined || y === undefined || !(x > 0) || !(y > 0)) return [];
       return [{ x, y, ...(axes.label === undefined ? {} : { label: axes.label(of) }) }];

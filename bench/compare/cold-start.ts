@@ -7,7 +7,7 @@ const CLIENTS = [1, 10];
 const START_SECONDS = 5;
 
 export const coldStart: Benchmark = {
-  name: "young",
+  name: "cold-start",
   title: TITLE,
   columns: LOAD_COLUMNS,
   seconds: ({ sizes, contenders }) => {
@@ -22,7 +22,7 @@ export const coldStart: Benchmark = {
         for (const contender of full) {
           await comparison.withClusters([contender], 3, async (running) => {
             const load = { kind: "put", clients, valueBytes: 256, warmup: 0 } as const;
-            for (const one of running) await oneRound(comparison, one, { name: "young", title: TITLE, of, load });
+            for (const one of running) await oneRound(comparison, one, { name: "cold-start", title: TITLE, of, load });
             comparison.progress?.done(START_SECONDS, `${contender.name}: a new cluster for one round`);
           });
         }

@@ -21,11 +21,11 @@ export interface Sizes {
 }
 
 export interface Sample {
-  readonly question: string;
+  readonly benchmark: string;
   /** The case, such as "100 clients". */
   readonly of: string;
   readonly contender: string;
-  readonly figures: Readonly<Record<string, number>>;
+  readonly metrics: Readonly<Record<string, number>>;
 }
 
 /** A metric in the table. */
@@ -80,8 +80,8 @@ export class Comparison {
     }
   }
 
-  add(question: string, of: string, contender: string, figures: Readonly<Record<string, number>>): void {
-    this.samples.push({ question, of, contender, figures });
+  add(benchmark: string, of: string, contender: string, metrics: Readonly<Record<string, number>>): void {
+    this.samples.push({ benchmark, of, contender, metrics });
   }
 
   /** Runs this part, and returns whether it succeeded. */
@@ -117,28 +117,28 @@ export interface Summary {
 
 export function summary(
   samples: readonly Sample[],
-  question: string,
+  benchmark: string,
   of: string,
   contender: string,
   metric: string,
 ): Summary | undefined {
   const own = samples.filter(
-    (each) => each.question === question && each.of === of && each.contender === contender && metric in each.figures,
+    (each) => each.benchmark === benchmark && each.of === of && each.contender === contender && metric in each.metrics,
   );
   if (own.length === 0) return undefined;
-  const numbers = own.map(({ figures }) => figures[metric]!);
+  const numbers = own.map(({ metrics }) => metrics[metric]!);
   return { median: median(numbers), spread: spread(numbers), rounds: numbers.length };
 }
 
 /** quorate's result divided by another contender's, per round, so that both saw the same machine state. */
 export function ratios(
   samples: readonly Sample[],
-  { question, of, metric, base }: { question: string; of: string; metric: string; base: string },
+  { benchmark, of, metric, base }: { benchmark: string; of: string; metric: string; base: string },
 ): readonly number[] {
   const [ours, theirs] = ["quorate", base].map((contender) =>
     samples
-      .filter((each) => each.question === question && each.of === of && each.contender === contender)
-      .map(({ figures }) => figures[metric]!),
+      .filter((each) => each.benchmark === benchmark && each.of === of && each.contender === contender)
+      .map(({ metrics }) => metrics[metric]!),
   );
   // A contender that was stopped has fewer rounds.
   return ours!.slice(0, theirs!.length).map((value, round) => value / theirs![round]!);

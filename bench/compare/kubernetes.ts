@@ -31,9 +31,9 @@ export const kubernetes: Benchmark = {
             for (let turn = 1; turn <= RUNS; turn++) {
               const [startedAt, before] = [performance.now(), used()];
               await promisify(execFile)(program, [], { env: { ...process.env, ETCD_ENDPOINTS } });
-              const figures = { membersSeconds: used() - before, seconds: (performance.now() - startedAt) / 1_000 };
-              if (turn === 1) comparison.add("kubernetes", COLD, contender.name, figures);
-              if (turn === RUNS) comparison.add("kubernetes", SERVING, contender.name, figures);
+              const metrics = { membersSeconds: used() - before, seconds: (performance.now() - startedAt) / 1_000 };
+              if (turn === 1) comparison.add("kubernetes", COLD, contender.name, metrics);
+              if (turn === RUNS) comparison.add("kubernetes", SERVING, contender.name, metrics);
             }
             comparison.progress?.done(RUNS * RUN_SECONDS, `${contender.name}: ${RUNS} times what Kubernetes asks`);
           }

@@ -5,7 +5,7 @@
  *
  * --only put,get    only these benchmarks (`--list` names them)
  * --rounds, --seconds    rounds per case; duration of one round's load
- * --contenders quorate,etcd    leave one out, or add quorate-tls (TLS on every port) or pipe-keys
+ * --contenders quorate,etcd    leave one out, or add quorate-tls (TLS on every port) or upper-bound-keys
  * --baseline DIR    another checkout's build as one more contender, in the same rounds
  * --json FILE, --charts DIR    the same results as JSON, and as SVG
  */
@@ -32,7 +32,7 @@ import { nodes } from "./nodes.ts";
 import { baseline, encrypted, QUORATE } from "./quorate.ts";
 import { report } from "./report.ts";
 import { start } from "./start.ts";
-import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
+import { UPPER_BOUND, UPPER_BOUND_WITH_KEYS } from "./upper-bound.ts";
 
 const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
@@ -50,7 +50,7 @@ const BENCHMARKS: readonly Benchmark[] = [
 const { values } = flags({
   options: {
     only: { type: "string" },
-    contenders: { type: "string", default: "quorate,etcd,pipe" },
+    contenders: { type: "string", default: "quorate,etcd,upper-bound" },
     baseline: { type: "string" },
     rounds: { type: "string", default: "5" },
     seconds: { type: "string", default: "5" },
@@ -92,13 +92,13 @@ const failed: string[] = [];
   const missing: string[] = [];
   const comparison = new Comparison(scratch, contendersOf(scratch, missing), sizes);
   for (const what of missing) comparison.notes.add(what);
-  const seconds = benchmarks.reduce((sum, question) => sum + question.seconds(comparison), 0);
+  const seconds = benchmarks.reduce((sum, benchmark) => sum + benchmark.seconds(comparison), 0);
   const progress = new Progress(seconds);
   comparison.progress = progress;
   progress.say(`${machineLine()}: about ${duration(seconds)}`);
   for (const note of comparison.notes) progress.say(note);
-  for (const question of benchmarks) {
-    await comparison.attempt(question.name, () => question.run(comparison));
+  for (const benchmark of benchmarks) {
+    await comparison.attempt(benchmark.name, () => benchmark.run(comparison));
   }
   progress.end();
   const budgets = verdicts(comparison.samples);
@@ -127,8 +127,8 @@ process.exit(failed.length === 0 ? 0 : 1);
 function chosen(only: string | undefined): readonly Benchmark[] {
   if (only === undefined) return BENCHMARKS;
   return only.split(",").map((name) => {
-    const found = BENCHMARKS.find((question) => question.name === name);
-    if (found === undefined) throw new Error(`no question is called ${name} (--list names them)`);
+    const found = BENCHMARKS.find((benchmark) => benchmark.name === name);
+    if (found === undefined) throw new Error(`no benchmark is called ${name} (--list names them)`);
     return found;
   });
 }
@@ -139,8 +139,8 @@ function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
     quorate: () => QUORATE,
     "quorate-tls": () => encrypted(scratch),
     etcd: () => etcd(scratch),
-    pipe: () => PIPE,
-    "pipe-keys": () => PIPE_WITH_KEYS,
+    "upper-bound": () => UPPER_BOUND,
+    "upper-bound-keys": () => UPPER_BOUND_WITH_KEYS,
   };
   // A missing baseline is an error, because it would be noticed only in the final table.
   const before = values.baseline === undefined ? [] : [baseline(values.baseline)];

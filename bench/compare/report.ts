@@ -3,15 +3,17 @@ import Table from "cli-table3";
 import { formatNumber, medianInterval } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
 import { type Benchmark, type Comparison, ratios, summary } from "./comparison.ts";
-import { PIPE, PIPE_WITH_KEYS } from "./upper-bound.ts";
+import { UPPER_BOUND, UPPER_BOUND_WITH_KEYS } from "./upper-bound.ts";
 
 /** The contenders that quorate is compared with, if they take part. */
-const BASES = ["etcd", "baseline", PIPE.name, PIPE_WITH_KEYS.name];
+const BASES = ["etcd", "baseline", UPPER_BOUND.name, UPPER_BOUND_WITH_KEYS.name];
 /** Above this spread, the medians of so few rounds are unreliable. */
 const SPREAD_SHOWN = 0.1;
 
 export function report(comparison: Comparison, benchmarks: readonly Benchmark[], budgets: readonly Verdict[]): string {
-  const parts = benchmarks.map((question) => benchmarkTable(comparison, question)).filter((part) => part !== undefined);
+  const parts = benchmarks
+    .map((benchmark) => benchmarkTable(comparison, benchmark))
+    .filter((part) => part !== undefined);
   const notes = [
     ...comparison.contenders.flatMap(({ note }) => (note === undefined ? [] : [note])),
     ...comparison.notes,
@@ -28,9 +30,9 @@ export function report(comparison: Comparison, benchmarks: readonly Benchmark[],
 
 function benchmarkTable(comparison: Comparison, { name, title, columns }: Benchmark): string | undefined {
   const { samples } = comparison;
-  const own = samples.filter(({ question }) => question === name);
+  const own = samples.filter(({ benchmark }) => benchmark === name);
   if (own.length === 0) return undefined;
-  const present = columns.filter(({ metric: figure }) => own.some(({ figures }) => figure in figures));
+  const present = columns.filter(({ metric }) => own.some(({ metrics }) => metric in metrics));
   const table = new Table({
     head: ["", "", ...present.map((column) => column.title)],
     style: { head: [], border: [], compact: true },
@@ -41,8 +43,8 @@ function benchmarkTable(comparison: Comparison, { name, title, columns }: Benchm
       table.push([
         of,
         contender,
-        ...present.map(({ metric: figure }) => {
-          const found = summary(samples, name, of, contender, figure);
+        ...present.map(({ metric }) => {
+          const found = summary(samples, name, of, contender, metric);
           if (found === undefined) return "";
           const wide = found.rounds > 1 && found.spread / 2 > SPREAD_SHOWN && found.median > 0;
           return `${formatNumber(found.median)}${wide ? ` ±${Math.round((100 * found.spread) / 2)}%` : ""}`;
@@ -54,10 +56,10 @@ function benchmarkTable(comparison: Comparison, { name, title, columns }: Benchm
       table.push([
         of,
         `quorate / ${base}`,
-        ...present.map(({ metric: figure }) => {
-          const [ours, theirs] = ["quorate", base].map((each) => summary(samples, name, of, each, figure)?.median);
+        ...present.map(({ metric }) => {
+          const [ours, theirs] = ["quorate", base].map((each) => summary(samples, name, of, each, metric)?.median);
           if (ours === undefined || theirs === undefined || theirs === 0) return "";
-          const certain = medianInterval(ratios(samples, { question: name, of, metric: figure, base }));
+          const certain = medianInterval(ratios(samples, { benchmark: name, of, metric, base }));
           return `${formatNumber(ours / theirs)} x${certain === undefined ? "" : ` (${certain.map(formatNumber).join(" to ")})`}`;
         }),
       ]);

@@ -26,8 +26,8 @@ export const start: Benchmark = {
       for (const contender of stores) {
         let startedAt = performance.now();
         const add = (of: string, { pid }: Member): void => {
-          const figures = { startMs: performance.now() - startedAt, startCpuMs: threadsSeconds(pid) * 1_000 };
-          comparison.add("start", of, contender.name, figures);
+          const metrics = { startMs: performance.now() - startedAt, startCpuMs: threadsSeconds(pid) * 1_000 };
+          comparison.add("start", of, contender.name, metrics);
         };
         await comparison.withClusters([contender], 1, async ([running]) => {
           const member = running!.cluster.members[0]!;

@@ -16,7 +16,7 @@ const OTHERS: readonly LoadKind[] = [
   ...(["watch-one", "watch-many", "lease"] as const),
 ];
 
-const pipe = (title: string, note: string, flags: readonly string[]): Contender => ({
+const upperBound = (title: string, note: string, flags: readonly string[]): Contender => ({
   name: title,
   note: `${title}: ${note}`,
   loader: [process.execPath, ...RUN_TS, LOADER],
@@ -47,13 +47,13 @@ const pipe = (title: string, note: string, flags: readonly string[]): Contender 
   },
 });
 
-export const PIPE: Contender = pipe(
-  "raw pipe",
+export const UPPER_BOUND: Contender = upperBound(
+  "upper-bound",
   "sockets, msgpackr and one synchronous LevelDB write a burst on three nodes; no Raft, no revisions, nothing checked: the limit, not a store",
   [],
 );
-export const PIPE_WITH_KEYS: Contender = pipe(
-  "pipe with keys",
+export const UPPER_BOUND_WITH_KEYS: Contender = upperBound(
+  "upper-bound-keys",
   "the raw pipe, and each node also adds the keys to quorate's index and writes the bytes to a second database",
   ["--keeps-keys"],
 );

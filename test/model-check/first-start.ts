@@ -412,7 +412,7 @@ export class FirstStartModel implements Model {
     if (step.kind !== "fail") return;
     const { removed } = this.#logs.all[world[LOG]!]!.at(-1)!;
     if (lives === 0 && !removed.includes(check.initial.memberId))
-      throw new Error(`start-refused: ${NAMES[i]} has never had data, and hears: ${step.error.message}`);
+      throw new Error(`start-rejected: ${NAMES[i]} has never had data, and hears: ${step.error.message}`);
     all[i] = { ...OFF, lives };
   }
 

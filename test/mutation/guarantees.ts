@@ -28,7 +28,7 @@ const RULES: Readonly<Record<string, string>> = {
   "lock-outcome": "a call that changed nothing leaves no key behind",
   "start-forgot": "a member that has lost its data does not take part",
   "start-lost": "a cluster begins only once",
-  "start-refused": "a member that never had data may take part",
+  "start-rejected": "a member that never had data may take part",
   "once-equal": "members that applied the same entries are equal",
   "lease-early": "a lease lives for its whole time after a renewal",
   "lease-stays": "a lease that nobody renews ends",
@@ -36,13 +36,13 @@ const RULES: Readonly<Record<string, string>> = {
 };
 
 /** The rule that an error of the core's harness names, with its guarantee. `undefined` for any other error. */
-export function guaranteeOf(error: unknown): { readonly promise: string; readonly message: string } | undefined {
+export function guaranteeOf(error: unknown): { readonly guarantee: string; readonly message: string } | undefined {
   const message = error instanceof Error ? error.message : String(error);
-  if (message.includes("the group never comes to rest")) return { promise: `O11: ${RULES.O11}`, message };
+  if (message.includes("the group never comes to rest")) return { guarantee: `O11: ${RULES.O11}`, message };
   const rule = /^([A-Z]{1,2}\d+|(?:kv|lease|lock|once|start)-[a-z]+)\b/.exec(
     message.replace(/^.*an invariant was violated: /s, ""),
   )?.[1];
   if (rule === undefined) return undefined;
   const name = RULES[rule];
-  return { promise: name === undefined ? `invariant ${rule}` : `${rule}: ${name}`, message };
+  return { guarantee: name === undefined ? `invariant ${rule}` : `${rule}: ${name}`, message };
 }

@@ -27,7 +27,7 @@ interface Row {
   readonly catalogue: readonly string[];
   readonly what: string;
   readonly found: boolean;
-  readonly promise: string;
+  readonly guarantee: string;
   readonly message: string;
   readonly seed: number;
   readonly seconds: number;
@@ -62,7 +62,7 @@ function run(dir: string, probe: Probe): Promise<ProbeResult> {
         resolve(JSON.parse(out.trim().split("\n").at(-1) ?? "") as ProbeResult);
       } catch {
         const why = signal === null ? `ended with code ${code}: ${err.slice(-400)}` : "no verdict in time";
-        resolve({ verdict: "crash", promise: "", message: why, seed: 0 });
+        resolve({ verdict: "crash", guarantee: "", message: why, seed: 0 });
       }
     });
   });
@@ -106,7 +106,7 @@ async function main(): Promise<number> {
         baselines.push({ probe, seconds, finding });
         const name = JSON.stringify(probe).slice(0, 120);
         say(`without a bug ${++done}/${probes.size}: ${finding.verdict} in ${seconds.toFixed(0)} s  ${name}`);
-        if (finding.verdict !== "ok") say(`  ${finding.promise}: ${finding.message} (seed ${finding.seed})`);
+        if (finding.verdict !== "ok") say(`  ${finding.guarantee}: ${finding.message} (seed ${finding.seed})`);
       }
     }
     for (const mutant of mutants) {
@@ -123,13 +123,13 @@ async function main(): Promise<number> {
         catalogue,
         what,
         found,
-        promise: finding.promise,
+        guarantee: finding.guarantee,
         message: finding.message,
         seed: finding.seed,
         seconds,
       });
       const verdict = found
-        ? `found by "${finding.promise}"`
+        ? `found by "${finding.guarantee}"`
         : `NOT FOUND (${finding.verdict}) ${finding.message.slice(0, 300)}`;
       say(
         `${rows.length}/${mutants.length} ${id} ${catalogue.join(" ")}: ${verdict}, seed ${finding.seed}, ${seconds.toFixed(0)} s`,
@@ -141,10 +141,10 @@ async function main(): Promise<number> {
   const missed = rows.filter(({ found }) => !found).map(({ id }) => id);
   const unsound = baselines.filter(({ finding }) => finding.verdict !== "ok");
   const catalogue = new Set(rows.filter(({ found }) => found).flatMap((row) => row.catalogue));
-  const figures = { bugs: rows.length, found: rows.length - missed.length, missed, catalogue: [...catalogue].sort() };
-  if (values.json) console.log(JSON.stringify({ ...figures, baselines, rows }));
+  const totals = { bugs: rows.length, found: rows.length - missed.length, missed, catalogue: [...catalogue].sort() };
+  if (values.json) console.log(JSON.stringify({ ...totals, baselines, rows }));
   else {
-    console.log(`${figures.found} of ${figures.bugs} bugs found, of the catalogue ${figures.catalogue.join(" ")}`);
+    console.log(`${totals.found} of ${totals.bugs} bugs found, of the catalogue ${totals.catalogue.join(" ")}`);
     if (missed.length > 0) console.log(`not found: ${missed.join(", ")}`);
     if (unsound.length > 0) console.log(`${unsound.length} probes find something where no bug was planted`);
   }

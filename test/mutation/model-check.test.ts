@@ -33,10 +33,10 @@ const FOUND: Readonly<Record<string, readonly string[]>> = {
 const UNSEEN: Readonly<Record<string, string>> = {
   "m4-no-barrier":
     "needs a new leader between two changes that are not applied yet: more events than a complete case can have",
-  "f2-stuck-window": "breaks no promise: the group only stands still",
-  "f3-stuck-probe": "breaks no promise: the group only stands still",
-  "m5-no-auto-leave": "breaks no promise: the group only stays in the joint phase",
-  "t4-ignore-refusal-term": "breaks no promise: the group only finds no leader",
+  "f2-stuck-window": "breaks no guarantee: the group only stands still",
+  "f3-stuck-probe": "breaks no guarantee: the group only stands still",
+  "m5-no-auto-leave": "breaks no guarantee: the group only stays in the joint phase",
+  "t4-ignore-refusal-term": "breaks no guarantee: the group only finds no leader",
   "u2-leak": "concerns a bound on memory, which the small entries do not reach",
   "a8-stale-rejections": "the leader only sends entries again, until an invariant notices",
   "a12-ignore-sessions": "members keep their disks here, so an acknowledgement from before a removal stays true",
@@ -55,11 +55,11 @@ describe("model checking detects mutants of the Raft core", () => {
       const mutant = MUTANTS.find((one) => one.id === id)!;
       const begun = raftModel(name, applyMutant(mutant, sources)).then((model) => search(model, { seconds: 60 }));
       // A mutant may violate an invariant in the first election, before the case begins.
-      const promise = await begun.then(
+      const guarantee = await begun.then(
         ({ violation: broken }) => broken?.invariant,
         (error: Error) => error.message,
       );
-      expect(promise).toMatch(/^(quorate: an invariant was violated: )?[A-Z]\d+: /);
+      expect(guarantee).toMatch(/^(quorate: an invariant was violated: )?[A-Z]\d+: /);
     });
   }
 

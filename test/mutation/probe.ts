@@ -26,7 +26,7 @@ export type Probe =
 
 export interface ProbeResult {
   readonly verdict: "ok" | "violation" | "crash";
-  readonly promise: string;
+  readonly guarantee: string;
   readonly message: string;
   readonly seed: number;
   /** CPU time, which is what an idle machine would take. */
@@ -46,11 +46,11 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
         chaos(seed, CORE_STEPS);
       } catch (error) {
         const found = guaranteeOf(error);
-        if (found === undefined) return { verdict: "crash", promise: "", message: String(error), seed };
+        if (found === undefined) return { verdict: "crash", guarantee: "", message: String(error), seed };
         return { verdict: "violation", ...found, seed };
       }
     }
-    return { verdict: "ok", promise: "", message: "", seed: 0 };
+    return { verdict: "ok", guarantee: "", message: "", seed: 0 };
   }
   if (probe.kind === "rule") return ruleProbe(probe.file, probe.name);
   if (probe.kind === "small") return smallProbe(probe.cases);
@@ -59,37 +59,42 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
     const report = await simulate({ ...probe.options, seed, fragments: false });
     if (report.ok) continue;
     const broken = Object.entries(report.verdicts).filter(([, { verdict }]) => verdict === "violation");
-    const [promise, verdict] = broken.find(([name]) => !WEAK.includes(name)) ?? broken[0] ?? ["", undefined];
+    const [guarantee, verdict] = broken.find(([name]) => !WEAK.includes(name)) ?? broken[0] ?? ["", undefined];
     const message = verdict?.verdict === "violation" ? verdict.message : "undecided";
     // A member that stopped on a violated invariant names it. Any other stop is a crash.
-    if (promise === "no member fails") {
+    if (guarantee === "no member fails") {
       const found = guaranteeOf(message);
       return found === undefined
-        ? { verdict: "crash", promise, message, seed }
-        : { verdict: "violation", promise: found.promise, message, seed };
+        ? { verdict: "crash", guarantee, message, seed }
+        : { verdict: "violation", guarantee: found.guarantee, message, seed };
     }
-    return { verdict: promise === "" ? "crash" : "violation", promise, message, seed };
+    return { verdict: guarantee === "" ? "crash" : "violation", guarantee, message, seed };
   }
-  return { verdict: "ok", promise: "", message: "", seed: 0 };
+  return { verdict: "ok", guarantee: "", message: "", seed: 0 };
 }
 
 async function propertyProbe(name: PropertyName): Promise<ProbeResult> {
   const { counterexample, errorInstance, seed } = await checkProperty(name);
-  if (counterexample === null) return { verdict: "ok", promise: "", message: "", seed: 0 };
+  if (counterexample === null) return { verdict: "ok", guarantee: "", message: "", seed: 0 };
   const [steps] = counterexample;
-  const promise = `${messageOf(errorInstance)} (steps: ${steps.length})`;
+  const guarantee = `${messageOf(errorInstance)} (steps: ${steps.length})`;
   const isFound = errorInstance instanceof Violation && steps.length <= SHRUNK_STEPS_MAX;
-  return { verdict: isFound ? "violation" : "crash", promise, message: `${promise}: ${JSON.stringify(steps)}`, seed };
+  return {
+    verdict: isFound ? "violation" : "crash",
+    guarantee,
+    message: `${guarantee}: ${JSON.stringify(steps)}`,
+    seed,
+  };
 }
 
 async function smallProbe(names: readonly string[]): Promise<ProbeResult> {
   for (const name of names) {
     const { violation: broken } = await search(await caseOf(name).model());
     if (broken === undefined) continue;
-    const promise = guaranteeOf(broken.invariant)?.promise ?? broken.invariant;
-    return { verdict: "violation", promise, message: broken.invariant, seed: 0 };
+    const guarantee = guaranteeOf(broken.invariant)?.guarantee ?? broken.invariant;
+    return { verdict: "violation", guarantee, message: broken.invariant, seed: 0 };
   }
-  return { verdict: "ok", promise: "", message: "", seed: 0 };
+  return { verdict: "ok", guarantee: "", message: "", seed: 0 };
 }
 
 interface Tested {
@@ -121,15 +126,15 @@ function ruleProbe(file: string, name: string): ProbeResult {
   ];
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
   const start = stdout.indexOf("{");
-  if (start < 0) return { verdict: "crash", promise: "", message: stderr.slice(-400), seed: 0 };
+  if (start < 0) return { verdict: "crash", guarantee: "", message: stderr.slice(-400), seed: 0 };
   const tests = (JSON.parse(stdout.slice(start)) as Tested).testResults.flatMap((each) => each.assertionResults);
   const run = tests.filter(({ status }) => status === "passed" || status === "failed");
-  if (run.length === 0) return { verdict: "crash", promise: "", message: `no test "${name}" in ${file}`, seed: 0 };
+  if (run.length === 0) return { verdict: "crash", guarantee: "", message: `no test "${name}" in ${file}`, seed: 0 };
   const failed = run.find(({ status }) => status === "failed");
-  if (failed === undefined) return { verdict: "ok", promise: "", message: "", seed: 0 };
+  if (failed === undefined) return { verdict: "ok", guarantee: "", message: "", seed: 0 };
   const message = failed.failureMessages[0] ?? "";
   const verdict = BROKEN.test(message) ? "violation" : "crash";
-  return { verdict, promise: failed.fullName.trim(), message: message.split("\n")[0] ?? "", seed: 0 };
+  return { verdict, guarantee: failed.fullName.trim(), message: message.split("\n")[0] ?? "", seed: 0 };
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {

@@ -34,8 +34,8 @@ describe("MUTANTS", () => {
 
 describe("guaranteeOf", () => {
   test("names the guarantee of a rule, and ignores other errors", () => {
-    expect(guaranteeOf(new Error("O1: term 3 is led by 1 and by 2"))?.promise).toBe("O1: one leader a term");
-    expect(guaranteeOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.promise).toBe(
+    expect(guaranteeOf(new Error("O1: term 3 is led by 1 and by 2"))?.guarantee).toBe("O1: one leader a term");
+    expect(guaranteeOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.guarantee).toBe(
       "invariant V3",
     );
     expect(guaranteeOf(new TypeError("x is not a function"))).toBeUndefined();
@@ -46,6 +46,6 @@ test("npm run test:mutation detects a mutant and names the guarantee", () => {
   const args = [...RUN_TS, "test/mutation/main.ts", "--only", "w-ack-before-write", "--no-baseline", "--json"];
   const done = spawnSync(process.execPath, args, { cwd: root, encoding: "utf8" });
   expect(done.status, done.stderr).toBe(0);
-  const { rows } = JSON.parse(done.stdout) as { rows: { id: string; promise: string }[] };
-  expect(rows).toMatchObject([{ id: "w-ack-before-write", promise: "O6: promises are durable before they leave" }]);
+  const { rows } = JSON.parse(done.stdout) as { rows: { id: string; guarantee: string }[] };
+  expect(rows).toMatchObject([{ id: "w-ack-before-write", guarantee: "O6: promises are durable before they leave" }]);
 });

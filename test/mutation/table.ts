@@ -96,7 +96,7 @@ const ONCE: Probe = {
   cases: ["repeat", "forget", "elect", "restart", "snapshot"].map((name) => `client-sessions/${name}`),
 };
 const LEASE: Probe = { kind: "small", cases: ["leases/renew", "leases/elect", "leases/restart"] };
-const RIGHTS = sim(3, { seconds: 12, workload: "rights", faults: [] });
+const PERMISSIONS = sim(3, { seconds: 12, workload: "permissions", faults: [] });
 /** Partitioned members get snapshots that are compacted beyond what their watchers have seen. */
 const WATCHES_COMPACTED = sim(10, {
   seconds: 30,
@@ -1007,7 +1007,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "u-forgotten-branch",
     what: "a transaction needs no right for the branch that is not meant",
     edits: [{ in: "mayRunTxn", find: "&& failure.every(mayRun)", replace: "" }],
-    probe: RIGHTS,
+    probe: PERMISSIONS,
   },
   {
     id: "u-checked-once",
@@ -1039,7 +1039,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "u-watch-goes-on",
     what: "a watch goes on when its user has lost the right",
     edits: [{ in: "Watches.onApplied", find: "this.#checkAll()", replace: "void 0" }],
-    probe: RIGHTS,
+    probe: PERMISSIONS,
   },
   {
     id: "u-restore-forgets",

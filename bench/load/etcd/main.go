@@ -129,17 +129,17 @@ func loop(operationOf func(int) operation) result {
 	measuring.Store(true)
 	time.Sleep(time.Duration(*seconds * float64(time.Second)))
 	stopped.Store(true)
-	figures := begun.end()
-	// An operation that never ends, such as one whose watcher was lost, shall not hold the figures back.
+	metrics := begun.end()
+	// An operation that never ends, such as one whose watcher was lost, shall not hold the metrics back.
 	ended := make(chan struct{})
 	go func() { loops.Wait(); close(ended) }()
 	select {
 	case <-ended:
-		figures.of(latencies)
+		metrics.of(latencies)
 	case <-time.After(5 * time.Second):
 		check(fmt.Errorf("%s: operations did not end", *kind))
 	}
-	return figures
+	return metrics
 }
 
 func fill(of func(int) *clientv3.Client, name func(uint64) string) result {
@@ -166,9 +166,9 @@ func fill(of func(int) *clientv3.Client, name func(uint64) string) result {
 		}()
 	}
 	loops.Wait()
-	figures := begun.end()
-	figures.of(latencies)
-	return figures
+	metrics := begun.end()
+	metrics.of(latencies)
+	return metrics
 }
 
 // Puts through every member in turn. Each line on the input is a question: how long until a put, begun now, is acknowledged?
@@ -232,8 +232,8 @@ func (r *result) of(latencies [][]float64) {
 	r.CPUUsPerOp, r.MembersCPUUsPerOp = r.CPUUsPerOp/each, r.MembersCPUUsPerOp/each
 }
 
-func say(figures result) {
-	line, _ := json.Marshal(figures)
+func say(metrics result) {
+	line, _ := json.Marshal(metrics)
 	fmt.Println(string(line))
 	// Watches and streams need no farewell.
 	os.Exit(0)

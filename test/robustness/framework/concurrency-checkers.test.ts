@@ -85,10 +85,10 @@ describe("configs", () => {
       "configs end on the newest",
       "reported invalid last",
     ],
-  ])("%s: violation", (_name, seen, promise, message) => {
+  ])("%s: violation", (_name, seen, guarantee, message) => {
     const found = check(seen);
-    expect(Object.keys(found)).toEqual([promise]);
-    expect(found[promise]).toContain(message);
+    expect(Object.keys(found)).toEqual([guarantee]);
+    expect(found[guarantee]).toContain(message);
   });
 
   test("a watcher that stays behind, or misses a final invalid value: violation", () => {

@@ -71,18 +71,18 @@ const CATCH_UP_MS = 30_000;
 /** To add a workload, append a row. */
 export const LOADS: Readonly<Record<string, (context: WorkloadContext) => Promise<Load>>> = {
   leases,
-  once,
+  "exactly-once": exactlyOnce,
   lock: (context) => contenders(context, "lock", false),
   election: (context) => contenders(context, "election", false),
   config,
   "lock-service": (context) => contenders(context, "lock", true),
   "election-service": (context) => contenders(context, "election", true),
-  rights,
+  permissions,
 };
 
 /** The checks of these workloads read the store's whole history. So members must not compact it by themselves. */
 export const NEEDS_FULL_HISTORY: ReadonlySet<string> = new Set([
-  ...["watches", "once", "lock", "election", "lock-service", "election-service", "rights"],
+  ...["watches", "exactly-once", "lock", "election", "lock-service", "election-service", "permissions"],
 ]);
 
 /** Turns an error of a check into a violation, because members must serve the check's requests. */
@@ -124,7 +124,7 @@ async function leftLeases(clock: Clock, client: Client): Promise<Verdict> {
   return left.length === 0 ? OK : violation(`there still is ${left.join(", ")}`);
 }
 
-async function once(context: WorkloadContext): Promise<Load> {
+async function exactlyOnce(context: WorkloadContext): Promise<Load> {
   const { clock, clients, note } = context;
   const workload = new ExactlyOnceWorkload({ clock, random: context.random("once"), clients, note });
   let stopPauses = (): void => {};
@@ -211,8 +211,8 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
       const count = (outcome: FencedWrite["outcome"]): number =>
         writes.filter((each) => each.outcome === outcome).length;
       return {
-        turns: tenures.length,
-        ...{ lost: tenures.filter(({ lost }) => lost).length, stops: pauses.length },
+        acquisitions: tenures.length,
+        ...{ lost: tenures.filter(({ lost }) => lost).length, pauses: pauses.length },
         ...{ committed: count("committed"), fenced: count("fenced"), unknown: count("unknown") },
         unguardedOverlaps: unguardedOverlaps(tenures),
       };
@@ -220,7 +220,7 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
   };
 }
 
-async function rights(context: WorkloadContext): Promise<Load> {
+async function permissions(context: WorkloadContext): Promise<Load> {
   const { clock, clients, note } = context;
   const random = context.random("rights");
   const users = await Promise.all(

@@ -68,7 +68,7 @@ export function renderReport(run: string, history: string): string {
   const points = pointsOf(records, end);
   const bands = bandsOf(records, end);
   const spans = spansOf(records, end);
-  const verdict = summary.ok ? "every promise held" : "a promise was broken";
+  const verdict = summary.ok ? "every guarantee held" : "a guarantee was broken";
   const title = `quorate: ${summary.harness}, ${summary.workload} on ${summary.nodes} nodes: ${verdict}`;
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>${text(title)}</title>
@@ -267,19 +267,19 @@ function facts(summary: RunSummary, records: readonly RunRecord[]): string {
 }
 
 function verdictTable(verdicts: Readonly<Record<string, Verdict>>): string {
-  const rows = Object.entries(verdicts).map(([promise, verdict]) => {
+  const rows = Object.entries(verdicts).map(([guarantee, verdict]) => {
     const why = verdict.verdict === "ok" ? "" : verdict.message;
-    return `<tr class="verdict ${verdict.verdict}" data-promise="${text(promise)}"><td>${text(promise)}</td><td class="word">${verdict.verdict}</td><td>${text(why)}</td></tr>`;
+    return `<tr class="verdict ${verdict.verdict}" data-guarantee="${text(guarantee)}"><td>${text(guarantee)}</td><td class="word">${verdict.verdict}</td><td>${text(why)}</td></tr>`;
   });
   return `<h2>Promises</h2><table id="verdicts"><tbody>${rows.join("\n")}</tbody></table>`;
 }
 
 function fragments(verdicts: Readonly<Record<string, Verdict>>): string {
-  const parts = Object.entries(verdicts).flatMap(([promise, verdict]) => {
+  const parts = Object.entries(verdicts).flatMap(([guarantee, verdict]) => {
     if (verdict.verdict !== "violation") return [];
     const lines = verdict.fragment ?? [verdict.message];
     return [
-      `<h2>What breaks "${text(promise)}"</h2><p>${text(verdict.message)}</p><pre class="fragment" data-promise="${text(promise)}">${lines.map(text).join("\n")}</pre>`,
+      `<h2>What breaks "${text(guarantee)}"</h2><p>${text(verdict.message)}</p><pre class="fragment" data-guarantee="${text(guarantee)}">${lines.map(text).join("\n")}</pre>`,
     ];
   });
   return parts.join("\n");

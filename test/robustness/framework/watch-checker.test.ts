@@ -34,8 +34,8 @@ const record = (segments: readonly WatchSegment[], more: Partial<WatchedRecord> 
 
 /** The guarantees that it violates. */
 function broken(watched: WatchedRecord): string[] {
-  return Object.entries(checkWatches([watched], HAPPENED)).flatMap(([promise, { verdict }]) =>
-    verdict === "ok" ? [] : [promise.replace("watches are ", "")],
+  return Object.entries(checkWatches([watched], HAPPENED)).flatMap(([guarantee, { verdict }]) =>
+    verdict === "ok" ? [] : [guarantee.replace("watches are ", "")],
   );
 }
 
@@ -95,17 +95,17 @@ describe("violations", () => {
     ["a resume that skips", record([segment(1, [A2]), segment(4, [A4])]), "resumable"],
     ["a resume that passes over", record([segment(1, [A2]), segment(3, [A4])]), "resumable"],
     ["a start that is not kept", record([segment(3, [A2], [A3, B3])]), "resumable"],
-  ])("%s", (_, watched, promise) => {
-    expect(broken(watched)).toContain(promise);
+  ])("%s", (_, watched, guarantee) => {
+    expect(broken(watched)).toContain(guarantee);
   });
 });
 
 test.each<[string, WatchSegment]>([
   ["atomic", segment(77, [put(77, "a", "1")])],
   ["resumable", segment(3, [put(78, "a", "2")])],
-])("a watch that is not %s is shown with the history around the missed event", (promise, watched) => {
+])("a watch that is not %s is shown with the history around the missed event", (guarantee, watched) => {
   const happened = new Map([[77, [put(77, "a", "1"), put(77, "b", "1")]]]);
-  expect(checkWatches([record([watched])], happened)[`watches are ${promise}`]).toMatchObject({
+  expect(checkWatches([record([watched])], happened)[`watches are ${guarantee}`]).toMatchObject({
     fragment: expect.arrayContaining(["  happened: 77 put b=1"]),
   });
 });

@@ -31,12 +31,12 @@ describe("npm run jepsen", () => {
     const [run] = runs;
     expect(run!.operations.ok).toBeGreaterThan(50);
     expect(Object.values(run!.faults).reduce((sum, count) => sum + count, 0)).toBeGreaterThan(0);
-    for (const promise of [
+    for (const guarantee of [
       "linearizability",
       "operations succeed while a majority is connected",
       "watches are reliable",
     ]) {
-      expect(run!.verdicts).toHaveProperty([promise]);
+      expect(run!.verdicts).toHaveProperty([guarantee]);
     }
     const { records } = History.parse(readFileSync(exported, "utf8"));
     expect(operationsOf(records).length).toBe(run!.operations.invoked! + 2); // and the final write and read
@@ -45,17 +45,17 @@ describe("npm run jepsen", () => {
   });
 
   test.each([
-    ["once", "exactly once"],
+    ["exactly-once", "exactly once"],
     ["election", "no write with a stale fencing token commits"],
     ["config", "configs end on the newest"],
-  ])("%s: %s", async (workload, promise) => {
+  ])("%s: %s", async (workload, guarantee) => {
     const out = temporaryDir();
     const faults = ["--faults", "kill,broken connections"];
     const args = ["--seconds", "5", "--workload", workload, ...faults, "--seed", "3", "--out", out, "--json"];
     const { stdout, stderr } = await jepsen(...args);
     const [run] = (JSON.parse(stdout) as { runs: RunSummary[] }).runs;
     expect(run!.ok, stderr).toBe(true);
-    expect(run!.verdicts).toHaveProperty([promise]);
+    expect(run!.verdicts).toHaveProperty([guarantee]);
     expect(run!.operations.ok).toBeGreaterThan(0);
   });
 });

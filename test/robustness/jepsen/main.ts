@@ -122,8 +122,8 @@ async function main(): Promise<number> {
     if (values.history !== undefined) writeFileSync(values.history, history.toJsonLines());
     if (summary.ok) rmSync(data, { recursive: true, force: true });
     ok &&= summary.ok;
-    for (const [promise, verdict] of Object.entries(summary.verdicts)) {
-      say(verdict.verdict === "ok" ? `  ok  ${promise}` : `  ${verdict.verdict}  ${promise}: ${verdict.message}`);
+    for (const [guarantee, verdict] of Object.entries(summary.verdicts)) {
+      say(verdict.verdict === "ok" ? `  ok  ${guarantee}` : `  ${verdict.verdict}  ${guarantee}: ${verdict.message}`);
     }
     for (const [fault, why] of Object.entries(summary.skipped)) say(`  skipped: ${fault}: ${why}`);
     const { ok: done, failed, unknown } = summary.operations as Record<string, number>;

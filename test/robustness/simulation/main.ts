@@ -18,7 +18,7 @@ const USAGE =
   `         [--workload ${WORKLOADS.join("|")}|all] [--json]\n` +
   "         [--out DIR] [--history FILE] [--faults none|all]\n" +
   "         [--protocol etcd]   clients speak etcd's gRPC, as to a real etcd\n" +
-  "       npm run sim -- --figure [--virtual 600] [--json]   how much faster than time: three nodes, 10 operations a second\n" +
+  "       npm run sim -- --speed [--virtual 600] [--json]   how much faster than time: three nodes, 10 operations a second\n" +
   "example: npm run sim -- --seconds 60";
 
 /** Virtual time before the speed is measured. */
@@ -44,7 +44,7 @@ async function measureSpeed(seconds: number, json: boolean): Promise<void> {
   const report = await simulate({ ...quiet, seconds });
   const { user, system } = process.cpuUsage(before);
   const cpuSeconds = (user + system) / 1_000_000;
-  const figures = {
+  const metrics = {
     ok: report.ok,
     nodes: 3,
     operationsPerSecond: (report.operations.ok * 1_000) / report.virtualMs,
@@ -53,11 +53,11 @@ async function measureSpeed(seconds: number, json: boolean): Promise<void> {
     virtualOverReal: report.virtualMs / 1_000 / cpuSeconds,
     events: report.events,
   };
-  if (json) console.log(JSON.stringify(figures));
+  if (json) console.log(JSON.stringify(metrics));
   else
     console.log(
-      `${figures.virtualSeconds.toFixed(0)} s of virtual time in ${cpuSeconds.toFixed(1)} s on one core: ` +
-        `${figures.virtualOverReal.toFixed(0)} x, at ${figures.operationsPerSecond.toFixed(1)} operations a second, ` +
+      `${metrics.virtualSeconds.toFixed(0)} s of virtual time in ${cpuSeconds.toFixed(1)} s on one core: ` +
+        `${metrics.virtualOverReal.toFixed(0)} x, at ${metrics.operationsPerSecond.toFixed(1)} operations a second, ` +
         `${(report.events / cpuSeconds).toFixed(0)} events a second`,
     );
 }
@@ -75,13 +75,13 @@ async function main(): Promise<number> {
         history: { type: "string" },
         faults: { type: "string" },
         protocol: { type: "string" },
-        figure: { type: "boolean", default: false },
+        speed: { type: "boolean", default: false },
         json: { type: "boolean", default: false },
       },
     },
     USAGE,
   );
-  if (values.figure) {
+  if (values.speed) {
     await measureSpeed(number(values.virtual, "virtual") ?? 600, values.json);
     return 0;
   }
@@ -100,7 +100,7 @@ async function main(): Promise<number> {
   const faults = values.faults === undefined ? undefined : values.faults === "none" ? [] : FAULT_KINDS;
   const { protocol = "quorate" } = values;
   if (protocol !== "quorate" && protocol !== "etcd") throw new Error("--protocol is quorate or etcd");
-  const workloads = WORKLOADS.filter((each) => protocol === "quorate" || each !== "once");
+  const workloads = WORKLOADS.filter((each) => protocol === "quorate" || each !== "exactly-once");
   const end = performance.now() + seconds * 1_000;
   let seed = given ?? trueRandomInt(0x1_0000_0000);
   const totals = { runs: 0, virtualHours: 0, events: 0, operations: 0, faults: {} as Record<string, number> };
@@ -133,8 +133,8 @@ async function main(): Promise<number> {
     for (const [kind, count] of Object.entries(report.faults)) totals.faults[kind] = (totals.faults[kind] ?? 0) + count;
     for (const [event, count] of Object.entries(report.rareEvents)) rare.count(event, count);
     if (!report.ok) {
-      for (const [promise, verdict] of Object.entries(report.verdicts)) {
-        if (verdict.verdict !== "ok") console.error(`${promise}: ${verdict.verdict}: ${verdict.message}`);
+      for (const [guarantee, verdict] of Object.entries(report.verdicts)) {
+        if (verdict.verdict !== "ok") console.error(`${guarantee}: ${verdict.verdict}: ${verdict.message}`);
       }
       console.error(replay);
       if (values.json) console.log(JSON.stringify({ ok: false, seed, verdicts: report.verdicts, ...totals }));
@@ -142,12 +142,12 @@ async function main(): Promise<number> {
     }
     if (!values.json) {
       const { ok, failed, unknown } = report.operations;
-      const figures = Object.entries(report.metrics)
+      const metrics = Object.entries(report.metrics)
         .map(([name, count]) => `${name} ${count}`)
         .join(", ");
       console.log(
         `seed ${seed}: ok, ${report.nodes} nodes, ${(report.virtualMs / 1_000).toFixed(0)} s virtual, ${ok} operations ` +
-          `(${failed} refused, ${unknown} unknown)${figures === "" ? "" : `, ${figures}`}, trace ${report.traceHash}`,
+          `(${failed} refused, ${unknown} unknown)${metrics === "" ? "" : `, ${metrics}`}, trace ${report.traceHash}`,
       );
     }
     if (given !== undefined || performance.now() >= end) break;

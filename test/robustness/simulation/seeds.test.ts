@@ -66,7 +66,7 @@ describe("a cluster under faults keeps its guarantees", () => {
 
 describe("users do what their roles allow, and nothing else", () => {
   test.each([2, 3])("seed %i", async (seed) => {
-    const { metrics } = await holds({ seed, seconds: 12, nodes: 3, workload: "rights" });
+    const { metrics } = await holds({ seed, seconds: 12, nodes: 3, workload: "permissions" });
     expect(metrics.denied).toBeGreaterThan(50);
   });
 });
@@ -102,8 +102,8 @@ describe("watches under faults keep their guarantees", () => {
       workload: "watches",
       server: { watchProgressIntervalMs: 700 },
     });
-    for (const promise of ["ordered", "unique", "atomic", "reliable", "resumable"]) {
-      expect(report.verdicts).toHaveProperty([`watches are ${promise}`]);
+    for (const guarantee of ["ordered", "unique", "atomic", "reliable", "resumable"]) {
+      expect(report.verdicts).toHaveProperty([`watches are ${guarantee}`]);
     }
   });
 
@@ -153,7 +153,7 @@ describe("a quota that is hit repeatedly under faults, with little history kept"
 describe("writes are applied exactly once under faults", () => {
   const drawn = commitSeed();
   test.each([41, 42, 43, drawn])("seed %i", async (seed) => {
-    const report = await holds({ seed, seconds: 12, workload: "once" });
+    const report = await holds({ seed, seconds: 12, workload: "exactly-once" });
     expect(report.verdicts).toHaveProperty(["exactly once"]);
   });
 
@@ -162,7 +162,7 @@ describe("writes are applied exactly once under faults", () => {
       seed: 45,
       nodes: 3,
       seconds: 25,
-      workload: "once",
+      workload: "exactly-once",
       faults: FAULT_KINDS,
       server: { clientIdleMs: 400, trailingEntries: 1, trailingBytes: 200 },
     });
@@ -178,7 +178,7 @@ describe("locks, elections and configs under faults keep their guarantees", () =
     "election-service": [63, 64, drawn],
     config: [57, drawn],
   } as const;
-  const PROMISES = [
+  const GUARANTEES = [
     ...["no write with a stale fencing token commits", "writes match their responses", "fencing tokens increase"],
     ...["a lost session is detected in time", "progress resumes"],
   ];
@@ -186,28 +186,28 @@ describe("locks, elections and configs under faults keep their guarantees", () =
   test.each(["lock", "election", "lock-service", "election-service"] as const)(
     "%s: some holders are paused past their TTL, and others crash",
     async (workload) => {
-      const totals = { turns: 0, lost: 0, stops: 0 };
+      const totals = { acquisitions: 0, lost: 0, pauses: 0 };
       for (const seed of SEEDS[workload]) {
         const { verdicts, metrics, faults } = await holds({ seed, seconds: 20, workload });
         if (!("fast clock" in faults)) expect(verdicts).toHaveProperty(["one holder at a time"]);
-        for (const promise of PROMISES) expect(verdicts).toHaveProperty([promise]);
+        for (const guarantee of GUARANTEES) expect(verdicts).toHaveProperty([guarantee]);
         if (workload.startsWith("election")) expect(verdicts).toHaveProperty(["observers see leaders in order"]);
         if (seed === drawn) continue;
-        for (const name of ["turns", "lost", "stops"] as const) totals[name] += metrics[name] ?? 0;
+        for (const name of ["acquisitions", "lost", "pauses"] as const) totals[name] += metrics[name] ?? 0;
       }
       // The runs must lose some locks to test anything. Count only the fixed seeds, because the commit's may give a
       // quiet run.
-      expect(totals.turns).toBeGreaterThan(20);
+      expect(totals.acquisitions).toBeGreaterThan(20);
       expect(totals.lost).toBeGreaterThan(0);
-      expect(totals.stops).toBeGreaterThan(5);
+      expect(totals.pauses).toBeGreaterThan(5);
     },
   );
 
   test("config: every watcher ends on the newest value, despite compactions", async () => {
     for (const seed of SEEDS.config) {
       const { verdicts, metrics } = await holds({ seed, seconds: 15, workload: "config" });
-      for (const promise of ["report what was written", "go forwards", "end on the newest"]) {
-        expect(verdicts).toHaveProperty([`configs ${promise}`]);
+      for (const guarantee of ["report what was written", "go forwards", "end on the newest"]) {
+        expect(verdicts).toHaveProperty([`configs ${guarantee}`]);
       }
       for (const kind of ["values", "invalid", "absent"]) expect(metrics[kind]).toBeGreaterThan(0);
     }

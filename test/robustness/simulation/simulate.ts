@@ -47,14 +47,14 @@ export interface SimOptions {
   readonly exactlyOnce?: boolean;
   /** Whether all clients prefer the leader. Default: each client decides by chance. */
   readonly preferLeader?: boolean;
-  /** With "etcd", the clients speak etcd's gRPC. The workload "once" needs "quorate". Default "quorate". */
+  /** With "etcd", the clients speak etcd's gRPC. The workload "exactly-once" needs "quorate". Default "quorate". */
   readonly protocol?: "quorate" | "etcd";
   /** Mean pause of a client between two operations, in milliseconds. Default: drawn from the seed. */
   readonly thinkMs?: number;
   /**
    * What the clients do: one of `WORKLOADS`. Default "kv".
    *
-   * "kv" reads and writes a few keys, and "watches" also watches them. "once" checks that retried writes are applied
+   * "kv" reads and writes a few keys, and "watches" also watches them. "exactly-once" checks that retried writes are applied
    * only once. "lock", "election" and "config" use the concurrency primitives. "lock-service" and "election-service"
    * also use the members' services. Each other workload tests one guarantee.
    */
@@ -126,8 +126,8 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
   if (!WORKLOADS.includes(workloadName)) {
     throw badConfig(`there is no workload "${workloadName}"`);
   }
-  if (options.protocol === "etcd" && workloadName === "once") {
-    throw badConfig('etcd applies no write "once": choose another workload');
+  if (options.protocol === "etcd" && workloadName === "exactly-once") {
+    throw badConfig('etcd applies no write "exactly-once": choose another workload');
   }
   const world = new SimulatedWorld({
     seed: options.seed,
@@ -153,7 +153,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
       requestTimeoutMs: 5_000,
       ...(compacts ? compactionFrom(housekeeping) : {}),
       // Let client sessions expire while their clients still write.
-      ...(workloadName === "once" ? { clientIdleMs: randomInt(shape, 500, 8_000) } : {}),
+      ...(workloadName === "exactly-once" ? { clientIdleMs: randomInt(shape, 500, 8_000) } : {}),
       membershipTransition: world.random("joint")() < 0.5 ? "joint" : "auto",
       ...options.server,
     },
@@ -167,7 +167,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     return options.protocol === "etcd" ? httpUrl(url) : url;
   });
   const cuts = world.random("cuts");
-  let cutsEnd = workloadName !== "once" || options.faults?.length === 0;
+  let cutsEnd = workloadName !== "exactly-once" || options.faults?.length === 0;
   const clients = await Promise.all(
     Array.from({ length: options.clients ?? randomInt(shape, 2, 6) }, (_, i) =>
       simulatedClient(
@@ -175,7 +175,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
         `client${i}`,
         urls,
         (connection) =>
-          workloadName === "once" ? cutting(connection, () => !cutsEnd && cuts() < CUT_CHANCE) : connection,
+          workloadName === "exactly-once" ? cutting(connection, () => !cutsEnd && cuts() < CUT_CHANCE) : connection,
         options.exactlyOnce,
         options.preferLeader,
       ),

@@ -141,10 +141,10 @@ test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $pat
 // --- every request, also malformed ---
 
 /**
- * Sends the requests for this long, instead of one round: `QUORATE_STRANGER_SECONDS=3600 npx vitest run
+ * Sends the requests for this long, instead of one round: `QUORATE_UNAUTHENTICATED_SECONDS=3600 npx vitest run
  * test/unit/server/auth-required.test.ts -t "without a login"`. Without `-t`, each of five tests takes this long.
  */
-const SECONDS = Number(process.env.QUORATE_STRANGER_SECONDS ?? 0);
+const SECONDS = Number(process.env.QUORATE_UNAUTHENTICATED_SECONDS ?? 0);
 /** How often each request is also sent malformed. */
 const MALFORMED = 2;
 

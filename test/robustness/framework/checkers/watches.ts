@@ -64,7 +64,7 @@ export function checkWatches(
   { compactedTo = 0 }: WatchCheckOptions = {},
 ): Readonly<Record<string, Verdict>> {
   const verdicts: Record<string, Verdict> = {};
-  for (const [promise, check] of Object.entries(CHECKS)) {
+  for (const [guarantee, check] of Object.entries(CHECKS)) {
     const broken: string[] = [];
     const fragment: string[] = [];
     for (const record of records) {
@@ -73,7 +73,7 @@ export function checkWatches(
       broken.push(`${record.name}: ${why}`);
       fragment.push(`${record.name}: ${why}`, ...around(record, happened, why));
     }
-    verdicts[promise] = broken.length === 0 ? OK : violation(broken.join("; "), fragment);
+    verdicts[guarantee] = broken.length === 0 ? OK : violation(broken.join("; "), fragment);
   }
   return verdicts;
 }

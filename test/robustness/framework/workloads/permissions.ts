@@ -71,7 +71,7 @@ export class PermissionsWorkload extends Workload {
 
   get metrics(): Readonly<Record<string, number>> {
     const count = (end: UserCall["end"]): number => this.#calls.filter((call) => call.end === end).length;
-    return { rights: this.#rights.length, answered: count("ok"), denied: count("denied"), seen: this.#seen.length };
+    return { grants: this.#rights.length, succeeded: count("ok"), denied: count("denied"), seen: this.#seen.length };
   }
 
   /** Every write in the history of the store, with its user. */
