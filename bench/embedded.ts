@@ -54,9 +54,9 @@ const progress = new Progress(5 * seconds + imports * IMPORT_SECONDS);
     await using node = await Node.open({ dir: join(scratch.dir, "alone") });
     const client = node.client();
     await fill(client);
-    await measure("serializable get, one after the other", 1, (key) => client.get(key, SERIALIZABLE));
-    await measure("linearizable get, one member, one after the other", 1, (key) => client.get(key));
-    await measure(`linearizable get, one member, ${clients} under way`, clients, (key) => client.get(key));
+    await measure("serializable get, sequential", 1, (key) => client.get(key, SERIALIZABLE));
+    await measure("linearizable get, one member, sequential", 1, (key) => client.get(key));
+    await measure(`linearizable get, one member, ${clients} in flight`, clients, (key) => client.get(key));
   }
   const base = await freeBlock(6);
   const peers = [0, 1, 2].map((i) => ({ name: `n${i}`, peerUrl: `ws://127.0.0.1:${base + i}` }));
@@ -66,8 +66,8 @@ const progress = new Progress(5 * seconds + imports * IMPORT_SECONDS);
   try {
     const client = await leading(nodes);
     await fill(client);
-    await measure("linearizable get, leader of three, one after the other", 1, (key) => client.get(key));
-    await measure(`linearizable get, leader of three, ${clients} under way`, clients, (key) => client.get(key));
+    await measure("linearizable get, leader of three, sequential", 1, (key) => client.get(key));
+    await measure(`linearizable get, leader of three, ${clients} in flight`, clients, (key) => client.get(key));
   } finally {
     for (const node of nodes) await node.close();
   }

@@ -2,7 +2,7 @@
  * `npm run build`: from `src` to `dist`. It does nothing if the sources are those of the last build. A new build is made in a folder beside
  * `dist` and then takes its place.
  *
- * npm runs `prepare` in this folder for `npx quorate`, and at every `npm install` of a program that links the folder. Neither may wait for a
+ * npm runs `prepare` in this directory for `npx quorate`, and at every `npm install` of an application that links it. Neither may wait for a
  * compiler: `--first` builds only if there is no build yet. For `npx quorate`, even the first build waits until the command runs: see `later`.
  *
  * | in `dist` | for |
@@ -81,7 +81,7 @@ function digestOfSources() {
 
 function run(command, args, options = {}) {
   const { status } = spawnSync(command, args, { cwd: root, stdio: "inherit", ...options });
-  if (status !== 0) throw new Error(`${command} ended with ${status}`);
+  if (status !== 0) throw new Error(`${command} exited with ${status}`);
 }
 
 /** The commit of the sources, such as `1a2b3c4` or `1a2b3c4.changed`. Without git, a digest of the sources. */
@@ -243,7 +243,7 @@ function writeLicences(inputs) {
   for (const path of [...packages].sort()) {
     const { name, version, license } = JSON.parse(readFileSync(join(root, path, "package.json"), "utf8"));
     const file = readdirSync(join(root, path)).find((entry) => /^licen[cs]e/i.test(entry));
-    if (file === undefined) throw new Error(`${name} has no text of its licence, which the package must contain`);
+    if (file === undefined) throw new Error(`${name} has no licence text, which the package must contain`);
     const text = readFileSync(join(root, path, file), "utf8").trim();
     const terms = common.exec(text)?.[0] ?? text;
     const key = terms.replaceAll(/\s+/g, " ");

@@ -81,7 +81,7 @@ if (changes.trim() === "") fail("CHANGELOG.md has nothing below `## Unreleased`"
 const current = JSON.parse(read("package.json")).version;
 const isFirst = git("tag", "--list", "v*") === "";
 const version = wanted ?? (isFirst ? current : versionAfter(current, /^- \*\*Breaking/m.test(changes)));
-if (!/^\d+\.\d+\.\d+$/.test(version)) fail(`"${version}" is no version, such as 1.0.0`);
+if (!/^\d+\.\d+\.\d+$/.test(version)) fail(`"${version}" is not a version such as 1.0.0`);
 if (git("tag", "--list", `v${version}`) !== "") fail(`v${version} exists already`);
 
 if (isTrial) {

@@ -1,6 +1,6 @@
 /**
  * `npm test`: lint, types and the short suites. `npm run test:all`: also the long ones, knip, the documentation site, the API reports
- * and the guard of the hot paths, and with `--rest` only these, which CI runs after `npm test`.
+ * and the microbenchmarks, and with `--rest` only these, which CI runs after `npm test`.
  * Each check counts as one test; the last line is `N passed, N failed`. Other arguments go to vitest,
  * so `npm test -- test/unit/kv` narrows the suites.
  */
@@ -79,7 +79,7 @@ function suites(): void {
     nameSlowest(report);
     // Much below 100: then `maxWorkers` in vitest.config.ts is too low.
     const busy = (worked() - workedBefore) / (performance.now() - begun) / cpus().length;
-    console.log(`the processors were busy for ${Math.round(100 * busy)} % of the time`);
+    console.log(`the CPUs were busy for ${Math.round(100 * busy)} % of the time`);
     // An error outside every test, such as an unhandled rejection, fails vitest but no test.
     if (!ok && failures.length === before) failures.push("suites: vitest failed outside its tests (see above)");
   } catch (error) {
@@ -131,11 +131,11 @@ const guard =
     : undefined;
 suites();
 if (guard !== undefined) {
-  console.log("\n== guard of the hot paths");
+  console.log("\n== microbenchmarks");
   guard.stdout.pipe(process.stdout);
   const [code] = await once(guard, "close");
   if (code === 0) passed += 1;
-  else failures.push("guard of the hot paths");
+  else failures.push("microbenchmarks");
 }
 
 console.log("");

@@ -42,17 +42,17 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
 
   add("put 256 B, 1 client: p50", ratio("put", "1 client", "p50Ms"), "x etcd", "<=", 0.65);
   add("put 256 B, 1 client: ops/s", ratio("put", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
-  add("the same on young members", ratio("cold-start", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
+  add("put 256 B, 1 client, cold start: ops/s", ratio("cold-start", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
   for (const clients of ["1 client", "10 clients", "100 clients", "1,000 clients"]) {
     const share = ratio("put", clients, "opsPerSecond", UPPER_BOUND.name);
-    add(`put 256 B, ${clients}, beside the pipe`, share, "x pipe", ">=", clients === "1 client" ? 0.8 : 0.75);
+    add(`put 256 B, ${clients}: ops/s`, share, "x upper bound", ">=", clients === "1 client" ? 0.8 : 0.75);
   }
   for (const clients of ["100 clients", "1,000 clients"]) {
     add(`put 256 B, ${clients}: ops/s`, ratio("put", clients, "opsPerSecond"), "x etcd", ">=", 5);
     add(`put 256 B, ${clients}: p99`, ratio("put", clients, "p99Ms"), "x etcd", "<=", 0.5);
   }
   for (const name of LARGE_RANGE_CASES) {
-    add(`a large range, ${name}: time`, ratio("large-range", name, "meanMs"), "x etcd", "<=", 0.01);
+    add(`large range, ${name}: time`, ratio("large-range", name, "meanMs"), "x etcd", "<=", 0.01);
   }
   add("linearizable get, 100 clients: ops/s", ratio("get", "100 clients", "opsPerSecond"), "x etcd", ">=", 10);
   for (const [name, metric, sign, bound] of [
@@ -63,11 +63,11 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
     [LAST_WATCHER, "p50Ms", "<=", 0.7],
   ] as const) {
     const what = metric === "p50Ms" ? "p50" : "ops/s";
-    add(`by etcd's Go client: ${name}: ${what}`, ratio("clientv3", name, metric), "x etcd", sign, bound);
+    add(`clientv3: ${name}: ${what}`, ratio("clientv3", name, metric), "x etcd", sign, bound);
   }
   add("many watchers: ops/s", ratio("watch-many", "100 clients", "opsPerSecond"), "x etcd", ">=", 2.5);
   const crowd = ratio("kubernetes", SERVING, "membersSeconds");
-  add("Kubernetes' API server: members' processor time", crowd, "x etcd", "<=", 1.1);
+  add("Kubernetes API server: CPU time of the members", crowd, "x etcd", "<=", 1.1);
   add("serializable get in process", of("quorate", "embedded", EMBEDDED_GET, "opsPerSecond"), "ops/s", ">=", 500_000);
   add("memory per node", of("quorate", "memory", MEMORY_CASE, "mbPerNode"), "MB", "<=", 80);
   add("memory per node", ratio("memory", MEMORY_CASE, "mbPerNode"), "x etcd", "<", 1);
@@ -76,13 +76,13 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
     ["worst round", "worstMs", 3],
   ] as const) {
     const failOver = of("quorate", "fail-over", FAIL_OVER_CASE, metric);
-    add(`fail-over, ${which}`, divided(failOver, ELECTION_TIMEOUT_MS), "election timeouts", "<=", bound);
+    add(`failover, ${which}`, divided(failOver, ELECTION_TIMEOUT_MS), "election timeouts", "<=", bound);
   }
   const [small, large] = [10_000, 1_000_000].map(keysCase);
   const growth = (keys: string): number | undefined => of("quorate", "growth", keys, "opsPerSecond");
   add("10,000 -> 1,000,000 keys: ops/s", divided(growth(large!), growth(small!)), "x", ">=", 0.8);
   add("restart with 1,000,000 keys", ratio("growth", large!, "restartMs"), "x etcd", "<=", 1.5);
-  add("a new member with 1,000,000 keys", ratio("growth", large!, "catchUpMs"), "x etcd", "<=", 1);
+  add("catch-up of a new member with 1,000,000 keys", ratio("growth", large!, "catchUpMs"), "x etcd", "<=", 1);
   return list;
 }
 

@@ -95,7 +95,7 @@ export class Member {
 
   get pid(): number {
     const pid = this.#child?.pid;
-    if (pid === undefined) throw new Error(`${this.name} does not run`);
+    if (pid === undefined) throw new Error(`${this.name} is not running`);
     return pid;
   }
 
@@ -114,7 +114,7 @@ export class Member {
     while (!(await this.#isReady())) {
       const child = this.#child;
       if (child === undefined || child.exitCode !== null || child.signalCode !== null || performance.now() > limit) {
-        throw new Error(`${this.name} did not get ready:\n${this.#said()}`);
+        throw new Error(`${this.name} did not become ready:\n${this.#said()}`);
       }
       await delay(POLL_MS);
     }

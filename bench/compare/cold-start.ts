@@ -2,7 +2,7 @@
 import type { Benchmark } from "./comparison.ts";
 import { LOAD_COLUMNS, oneRound, roundSeconds } from "./loads.ts";
 
-const TITLE = "put, 256 B, members that have just started";
+const TITLE = "put, 256 B, after a cold start";
 const CLIENTS = [1, 10];
 const START_SECONDS = 5;
 

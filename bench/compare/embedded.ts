@@ -8,7 +8,7 @@ import type { Benchmark } from "./comparison.ts";
 
 const BENCH = fileURLToPath(new URL("../embedded.ts", import.meta.url));
 const SECONDS = 20;
-export const EMBEDDED_GET = "serializable get, one after the other";
+export const EMBEDDED_GET = "serializable get, sequential";
 
 export const embedded: Benchmark = {
   name: "embedded",
@@ -23,7 +23,7 @@ export const embedded: Benchmark = {
     const args = [...RUN_TS, BENCH, "--json", json, "--seconds", String(Math.min(2, sizes.seconds))];
     const child = scratch.run(process.execPath, args, { stdio: "ignore" });
     const code = await new Promise((resolve) => child.once("exit", resolve));
-    if (code !== 0) throw new Error(`bench/embedded.ts ended with ${code}`);
+    if (code !== 0) throw new Error(`bench/embedded.ts exited with ${code}`);
     const { rows } = JSON.parse(readFileSync(json, "utf8")) as { rows: { what: string; opsPerSecond: number }[] };
     for (const { what, opsPerSecond } of rows) comparison.add("embedded", what, "quorate", { opsPerSecond });
     progress?.done(

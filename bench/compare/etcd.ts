@@ -21,7 +21,7 @@ export function etcd(scratch: Scratch): Contender {
   const path = binary.includes("/") ? binary : outputOf("which", [binary]).trim();
   // Go writes its build flags into the binary. The tests build their etcd like this, and it runs at half the speed.
   if (readFileSync(path).includes("-gcflags=all=-N"))
-    throw new Error(`${path} was built without optimizations, so a comparison with it would flatter quorate`);
+    throw new Error(`${path} was built without optimizations, so a comparison with it would favour quorate`);
   const version = /etcd Version: (\S+)/.exec(outputOf(binary, ["--version"]))?.[1] ?? "of an unknown version";
   return {
     name: "etcd",
@@ -37,7 +37,9 @@ function outputOf(binary: string, args: readonly string[]): string {
   try {
     return execFileSync(binary, args, { encoding: "utf8", stdio: ["ignore", "pipe", "ignore"] });
   } catch (error) {
-    throw new Error(`${binary} does not run: ${(error as Error).message.split("\n")[0]} (ETCD_BIN names another)`);
+    throw new Error(
+      `${binary} does not run: ${(error as Error).message.split("\n")[0]} (set ETCD_BIN to use another binary)`,
+    );
   }
 }
 

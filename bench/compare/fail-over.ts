@@ -19,7 +19,7 @@ const REST_MS = 1_000;
 
 export const failOver: Benchmark = {
   name: "fail-over",
-  title: "leader killed until a put is acknowledged",
+  title: "failover: time from killing the leader until a put is acknowledged",
   columns: [
     { metric: "failOverMs", title: "ms" },
     { metric: "worstMs", title: "worst ms" },
@@ -30,7 +30,7 @@ export const failOver: Benchmark = {
     const { scratch, sizes, progress } = comparison;
     const full = comparison.contenders.filter(({ isFull }) => isFull);
     await comparison.withClusters(full, 3, async (running) => {
-      progress?.done(START_SECONDS * running.length, "clusters for fail-over");
+      progress?.done(START_SECONDS * running.length, "starting clusters for failover");
       const worst = new Map<string, number>();
       for (let round = 1; round <= sizes.rounds; round++) {
         for (const { contender, cluster } of running) {

@@ -24,8 +24,8 @@ export const growth: Benchmark = {
   columns: [
     ...LOAD_COLUMNS.slice(0, 3),
     { metric: "filledMbPerNode", title: "MB/node filled" },
-    { metric: "restedMbPerNode", title: "after a rest" },
-    { metric: "mbPerNode", title: "under load" },
+    { metric: "restedMbPerNode", title: "MB/node idle" },
+    { metric: "mbPerNode", title: "MB/node under load" },
     { metric: "restartMs", title: "restart ms" },
     { metric: "catchUpMs", title: "catch-up ms" },
     { metric: "membersCpuUsPerOp", title: "members µs/op" },

@@ -8,14 +8,14 @@ import type { Benchmark } from "./comparison.ts";
 /** The last run counts for `SERVING`: by then, V8 has warmed up. */
 const RUNS = 4;
 const RUN_SECONDS = 5;
-const COLD = "members that have just started";
-export const SERVING = "members that have served";
+const COLD = "cold members";
+export const SERVING = "warm members";
 
 export const kubernetes: Benchmark = {
   name: "kubernetes",
-  title: "Kubernetes' API server: 300 connections, each with a watch, 6,000 transactions",
+  title: "Kubernetes API server: 300 connections, each with a watch, 6,000 transactions",
   columns: [
-    { metric: "membersSeconds", title: "members' processor s" },
+    { metric: "membersSeconds", title: "members CPU s" },
     { metric: "seconds", title: "s" },
   ],
   seconds: ({ sizes, contenders }) => sizes.rounds * contenders.length * RUNS * RUN_SECONDS,
@@ -35,7 +35,7 @@ export const kubernetes: Benchmark = {
               if (turn === 1) comparison.add("kubernetes", COLD, contender.name, metrics);
               if (turn === RUNS) comparison.add("kubernetes", SERVING, contender.name, metrics);
             }
-            comparison.progress?.done(RUNS * RUN_SECONDS, `${contender.name}: ${RUNS} times what Kubernetes asks`);
+            comparison.progress?.done(RUNS * RUN_SECONDS, `${contender.name}: ${RUNS} runs of the Kubernetes workload`);
           }
         });
       }

@@ -79,7 +79,7 @@ export async function runLoad(
       await ended;
       return JSON.parse(line) as LoadResult;
     }
-    throw new Error(`the load generator of ${contender.name} ended without its metrics (${load.kind})`);
+    throw new Error(`the load generator of ${contender.name} exited without results (${load.kind})`);
   } finally {
     clearTimeout(limit);
   }

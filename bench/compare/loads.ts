@@ -12,7 +12,7 @@ export const LOAD_COLUMNS: readonly Column[] = [
   { metric: "p999Ms", title: "p99.9 ms" },
   { metric: "maxMs", title: "max ms" },
   { metric: "membersCpuUsPerOp", title: "members µs/op" },
-  { metric: "writtenPerByte", title: "written x" },
+  { metric: "writtenPerByte", title: "write amplification" },
   { metric: "cpuUsPerOp", title: "load µs/op" },
   { metric: "cpuShare", title: "load CPU %" },
   { metric: "mbPerNode", title: "MB/node" },
@@ -49,12 +49,12 @@ const at = (clients: number, load: Omit<Load, "clients">): Case => ({
 function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
   const loader = contenders.find(({ name }) => name === "etcd")?.loader;
   if (loader !== undefined) return contenders.filter(({ isFull }) => isFull).map((each) => ({ ...each, loader }));
-  notes.add("etcd's Go client: not asked, because the load generator comes with the contender etcd");
+  notes.add("etcd's Go client: skipped, because its load generator needs the contender etcd");
   return [];
 }
 
 /** A case of the watch benchmark. */
-export const LAST_WATCHER = "put until the last watcher knows";
+export const LAST_WATCHER = "put until the last watcher gets the event";
 const named = (of: string, load: (sizes: Sizes) => Load): Case => ({ of, load });
 
 const LOADS: readonly LoadBenchmark[] = [
@@ -65,7 +65,7 @@ const LOADS: readonly LoadBenchmark[] = [
   },
   {
     name: "put-rare",
-    title: "put, 256 B, now and then",
+    title: "put, 256 B, at a low rate",
     cases: [named("10 a second", () => ({ kind: "put", clients: 1, valueBytes: 256, everyMs: 100 }))],
   },
   { name: "put-4k", title: "put, 4 KiB", cases: [at(100, { kind: "put", valueBytes: 4_096 })] },
@@ -83,7 +83,7 @@ const LOADS: readonly LoadBenchmark[] = [
     fill: "fill",
     cases: [at(100, { kind: "mixed", keys: KEYS })],
   },
-  { name: "cas", title: "txn: compare-and-set", cases: [at(100, { kind: "cas" })] },
+  { name: "cas", title: "txn: compare-and-swap", cases: [at(100, { kind: "cas" })] },
   {
     name: "range",
     title: "range of 100 keys",
@@ -92,7 +92,7 @@ const LOADS: readonly LoadBenchmark[] = [
   },
   {
     name: "watch-one",
-    title: "one key, many watchers: a put until the last one knows",
+    title: "one key, many watchers: from a put until the last watcher gets the event",
     cases: [
       {
         of: "1 writer",
@@ -102,7 +102,7 @@ const LOADS: readonly LoadBenchmark[] = [
   },
   {
     name: "watch-many",
-    title: "many watchers, each its own key: a put until its watcher knows",
+    title: "many watchers, one key each: from a put until its watcher gets the event",
     cases: [
       {
         of: "100 clients",
@@ -117,7 +117,7 @@ const LOADS: readonly LoadBenchmark[] = [
   },
   {
     name: "clientv3",
-    title: "etcd's Go client on both",
+    title: "etcd's Go client (clientv3) against both stores",
     fill: "fill",
     among: calledByGo,
     cases: [
@@ -174,7 +174,7 @@ export const loadBenchmarks: readonly Benchmark[] = LOADS.map(({ name, title, ca
             active.delete(one);
             if (!silent) continue;
             // Stop it, or it would take CPU time from the others.
-            comparison.notes.add(`${who}: answered nothing in round ${round}, and was ended`);
+            comparison.notes.add(`${who}: sent no response in round ${round}, and was stopped`);
             await stopAll(one.cluster);
           }
         }

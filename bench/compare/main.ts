@@ -128,7 +128,7 @@ function chosen(only: string | undefined): readonly Benchmark[] {
   if (only === undefined) return BENCHMARKS;
   return only.split(",").map((name) => {
     const found = BENCHMARKS.find((benchmark) => benchmark.name === name);
-    if (found === undefined) throw new Error(`no benchmark is called ${name} (--list names them)`);
+    if (found === undefined) throw new Error(`unknown benchmark ${name} (see --list)`);
     return found;
   });
 }
@@ -146,11 +146,11 @@ function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
   const before = values.baseline === undefined ? [] : [baseline(values.baseline)];
   const chosen = values.contenders.split(",").flatMap((name) => {
     const make = all[name];
-    if (make === undefined) throw new Error(`no contender is called ${name}`);
+    if (make === undefined) throw new Error(`unknown contender ${name}`);
     try {
       return [make()];
     } catch (error) {
-      missing.push(`without ${name}: ${(error as Error).message}`);
+      missing.push(`skipped ${name}: ${(error as Error).message}`);
       return [];
     }
   });

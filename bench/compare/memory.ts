@@ -12,12 +12,12 @@ const FILL_SECONDS = 8;
 
 export const memory: Benchmark = {
   name: "memory",
-  title: "memory per node, median of three nodes, after a rest",
+  title: "memory per node, median of three nodes, when idle",
   columns: [{ metric: "mbPerNode", title: "MB/node" }],
   seconds: ({ sizes, contenders }) => sizes.rounds * (sizes.idleSeconds + contenders.length * FILL_SECONDS),
   run: async (comparison) => {
     const { sizes, scratch, progress } = comparison;
-    // The raw pipe stores almost nothing.
+    // The upper bound stores almost nothing.
     const stores = comparison.contenders.filter(({ unsupported: cannot }) => cannot.get === undefined);
     for (let round = 1; round <= sizes.rounds; round++) {
       await comparison.withClusters(stores, 3, async (running) => {

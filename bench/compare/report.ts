@@ -20,8 +20,8 @@ export function report(comparison: Comparison, benchmarks: readonly Benchmark[],
   ];
   return [
     ...parts,
-    "Medians; ± is half the distance between the lowest and the highest round, where it is large. In brackets: between",
-    "what the ratio of two neighbouring rounds lies in the median, with 95 % certainty.",
+    "Values are medians. ± is half the range of the rounds, shown if it is large. In brackets: the 95 % confidence",
+    "interval of the median ratio between paired rounds.",
     ...notes.map((note) => `- ${note}`),
     "",
     budgetTable(budgets),
@@ -70,7 +70,7 @@ function benchmarkTable(comparison: Comparison, { name, title, columns }: Benchm
 
 function budgetTable(budgets: readonly Verdict[]): string {
   const table = new Table({
-    head: ["budget", "wanted", "measured", ""],
+    head: ["budget", "target", "measured", ""],
     style: { head: [], border: [], compact: true },
   });
   for (const { budget, wanted, measured, unit, met } of budgets) {

@@ -8,16 +8,16 @@ const START_SECONDS = 2;
 const STARTS = 5;
 /** Linux counts the CPU time of exited processes in hundredths of a second. */
 const COMMANDS = 3;
-const NEW_MEMBER = "a member without data";
-const RESTART = "a member, again";
+const NEW_MEMBER = "member, first start";
+const RESTART = "member, restart";
 const COMMAND = "the command `get`";
 
 export const start: Benchmark = {
   name: "start",
-  title: "from the start of a process to its answer",
+  title: "startup: from the start of a process to its first response",
   columns: [
     { metric: "startMs", title: "ms" },
-    { metric: "startCpuMs", title: "processor ms" },
+    { metric: "startCpuMs", title: "CPU ms" },
   ],
   seconds: ({ sizes, contenders }) => sizes.rounds * contenders.length * STARTS * START_SECONDS,
   run: async (comparison) => {

@@ -20,7 +20,7 @@ const upperBound = (title: string, note: string, flags: readonly string[]): Cont
   name: title,
   note: `${title}: ${note}`,
   loader: [process.execPath, ...RUN_TS, LOADER],
-  unsupported: Object.fromEntries(OTHERS.map((kind) => [kind, "it knows puts alone"])),
+  unsupported: Object.fromEntries(OTHERS.map((kind) => [kind, "it supports only puts"])),
   isFull: false,
   start: async (scratch, name, nodes) => {
     const base = await freeBlock(nodes);
@@ -42,19 +42,19 @@ const upperBound = (title: string, note: string, flags: readonly string[]): Cont
     return {
       members,
       leader: async () => members[0]!,
-      replace: () => Promise.reject(new Error("the pipe has no membership calls")),
+      replace: () => Promise.reject(new Error("the upper bound does not support membership changes")),
     };
   },
 });
 
 export const UPPER_BOUND: Contender = upperBound(
   "upper-bound",
-  "sockets, msgpackr and one synchronous LevelDB write a burst on three nodes; no Raft, no revisions, nothing checked: the limit, not a store",
+  "sockets, msgpackr and one synchronous LevelDB write per batch on three nodes; no Raft, revisions or validation, so it is not a store",
   [],
 );
 export const UPPER_BOUND_WITH_KEYS: Contender = upperBound(
   "upper-bound-keys",
-  "the raw pipe, and each node also adds the keys to quorate's index and writes the bytes to a second database",
+  "like upper-bound, but each node also adds the keys to quorate's index and writes the bytes to a second database",
   ["--keeps-keys"],
 );
 

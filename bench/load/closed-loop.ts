@@ -234,7 +234,7 @@ async function repeat(operation: Operation): Promise<void> {
     const begun = performance.now();
     try {
       await operation();
-      // Only what began and ended inside the window counts.
+      // Only operations that start and complete inside the window count.
       if (inWindow && !stopped) latencies.push(performance.now() - begun);
     } catch {
       if (inWindow && !stopped) errors += 1;

@@ -23,7 +23,7 @@ await generateLoad(async (endpoints, certs) => {
         .then(op.put(key, value))
         .else(op.get(key))
         .commit();
-      if (!succeeded) throw new Error("another wrote the key");
+      if (!succeeded) throw new Error("another client wrote the key");
       return header.revision;
     },
     grant: async (ttl) => (await client.lease.grant(ttl, CALL)).id,

@@ -1,12 +1,12 @@
 /**
- * The load generator for the raw pipe (bench/compare/upper-bound-member.ts). It sends only puts, one frame per event
+ * The load generator for the upper bound (bench/compare/upper-bound-member.ts). It sends only puts, one frame per event
  * loop iteration.
  */
 import { pack, unpack } from "msgpackr";
 import WebSocket, { type RawData } from "ws";
 import { generateLoad } from "./closed-loop.ts";
 
-const putsOnly = (): Promise<never> => Promise.reject(new Error("the pipe knows puts alone"));
+const putsOnly = (): Promise<never> => Promise.reject(new Error("the upper bound supports only puts"));
 
 await generateLoad(async ([endpoint]) => {
   const socket = new WebSocket(`ws://${endpoint}`, { perMessageDeflate: false, generateMask: (mask) => mask.fill(0) });

@@ -8,7 +8,7 @@ test("reports only paths that are clearly slower, allocate clearly more, or have
     exceeded({ [name]: { bytes, ratio } satisfies Cost }, limits);
   expect(judged(1_200, 1.9)).toEqual([]);
   expect(judged(10, 0.1)).toEqual([]);
-  expect(judged(1_500, 1)).toEqual(["path: allocates 1500 bytes a call, and did 1000"]);
-  expect(judged(1_000, 3)).toEqual(["path: takes 3.00 times the reference, and took 1"]);
+  expect(judged(1_500, 1)).toEqual(["path: allocates 1500 bytes per call, up from 1000"]);
+  expect(judged(1_000, 3)).toEqual(["path: takes 3.00 times the reference, up from 1"]);
   expect(judged(1, 1, "new")[0]).toContain("has no limit yet");
 });

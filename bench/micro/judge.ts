@@ -22,10 +22,10 @@ export function exceeded(costs: Readonly<Costs>, limits: Limits): string[] {
     if (limit === undefined) return [`${name}: has no limit yet (npm run bench:guard -- --record)`];
     const lines: string[] = [];
     if (bytes > limit.bytes * BYTES_FACTOR + BYTES_SLACK) {
-      lines.push(`${name}: allocates ${Math.round(bytes)} bytes a call, and did ${limit.bytes}`);
+      lines.push(`${name}: allocates ${Math.round(bytes)} bytes per call, up from ${limit.bytes}`);
     }
     if (ratio > limit.ratio * RATIO_FACTOR) {
-      lines.push(`${name}: takes ${ratio.toPrecision(3)} times the reference, and took ${limit.ratio}`);
+      lines.push(`${name}: takes ${ratio.toPrecision(3)} times the reference, up from ${limit.ratio}`);
     }
     return lines;
   });

@@ -74,7 +74,7 @@ process.exit(failures.length === 0 ? 0 : 1);
 function inProcess(measure: Measure): Record<string, number> {
   const args = [...MEASURES[measure].flags, ...RUN_TS, fileURLToPath(import.meta.url), "--measure", measure];
   const ran = spawnSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
-  if (ran.status !== 0) throw new Error(`the measuring process ended with ${ran.status ?? ran.signal}`);
+  if (ran.status !== 0) throw new Error(`the measuring process exited with ${ran.status ?? ran.signal}`);
   return JSON.parse(ran.stdout) as Record<string, number>;
 }
 

@@ -50,37 +50,37 @@ export const CASES: readonly Case[] = [
   ...RAFT_CASES,
   {
     name: "client-sessions/repeat",
-    what: "two writes, a lost connection, and a call that is given up",
+    what: "two writes, a lost connection, and a cancelled call",
     model: clientSessions({ leader: 2, writes: 2, cut: 1, giveUp: 1 }),
     worlds: 4_485,
   },
   {
     name: "client-sessions/forget",
-    what: "a write, a lost connection, a time-out, and the cluster forgets the client",
+    what: "a write, a lost connection, a timeout, and the client session expires",
     model: clientSessions({ leader: 1, writes: 1, cut: 1, late: 1, forget: 1 }),
     worlds: 3_562,
   },
   {
     name: "client-sessions/elect",
-    what: "a write, a new leader, and the cluster forgets the client",
+    what: "a write, a new leader, and the client session expires",
     model: clientSessions({ leader: 2, writes: 1, elect: 1, forget: 1 }),
     worlds: 3_790,
   },
   {
     name: "client-sessions/restart",
-    what: "a write, a lost connection, and a member that saves its state twice and starts again",
+    what: "a write, a lost connection, and a member that flushes twice and restarts",
     model: clientSessions({ leader: 1, writes: 1, cut: 1, flush: 2, restart: 1 }),
     worlds: 3_061,
   },
   {
     name: "client-sessions/snapshot",
-    what: "a write, a member that gets the leader's state, and the cluster forgets the client",
+    what: "a write, a member that installs a snapshot, and the client session expires",
     model: clientSessions({ leader: 2, writes: 1, snapshot: 1, forget: 1 }),
     worlds: 284,
   },
   {
     name: "client-sessions/all",
-    what: "two writes, a lost connection, a time-out, a new leader, and the cluster forgets the client",
+    what: "two writes, a lost connection, a timeout, a new leader, and the client session expires",
     model: clientSessions({ leader: 2, writes: 2, cut: 1, late: 1, elect: 1, forget: 1 }),
     worlds: undefined,
   },
@@ -105,7 +105,7 @@ export const CASES: readonly Case[] = [
   },
   {
     name: "leases/restart",
-    what: "a lease of 3 s, a new leader that has just started again, and a second in which nothing happens",
+    what: "a lease of 3 s, a new leader that has just restarted, and a second in which nothing happens",
     model: leases({ seconds: 5, elect: 1, restart: 1, late: 1 }),
     worlds: 3_563,
   },
@@ -131,44 +131,44 @@ export const CASES: readonly Case[] = [
   },
   {
     name: "lock-queue/give-up",
-    what: "two programs want a lock. One gives up, one ends, a write gets no answer, and the history is compacted",
+    what: "two clients want a lock. One cancels, one exits, a write gets no response, and the history is compacted",
     model: lockQueue({ kind: "mutex", leases: [1, 2], budget: { lock: 2, giveUp: 1, lose: 1, kill: 1, compact: 1 } }),
     worlds: 4_314,
   },
   {
     name: "lock-queue/cut-off",
-    what: "two programs want a lock. One gives up, one is cut off until its session is over, and an answer is late",
+    what: "two clients want a lock. One cancels, one is partitioned until its session expires, and a response is late",
     model: lockQueue({ kind: "mutex", leases: [1, 2], budget: { lock: 2, giveUp: 1, oversleep: 1, delay: 1 } }),
     worlds: 3_824,
   },
   {
     name: "lock-queue/shared-lease",
-    what: "two programs with the same lease want a lock. Both give up, and a write gets no answer",
+    what: "two clients with the same lease want a lock. Both cancel, and a write gets no response",
     model: lockQueue({ kind: "mutex", leases: [1, 1], budget: { lock: 2, giveUp: 2, lose: 1 } }),
     worlds: 1_699,
   },
   {
     name: "lock-queue/try",
-    what: "a program waits for a lock that is taken, and gives up. Another one with the same lease tries to take it",
+    what: "a client waits for a held lock, and cancels. Another one with the same lease tries to acquire it",
     model: lockQueue({ kind: "mutex", leases: [1, 1], isTaken: true, budget: { lock: 1, tryLock: 1, giveUp: 1 } }),
     worlds: 2_200,
   },
   {
     name: "lock-queue/two-members",
-    what: "a caller asks two members for a lock that is taken. It gives one call up, and a write gets no answer",
+    what: "a caller asks two members for a held lock. It cancels one call, and a write gets no response",
     model: lockQueue({ kind: "service", leases: [1, 1], isTaken: true, budget: { lock: 2, giveUp: 1, lose: 1 } }),
     worlds: 12_153,
   },
   {
     name: "lock-queue/three",
-    what: "three programs want a lock, two of them with the same lease. One gives up, and a write gets no answer",
+    what: "three clients want a lock, two of them with the same lease. One cancels, and a write gets no response",
     model: lockQueue({ kind: "mutex", leases: [1, 1, 2], budget: { lock: 3, giveUp: 1, lose: 1 } }),
     worlds: 36_428,
     long: true,
   },
   {
     name: "lock-queue/all",
-    what: "two programs want a lock, and everything happens once",
+    what: "two clients want a lock, and each fault happens once",
     model: lockQueue({
       ...{ kind: "mutex", leases: [1, 2] },
       budget: { lock: 2, giveUp: 1, lose: 1, delay: 1, pass: 1, oversleep: 1, kill: 1, compact: 1 },
@@ -178,7 +178,7 @@ export const CASES: readonly Case[] = [
   },
   {
     name: "first-start/lose",
-    what: "three members begin a cluster, one loses its data, and a write is committed",
+    what: "three members bootstrap a cluster, one loses its data, and a write is committed",
     model: firstStart({ founders: 3, budget: { lose: 1, write: 1 } }),
     worlds: 1_596,
   },
@@ -196,7 +196,7 @@ export const CASES: readonly Case[] = [
   },
   {
     name: "first-start/no-wait",
-    what: "two begin a cluster, and another one joins. Members that never had data do not wait, and one loses its data",
+    what: "two members bootstrap a cluster, and another one joins. Members that never had data do not wait, and one loses its data",
     model: firstStart({
       ...{ founders: 2, joins: true, skipsWait: true },
       budget: { add: 1, kill: 1, lose: 1, write: 1 },
@@ -205,13 +205,13 @@ export const CASES: readonly Case[] = [
   },
   {
     name: "first-start/alone",
-    what: "the three founders of a cluster of four have lost their data, and start again",
+    what: "the three initial members of a cluster of four have lost their data, and restart",
     model: firstStart({ founders: 3, joins: true, isGrown: "alone", budget: {} }),
     worlds: 4_112,
   },
   {
     name: "first-start/cut",
-    what: "three members begin a cluster. One is killed, one loses its data, a connection is cut, and a write is committed",
+    what: "three members bootstrap a cluster. One is killed, one loses its data, a connection breaks, and a write is committed",
     model: firstStart({ founders: 3, budget: { kill: 1, lose: 1, cut: 1, write: 1 } }),
     worlds: 26_651,
     long: true,
@@ -231,6 +231,6 @@ export const CASES: readonly Case[] = [
 export function caseOf(name: string): Case {
   const found = CASES.find((one) => one.name === name);
   if (found === undefined)
-    throw new Error(`no small case "${name}". There are: ${CASES.map((one) => one.name).join(", ")}`);
+    throw new Error(`unknown case "${name}". Choose from: ${CASES.map((one) => one.name).join(", ")}`);
   return found;
 }

@@ -447,25 +447,25 @@ export class ClientSessionsModel implements Model {
     const argument = event >>> 4;
     switch (event % 16) {
       case WRITE:
-        return `the client begins write ${argument}`;
+        return `the client starts write ${argument}`;
       case GIVE_UP:
-        return `the client gives up write ${argument}`;
+        return `the client cancels write ${argument}`;
       case NEW_CLIENT:
-        return "the client's program starts again";
+        return "the client's process restarts";
       case CUT:
         return `the connection of ${argument === 0 ? "the registration" : `write ${argument}`} is lost`;
       case LATE:
-        return `at member ${argument}, the time of all callers is up`;
+        return `at member ${argument}, all calls time out`;
       case ELECT:
         return `member ${argument % 4} becomes the leader, and has ${argument >>> 2} of the entries that are not committed`;
       case FORGET:
-        return "the leader finds all its clients silent";
+        return "the leader finds all client sessions idle";
       case FLUSH:
-        return `member ${argument} saves its state`;
+        return `member ${argument} flushes its state`;
       case RESTART:
-        return `member ${argument} starts again`;
+        return `member ${argument} restarts`;
       case SNAPSHOT:
-        return `member ${argument} gets the leader's state`;
+        return `member ${argument} installs the leader's snapshot`;
       case DELIVER: {
         const { from, to } = this.#inFlight.all[world[this.#packets + argument]!]!;
         return `a command from member ${from} reaches member ${to}`;
@@ -711,6 +711,6 @@ function show({ data }: Entry): string {
   if (data.length === 0) return "the first entry of a leader";
   const [{ clientId, sequence, command }] = decodeEntry(data) as [Envelope];
   if (command.kind === "clientRegister") return `the registration of client ${command.id}`;
-  if (command.kind === "clientExpire") return `the end of clients ${command.clients.map(({ id }) => id)}`;
+  if (command.kind === "clientExpire") return `the expiry of clients ${command.clients.map(({ id }) => id)}`;
   return `${text((command as PutRequest).key)}, which is write ${sequence} of client ${clientId}`;
 }

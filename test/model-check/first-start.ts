@@ -323,7 +323,7 @@ export class FirstStartModel implements Model {
         break;
       case CREATE: {
         if (check!.isWarned)
-          throw new Error(`start-forgot: ${name} has lost its data, was told so, and begins without it`);
+          throw new Error(`start-forgot: ${name} has lost its data, knows that, and starts without it`);
         const { memberId: id, clusterId, base, members } = check!.initial;
         const created = {
           id,
@@ -412,7 +412,7 @@ export class FirstStartModel implements Model {
     if (step.kind !== "fail") return;
     const { removed } = this.#logs.all[world[LOG]!]!.at(-1)!;
     if (lives === 0 && !removed.includes(check.initial.memberId))
-      throw new Error(`start-rejected: ${NAMES[i]} has never had data, and hears: ${step.error.message}`);
+      throw new Error(`start-rejected: ${NAMES[i]} has never had data, but fails with: ${step.error.message}`);
     all[i] = { ...OFF, lives };
   }
 
@@ -572,7 +572,7 @@ export class FirstStartModel implements Model {
     const last = this.#logs.all[world[LOG]!]!.length - 1;
     for (const [i, { directory }] of all.entries()) {
       if (directory === undefined || directory.has === last || !this.#leads(world, all, i)) continue;
-      throw new Error(`start-lost: ${NAMES[i]} leads a majority that lacks what was committed`);
+      throw new Error(`start-lost: ${NAMES[i]} leads a quorum that lacks what was committed`);
     }
   }
 
@@ -593,7 +593,7 @@ export class FirstStartModel implements Model {
         return `${name} connects to ${NAMES[argument >> 2]}${how}`;
       }
       case RESPOND:
-        return `${NAMES[check!.asks!]} answers ${name} ${argument === 1 ? "after a read" : "without a majority"}`;
+        return `${NAMES[check!.asks!]} responds to ${name} ${argument === 1 ? "after a read" : "without a quorum"}`;
       case CREATE:
         return `${name} creates its directory`;
       case CATCH_UP:
@@ -603,7 +603,7 @@ export class FirstStartModel implements Model {
       case SKIP:
         return `${name} waits no longer`;
       case PUBLISH:
-        return `${name} leads, and ${NAMES[argument]} tells its name`;
+        return `${name} leads, and ${NAMES[argument]} publishes its name`;
       case WRITE:
         return `${name} leads, and commits a write`;
       default:

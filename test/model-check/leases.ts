@@ -543,7 +543,7 @@ export class LeasesModel implements Model {
       case ELECT:
       case RESTART: {
         const { member, kept, count } = electionOf(argument);
-        const again = kind === RESTART ? ", has started again" : "";
+        const again = kind === RESTART ? ", has restarted" : "";
         return `member ${member} has applied ${count} entries${again}, and becomes the leader with ${kept} of the entries that are not committed`;
       }
       case TURN:
@@ -559,9 +559,9 @@ export class LeasesModel implements Model {
       case LEARN:
         return `member ${argument} learns that another member leads`;
       case CONFIRM_READS:
-        return `a majority answers the read of member ${argument}`;
+        return `a quorum confirms the read of member ${argument}`;
       case HEAR:
-        return `the answers reach member ${argument}`;
+        return `the responses reach member ${argument}`;
       default:
         return "nothing is left to do";
     }
@@ -654,7 +654,7 @@ export class LeasesModel implements Model {
     this.#take(world, member, `apply ${number} ${isNewTerm}`, () => ({ kind: "apply", entry, isNewTerm }));
     const { lives, hasKey } = this.#view(world, member);
     if (lives !== hasKey)
-      throw new Error(`lease-keys: the lease ${lives ? "lives" : "has ended"}, its key does not agree`);
+      throw new Error(`lease-keys: the lease ${lives ? "is alive" : "has expired"}, its key does not agree`);
     if (lived && !lives && world[ENDED] === 0) world[ENDED] = world[NOW]! + 1;
     if (isNewTerm) world[BEGUN] = world[NOW]!;
     this.#judge(world);
@@ -685,7 +685,7 @@ export class LeasesModel implements Model {
   #judge(world: World): void {
     const ended = world[ENDED]! - 1;
     if (ended >= 0 && ended < world[PROMISED]!)
-      throw new Error(`lease-early: the lease has ended after ${ended} s, and was promised for ${world[PROMISED]} s`);
+      throw new Error(`lease-early: the lease expired after ${ended} s, but was guaranteed for ${world[PROMISED]} s`);
   }
 
   /** The liveness check, once nothing more can happen. */
@@ -693,7 +693,7 @@ export class LeasesModel implements Model {
     const leader = this.#logs.leader(world[LOG]!);
     const seconds = world[NOW]! - world[BEGUN]! - world[at(leader, MISSED)]!;
     if (seconds > TTL && this.#view(world, leader).lives)
-      throw new Error(`lease-stays: the lease still lives, ${seconds} s after its last renewal`);
+      throw new Error(`lease-stays: the lease is still alive ${seconds} s after its last renewal`);
   }
 
   /** The member leads, or believes so, or owes the holder a response. */

@@ -483,15 +483,15 @@ export interface Budget {
 }
 
 const DESCRIPTIONS: Readonly<Record<keyof Budget, string>> = {
-  lock: "begins to wait for the lock",
-  tryLock: "tries to take the lock",
-  giveUp: "gives up",
-  lose: "gets no answer",
-  delay: "waits for its answer",
-  pass: "waits until a time limit is over",
-  oversleep: "is cut off until its session is over",
+  lock: "starts to wait for the lock",
+  tryLock: "tries to acquire the lock",
+  giveUp: "cancels",
+  lose: "gets no response",
+  delay: "waits for its response",
+  pass: "waits for a timeout",
+  oversleep: "is partitioned until its session expires",
   kill: "is killed",
-  compact: "hears that the history is compacted",
+  compact: "learns that the history is compacted",
 };
 
 const KINDS = ["lock", "tryLock", "giveUp", "lose", "delay", "pass", "oversleep", "kill", "compact"] as const;
@@ -680,7 +680,7 @@ export class LockQueueModel implements Model {
     const isAlone = out.calls.length === 0 && leases.every((lease, j) => j === i || lease !== leases[i]);
     const isLeft = this.#queues[world[STORE]!]!.keys.some(({ lease }) => lease === leases[i]);
     if (before.waitsFor === "lock" && waitsFor === undefined && told === "rejected" && isAlone && isLeft && out.isAlive)
-      throw new Error(`lock-outcome: ${NAMES[i]} hears that nothing has happened, and its key is in the queue`);
+      throw new Error(`lock-outcome: ${NAMES[i]} gets the outcome "rejected", but its key is in the queue`);
   }
 
   /** What happens to the calls that a program no longer waits for. */
@@ -744,7 +744,7 @@ export class LockQueueModel implements Model {
     }
     for (const [i, { waitsFor }] of programs.entries()) {
       if (waitsFor === "unlock" || (waitsFor === "lock" && (first === undefined || first.lease === leases[i])))
-        throw new Error(`lock-free: ${NAMES[i]} waits for ever`);
+        throw new Error(`lock-free: ${NAMES[i]} waits forever`);
     }
   }
 
@@ -756,16 +756,16 @@ export class LockQueueModel implements Model {
       case ASK:
         return `${name} asks: ${show(calls[argument]!.asked.request)}`;
       case DELAY:
-        return `${name} asks, and does not hear the answer yet: ${show(calls[argument]!.asked.request)}`;
+        return `${name} sends a request whose response is delayed: ${show(calls[argument]!.asked.request)}`;
       case LOSE:
-        return `${name} gets no answer: ${show(calls[argument]!.asked.request)}`;
+        return `${name} gets no response: ${show(calls[argument]!.asked.request)}`;
       case TELL:
-        return `${name} hears that ${watches[argument]!.key} is gone`;
+        return `${name} learns that ${watches[argument]!.key} is gone`;
       case EXPIRE:
         return `lease ${argument} ends`;
       case ARRIVE: {
         const packet = this.#packets.all[world[this.#end + argument]!]!;
-        if ("id" in packet) return `${NAMES[packet.program]} hears its answer`;
+        if ("id" in packet) return `${NAMES[packet.program]} receives its response`;
         return `a late request of ${NAMES[packet.program]}: ${show(packet.asked.request)}`;
       }
       case UNLOCK:

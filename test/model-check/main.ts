@@ -33,6 +33,6 @@ for (const { name, what, model } of cases) {
   });
   console.log(`  ${found.complete ? "complete" : "not complete"}, ${inWords(found)}`);
   if (found.violation === undefined) continue;
-  console.log([`  BROKEN ${found.violation.invariant}`, ...found.violation.trace].join("\n    "));
+  console.log([`  VIOLATED ${found.violation.invariant}`, ...found.violation.trace].join("\n    "));
   process.exitCode = 1;
 }

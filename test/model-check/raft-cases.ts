@@ -28,7 +28,7 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/elections",
-    what: "two elections and two writes, while members are cut off twice",
+    what: "two elections and two writes, while members are partitioned twice",
     options: { voters: 3, calm: true, budget: { campaign: 2, propose: 2, cut: 2 } },
     worlds: 87_094,
   },
@@ -46,7 +46,7 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/overtaking",
-    what: "two members, an election and two writes, and messages overtake each other",
+    what: "two members, an election and two writes, and messages are reordered",
     options: { voters: 2, anyOrder: true, budget: { campaign: 1, propose: 2 } },
     worlds: 4_020,
   },
@@ -64,19 +64,19 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/reads",
-    what: "a read and two elections, while members are cut off twice",
+    what: "a read and two elections, while members are partitioned twice",
     options: { voters: 3, calm: true, budget: { campaign: 2, read: 1, cut: 2 } },
     worlds: 49_512,
   },
   {
     name: "raft/late-answer",
-    what: "a read, and a late answer to a heartbeat before it",
+    what: "a read, and a late response to a heartbeat before it",
     options: { voters: 3, calm: true, budget: { campaign: 1, read: 1, tick: 1, delay: 1, cut: 1 } },
     worlds: 96_995,
   },
   {
     name: "raft/removal",
-    what: "a member is removed, perhaps the leader; a read, an election, and a member is cut off",
+    what: "a member is removed, perhaps the leader; a read, an election, and a member is partitioned",
     options: {
       voters: 3,
       calm: true,
@@ -93,7 +93,7 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/replacement",
-    what: "a new member takes the place of the only one, which loses power; two elections",
+    what: "a new member replaces the only one, which loses power; two elections",
     options: {
       voters: 1,
       newcomers: 1,
@@ -104,7 +104,7 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/new-member",
-    what: "a third member joins with a snapshot; two elections and a write, while members are cut off twice",
+    what: "a third member joins with a snapshot; two elections and a write, while members are partitioned twice",
     options: {
       voters: 2,
       newcomers: 1,
@@ -116,21 +116,21 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/old-entries",
-    what: "three elections and a write, while members are cut off three times (Figure 8 of the Raft paper)",
+    what: "three elections and a write, while members are partitioned three times (Figure 8 of the Raft paper)",
     options: { voters: 3, calm: true, budget: { campaign: 3, propose: 1, cut: 3 } },
     worlds: 288_256,
     long: true,
   },
   {
     name: "raft/heartbeats",
-    what: "three elections, a write and a heartbeat, while members are cut off twice",
+    what: "three elections, a write and a heartbeat, while members are partitioned twice",
     options: { voters: 3, calm: true, budget: { campaign: 3, propose: 1, cut: 2, tick: 1 } },
     worlds: 350_000,
     long: true,
   },
   {
     name: "raft/read-rounds",
-    what: "two reads, and a late answer to a heartbeat before them",
+    what: "two reads, and a late response to a heartbeat before them",
     options: { voters: 3, calm: true, budget: { campaign: 1, read: 2, tick: 1, delay: 1, cut: 1 } },
     worlds: 955_938,
     long: true,
@@ -150,20 +150,20 @@ const ROWS: readonly Row[] = [
   },
   {
     name: "raft/late-vote",
-    what: "a candidate loses power and asks again, and an old vote arrives late (E14)",
+    what: "a candidate loses power and campaigns again, and an old vote arrives late (E14)",
     options: { voters: 3, calm: true, restless: [3], budget: { campaign: 3, propose: 1, crash: 1, delay: 3 } },
     worlds: 12_408_010,
     long: true,
   },
   {
     name: "raft/late-apply-crash",
-    what: "two members apply entries late; messages overtake each other; an election, two writes and a crash",
+    what: "two members apply entries late; messages are reordered; an election, two writes and a crash",
     options: { voters: 2, lateApply: true, anyOrder: true, budget: { campaign: 1, propose: 2, crash: 1 } },
     worlds: undefined,
   },
   {
     name: "raft/slow-disks",
-    what: "two slow disks, two writes, an election and a crash, while members are cut off twice",
+    what: "two slow disks, two writes, an election and a crash, while members are partitioned twice",
     options: { voters: 3, calm: true, budget: { campaign: 1, propose: 2, delay: 2, crash: 1, cut: 2 } },
     worlds: undefined,
   },

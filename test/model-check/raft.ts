@@ -631,7 +631,7 @@ export class RaftModel implements Model {
     const kind = KINDS[event % 16]!;
     const n = (event >> 4) % 8;
     const arg = event >> 7;
-    if (kind === "cut") return arg === 0 ? "all are connected again" : `n${arg} is cut off`;
+    if (kind === "cut") return arg === 0 ? "the partition heals" : `n${arg} is partitioned`;
     const arrives = kind === "receive" || kind === "duplicate";
     const letter = arrives || (kind === "delay" && arg > 0) ? this.#letterAt(world, arg) : undefined;
     if (kind === "delay") {

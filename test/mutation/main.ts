@@ -14,7 +14,7 @@ import type { Probe, ProbeResult } from "./probe.ts";
 import { MUTANTS } from "./table.ts";
 
 const USAGE = `usage: npm run test:mutation -- [--only ID[,ID]] [--json] [--no-baseline]
-  bugs: ${MUTANTS.map(({ id }) => id).join(", ")}`;
+  mutants: ${MUTANTS.map(({ id }) => id).join(", ")}`;
 
 /** CPU time, because a probe takes longer by the wall clock on a busy machine. */
 const LIMIT_SECONDS = 120;
@@ -61,7 +61,7 @@ function run(dir: string, probe: Probe): Promise<ProbeResult> {
       try {
         resolve(JSON.parse(out.trim().split("\n").at(-1) ?? "") as ProbeResult);
       } catch {
-        const why = signal === null ? `ended with code ${code}: ${err.slice(-400)}` : "no verdict in time";
+        const why = signal === null ? `exited with code ${code}: ${err.slice(-400)}` : "no verdict in time";
         resolve({ verdict: "crash", guarantee: "", message: why, seed: 0 });
       }
     });
@@ -81,7 +81,7 @@ async function main(): Promise<number> {
   );
   const wanted = values.only?.split(",");
   const unknown = wanted?.find((id) => !MUTANTS.some((mutant) => mutant.id === id));
-  if (unknown !== undefined) throw new Error(`no bug "${unknown}"\n${USAGE}`);
+  if (unknown !== undefined) throw new Error(`unknown mutant "${unknown}"\n${USAGE}`);
   const mutants = MUTANTS.filter(({ id }) => wanted?.includes(id) ?? true);
   const say = (line: string): void => console.error(line);
   const dir = copyProject();
@@ -105,7 +105,7 @@ async function main(): Promise<number> {
         const seconds = finding.cpuSeconds ?? (performance.now() - begun) / 1_000;
         baselines.push({ probe, seconds, finding });
         const name = JSON.stringify(probe).slice(0, 120);
-        say(`without a bug ${++done}/${probes.size}: ${finding.verdict} in ${seconds.toFixed(0)} s  ${name}`);
+        say(`baseline ${++done}/${probes.size}: ${finding.verdict} in ${seconds.toFixed(0)} s  ${name}`);
         if (finding.verdict !== "ok") say(`  ${finding.guarantee}: ${finding.message} (seed ${finding.seed})`);
       }
     }
@@ -129,8 +129,8 @@ async function main(): Promise<number> {
         seconds,
       });
       const verdict = found
-        ? `found by "${finding.guarantee}"`
-        : `NOT FOUND (${finding.verdict}) ${finding.message.slice(0, 300)}`;
+        ? `killed by "${finding.guarantee}"`
+        : `SURVIVED (${finding.verdict}) ${finding.message.slice(0, 300)}`;
       say(
         `${rows.length}/${mutants.length} ${id} ${catalogue.join(" ")}: ${verdict}, seed ${finding.seed}, ${seconds.toFixed(0)} s`,
       );
@@ -144,9 +144,11 @@ async function main(): Promise<number> {
   const totals = { bugs: rows.length, found: rows.length - missed.length, missed, catalogue: [...catalogue].sort() };
   if (values.json) console.log(JSON.stringify({ ...totals, baselines, rows }));
   else {
-    console.log(`${totals.found} of ${totals.bugs} bugs found, of the catalogue ${totals.catalogue.join(" ")}`);
-    if (missed.length > 0) console.log(`not found: ${missed.join(", ")}`);
-    if (unsound.length > 0) console.log(`${unsound.length} probes find something where no bug was planted`);
+    console.log(
+      `${totals.found} of ${totals.bugs} mutants killed, covering the known bugs ${totals.catalogue.join(" ")}`,
+    );
+    if (missed.length > 0) console.log(`survived: ${missed.join(", ")}`);
+    if (unsound.length > 0) console.log(`${unsound.length} probes fail on the unmodified code`);
   }
   return missed.length === 0 && unsound.length === 0 ? 0 : 1;
 }

@@ -33,10 +33,10 @@ const FOUND: Readonly<Record<string, readonly string[]>> = {
 const UNSEEN: Readonly<Record<string, string>> = {
   "m4-no-barrier":
     "needs a new leader between two changes that are not applied yet: more events than a complete case can have",
-  "f2-stuck-window": "breaks no guarantee: the group only stands still",
-  "f3-stuck-probe": "breaks no guarantee: the group only stands still",
-  "m5-no-auto-leave": "breaks no guarantee: the group only stays in the joint phase",
-  "t4-ignore-refusal-term": "breaks no guarantee: the group only finds no leader",
+  "f2-stuck-window": "violates no invariant: the group only stalls",
+  "f3-stuck-probe": "violates no invariant: the group only stalls",
+  "m5-no-auto-leave": "violates no invariant: the group only stays in the joint phase",
+  "t4-ignore-refusal-term": "violates no invariant: the group only finds no leader",
   "u2-leak": "concerns a bound on memory, which the small entries do not reach",
   "a8-stale-rejections": "the leader only sends entries again, until an invariant notices",
   "a12-ignore-sessions": "members keep their disks here, so an acknowledgement from before a removal stays true",

@@ -36,7 +36,7 @@ export interface ProbeResult {
 const CORE_STEPS = 3_000;
 const SHRUNK_STEPS_MAX = 6;
 /** Unspecific verdicts of a simulation. Any other violation is reported in preference to them. */
-const WEAK = ["every call is answered", "the cluster converges", "serves after the faults", "no member fails"];
+const WEAK = ["every call completes", "the cluster converges", "serves after the faults", "no member fails"];
 
 async function runProbe(probe: Probe): Promise<ProbeResult> {
   if (probe.kind === "core") {

@@ -34,7 +34,7 @@ describe("MUTANTS", () => {
 
 describe("guaranteeOf", () => {
   test("names the guarantee of a rule, and ignores other errors", () => {
-    expect(guaranteeOf(new Error("O1: term 3 is led by 1 and by 2"))?.guarantee).toBe("O1: one leader a term");
+    expect(guaranteeOf(new Error("O1: term 3 is led by 1 and by 2"))?.guarantee).toBe("O1: one leader per term");
     expect(guaranteeOf("n1 stopped: INTERNAL quorate: an invariant was violated: V3: falls")?.guarantee).toBe(
       "invariant V3",
     );
@@ -47,5 +47,7 @@ test("npm run test:mutation detects a mutant and names the guarantee", () => {
   const done = spawnSync(process.execPath, args, { cwd: root, encoding: "utf8" });
   expect(done.status, done.stderr).toBe(0);
   const { rows } = JSON.parse(done.stdout) as { rows: { id: string; guarantee: string }[] };
-  expect(rows).toMatchObject([{ id: "w-ack-before-write", guarantee: "O6: promises are durable before they leave" }]);
+  expect(rows).toMatchObject([
+    { id: "w-ack-before-write", guarantee: "O6: votes and acknowledgements are durable before they are sent" },
+  ]);
 });

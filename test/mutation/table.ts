@@ -132,7 +132,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   core(
     "a8-stale-rejections",
-    "acts on rejections that are late",
+    "acts on stale rejections",
     ["B24"],
     { in: "handleRejection", find: "rejected !== peer.next - 1", replace: "rejected < 0" },
     { in: "handleRejection", find: "Math.min(rejected, lastMatch + 1)", replace: "rejected + 1" },
@@ -181,7 +181,7 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "becomeLeader", find: "!core.writes.voteDurable(core.term, core.id)", replace: "false" },
   ),
   rule(
-    core("e14-early-vote-request", "asks for votes before its log and its term are on disk", ["B54"], {
+    core("e14-early-vote-request", "requests votes before its log and its term are on disk", ["B54"], {
       in: "requestVotes",
       find: "core.sendAfterPersist(id, message)",
       replace: "core.send(id, message)",
@@ -193,7 +193,7 @@ export const MUTANTS: readonly Mutant[] = [
     "overtaking",
     core(
       "a3-cut-always",
-      "cuts the log at the first entry of each append",
+      "truncates the log at the first entry of each append",
       [],
       { in: "handleAppend", find: "log.countMatching(entries)", replace: "0" },
       { in: "CoreState.truncateFrom", find: "if (index <= this.commit)", replace: "if (index < 0)" },
@@ -253,7 +253,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   small(
     "reads",
-    core("r2-read-without-quorum", "a leader answers reads before a quorum has answered it", ["B03"], {
+    core("r2-read-without-quorum", "a leader serves reads before a quorum has responded", ["B03"], {
       in: "confirmReads",
       find: "quorumReached(core.peers, (peer) => peer.readAck)",
       replace: "core.reads.newest",
@@ -261,7 +261,7 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   small(
     "last-member",
-    core("t6-heed-old-leader", "takes appends of an older term", [], {
+    core("t6-heed-old-leader", "accepts appends of an older term", [], {
       in: "Raft.#checkTerm",
       find: 'return kind === "requestPreVote";',
       replace: 'return kind === "requestPreVote" || kind === "append";',
@@ -280,12 +280,12 @@ export const MUTANTS: readonly Mutant[] = [
     find: "if (term > core.term)",
     replace: "core.votedFor = undefined; if (term > core.term)",
   }),
-  core("f2-stuck-window", "a full window is never asked about", ["B40"], {
+  core("f2-stuck-window", "a follower with a full in-flight window is never probed", ["B40"], {
     in: "sendTo",
     find: "(peer.force || (hasCommitUpdate && !waits))",
     replace: "hasCommitUpdate && !waits",
   }),
-  core("f3-stuck-probe", "a heartbeat's answer does not resume a paused probe", ["B40"], {
+  core("f3-stuck-probe", "a heartbeat response does not resume a paused probe", ["B40"], {
     in: "handleHeartbeatResponse",
     find: "peer.paused = false;",
     replace: "",
@@ -322,7 +322,7 @@ export const MUTANTS: readonly Mutant[] = [
     "reconfigure",
     "M9, B25",
   ),
-  core("n9-keep-old-tail", "a snapshot lets what was durable of the old log stand", ["B21"], {
+  core("n9-keep-old-tail", "a snapshot keeps the durable index of the old log", ["B21"], {
     in: "handleInstall",
     find: "core.writes.truncateAfter(index - 1);",
     replace: "",
@@ -332,14 +332,14 @@ export const MUTANTS: readonly Mutant[] = [
     find: "core.applyBytes + bytes > bytesMax) break;",
     replace: "core.applyBytes + bytes > bytesMax) { core.handedOut = limit as LogIndex; break; }",
   }),
-  core("r1-read-before-own-commit", "a new leader answers reads before it has committed in its term", ["B47"], {
+  core("r1-read-before-own-commit", "a new leader serves reads before it has committed in its term", ["B47"], {
     in: "acceptRead",
     find: "ownTermCommitted(core) ?",
     replace: "true ?",
   }),
   core(
     "r4-any-heartbeat-confirms",
-    "an answer to an earlier heartbeat confirms a read",
+    "a response to an earlier heartbeat confirms a read",
     ["B08"],
     { in: "handleHeartbeatResponse", find: "message.readRound > peer.readAck", replace: "true" },
     {
@@ -349,7 +349,7 @@ export const MUTANTS: readonly Mutant[] = [
     },
   ),
   {
-    ...core("r6-answers-alone", "a leader without a quorum answers reads alone", ["B02", "B03"], {
+    ...core("r6-answers-alone", "a leader without a quorum serves reads", ["B02", "B03"], {
       in: "canConfirmAlone",
       find: "!isJoint(conf) && conf.voters.length === 1 && conf.voters[0] === core.id",
       replace: "(isJoint(conf) || conf.voters.length <= 2)",
@@ -358,14 +358,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   core(
     "t4-ignore-refusal-term",
-    "the term of a refused pre-vote is ignored",
+    "the term of a rejected pre-vote is ignored",
     ["B31"],
     { in: "Raft.#checkTerm", find: "&& message.granted", replace: "" },
     { in: "Raft.#checkTerm", find: "rejectStaleLeader(core, from)", replace: "{}" },
   ),
   core(
     "u2-leak",
-    "bytes of applied entries go on counting against the bound",
+    "bytes of applied entries still count against the limit",
     ["B41"],
     { in: "Raft.applied", find: "-= entry.data.length", replace: "-= entry.data.length >> 1" },
     { in: "CoreState.checkInvariants", find: "applied === log.lastIndex", replace: "false" },
@@ -381,12 +381,12 @@ export const MUTANTS: readonly Mutant[] = [
     "replication",
     "an acknowledgement is withdrawn if the same write truncates its",
   ),
-  core("w-ack-before-write", "promises leave without waiting for the disk", ["B10", "B11"], {
+  core("w-ack-before-write", "sends votes and acknowledgements without waiting for the disk", ["B10", "B11"], {
     in: "CoreState.sendAfterPersist",
     find: "messagesAfter",
     replace: "messages",
   }),
-  core("w5-no-clip", "a completed write vouches for entries that took the place of its own", ["B17"], {
+  core("w5-no-clip", "a completed write marks entries as durable that have replaced its own", ["B17"], {
     in: "Writes.truncateAfter",
     find: "write.last = last",
     replace: "{}",
@@ -401,7 +401,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "r3-position-reused",
     catalogue: ["B04"],
-    what: "a later read round has the position of an earlier one, whose echoes confirm it",
+    what: "a later read round has the position of an earlier one, whose heartbeat responses confirm it",
     edits: [{ in: "ReadRounds.begin", find: "this.newest += 1", replace: "if (this.newest === 0) this.newest = 1" }],
     probe: CORE,
   },
@@ -444,7 +444,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "s-snapshot-forgets-a-failed-batch",
-    what: "a received snapshot goes on behind a batch that could not be written",
+    what: "a snapshot install continues after a batch that could not be written",
     edits: [{ in: "SnapshotReceiver.#write", find: "await this.#writing;", replace: "" }],
     probe: {
       kind: "rule",
@@ -478,14 +478,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "p-read-before-applied",
-    what: "a confirmed read is answered before this member has applied up to its index",
+    what: "a confirmed read is served before this member has applied up to its index",
     edits: [{ in: "Reads.confirmed", find: "index <= applied", replace: "index + applied >= 0" }],
     probe: sim(60, { ...PLAIN, faults: PARTED }),
   },
   {
     id: "p-read-without-proof",
     catalogue: ["B08"],
-    what: "linearizable reads are answered like serializable ones",
+    what: "linearizable reads are served like serializable ones",
     edits: [
       { in: "kvHandlers", find: "request.serializable ||", replace: "!request.countOnly ||" },
       {
@@ -500,7 +500,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "p-forwarded-is-rejected",
     catalogue: ["B42"],
-    what: "a proposal that was forwarded to a leader that is gone is called rejected",
+    what: "a proposal that was forwarded to a leader that is gone is reported as rejected",
     edits: [{ in: "Proposals.newTermApplied", find: '"unknown"', replace: '"rejected"' }],
     // In a simulation, the message must be delayed and reach a new leader. The seeds miss that in some versions.
     probe: {
@@ -512,7 +512,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "p-time-out-is-rejected",
     catalogue: ["B42"],
-    what: "a proposal that ran out of time is called rejected, though it was handed over",
+    what: "a proposal that timed out is reported as rejected, though it was proposed",
     edits: [{ in: "Proposals.expire", find: '"unknown"', replace: '"rejected"' }],
     // In a simulation it must be applied in time for a reader to see it: seeds that show that change with every version.
     probe: {
@@ -524,19 +524,19 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "c-retries-unknown-writes",
     catalogue: ["B43"],
-    what: "the client sends a write again whose outcome is unknown",
+    what: "the client retries a write whose outcome is unknown",
     edits: [{ in: "mayRetry", find: 'error.outcome !== "rejected"', replace: 'error.outcome === "applied"' }],
     probe: KV,
   },
   {
     id: "k-create-revision-survives",
-    what: "a key that is put again after its deletion keeps nothing of its new creation",
+    what: "a key that is put again after its deletion gets the wrong create revision",
     edits: [{ in: "Store.put", find: "createRevision: live", replace: "createRevision: newest >= 0" }],
     probe: KV_QUIET,
   },
   {
     id: "k-deletes-the-deleted",
-    what: "deleting what is deleted counts, and makes a revision",
+    what: "deleting a deleted key counts, and creates a revision",
     edits: [{ in: "Store.deleteRange", find: "!keys.isLive(key)", replace: "false" }],
     probe: KV_QUIET,
   },
@@ -568,7 +568,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "k-watch-misses-a-delete",
     catalogue: ["B52"],
-    what: "a compaction at the revision of a delete drops it, though a watch may still begin there",
+    what: "a compaction at the revision of a delete drops it, though a watch may still start there",
     edits: [{ in: "KeyIndex.firstKept", find: "this.mainOf(key, record) < at", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "a compaction at 7 keeps" },
   },
@@ -614,7 +614,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "s-run-out-of-step",
-    what: "a run that is written again leaves no place for what was dropped, so those behind it answer for each other",
+    what: "a run that is written again leaves no place for what was dropped, so later revisions are read at the wrong position",
     edits: [
       { in: "Block.rewritten", find: "put32(record, to, REMOVED);\n        to += RECORD_CRC_BYTES;", replace: "" },
     ],
@@ -622,7 +622,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "s-note-outlives-its-run",
-    what: "the sums of the state lose the note of a run, and the next start calls the state damaged",
+    what: "the state's checksums omit the note of a run, and the next start reports corruption",
     edits: [
       {
         in: "StateBackend.#persistDrops",
@@ -680,7 +680,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "s-value-in-a-cut-log",
-    what: "the state refers to the record that an entry had before it was cut off and written again",
+    what: "the state refers to the record that an entry had before it was truncated and rewritten",
     edits: [{ in: "ValueLog.onEntryWritten", find: "=== from ? 1 : 0", replace: "=== from ? 0 : 0" }],
     probe: {
       kind: "rule",
@@ -690,13 +690,13 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "s-lost-end-unnoticed",
-    what: "a start takes a log whose last acknowledged record is gone",
+    what: "a start accepts a log whose last acknowledged record is gone",
     edits: [{ in: "recover", find: "mark.number > newest.number", replace: "false" }],
     probe: { kind: "rule", file: "test/unit/storage/torn-writes.test.ts", name: "a last record of 400 bytes" },
   },
   {
     id: "g-position-forgotten",
-    what: "a restarted member takes the writes of one entry in another order, and drops other results",
+    what: "a restarted member loads the writes of one entry in another order, and evicts other results",
     edits: [
       { in: "loadClientSessions", find: "a.index - b.index || a.position - b.position", replace: "a.index - b.index" },
     ],
@@ -708,7 +708,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "g-lost-in-part",
-    what: "an entry of a deposed leader is overwritten, and only the first of its callers hears of it",
+    what: "an entry of a deposed leader is overwritten, and only the first of its callers is notified",
     edits: [{ in: "Proposals.applied", find: "of appended.proposals", replace: "of appended.proposals.slice(0, 1)" }],
     probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "is lost whole" },
   },
@@ -747,7 +747,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-short-inheritance",
-    what: "a new leader gives the leases it finds a part of their time only",
+    what: "a new leader gives the leases it finds only a part of their TTL",
     edits: [
       { in: "Expiry.#ensureTimer", find: "lease.remainingTtl * 1000", replace: "lease.remainingTtl * 300 - 1000" },
     ],
@@ -767,7 +767,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-keep-alive-without-proof",
     catalogue: ["B08"],
-    what: "a keep-alive is answered without a ReadIndex round: by a leader that others have deposed, too",
+    what: "a keep-alive is acknowledged without a ReadIndex round, even by a deposed leader",
     edits: [
       {
         in: "LeaseExpirer.#keepAlive",
@@ -779,7 +779,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-overtaken-revoke",
-    what: "a keep-alive overtakes the entry that ends its lease",
+    what: "a keep-alive overtakes the entry that revokes its lease",
     edits: [{ in: "PendingRevokes.mayRevoke", find: "return this.#entries.has(lease);", replace: "return false;" }],
     probe: {
       kind: "rule",
@@ -795,14 +795,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-keys-outlive-their-lease",
-    what: "the end of a lease leaves its keys",
+    what: "revoking a lease leaves its keys",
     edits: [{ in: "applyLeaseRevoke", find: "[...(lease.keys ?? [])]", replace: "[...(lease.keys ?? [])].slice(1)" }],
     probe: LEASES_QUIET,
   },
   {
     id: "l-attachments-lost",
     catalogue: ["B50"],
-    what: "a member that starts again has forgotten which keys belong to which lease",
+    what: "a restarted member has forgotten which keys belong to which lease",
     edits: [
       { in: "LessorLoader.finishInSlices", find: "leaseOf.set(key, lease);", replace: "" },
       { in: "LessorLoader.finishInSlices", find: "lease.keys ??= new Set();", replace: "" },
@@ -812,7 +812,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "t-repeated-frames",
-    what: "frames between members that the network repeats are taken twice",
+    what: "frames between members that the network duplicates are delivered twice",
     edits: [
       {
         in: "PeerMesh.#receiver",
@@ -825,13 +825,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "c-watch-repeats",
     catalogue: ["B53"],
-    what: "a watch that goes on elsewhere tells the last revision again",
+    what: "a watch that resumes on another member delivers the last revision again",
     edits: [{ in: "Watch.#receive", find: "this.#next, at + 1", replace: "this.#next, at" }],
     probe: WATCHES,
   },
   {
     id: "c-watch-skips",
-    what: "a watch that goes on elsewhere passes over a revision",
+    what: "a watch that resumes on another member skips a revision",
     edits: [{ in: "Watch.#receive", find: "this.#next, at + 1", replace: "this.#next, at + 2" }],
     probe: WATCHES,
   },
@@ -853,7 +853,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "h-compacted-watch-goes-on",
     catalogue: ["B53"],
-    what: "a watch that lags behind a compaction goes on at it without a word",
+    what: "a watch that lags behind a compaction silently resumes at the compacted revision",
     edits: [
       {
         in: "WatchHub.#cancelCompacted",
@@ -865,7 +865,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "h-resumed-watch-skips",
-    what: "a watch that comes back passes over what is compacted, though its keys changed there",
+    what: "a resumed watch skips compacted revisions, though its keys changed there",
     edits: [{ in: "Store.isUnchanged", find: "if (isChanged) return false;", replace: "if (isChanged) return true;" }],
     probe: WATCHES_COMPACTED,
   },
@@ -891,7 +891,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "h-progress-overtakes",
     catalogue: ["B53"],
-    what: "a progress notice overtakes events that are still to come",
+    what: "a progress notification overtakes events that are still to come",
     edits: [
       {
         in: "WatchHub.#progressRevision",
@@ -903,7 +903,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "q-service-does-not-wait",
-    what: "a lock is given to whoever has a place, whether or not it is the first",
+    what: "a lock is granted to any waiter, even if it is not the first in the queue",
     edits: [
       { in: "Waiters.#take", find: "if (isFirst)", replace: 'if (isFirst || (waits && queueKey.kind === "lock"))' },
     ],
@@ -917,13 +917,13 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "q-service-takes-away",
-    what: "a call for a lock that is given up takes away the place that another process of its lease has taken over",
+    what: "a cancelled lock call deletes the key that another process of its lease has taken over",
     edits: [{ in: "Waiters.#giveUp", find: "token), asWritten]", replace: "token)]" }],
     probe: LOCKS,
   },
   {
     id: "q-marks-again",
-    what: "a call for a lock that is given up marks the key as its own again after another call of its lease has joined",
+    what: "a cancelled lock call marks the key as its own again after another call of its lease has joined",
     edits: [{ in: "Waiters.#enter", find: "if (!isCreator && (", replace: "if (found !== undefined && (" }],
     probe: LOCKS,
   },
@@ -935,7 +935,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "q-free-and-not-taken",
-    what: "a program that tries to take a lock leaves its key there if the lock becomes free at that moment",
+    what: "a client that tries to acquire a lock leaves its key there if the lock becomes free at that moment",
     edits: [
       { in: "Waiters.#take", find: "return this.#take(queueKey, value, caller, waits)", replace: "return undefined" },
     ],
@@ -943,25 +943,25 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "q-leaves-unsure",
-    what: "a program that gives up does not ask again whether its key is in the queue",
+    what: "a client that cancels does not check again whether its key is in the queue",
     edits: [{ in: "CallContext.retry", find: "this.#isAbandoned && !isUncertain", replace: "this.#isAbandoned" }],
     probe: LOCKS,
   },
   {
     id: "q-watches-too-late",
-    what: "a program that waits for a lock misses the deletion of the key before its own",
+    what: "a client that waits for a lock misses the deletion of the key before its own",
     edits: [{ in: "waitUntilFirst", find: "from: header.revision + 1", replace: "from: header.revision + 2" }],
     probe: LOCKS,
   },
   {
     id: "f-does-not-listen",
-    what: "a member without data begins although another one has seen it with data",
+    what: "a member without data starts although another one has seen it with data",
     edits: [{ in: "FirstStart.connected", find: "this.#sawData.has(peer)", replace: "false" }],
     probe: FIRST_STARTS,
   },
   {
     id: "f-majority-is-enough",
-    what: "a member without data begins before all others have answered",
+    what: "a member without data starts before all others have responded",
     edits: [{ in: "FirstStart.connected", find: "this.#missing.size === 0", replace: "this.#missing.size <= 1" }],
     probe: FIRST_STARTS,
   },
@@ -973,7 +973,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "f-last-words",
-    what: "a member without data begins although another one has just said that it has seen it with data",
+    what: "a member without data starts although another one has just said that it has seen it with data",
     edits: [{ in: "FirstStart.mayStart", find: "this.#dataLostError === undefined", replace: "true" }],
     probe: FIRST_STARTS,
   },
@@ -995,7 +995,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "s-hands-out-its-lists",
-    what: "a program in the member's process gets the member's own lists",
+    what: "an application in the member's process gets the member's own lists",
     edits: [{ in: "copyResult", find: "cloneResult(result)", replace: "result" }],
     probe: {
       kind: "rule",
@@ -1005,13 +1005,13 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "u-forgotten-branch",
-    what: "a transaction needs no right for the branch that is not meant",
+    what: "a transaction needs no permission for the branch that is not taken",
     edits: [{ in: "mayRunTxn", find: "&& failure.every(mayRun)", replace: "" }],
     probe: PERMISSIONS,
   },
   {
     id: "u-checked-once",
-    what: "a write is checked where it is asked, but not at its place in the log",
+    what: "a write is authorized when it is received, but not at its position in the log",
     edits: [
       {
         in: "StateMachine.#work",
@@ -1027,7 +1027,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "u-old-rights",
-    what: "what a user may do is worked out once, and roles change afterwards",
+    what: "a user's permissions stay cached after roles change",
     edits: [{ in: "Users.#save", find: "this.permissions = new Map();", replace: "" }],
     probe: {
       kind: "rule",
@@ -1037,7 +1037,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "u-watch-goes-on",
-    what: "a watch goes on when its user has lost the right",
+    what: "a watch continues after its user has lost the permission",
     edits: [{ in: "Watches.onApplied", find: "this.#checkAll()", replace: "void 0" }],
     probe: PERMISSIONS,
   },
@@ -1053,7 +1053,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "u-answers-anybody",
-    what: "a repeated write is answered to a user that did not send it",
+    what: "a retried write returns its response to a user that did not send it",
     edits: [{ in: "StateMachine.#work", find: "this.clientSessions.userOf(clientId) !== user", replace: "false" }],
     probe: {
       kind: "rule",
@@ -1063,19 +1063,19 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "x-new-number",
-    what: "a write that may have been applied gets a new number once the cluster has forgotten the client",
+    what: "a write that may have been applied gets a new sequence number once the client session has expired",
     edits: [{ in: "nextStep", find: 'wasUnknown ? "fail" : "retryAsNew"', replace: '"retryAsNew"' }],
     probe: ONCE,
   },
   {
     id: "x-refused-for-good",
-    what: "a call ends as rejected because of its last attempt, and an earlier one is applied",
+    what: "a call is reported as rejected because of its last attempt, though an earlier one is applied",
     edits: [{ in: "finalError", find: "!wasUnknown", replace: "true" }],
     probe: ONCE,
   },
   {
     id: "x-late-copy",
-    what: "a copy of a write that arrives after its result was confirmed is applied again",
+    what: "a duplicate write that arrives after its result was acknowledged is applied again",
     edits: [{ in: "ClientSessions.lookup", find: "sequence < lowest", replace: "false" }],
     probe: ONCE,
   },
@@ -1093,7 +1093,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "x-not-saved",
-    what: "a client's writes after the first flush are not saved",
+    what: "a client's writes after the first flush are not persisted",
     edits: [{ in: "ClientSessions.save", find: "client.isDirty = false;", replace: "" }],
     probe: ONCE,
   },
@@ -1111,7 +1111,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "x-late-is-refused",
-    what: "a call whose time is up is told that it was not applied",
+    what: "a call that timed out is reported as not applied",
     edits: [
       {
         in: "Proposals.expire",
@@ -1123,7 +1123,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-renewed-too-late",
-    what: "a keep-alive renews a lease whose end is already proposed",
+    what: "a keep-alive renews a lease whose revoke is already proposed",
     edits: [{ in: "Expiry.renew", find: "return REVOKING;", replace: "this.revokeRejected(lease);" }],
     probe: LEASE,
   },
@@ -1147,7 +1147,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-answered-by-another",
-    what: "a deposed leader acknowledges a renewal because the new leader has answered its read",
+    what: "a deposed leader acknowledges a renewal because the new leader has confirmed its read",
     edits: [{ in: "LeaseExpirer.#keepAlive", find: "!this.#isPrimary(term)", replace: "false" }],
     probe: LEASE,
   },
@@ -1183,7 +1183,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "f-hello",
-    what: "members greet each other with a new version",
+    what: "the peer handshake has a new version",
     edits: [{ in: "encodeHello", find: "bytes[0] = VERSION;", replace: "bytes[0] = VERSION + 1;" }],
     probe: { kind: "rule", file: "test/unit/replica/hello.test.ts", name: "golden bytes" },
   },
@@ -1213,19 +1213,19 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "sn-order",
-    what: "a block that travels whole overtakes the revisions before it",
+    what: "a block that is sent whole overtakes the revisions before it",
     edits: [{ in: "Packer.addBlock", find: "this.end();", replace: "" }],
     probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "keeps the order of blocks" },
   },
   {
     id: "sn-dropped",
-    what: "a block travels whole although revisions in it are dropped",
+    what: "a block is sent whole although revisions in it are dropped",
     edits: [{ in: "Unpacker.isWhole", find: "this.#notes.size === 0", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "arrives whole" },
   },
   {
     id: "sn-refers",
-    what: "a block travels whole although its values are elsewhere",
+    what: "a block is sent whole although its values are elsewhere",
     edits: [{ in: "Unpacker.isWhole", find: "> HAS_POINTERS", replace: "> 255" }],
     probe: {
       kind: "rule",
@@ -1247,7 +1247,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "d-starve",
-    what: "the driver hurries for a single caller again and again within one turn",
+    what: "the driver skips the batch delay for a single caller repeatedly within one event loop iteration",
     edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
     probe: {
       kind: "rule",

@@ -39,7 +39,7 @@ const CALLS: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
   "lease.keepAlive": async function caller(client) {
     for await (const _ of client.lease.keepAlive(lease));
   },
-  "watch, refused": async function caller(client) {
+  "watch, rejected": async function caller(client) {
     for await (const _ of client.watch("a", { startRevision: 1 }));
   },
   "watch, cancelled": async function caller(client) {

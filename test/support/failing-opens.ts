@@ -66,7 +66,7 @@ const WAYS: Readonly<Record<string, () => Promise<NodeOptions>>> = {
     for (const name of readdirSync(dir)) if (name.startsWith("state-")) rmSync(join(dir, name), { recursive: true });
     return { dir };
   },
-  "the state is damaged": async () => {
+  "the state is corrupt": async () => {
     const dir = await lived("damaged");
     const state = readdirSync(dir).find((name) => name.startsWith("state-"))!;
     for (const name of readdirSync(join(dir, state))) {
@@ -76,7 +76,7 @@ const WAYS: Readonly<Record<string, () => Promise<NodeOptions>>> = {
   },
   "the options are wrong": async () => ({ dir: join(root, "options"), heartbeatIntervalMs: 900 }),
   "the retention is wrong": async () => ({ dir: join(root, "retention"), autoCompactionRetention: "soon" }),
-  "nobody answers where it joins": async () => ({
+  "the member to join does not respond": async () => ({
     dir: join(root, "joins"),
     join: { endpoints: ["127.0.0.1:1"] },
     listenPeerUrl: ANY,

@@ -10,7 +10,7 @@ function storeError(error: unknown): StoreError {
 export async function failure(call: Promise<unknown>): Promise<StoreError> {
   return storeError(
     await call.then(
-      (value) => expect.fail(`answered with ${value}`),
+      (value) => expect.fail(`resolved with ${value}`),
       (error: unknown) => error,
     ),
   );

@@ -30,7 +30,7 @@ export async function requestIn(
   const whole: HttpRequest = { ...request, version: "2", remote: from };
   const limits = { maxFrameBytes: BACKLOG_BYTES_MAX, timeoutMs: 5_000 };
   const connection = await network.dial(from, url, limits, ({ onRequest }, connection) => {
-    if (onRequest === undefined) connection.close("nobody answers requests here");
+    if (onRequest === undefined) connection.close("no request handler");
     else onRequest(new MemoryExchange(connection, whole, clock));
   });
   return new MemoryCall(connection);
@@ -103,7 +103,7 @@ class MemoryExchange implements HttpExchange {
   abort(): void {
     if (this.#isOver) return;
     this.#isOver = true;
-    this.#connection.close("the answer was cut off");
+    this.#connection.close("the response was aborted");
   }
 
   #send(kind: number, content: Uint8Array): void {

@@ -84,7 +84,7 @@ export function checkDurability(trace: string, needed: number): Durability {
         responded.add(put);
         const count = synced.get(put)?.size ?? 0;
         if (count < needed)
-          early.push(`put ${put} was answered with its record synced by ${count} of ${needed} members`);
+          early.push(`put ${put} was acknowledged with its record synced by ${count} of ${needed} members`);
       }
     }
   }

@@ -6,7 +6,7 @@ import (
 	"math/rand"
 )
 
-// The keys of ../../support/keys.ts, named by a number.
+// The same keys as in ../../support/keys.ts, derived from a number.
 
 const directoryKeys = 100
 
@@ -30,7 +30,7 @@ func directoryOf(i uint64) (start, end string) {
 	return directory + "/", directory + "0"
 }
 
-// A value that no other put has, made of one buffer a loop.
+// A unique value for each put. Each loop reuses one buffer.
 type values struct {
 	buffer []byte
 	random *rand.Rand

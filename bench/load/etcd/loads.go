@@ -15,7 +15,7 @@ import (
 const (
 	callTimeout     = 30 * time.Second
 	leaseTTLSeconds = 120
-	// Requests that prepare a run, under way at once.
+	// How many setup requests are in flight at once.
 	preparing = 200
 )
 
@@ -65,10 +65,10 @@ func prepare(kind string, of func(int) *clientv3.Client) (func(i int) operation,
 					Else(clientv3.OpGet(key)).
 					Commit()
 				if err == nil && !response.Succeeded {
-					err = fmt.Errorf("another wrote the key")
+					err = fmt.Errorf("another client wrote the key")
 				}
 				if err != nil {
-					// What the key's revision is now, nobody knows.
+					// The key's revision is unknown now.
 					key, revision = keyOf(fresh.Add(1)), 0
 					return err
 				}
@@ -112,7 +112,7 @@ func get(client *clientv3.Client, key string, options ...clientv3.OpOption) erro
 	return err
 }
 
-// One stream a loop, for a stream a renewal, as KeepAliveOnce opens it, costs far more than the renewal.
+// One stream per loop. KeepAliveOnce opens a stream per renewal, which costs far more than the renewal.
 func keepAlives(of func(int) *clientv3.Client) (func(i int) operation, error) {
 	granted := make([]clientv3.LeaseID, *leases)
 	err := many(*leases, func(i int) error {
@@ -142,7 +142,7 @@ func keepAlives(of func(int) *clientv3.Client) (func(i int) operation, error) {
 	}, err
 }
 
-// All watch one key; an operation is over once the last of them knows.
+// All watchers watch one key. An operation completes when the last one gets the event.
 func watchOne(of func(int) *clientv3.Client) func(int) operation {
 	key := keyOf(fresh.Add(1))
 	var told atomic.Int64
@@ -166,13 +166,13 @@ func watchOne(of func(int) *clientv3.Client) func(int) operation {
 	}
 }
 
-// Each watcher its own key.
+// Each watcher watches its own key.
 func watchMany(of func(int) *clientv3.Client) func(int) operation {
 	first := fresh.Add(uint64(*watchers)) - uint64(*watchers) + 1
 	told := make([]chan struct{}, *watchers)
 	_ = many(*watchers, func(i int) error {
 		told[i] = make(chan struct{}, 1)
-		// The watcher's connection is another than the writer's, so that an event crosses members.
+		// The watcher and the writer use different connections, so that an event crosses members.
 		return watch(of(i+1), keyOf(first+uint64(i)), func() { told[i] <- struct{}{} })
 	})
 	return func(i int) operation {
@@ -190,7 +190,7 @@ func watchMany(of func(int) *clientv3.Client) func(int) operation {
 	}
 }
 
-// Returns once it watches.
+// Returns once the watch is created.
 func watch(client *clientv3.Client, key string, onPut func()) error {
 	answers := client.Watch(context.Background(), key, clientv3.WithCreatedNotify())
 	<-answers

@@ -38,7 +38,7 @@ const (
 	errorPause    = 10 * time.Millisecond
 	fillErrorsMax = 10_000
 	failOverPut   = 20 * time.Millisecond
-	// Linux counts processor time in hundredths.
+	// Linux counts CPU time in hundredths of a second.
 	ticksPerSecond = 100
 )
 
@@ -56,7 +56,7 @@ var (
 	leases      = flag.Int("leases", 10000, "for lease")
 	everyMs     = flag.Float64("every-ms", 0, "a loop begins an operation at most this often")
 
-	// Keys of this run alone: those of earlier runs are others.
+	// Each run uses different keys.
 	fresh              atomic.Uint64
 	errors             atomic.Int64
 	measuring, stopped atomic.Bool
@@ -110,7 +110,7 @@ func loop(operationOf func(int) operation) result {
 			for !stopped.Load() {
 				inWindow, begun := measuring.Load(), time.Now()
 				err := operation()
-				// Only what began and ended inside the window counts.
+				// Only operations that start and complete inside the window count.
 				counts := inWindow && !stopped.Load()
 				if err != nil {
 					if counts {
@@ -130,7 +130,7 @@ func loop(operationOf func(int) operation) result {
 	time.Sleep(time.Duration(*seconds * float64(time.Second)))
 	stopped.Store(true)
 	metrics := begun.end()
-	// An operation that never ends, such as one whose watcher was lost, shall not hold the metrics back.
+	// An operation that never completes, such as one whose watcher was lost, must not delay the results.
 	ended := make(chan struct{})
 	go func() { loops.Wait(); close(ended) }()
 	select {
@@ -155,7 +155,7 @@ func fill(of func(int) *clientv3.Client, name func(uint64) string) result {
 			for n := next.Add(1) - 1; n < int64(*keys); n = next.Add(1) - 1 {
 				at := time.Now()
 				for err := put(of(i), name(uint64(n)), value.next()); err != nil; err = put(of(i), name(uint64(n)), value.next()) {
-					// What is to be filled is filled in the end: etcd too refuses what comes faster than it applies.
+					// Retry until the store is filled: etcd also rejects writes that arrive faster than it applies them.
 					if errors.Add(1) > fillErrorsMax {
 						check(err)
 					}
@@ -171,7 +171,7 @@ func fill(of func(int) *clientv3.Client, name func(uint64) string) result {
 	return metrics
 }
 
-// Puts through every member in turn. Each line on the input is a question: how long until a put, begun now, is acknowledged?
+// Puts through every member in turn. For each line on stdin, measures the time until a put is acknowledged.
 func failOver(of func(int) *clientv3.Client) {
 	var asked atomic.Int64
 	go func() {
@@ -197,7 +197,7 @@ func failOver(of func(int) *clientv3.Client) {
 	}
 }
 
-// The measured time, and the processor time used in it.
+// The measured time, and the CPU time used in it.
 type window struct {
 	begun        time.Time
 	own, members float64
@@ -235,7 +235,7 @@ func (r *result) of(latencies [][]float64) {
 func say(metrics result) {
 	line, _ := json.Marshal(metrics)
 	fmt.Println(string(line))
-	// Watches and streams need no farewell.
+	// Watches and streams need not be closed.
 	os.Exit(0)
 }
 
@@ -257,7 +257,7 @@ func membersCPU() float64 {
 		if err != nil {
 			continue
 		}
-		// The name, in brackets, may hold anything.
+		// The process name, in parentheses, may contain any character.
 		fields := strings.Fields(string(stat)[strings.LastIndex(string(stat), ") ")+2:])
 		for _, field := range fields[11:13] {
 			ticks, _ := strconv.ParseFloat(field, 64)

@@ -180,6 +180,6 @@ function nameOfTold(step: Step, { messages }: WatchMessages): string {
   }
   const [message] = messages;
   const name = `watch ${step.request.kind}`;
-  if (message === undefined) return `${name}, no answer`;
+  if (message === undefined) return `${name}, no response`;
   return message.cancelReason === "" ? name : `${name}: ${message.cancelReason}`;
 }

@@ -54,7 +54,7 @@ const REJECTIONS = [
 const KINDS = [
   ...["range", "put", "deleteRange", "txn", "read-only txn", "compact"],
   ...["leaseGrant", "leaseRevoke", "leaseKeepAlive", "leaseTimeToLive", "leaseList"],
-  ...["watch create", "watch cancel", "watch cancel, no answer", "watch progress", "watch progress, no answer"],
+  ...["watch create", "watch cancel", "watch cancel, no response", "watch progress", "watch progress, no response"],
   ...["look, events", "look, compacted"],
   ...["mvcc: watcher range is empty", "mvcc: duplicate watch ID provided on the WatchStream"].map(
     (reason) => `watch create: ${reason}`,

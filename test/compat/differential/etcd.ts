@@ -91,7 +91,7 @@ export class Etcd implements Side {
   async ask(request: CallRequest): Promise<StepResponse> {
     const answer = parseGatewayResponse(request, await this.#http("POST", pathOf(request), bodyOf(request)));
     if (answer.kind === "refused" && !REJECTION_CODES.includes(answer.code)) {
-      throw new Error(`etcd is in trouble, not answering: ${answer.message} (${answer.code})`);
+      throw new Error(`etcd is unhealthy: ${answer.message} (${answer.code})`);
     }
     return answer;
   }
@@ -159,7 +159,7 @@ export class Etcd implements Side {
           reply.on("end", () => resolve(text));
         },
       );
-      call.on("timeout", () => call.destroy(new Error("no answer")));
+      call.on("timeout", () => call.destroy(new Error("no response")));
       call.on("error", failed);
       call.end(body && JSON.stringify(body));
     });

@@ -234,11 +234,11 @@ describe("a gateway response", () => {
   });
 
   const strange: readonly (readonly [string, CallRequest["kind"], object])[] = [
-    ["a field of an answer that nobody compares", "range", { header, total: "4" }],
+    ["a response field that nobody compares", "range", { header, total: "4" }],
     ["a field of a key-value", "range", { header, kvs: [{ ...kv, flags: "1" }] }],
     ["a field of a header", "put", { header: { ...header, zone: "eu" } }],
     ["a field of a compaction", "compact", { header, compact_revision: "3" }],
-    ["an answer without a header", "put", {}],
+    ["a response without a header", "put", {}],
     ["a number where text is due", "range", { header, count: 4 }],
     ["two responses in one", "txn", { header, responses: [{ response_put: { header }, response_range: { header } }] }],
     ["an unknown response", "txn", { header, responses: [{ response_watch: { header } }] }],

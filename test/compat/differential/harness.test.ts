@@ -92,7 +92,7 @@ const STEPS_MAX = 10;
 const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
   ["never says `more`", results((result) => (result.kind === "range" ? { ...result, more: false } : result))],
   [
-    "has another text for a refusal",
+    "has another error message",
     {
       answer: (answer) =>
         answer.kind === "refused" && answer.code === 11 ? { ...answer, message: "compacted" } : answer,
@@ -149,8 +149,8 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
           : answer,
     },
   ],
-  ["never tells what a key was", events((told) => told.map((event) => ({ ...event, prevKv: undefined })))],
-  ["tells of a revision's events in another order", events((told) => told.toReversed())],
+  ["never returns the previous value", events((told) => told.map((event) => ({ ...event, prevKv: undefined })))],
+  ["reports a revision's events in another order", events((told) => told.toReversed())],
   [
     "does not heed a filter",
     { watch: (request) => (request.kind === "create" ? { ...request, noPut: false } : request) },
@@ -164,11 +164,11 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
     ),
   ],
   [
-    "does not answer a request for progress",
+    "does not respond to a progress request",
     { watch: (request) => (request.kind === "progress" ? { kind: "cancel", watchId: 99 } : request) },
   ],
   [
-    "tells another compact revision",
+    "reports another compact revision",
     { told: (message) => ({ ...message, compactRevision: Math.sign(message.compactRevision) }) },
   ],
 ];
@@ -193,7 +193,7 @@ describe("the harness detects a faulty store", () => {
     };
     const text = await failureOf(compareWith(silent, 5_000));
     expect(text).toContain('{"kind":"compact"');
-    expect(text).toContain("no answer: Error: the store is gone");
+    expect(text).toContain("no response: Error: the store is gone");
   });
 
   test(`and accepts a correct one (seed ${seed})`, async () => {

@@ -80,10 +80,10 @@ describe("order of a transaction's checks", () => {
     ["a range before a put", txn(old, leased), "COMPACTED", "LEASE_NOT_FOUND"],
     ["a put's lease before its key", txn(both), "LEASE_NOT_FOUND", "KEY_NOT_FOUND"],
     ["one range before another", txn(old, old, leased), "COMPACTED", "FUTURE_REVISION"],
-    ["a put's refusal where no range can fail", txn(range({}), leased), "LEASE_NOT_FOUND", "COMPACTED"],
-    ["a put's refusal where no put can fail", txn(old, put({})), "LEASE_NOT_FOUND", "COMPACTED"],
+    ["a put's error where no range can fail", txn(range({}), leased), "LEASE_NOT_FOUND", "COMPACTED"],
+    ["a put's error where no put can fail", txn(old, put({})), "LEASE_NOT_FOUND", "COMPACTED"],
     ["a key before the lease of another put", txn(keeping, leased), "KEY_NOT_FOUND", "LEASE_NOT_FOUND"],
-    ["another kind of refusal", txn(old, both), "DUPLICATE_KEY", "COMPACTED"],
+    ["another kind of error", txn(old, both), "DUPLICATE_KEY", "COMPACTED"],
   ];
   test.each(other)("%s stays a difference", (_name, request, etcd, quorate) => {
     expect(normaliser.normalise(request, refused(etcd), refused(quorate))).toEqual(refused(etcd));
@@ -184,8 +184,8 @@ describe("progress of a watch in the future", () => {
 
   test.each([
     ["a stream whose watchers have all seen everything", step(true), told(), progress],
-    ["an answer that only etcd gives", step(false), progress, told()],
-    ["another answer", step(false), told(), told(message({ revision: 9, watchId: 3 }))],
+    ["a response that only etcd sends", step(false), progress, told()],
+    ["a different response", step(false), told(), told(message({ revision: 9, watchId: 3 }))],
   ])("%s is unchanged", (_name, asked, etcd, quorate) => {
     expect(normaliser.normalise(asked, etcd, quorate)).toBe(etcd);
   });
@@ -206,9 +206,9 @@ describe("progress out of step", () => {
 
   const other: readonly (readonly [string, Step, StepResponse, StepResponse])[] = [
     ["a stream whose watchers have all seen everything", step(true), progress, told()],
-    ["an answer that both give", step(false), progress, told(message({ revision: 8, watchId: -1 }))],
-    ["another answer", step(false), told(message({ revision: 9, watchId: 3 })), told()],
-    ["no answer", step(true), told(), progress],
+    ["a response that both send", step(false), progress, told(message({ revision: 8, watchId: -1 }))],
+    ["a different response", step(false), told(message({ revision: 9, watchId: 3 })), told()],
+    ["no response", step(true), told(), progress],
   ];
   test.each(other)("%s is unchanged", (_name, asked, etcd, quorate) => {
     expect(normaliser.normalise(asked, etcd, quorate)).toBe(etcd);
@@ -247,7 +247,7 @@ describe("events that a compaction drops at its own revision", () => {
     ["a put", tombstone, look(5), events(later), events(kept, later)],
     ["a deletion above the compact revision", tombstone, look(5), events(later), events(deletion("k", 6), later)],
     ["a deletion that a watcher from later on gets", tombstone, look(6), events(later), events(gone, later)],
-    ["a deletion that only etcd tells", tombstone, look(5), events(gone, later), events(later)],
+    ["a deletion that only etcd reports", tombstone, look(5), events(gone, later), events(later)],
     ["the last change of a key", replaced, look(5), events(put("b", 5), later), events(put("b", 5), gone, later)],
     ["another key's", replaced, look(5), events(later), events(kept, later)],
   ];
@@ -334,7 +334,7 @@ describe(batching.name, () => {
   });
 
   test("throws if a revision is split over two responses, or the header revision is below the events", () => {
-    expect(() => batching.merge([of(3, put("a", 3)), of(3, put("b", 3))])).toThrow("two answers");
+    expect(() => batching.merge([of(3, put("a", 3)), of(3, put("b", 3))])).toThrow("two responses");
     expect(() => batching.merge([of(2, put("a", 3))])).toThrow("too low");
   });
 });

@@ -32,7 +32,7 @@ export const gatewayError: { readonly name: string; read(json: unknown): Rejecti
  * The batching of revisions and the header revision depend on timing. A revision must not be split over two responses.
  */
 export const batching: { readonly name: string; merge(messages: readonly WatchMessage[]): WatchMessage[] } = {
-  name: "events of several revisions in one answer",
+  name: "events of several revisions in one response",
   merge(messages) {
     const merged: WatchMessage[] = [];
     for (const message of messages) {
@@ -48,7 +48,7 @@ export const batching: { readonly name: string; merge(messages: readonly WatchMe
         continue;
       }
       if (last.events.at(-1)!.kv.modRevision === revisions[0]) {
-        throw new Error(`one revision in two answers: ${JSON.stringify(message)}`);
+        throw new Error(`one revision in two responses: ${JSON.stringify(message)}`);
       }
       merged[merged.length - 1] = { ...last, events: [...last.events, ...message.events] };
     }

@@ -243,7 +243,7 @@ export class Pair implements AsyncDisposable {
       const [etcd, quorate] = await Promise.all([ofEtcd, ofQuorate]);
       return { etcd, quorate };
     } catch (error) {
-      throw new Difference(this.#report(step, `   no answer: ${String(error)}`), { cause: error });
+      throw new Difference(this.#report(step, `   no response: ${String(error)}`), { cause: error });
     }
   }
 

@@ -54,7 +54,7 @@ test("throws on a message for an unknown watcher", async () => {
   const mailbox = new Mailbox();
   const stream = new SideStream({ request() {}, next: () => mailbox.take(), close() {} });
   mailbox.put(message({ watchId: 4, canceled: true, compactRevision: 3 }));
-  await expect(stream.request({ kind: "progress" })).rejects.toThrow("not there");
+  await expect(stream.request({ kind: "progress" })).rejects.toThrow("unknown watcher");
 });
 
 test("a failed stream delivers its earlier messages, then the error", async () => {

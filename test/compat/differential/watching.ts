@@ -76,7 +76,7 @@ export class SideStream {
       return !message.created && !message.canceled && this.#notified.has(message.watchId);
     }
     const received = this.#received.get(message.watchId);
-    if (received === undefined) throw new Error(`told to a watcher that is not there: ${JSON.stringify(message)}`);
+    if (received === undefined) throw new Error(`a response for an unknown watcher: ${JSON.stringify(message)}`);
     received.push(message);
     return true;
   }

@@ -49,6 +49,6 @@ for (const program of PROGRAMS.filter(({ name }) => chosen.includes(name))) {
   child.stdin.end();
   const [code] = await ended;
   isWell &&= code === 0;
-  console.log(`${isWell ? "logged in all the time" : "FAILED"}: ${program.name}`);
+  console.log(`${isWell ? "stayed authenticated" : "FAILED"}: ${program.name}`);
   if (!isWell) process.exitCode = 1;
 }

@@ -228,7 +228,7 @@ await write("new", async () => {
 const listed = await names(OBJECTS);
 const lost = [...created].filter((name) => !listed.has(name));
 await until("the watch has seen each object", async () => [...created].every((name) => seen.has(name)));
-console.log(`${created.size} objects, ${rejected} calls refused, longest time without a new object: ${longest} ms`);
+console.log(`${created.size} objects, ${rejected} calls rejected, longest time without a new object: ${longest} ms`);
 console.log(`${lost.length} objects lost, ${(await list(PODS)).length} of 80 pods have a node`);
 agent.destroy();
 await plane.stop();

@@ -32,8 +32,8 @@ const SUITES: Readonly<Record<string, Suite>> = {
     expected: {
       TestAlarm: "waits for the alarm that it disarms; a member releases it by itself as soon as it has space again",
       TestVerifyHashKVAfterCompactAndDefrag:
-        "etcd remembers the hash from before the compaction, until it restarts; here the answer is about what is stored",
-      TestMemberAdd: "expects a refusal in the first 5 s after a start; quorate waits until the members count",
+        "etcd remembers the hash from before the compaction, until it restarts; here the response is about what is stored",
+      TestMemberAdd: "expects a rejection in the first 5 s after a start; quorate waits until the members count",
       TestMemberRemove: "as TestMemberAdd",
     },
   },
@@ -56,7 +56,8 @@ const SUITES: Readonly<Record<string, Suite>> = {
       TestCtlV3GetFormat: "expects the very id that etcd gives its cluster",
       TestCurlV3MaintenanceStatus:
         "expects the version of the checkout; quorate says which release's protocol it speaks",
-      TestCurlV3MaintenanceDowngrade: "a downgrade is refused by name: data of quorate opens in no release of etcd",
+      TestCurlV3MaintenanceDowngrade:
+        "a downgrade is rejected with a named error: data of quorate opens in no release of etcd",
     },
   },
 };

@@ -26,7 +26,7 @@ export class CheckedCluster extends SimulatedCluster {
       ...options,
       log: counters.logger(),
       note: (what, member, detail) => {
-        if (what === "stopped by a fault" && detail.startsWith("did not open")) counters.count("refusal to start");
+        if (what === "stopped by a fault" && detail.startsWith("did not open")) counters.count("startup failure");
         note(what, member, detail);
       },
     });
@@ -37,7 +37,7 @@ export class CheckedCluster extends SimulatedCluster {
   override start(name: string): void {
     // A member removes a value log segment when all its values were moved or dropped.
     const onStep: MemoryDisk["onStep"] = (what, path) => {
-      if (what === "begin rename" && path.startsWith("values/")) this.counters.count("removal of moved values");
+      if (what === "begin rename" && path.startsWith("values/")) this.counters.count("value log segment reclaimed");
     };
     this.world.host(name).disk.onStep = onStep;
     super.start(name);

@@ -37,9 +37,13 @@ describe("leases", () => {
     ["a key that went early", { seen: [key(2_999, false)] }, "the key was gone at 2999.0 ms, before its deadline"],
     ["a lease that went early", { seen: [lease(2_000, false)] }, "the lease was gone"],
     ["a key left behind", { seen: [lease(3_100, false), key(3_200, true)] }, "the key was there at 3200.0 ms"],
-    ["a key left behind by a revoke", { revoked: true, seen: [lease(500, false), key(600, true)] }, "though its end"],
+    [
+      "a key left behind by a revoke",
+      { revoked: true, seen: [lease(500, false), key(600, true)] },
+      "though it was seen gone",
+    ],
     ["a lease that came back", { seen: [key(3_100, false), lease(3_200, true)] }, "the lease was there at 3200.0 ms"],
-    ["a key that lost its lease", { seen: [lease(1_000, true, [])] }, "it lived at 1000.0 ms without its key"],
+    ["a key that lost its lease", { seen: [lease(1_000, true, [])] }, "it was alive at 1000.0 ms without its key"],
   ];
   test.each(bad)("%s: violation", (_name, more, message) => {
     expect(checkLeases([life({}), life(more)])).toMatchObject({

@@ -50,7 +50,7 @@ describe("configs", () => {
 
   test.each<[string, readonly ConfigObservation[], string, string]>([
     [
-      "an invalid value told as one",
+      "an invalid value reported as valid",
       [value(3, "bad 2"), value(7, "ok 7")],
       "configs report what was written",
       "not valid",
@@ -68,7 +68,7 @@ describe("configs", () => {
       "reported ok 9",
     ],
     [
-      "a valid value told as invalid",
+      "a valid value reported as invalid",
       [invalid(2), value(7, "ok 7")],
       "configs report what was written",
       "ok 1 of revision 2 as invalid",
@@ -76,13 +76,13 @@ describe("configs", () => {
     [
       "a step back",
       [value(7, "ok 7"), value(2, "ok 1"), value(7, "ok 7")],
-      "configs go forwards",
+      "configs are monotonic",
       "revision 2 after revision 7",
     ],
     [
-      "one that was not told the end",
+      "one that missed the newest value",
       [value(2, "ok 1"), invalid(3)],
-      "configs end on the newest",
+      "configs converge to the newest",
       "reported invalid last",
     ],
   ])("%s: violation", (_name, seen, guarantee, message) => {
@@ -92,8 +92,8 @@ describe("configs", () => {
   });
 
   test("a watcher that stays behind, or misses a final invalid value: violation", () => {
-    expect(check([value(7, "ok 7")], { current: "ok 6" })).toHaveProperty(["configs end on the newest"]);
-    expect(check([value(7, "ok 7")], { endsInvalid: true })).toHaveProperty(["configs end on the newest"]);
-    expect(check([], { current: undefined })).toHaveProperty(["configs end on the newest"]);
+    expect(check([value(7, "ok 7")], { current: "ok 6" })).toHaveProperty(["configs converge to the newest"]);
+    expect(check([value(7, "ok 7")], { endsInvalid: true })).toHaveProperty(["configs converge to the newest"]);
+    expect(check([], { current: undefined })).toHaveProperty(["configs converge to the newest"]);
   });
 });

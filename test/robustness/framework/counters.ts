@@ -16,10 +16,10 @@ export const RARE_EVENTS: readonly RareEvent[] = [
   { name: "joint leave", logged: "left the joint configuration" },
   { name: "log truncation", logged: "truncated conflicting log entries" },
   { name: "watch compacted" },
-  { name: "refusal to start" },
+  { name: "startup failure" },
   { name: "candidate crash before its vote is durable" },
   { name: "shared entry" },
-  { name: "removal of moved values" },
+  { name: "value log segment reclaimed" },
 ];
 
 /** Each rare event must happen this often in the runs of all fixed seeds together. */

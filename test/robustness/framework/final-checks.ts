@@ -43,7 +43,7 @@ export async function checkStore(
       ...turns.map(({ check }) => check(operations, final)),
     );
   }
-  return { "serves after the faults": violation(`neither a write nor a read was answered in ${ATTEMPTS} attempts`) };
+  return { "serves after the faults": violation(`neither a write nor a read succeeded in ${ATTEMPTS} attempts`) };
 }
 
 /** The watches must report all collected changes within `limitMs`. */
@@ -61,7 +61,7 @@ export async function checkWatchers(
   const behind = watches.behind(happened);
   await watches.stop();
   return {
-    "watches go on": watches.failures.length === 0 ? OK : violation(watches.failures.join("; ")),
+    "watches keep running": watches.failures.length === 0 ? OK : violation(watches.failures.join("; ")),
     "watches catch up": behind.length === 0 ? OK : violation(`still behind after ${limitMs} ms: ${behind.join(", ")}`),
     ...checkWatches(watches.records(), happened, { compactedTo }),
   };

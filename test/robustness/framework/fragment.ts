@@ -66,7 +66,7 @@ export function withFragment(verdict: Verdict, operations: readonly Operation[],
   const lines = completed.slice(0, LINES_MAX).map(describeOperation);
   if (completed.length > LINES_MAX) lines.push(`and ${completed.length - LINES_MAX} more`);
   const hidden = kept.length - completed.length;
-  if (hidden > 0) lines.push(`beside ${hidden} writes whose answers do not matter: each may have happened or not`);
+  if (hidden > 0) lines.push(`plus ${hidden} writes whose responses do not matter: each may have happened or not`);
   const again = check(kept);
   return { ...verdict, message: again.verdict === "violation" ? again.message : verdict.message, fragment: lines };
 }

@@ -87,7 +87,7 @@ export const NEEDS_FULL_HISTORY: ReadonlySet<string> = new Set([
 
 /** Turns an error of a check into a violation, because members must serve the check's requests. */
 export function errorsAsViolations(checking: Promise<Verdicts>): Promise<Verdicts> {
-  return checking.catch((error: unknown) => ({ "checks are answered": violation(String(error)) }));
+  return checking.catch((error: unknown) => ({ "checks complete": violation(String(error)) }));
 }
 
 /** Resolves with false after `limitMs`. */
@@ -105,7 +105,7 @@ async function leases(context: WorkloadContext): Promise<Load> {
       const faults = context.faults();
       return {
         "no lease is left behind": await leftLeases(clock, clients[0]!),
-        "no lease ends early": checkLeases(workload.lives, {
+        "no lease expires early": checkLeases(workload.lives, {
           ...(faults.length === 0 ? { mostLateMs: LATE_MS + context.slackMs } : {}),
           ...(faults.includes("fast clock") ? { fastestClock: FASTEST_CLOCK } : {}),
         }),
@@ -121,7 +121,7 @@ async function leftLeases(clock: Clock, client: Client): Promise<Verdict> {
   const { kvs } = await client.get("lease/", { prefix: true });
   const { leases: ids } = await client.lease.list();
   const left = [...ids.map(formatId), ...kvs.filter(({ lease }) => lease !== 0n).map((kv) => kv.keyText())];
-  return left.length === 0 ? OK : violation(`there still is ${left.join(", ")}`);
+  return left.length === 0 ? OK : violation(`still present: ${left.join(", ")}`);
 }
 
 async function exactlyOnce(context: WorkloadContext): Promise<Load> {
@@ -183,7 +183,7 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
       return {
         "progress resumes": (await eventually(clock, () => left().length === 0, PROGRESS_MS))
           ? OK
-          : violation(`no turn within ${PROGRESS_MS} ms after the faults ended: ${left().join(", ")}`),
+          : violation(`nothing acquired within ${PROGRESS_MS} ms after the faults ended: ${left().join(", ")}`),
       };
     },
     check: async () => {
@@ -230,7 +230,9 @@ async function permissions(context: WorkloadContext): Promise<Load> {
   const workload = new PermissionsWorkload({ clock, random, anonymous: clients[0]!, root: root!, users, note });
   return {
     workload,
-    check: async () => ({ "only with the right": checkPermissions(workload.record(await workload.committedWrites())) }),
+    check: async () => ({
+      "permissions are enforced": checkPermissions(workload.record(await workload.committedWrites())),
+    }),
     metrics: () => workload.metrics,
   };
 }

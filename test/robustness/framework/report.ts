@@ -68,7 +68,7 @@ export function renderReport(run: string, history: string): string {
   const points = pointsOf(records, end);
   const bands = bandsOf(records, end);
   const spans = spansOf(records, end);
-  const verdict = summary.ok ? "every guarantee held" : "a guarantee was broken";
+  const verdict = summary.ok ? "all guarantees held" : "a guarantee was violated";
   const title = `quorate: ${summary.harness}, ${summary.workload} on ${summary.nodes} nodes: ${verdict}`;
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><title>${text(title)}</title>
@@ -76,9 +76,9 @@ export function renderReport(run: string, history: string): string {
 <style>${STYLE}</style></head><body>
 <h1>${text(title)}</h1>
 <p class="facts">${facts(summary, records)}</p>
-<p class="facts">Again: <code>${text(summary.replay)}</code></p>
+<p class="facts">Replay: <code>${text(summary.replay)}</code></p>
 ${verdictTable(summary.verdicts)}
-<h2>Operations, faults, and who led</h2>
+<h2>Operations, faults and leaders</h2>
 ${chart(points, bands, spans, end)}
 ${legend(bands)}
 ${fragments(summary.verdicts)}
@@ -110,7 +110,7 @@ function pointsOf(records: readonly RunRecord[], end: number): readonly Point[] 
   const points: Point[] = operationsOf(records).map((operation) => {
     const { invoked, returned, outcome, request, error, op } = operation;
     const ms = (returned === Infinity ? end : returned) - invoked;
-    const what = outcome === "ok" ? "" : ` (${error ?? "no answer"})`;
+    const what = outcome === "ok" ? "" : ` (${error ?? "no response"})`;
     return { time: invoked, ms, outcome, label: `#${op} ${request.kind}, ${ms.toFixed(1)} ms, ${outcome}${what}` };
   });
   // An operation with unknown outcome ended with an error for its client. Show how long the client waited for it.
@@ -271,7 +271,7 @@ function verdictTable(verdicts: Readonly<Record<string, Verdict>>): string {
     const why = verdict.verdict === "ok" ? "" : verdict.message;
     return `<tr class="verdict ${verdict.verdict}" data-guarantee="${text(guarantee)}"><td>${text(guarantee)}</td><td class="word">${verdict.verdict}</td><td>${text(why)}</td></tr>`;
   });
-  return `<h2>Promises</h2><table id="verdicts"><tbody>${rows.join("\n")}</tbody></table>`;
+  return `<h2>Guarantees</h2><table id="verdicts"><tbody>${rows.join("\n")}</tbody></table>`;
 }
 
 function fragments(verdicts: Readonly<Record<string, Verdict>>): string {
@@ -279,7 +279,7 @@ function fragments(verdicts: Readonly<Record<string, Verdict>>): string {
     if (verdict.verdict !== "violation") return [];
     const lines = verdict.fragment ?? [verdict.message];
     return [
-      `<h2>What breaks "${text(guarantee)}"</h2><p>${text(verdict.message)}</p><pre class="fragment" data-guarantee="${text(guarantee)}">${lines.map(text).join("\n")}</pre>`,
+      `<h2>Counterexample for "${text(guarantee)}"</h2><p>${text(verdict.message)}</p><pre class="fragment" data-guarantee="${text(guarantee)}">${lines.map(text).join("\n")}</pre>`,
     ];
   });
   return parts.join("\n");

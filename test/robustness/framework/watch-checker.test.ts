@@ -41,7 +41,7 @@ function broken(watched: WatchedRecord): string[] {
 
 describe("valid watches", () => {
   test.each<[string, WatchedRecord]>([
-    ["nothing told", record([segment(1)])],
+    ["nothing reported", record([segment(1)])],
     ["everything", record([segment(1, [A2], [A3, B3, A4], [B5])])],
     ["a key alone", record([segment(1, [A2, A3], [A4])], { end: undefined })],
     ["from the middle, not yet at the end", record([segment(3, [A3, B3])])],
@@ -84,7 +84,7 @@ describe("violations", () => {
     ["a revision left out", record([segment(1, [A2], [A4])]), "reliable"],
     ["the first revision left out", record([segment(1, [A3, B3])]), "reliable"],
     ["what never happened", record([segment(5, [put(5, "b", "7", "1")])]), "reliable"],
-    ["a put told as a deletion", record([segment(5, [deletion(5, "b", "1")])]), "reliable"],
+    ["a put reported as a deletion", record([segment(5, [deletion(5, "b", "1")])]), "reliable"],
     ["a wrong value before", record([segment(4, [deletion(4, "a", "1")])]), "reliable"],
     ["no value before", record([segment(4, [deletion(4, "a")])]), "reliable"],
     [

@@ -68,7 +68,7 @@ describe("checkAppend", () => {
       says: "nobody's append",
     },
     {
-      name: "an element of an append that was refused (G1a)",
+      name: "an element of an append that was rejected (G1a)",
       wrong: [txn([0, 10], { x: "" }, ["x", "1"], "fail"), txn([20, 30], { x: "1" })],
       says: "nobody's append",
     },
@@ -133,10 +133,10 @@ describe("checkSet", () => {
   test("finds a lost element, and elements from a failed comparison or a rejected write", () => {
     expect(checkSet(added, new Map())).toMatchObject({ message: expect.stringContaining("e1 was added") });
     expect(checkSet(added, new Map([["set/0", "e1,e2"]]))).toMatchObject({
-      message: expect.stringContaining("e2 was refused"),
+      message: expect.stringContaining("e2 was rejected"),
     });
     expect(checkSet(added, new Map([["set/0", "e1,e4"]]))).toMatchObject({
-      message: expect.stringContaining("e4 was refused"),
+      message: expect.stringContaining("e4 was rejected"),
     });
   });
 });

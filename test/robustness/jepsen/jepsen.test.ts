@@ -33,7 +33,7 @@ describe("npm run jepsen", () => {
     expect(Object.values(run!.faults).reduce((sum, count) => sum + count, 0)).toBeGreaterThan(0);
     for (const guarantee of [
       "linearizability",
-      "operations succeed while a majority is connected",
+      "operations succeed while a quorum is connected",
       "watches are reliable",
     ]) {
       expect(run!.verdicts).toHaveProperty([guarantee]);
@@ -47,7 +47,7 @@ describe("npm run jepsen", () => {
   test.each([
     ["exactly-once", "exactly once"],
     ["election", "no write with a stale fencing token commits"],
-    ["config", "configs end on the newest"],
+    ["config", "configs converge to the newest"],
   ])("%s: %s", async (workload, guarantee) => {
     const out = temporaryDir();
     const faults = ["--faults", "kill,broken connections"];

@@ -251,15 +251,19 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     }
     history.note(time.now(), "faults end");
     const healed = await within(time, nemesis.stop(), SETTLE_MS);
-    verdicts["faults heal"] = healed ? OK : violation(`a fault was not over ${SETTLE_MS} ms after the last began`);
+    verdicts["faults heal"] = healed
+      ? OK
+      : violation(`a fault had not healed ${SETTLE_MS} ms after the last one began`);
     const to = time.now();
     if (load?.resume !== undefined) Object.assign(verdicts, await load.resume());
     const quiet = await within(time, Promise.all(working().map((each) => each.stop())), SETTLE_MS);
-    verdicts["every call is answered"] = quiet ? OK : violation(`calls had no answer ${SETTLE_MS} ms after the faults`);
+    verdicts["every call completes"] = quiet
+      ? OK
+      : violation(`calls had not completed ${SETTLE_MS} ms after the faults`);
     // Among the other workloads, only the lease workload records each call in the history.
     if (load === undefined || options.workloads.includes("leases")) {
       const span = { windowMs: WINDOW_MS, from, to };
-      verdicts["operations succeed while a majority is connected"] = checkAvailability(history.records, span);
+      verdicts["operations succeed while a quorum is connected"] = checkAvailability(history.records, span);
     }
     const converged = await cluster.until(() => cluster.converged, SETTLE_MS);
     verdicts["the cluster converges"] = converged ? OK : violation(`not converged ${SETTLE_MS} ms after the faults`);

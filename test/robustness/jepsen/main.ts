@@ -25,7 +25,7 @@ const root = fileURLToPath(new URL("../../..", import.meta.url));
 function some(text: string, all: readonly string[], name: string): readonly string[] {
   const chosen = text.split(",").map((item) => item.trim());
   const unknown = chosen.find((item) => !all.includes(item));
-  if (unknown !== undefined) throw new Error(`--${name}: no "${unknown}"; there are ${all.join(", ")}`);
+  if (unknown !== undefined) throw new Error(`--${name}: unknown value "${unknown}"; choose from ${all.join(", ")}`);
   return chosen;
 }
 
@@ -127,7 +127,7 @@ async function main(): Promise<number> {
     }
     for (const [fault, why] of Object.entries(summary.skipped)) say(`  skipped: ${fault}: ${why}`);
     const { ok: done, failed, unknown } = summary.operations as Record<string, number>;
-    say(`  ${done} operations (${failed} refused, ${unknown} unknown), faults ${JSON.stringify(summary.faults)}`);
+    say(`  ${done} operations (${failed} rejected, ${unknown} unknown), faults ${JSON.stringify(summary.faults)}`);
     say(`  ${join(out, "report.html")}`);
     if (!summary.ok) say(replay);
     results.push({ ...summary, report: join(out, "report.html") });

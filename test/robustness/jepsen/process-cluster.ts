@@ -476,7 +476,7 @@ export class ProcessCluster implements FaultControls {
   async #add(name: string, asLearner: boolean): Promise<void> {
     const used = new Set(this.#slotOf.values());
     const slot = this.#slots.find((each) => !used.has(each));
-    if (slot === undefined) throw new Error("jepsen: no place for another member");
+    if (slot === undefined) throw new Error("jepsen: no free slot for another member");
     this.#slotOf.set(name, slot);
     const peerUrl = this.#peerUrl(name);
     for (;;) {
@@ -575,7 +575,7 @@ export class ProcessCluster implements FaultControls {
     }
     if (CORRUPTION.test(words) && this.#corruptedName === name) {
       this.#o.note("stopped by a fault", name, was.said.at(-1) ?? "");
-      if (!was.isUp) this.counters.count("refusal to start");
+      if (!was.isUp) this.counters.count("startup failure");
       void this.replace(name);
       return;
     }

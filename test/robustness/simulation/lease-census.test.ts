@@ -30,7 +30,7 @@ const good: readonly (readonly [string, (census: LeaseCensus) => void])[] = [
     },
   ],
   [
-    "one that two changes of leaders kept",
+    "one that two leader changes kept",
     (each) => {
       each.leaderChanged(1_000);
       each.leaderChanged(2_000);
@@ -89,7 +89,7 @@ const bad: readonly (readonly [string, (census: LeaseCensus) => void, string])[]
       each.counted(gone, 2_100, 2_110);
       each.counted(there, 2_200, 2_210);
     },
-    "though it had ended",
+    "though it had expired",
   ],
   [
     "one that stays for too long",
@@ -97,7 +97,7 @@ const bad: readonly (readonly [string, (census: LeaseCensus) => void, string])[]
       each.counted(there, 4_011, 4_020);
       each.counted(gone, 4_100, 4_110);
     },
-    "2001.0 ms after its deadline, having seen 0 changes",
+    "2001.0 ms after its deadline, having seen 0 leader changes",
   ],
   [
     "one that stays for longer than a change of leaders explains, which came before its renewal",
@@ -108,7 +108,7 @@ const bad: readonly (readonly [string, (census: LeaseCensus) => void, string])[]
       each.counted(there, 8_011, 8_020);
       each.counted(gone, 8_100, 8_110);
     },
-    "having seen 1 changes",
+    "having seen 1 leader changes",
   ],
 ];
 test.each(bad)("%s: violation", (_name, happens, message) => {

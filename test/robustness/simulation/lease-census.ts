@@ -115,7 +115,7 @@ export class LeaseCensus {
         continue;
       }
       if (lease.endedAt !== undefined) {
-        this.#violation ??= `lease ${formatId(id)} was there at ${requestedAt.toFixed(1)} ms, though it had ended`;
+        this.#violation ??= `lease ${formatId(id)} was there at ${requestedAt.toFixed(1)} ms, though it had expired`;
         continue;
       }
       const seen = this.#changes.filter((at) => at > lease.renewedAt && at <= respondedAt).length;
@@ -126,7 +126,7 @@ export class LeaseCensus {
       if (late <= this.#slackMs) continue;
       this.#violation ??=
         `lease ${formatId(id)} of ${lease.ttlMs} ms was there at ${requestedAt.toFixed(1)} ms, ` +
-        `${overdue.toFixed(1)} ms after its deadline, having seen ${seen} changes of leaders`;
+        `${overdue.toFixed(1)} ms after its deadline, having seen ${seen} leader changes`;
     }
   }
 

@@ -18,7 +18,7 @@ const USAGE =
   `         [--workload ${WORKLOADS.join("|")}|all] [--json]\n` +
   "         [--out DIR] [--history FILE] [--faults none|all]\n" +
   "         [--protocol etcd]   clients speak etcd's gRPC, as to a real etcd\n" +
-  "       npm run sim -- --speed [--virtual 600] [--json]   how much faster than time: three nodes, 10 operations a second\n" +
+  "       npm run sim -- --speed [--virtual 600] [--json]   measures the simulator's speed: three nodes, 10 operations a second\n" +
   "example: npm run sim -- --seconds 60";
 
 /** Virtual time before the speed is measured. */
@@ -147,7 +147,7 @@ async function main(): Promise<number> {
         .join(", ");
       console.log(
         `seed ${seed}: ok, ${report.nodes} nodes, ${(report.virtualMs / 1_000).toFixed(0)} s virtual, ${ok} operations ` +
-          `(${failed} refused, ${unknown} unknown)${metrics === "" ? "" : `, ${metrics}`}, trace ${report.traceHash}`,
+          `(${failed} rejected, ${unknown} unknown)${metrics === "" ? "" : `, ${metrics}`}, trace ${report.traceHash}`,
       );
     }
     if (given !== undefined || performance.now() >= end) break;

@@ -134,7 +134,7 @@ describe("a quota that is hit repeatedly under faults, with little history kept"
     const report = await holds({ ...options, seed, seconds: 20, server });
     // Rejected writes are checked against the store: none of them may appear.
     expect(report.errors.NO_SPACE).toBeGreaterThan(5);
-    expect(report.verdicts).toHaveProperty(["alarms end by themselves"]);
+    expect(report.verdicts).toHaveProperty(["alarms clear by themselves"]);
   });
 
   test("every kind of fault at once", async () => {
@@ -206,7 +206,7 @@ describe("locks, elections and configs under faults keep their guarantees", () =
   test("config: every watcher ends on the newest value, despite compactions", async () => {
     for (const seed of SEEDS.config) {
       const { verdicts, metrics } = await holds({ seed, seconds: 15, workload: "config" });
-      for (const guarantee of ["report what was written", "go forwards", "end on the newest"]) {
+      for (const guarantee of ["report what was written", "are monotonic", "converge to the newest"]) {
         expect(verdicts).toHaveProperty([`configs ${guarantee}`]);
       }
       for (const kind of ["values", "invalid", "absent"]) expect(metrics[kind]).toBeGreaterThan(0);

@@ -54,9 +54,9 @@ export interface SimOptions {
   /**
    * What the clients do: one of `WORKLOADS`. Default "kv".
    *
-   * "kv" reads and writes a few keys, and "watches" also watches them. "exactly-once" checks that retried writes are applied
-   * only once. "lock", "election" and "config" use the concurrency primitives. "lock-service" and "election-service"
-   * also use the members' services. Each other workload tests one guarantee.
+   * "kv" reads and writes a few keys, and "watches" also watches them. "exactly-once" checks that retried writes
+   * are applied only once. "lock", "election" and "config" use the concurrency primitives. "lock-service" and
+   * "election-service" also use the members' services. Each other workload tests one guarantee.
    */
   readonly workload?: string;
   /** The kinds of faults that may happen. `[]` means no faults. Default: drawn from the seed. */
@@ -127,7 +127,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     throw badConfig(`there is no workload "${workloadName}"`);
   }
   if (options.protocol === "etcd" && workloadName === "exactly-once") {
-    throw badConfig('etcd applies no write "exactly-once": choose another workload');
+    throw badConfig("etcd has no exactly-once writes: choose another workload");
   }
   const world = new SimulatedWorld({
     seed: options.seed,
@@ -255,9 +255,9 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     void workload.stop().then(() => {
       quiet = true;
     });
-    verdicts["every call is answered"] = (await world.until(() => quiet, LIVENESS_MS))
+    verdicts["every call completes"] = (await world.until(() => quiet, LIVENESS_MS))
       ? OK
-      : violation(`${workload.inFlight} calls had no answer ${LIVENESS_MS} ms after the faults ended`);
+      : violation(`${workload.inFlight} calls had not completed ${LIVENESS_MS} ms after the faults ended`);
     verdicts["the cluster converges"] = (await world.until(() => cluster.converged, LIVENESS_MS))
       ? OK
       : violation(`not converged ${LIVENESS_MS} ms after the faults ended: ${statusText(cluster)}`);
@@ -265,9 +265,9 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     if (options.server?.quotaBackendBytes !== undefined) {
       const free = (): boolean =>
         cluster.names.every((name) => cluster.server(name)?.metricSources().replica.machine.alarms.list.length === 0);
-      verdicts["alarms end by themselves"] = (await world.until(free, LIVENESS_MS))
+      verdicts["alarms clear by themselves"] = (await world.until(free, LIVENESS_MS))
         ? OK
-        : violation(`an alarm stands ${LIVENESS_MS} ms after the faults ended`);
+        : violation(`an alarm is still raised ${LIVENESS_MS} ms after the faults ended`);
     }
     const turn = turns === undefined ? [] : [turns];
     Object.assign(verdicts, await world.settle(checkStore(clients[0]!, world.clock, history, turn)));

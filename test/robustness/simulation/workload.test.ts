@@ -17,7 +17,7 @@ import { checkSerializable } from "../framework/checkers/serializable.ts";
 import { type Call, KvWorkload } from "../framework/workloads/kv.ts";
 import { fromValue, toValue } from "../framework/workloads/values.ts";
 
-type Bug = "none" | "stale read" | "lost write" | "refused but applied" | "applied twice" | "wrong old state";
+type Bug = "none" | "stale read" | "lost write" | "rejected but applied" | "applied twice" | "wrong old state";
 
 /** A store that responds after a delay, applies the request in between, and sometimes does not respond. */
 function store(clock: VirtualClock, bug: Bug): { call: Call; requests: HistoryRequest[] } {
@@ -43,7 +43,7 @@ function store(clock: VirtualClock, bug: Bug): { call: Call; requests: HistoryRe
       throw new StoreError("TIMEOUT", { outcome: "unknown" });
     }
     const planted = bug !== "none" && random() < 0.1;
-    if (planted && bug === "refused but applied" && request.kind === "put") {
+    if (planted && bug === "rejected but applied" && request.kind === "put") {
       apply(request);
       throw new StoreError("NO_LEADER", { outcome: "rejected" });
     }
@@ -171,7 +171,7 @@ describe("the key-value workload", () => {
     }
   });
 
-  test.each(["stale read", "lost write", "refused but applied", "applied twice"] as const)(
+  test.each(["stale read", "lost write", "rejected but applied", "applied twice"] as const)(
     "detects a store with the bug %s",
     async (bug) => {
       const { history } = await play(bug, 1);

@@ -136,7 +136,7 @@ describe("the outcome covers all attempts of a call", () => {
   const expired = failing("CLIENT_SESSION_EXPIRED");
   const cases: readonly Case[] = [
     {
-      name: "a refusal that is no member's fault",
+      name: "a rejection that is no member's fault",
       meets: [failing("REQUEST_TOO_LARGE")],
       ends: { code: "REQUEST_TOO_LARGE", outcome: "rejected" },
     },
@@ -156,12 +156,12 @@ describe("the outcome covers all attempts of a call", () => {
       ends: { code: "TOO_MANY_REQUESTS", outcome: "unknown" },
     },
     {
-      name: "the ledger's refusal",
+      name: "the ledger's rejection",
       meets: [failing("LEASE_NOT_FOUND")],
       ends: { code: "LEASE_NOT_FOUND", outcome: "rejected" },
     },
     {
-      name: "the ledger's refusal settles an unknown attempt",
+      name: "the ledger's rejection settles an unknown attempt",
       meets: [LOST, failing("LEASE_NOT_FOUND")],
       ends: { code: "LEASE_NOT_FOUND", outcome: "rejected" },
     },
@@ -172,7 +172,7 @@ describe("the outcome covers all attempts of a call", () => {
     },
     { name: "a registration that has expired", meets: [expired], ends: "answered", registrations: 2 },
     {
-      name: "one that has expired after refusals that are certain",
+      name: "one that has expired after definite rejections",
       meets: [failing("NO_LEADER"), expired],
       ends: "answered",
       registrations: 2,
@@ -188,7 +188,7 @@ describe("the outcome covers all attempts of a call", () => {
       ends: { code: "DUPLICATE_SEQUENCE", outcome: "unknown" },
     },
     {
-      name: "refusals until the time is up",
+      name: "rejections until the timeout",
       meets: Array.from({ length: 60 }, () => failing("NO_LEADER")),
       ends: { code: "NO_LEADER", outcome: "rejected" },
     },

@@ -39,7 +39,7 @@ describe("selection", () => {
     ["the empty prefix is everything", "", { prefix: true }, { key: bytes(0), rangeEnd: bytes(0) }],
     ["from a key on", "a", { fromKey: true }, { key: b("a"), rangeEnd: bytes(0) }],
     ["from the empty key on is everything", "", { fromKey: true }, { key: bytes(0), rangeEnd: bytes(0) }],
-    ["the empty key alone is the server's to refuse", "", {}, { key: b("") }],
+    ["the empty key is left to the server to reject", "", {}, { key: b("") }],
     ["text is UTF-8", "é", {}, { key: bytes(0xc3, 0xa9) }],
   ];
   test.each(table)("%s", (_, key, options, expected) => {
@@ -99,11 +99,7 @@ describe("requests", () => {
     ["keys ascending is no sorting", { sort: { by: "key", order: "ascend" } }, {}],
     ["so is an empty sort", { sort: {} }, {}],
     ["keys descending", { sort: { order: "descend" } }, { sortOrder: "descend", sortTarget: "key" }],
-    [
-      "another target ascends unless told otherwise",
-      { sort: { by: "value" } },
-      { sortOrder: "ascend", sortTarget: "value" },
-    ],
+    ["another target ascends by default", { sort: { by: "value" } }, { sortOrder: "ascend", sortTarget: "value" }],
     ["undefined is absent", { limit: undefined, revision: undefined, sort: undefined }, {}],
   ])("get: %s", (_, options, expected) => {
     expect(rangeRequest("a", options)).toStrictEqual({ kind: "range", key: b("a"), ...expected });

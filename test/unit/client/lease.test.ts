@@ -154,7 +154,7 @@ describe("keepAlive", () => {
 
   test.each([
     ["the lease has ended", async () => alive(0), "LEASE_NOT_FOUND"],
-    ["the request is refused", () => Promise.reject(new StoreError("INVALID_REQUEST")), "INVALID_REQUEST"],
+    ["the request is rejected", () => Promise.reject(new StoreError("INVALID_REQUEST")), "INVALID_REQUEST"],
   ])("fails when %s, and reports it once", async (_name, response, code) => {
     const script = await Script.open(1);
     script.member(1).respond = response;

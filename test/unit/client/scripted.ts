@@ -40,7 +40,7 @@ export function defaultResponse(request: Request, member = 1): Response {
     case "put":
       return responseOf({ kind: "put", revision: revision(5) }, member);
     default:
-      throw new TypeError(`no plain answer to ${request.kind}`);
+      throw new TypeError(`no default response to ${request.kind}`);
   }
 }
 

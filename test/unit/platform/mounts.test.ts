@@ -28,7 +28,7 @@ test.each([
   ["a volume without a name", `/var/lib/docker/volumes/${"0f".repeat(32)}/_data /data`, "ext4", true],
   ["Kubernetes' emptyDir", "/var/lib/kubelet/pods/1-2/volumes/kubernetes.io~empty-dir/data /data", "ext4", true],
   ["a volume with a name", "/var/lib/docker/volumes/quorate/_data /data", "ext4", false],
-  ["a folder of the machine", "/srv/quorate /data", "xfs", false],
+  ["a directory of the host", "/srv/quorate /data", "xfs", false],
 ])("with %s, removing the container deletes the data: %s %s %s", (_, place, type, isDeleted) => {
   const table = `1 0 0:9 / / rw - overlay overlay rw\n2 1 8:1 ${place} rw,relatime - ${type} /dev/sda rw\n`;
   expect(isInContainer("/data/n1", table)).toBe(isDeleted);

@@ -267,7 +267,7 @@ export function recover(group: Group): void {
   for (let i = 0; i < 12; i++) {
     const ref = group.propose(leader.id, `p${group.nextRef}`.padEnd(80, "."));
     group.settle();
-    if (!group.placed.has(ref)) throw new Error(`U2: write ${ref} was refused: ${group.dropped.get(ref)}`);
+    if (!group.placed.has(ref)) throw new Error(`U2: write ${ref} was rejected: ${group.dropped.get(ref)}`);
   }
   const asked: { readonly id: MemberId; readonly write: number; readonly read: number }[] = [];
   for (const node of members(group, leader)) {
@@ -305,7 +305,7 @@ function checkOutcomes(group: Group): void {
   }
   for (const ref of group.dropped.keys()) {
     const payload = group.payloads.get(ref);
-    if (payload !== undefined && committed.has(`normal ${payload}`)) throw new Error(`U3: ${payload} was refused`);
+    if (payload !== undefined && committed.has(`normal ${payload}`)) throw new Error(`U3: ${payload} was rejected`);
   }
   for (const [ref, { index, term }] of group.placed) {
     const payload = group.payloads.get(ref);

@@ -149,7 +149,7 @@ export class Oracle {
         broken("O6", `${node.id} grants what its disk does not know`);
       this.#vote(node.id, message.term, to);
     } else if (message.kind === "appendResponse" && !message.rejected) {
-      if (disk.hardState.term < message.term) broken("O6", `${node.id} answers in a term it may forget`);
+      if (disk.hardState.term < message.term) broken("O6", `${node.id} responds in a term it may forget`);
       if (disk.last < message.index) broken("O6", `${node.id} acknowledges ${message.index}, has ${disk.last} on disk`);
       const leader = group.nodes.get(to);
       const status = leader?.up === true ? leader.raft.status() : undefined;

@@ -142,7 +142,7 @@ test.each([DEFRAGMENT, HASH, SNAPSHOT, KEEP_ALIVE, WATCH, OBSERVE])("etcd's $pat
 
 /**
  * Sends the requests for this long, instead of one round: `QUORATE_UNAUTHENTICATED_SECONDS=3600 npx vitest run
- * test/unit/server/auth-required.test.ts -t "without a login"`. Without `-t`, each of five tests takes this long.
+ * test/unit/server/auth-required.test.ts -t "without authentication"`. Without `-t`, each of five tests takes this long.
  */
 const SECONDS = Number(process.env.QUORATE_UNAUTHENTICATED_SECONDS ?? 0);
 /** How often each request is also sent malformed. */
@@ -197,7 +197,7 @@ test(
 );
 
 test.each([
-  ["without a login", undefined],
+  ["without authentication", undefined],
   ["with a wrong token", `1.1.${Number.MAX_SAFE_INTEGER}.${"0".repeat(64)}`],
 ])(
   "a caller %s learns nothing, and adds no log entry",

@@ -43,7 +43,7 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}, memor
           return i;
         }
       }
-      return expect.fail("nothing was refused");
+      return expect.fail("nothing was rejected");
     },
     async alarms(): Promise<string[]> {
       const { result } = await this.ask({ kind: "alarm", action: "get" });

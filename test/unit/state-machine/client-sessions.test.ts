@@ -94,7 +94,7 @@ describe("a write of a registered client", () => {
     ["compaction", { kind: "compact", revision: 2 }, { kind: "compact" }],
     ["lease", { kind: "leaseGrant", id: leaseId(7), ttl: 5 }, { kind: "leaseGrant", id: 7n, ttl: 5 }],
     ["refusal", put("a", "", { lease: leaseId(9) }), { code: "LEASE_NOT_FOUND", outcome: "rejected" }],
-    ["refused revoke", { kind: "leaseRevoke", id: leaseId(9) }, { code: "LEASE_NOT_FOUND", details: { leaseId: 9n } }],
+    ["rejected revoke", { kind: "leaseRevoke", id: leaseId(9) }, { code: "LEASE_NOT_FOUND", details: { leaseId: 9n } }],
   ];
   test.each(results)("is applied once, and its retry gets the first response: %s", (_, command, expected) => {
     const pair = new Pair();

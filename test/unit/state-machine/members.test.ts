@@ -145,11 +145,11 @@ describe("a veto gives its reason and changes nothing", () => {
       "TOO_MANY_LEARNERS",
       "etcdserver: too many learner members in cluster",
     ],
-    ["removing a stranger", [], remove(C), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
+    ["removing an unknown member", [], remove(C), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
     ["removing twice", [remove(B)], remove(B), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
-    ["changing a stranger", [], update(C, url(A)), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
+    ["changing an unknown member", [], update(C, url(A)), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
     ["changing to a used address", [], update(B, url(A)), "PEER_URL_EXISTS", "etcdserver: Peer URLs already exists"],
-    ["promoting a stranger", [], promote(C), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
+    ["promoting an unknown member", [], promote(C), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
     ["promoting a voter", [], promote(B), "MEMBER_NOT_LEARNER", "etcdserver: can only promote a learner member"],
   ];
   test.each(cases)("%s", (_name, before, command, code, message) => {

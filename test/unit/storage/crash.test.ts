@@ -112,7 +112,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     await append(again, acked, acked.last + 1, acked.last + 3);
     await again.close();
   },
-  "a flush under way, appends beside it": async (disk, acked) => {
+  "a flush in flight, with concurrent appends": async (disk, acked) => {
     await create(disk);
     acked.isCreated = true;
     const dir = await open(disk, SMALL);

@@ -66,7 +66,7 @@ const LINEARIZABILITY: readonly Case[] = [
     verdict: "ok",
   },
   {
-    name: "a stale read: called after the answer of a newer write",
+    name: "a stale read: invoked after the response to a newer write",
     lines: [
       [0, 1, put("a", "1"), wrote(2)],
       [2, 3, put("a", "2"), wrote(3)],
@@ -75,7 +75,7 @@ const LINEARIZABILITY: readonly Case[] = [
     verdict: "violation",
   },
   {
-    name: "an old value read while the newer write is under way",
+    name: "an old value read while the newer write is in flight",
     lines: [
       [0, 1, put("a", "1"), wrote(2)],
       [2, 9, put("a", "2"), wrote(3)],
@@ -144,7 +144,7 @@ const LINEARIZABILITY: readonly Case[] = [
     verdict: "violation",
   },
   {
-    name: "a refused write that took effect all the same",
+    name: "a rejected write that took effect anyway",
     lines: [[4, 5, get("a"), saw(2, kv("a", "1", 2, 2, 1))]],
     verdict: "violation",
   },
@@ -191,7 +191,7 @@ const LINEARIZABILITY: readonly Case[] = [
     verdict: "violation",
   },
   {
-    name: "a compare-and-set that lost tells the winner",
+    name: "a failed compare-and-swap returns the winner",
     lines: [
       [0, 1, put("a", "1"), wrote(2)],
       [2, 9, cas("a", 2, "x"), { kind: "txn", revision: 3, succeeded: true, results: [{ kind: "put" }] }],

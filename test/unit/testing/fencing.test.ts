@@ -71,7 +71,7 @@ describe("checkFencing", () => {
       "write 1 was acknowledged, but did not commit",
     ],
     [
-      "a refused effect that landed",
+      "a rejected write that was committed",
       { committed: [GOOD.committed[0]!, { revision: 11, fencingToken: 5, id: "2" }, ...GOOD.committed.slice(1)] },
       "writes match their responses",
       "write 2 was fenced, but committed",

@@ -85,7 +85,7 @@ describe("connectChannel", () => {
   test.each([
     ["no frame of messages", Uint8Array.of(0, 0, 1)],
     ["an empty frame", new Uint8Array()],
-    ["an answer before the greeting", encodeFrame([Uint8Array.of(FROM_SERVER.response, 0, 0, 0, 1)])],
+    ["a response before the handshake", encodeFrame([Uint8Array.of(FROM_SERVER.response, 0, 0, 0, 1)])],
     ["bytes of another protocol", encodeFrame([Uint8Array.of(FROM_SERVER.hello, 0xff)])],
     ["two greetings", encodeFrame([greeting().slice(4), greeting().slice(4)])],
   ])("a server that sends %s is not a quorate server", async (_, frame) => {

@@ -211,7 +211,7 @@ describe("Handshake", () => {
       /not yet/,
     ],
     [
-      "whose hello is refused",
+      "whose hello is rejected",
       {},
       { onHello: () => Promise.reject(new RangeError("malformed hello")) },
       B,

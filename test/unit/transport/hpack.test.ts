@@ -37,7 +37,7 @@ describe("HPACK", () => {
   });
 
   test.each([
-    ["a field that nobody told", "be"],
+    ["a field that was never sent", "be"],
     ["index 0", "80"],
     ["a string beyond the end of the block", "0005 61"],
     ["a number without an end", "ffff ffff ffff ff7f"],

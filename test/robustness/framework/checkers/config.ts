@@ -69,7 +69,7 @@ export function checkConfig(
       }
       return undefined;
     }),
-    "configs go forwards": verdict(({ seen }) => {
+    "configs are monotonic": verdict(({ seen }) => {
       let last = 0;
       for (const { kind, revision } of seen) {
         if (revision <= last) return `reported ${kind} of revision ${revision} after revision ${last}`;
@@ -77,7 +77,7 @@ export function checkConfig(
       }
       return undefined;
     }),
-    "configs end on the newest": verdict(({ seen, current }) => {
+    "configs converge to the newest": verdict(({ seen, current }) => {
       if (current !== options.newest) return `ends on ${current}, not on ${options.newest}`;
       const last = seen.at(-1)?.kind;
       if (last !== (options.endsInvalid ? "invalid" : "value")) return `reported ${last} last`;

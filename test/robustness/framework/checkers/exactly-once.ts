@@ -70,7 +70,7 @@ export function checkExactlyOnce(operations: readonly OnceOperation[], effects: 
     const keys = [...replaced].filter(([name]) => name.startsWith(`${id} `));
     if (!keys.some(([, value]) => value === previous)) {
       return violation(
-        `the answer to "${id}" says that it replaced "${previous}", but the history has ${keys.map(([, value]) => `"${value}"`)}`,
+        `the response to "${id}" says that it replaced "${previous}", but the history has ${keys.map(([, value]) => `"${value}"`)}`,
       );
     }
   }

@@ -18,7 +18,7 @@ export function checkSet(operations: readonly Operation[], final: ReadonlyMap<st
     if (added && !there)
       return violation(`${element} was added to ${put.key} and is gone`, [describeOperation(operation)]);
     if (refused && there) {
-      return violation(`${element} was refused and is in ${put.key}`, [describeOperation(operation)]);
+      return violation(`${element} was rejected, but is in ${put.key}`, [describeOperation(operation)]);
     }
   }
   return OK;

@@ -47,12 +47,12 @@ function timeline(life: LeaseLife): readonly string[] {
         ? ([observation.at, `its key ${observation.present ? "is there" : "is gone"}`] as const)
         : ([
             observation.at,
-            observation.lives ? `it lives, with ${observation.keys.join(", ") || "no key"}` : "it is gone",
+            observation.lives ? `it is alive, with ${observation.keys.join(", ") || "no key"}` : "it is gone",
           ] as const),
     ),
   ];
   if (life.attachedAt !== undefined) lines.push([life.attachedAt, `its key ${life.key} was put`]);
-  if (life.revoked) lines.push([Infinity, "its holder asked for its end"]);
+  if (life.revoked) lines.push([Infinity, "its holder revoked it"]);
   return lines
     .sort((a, b) => a[0] - b[0])
     .slice(-12)
@@ -80,10 +80,10 @@ function validate(life: LeaseLife, mostLateMs: number | undefined, fastestClock:
       // The key has outlived its lease, or the lease has come back.
       const alive = observation.kind === "lease" || observation.present;
       if (alive)
-        return `the ${observation.kind} was there at ${at} ms, though its end was seen at ${endedAt.toFixed(1)} ms`;
+        return `the ${observation.kind} was there at ${at} ms, though it was seen gone at ${endedAt.toFixed(1)} ms`;
     }
     if (observation.kind === "lease" && life.attachedAt !== undefined && !observation.keys.includes(life.key)) {
-      return `it lived at ${at} ms without its key`;
+      return `it was alive at ${at} ms without its key`;
     }
     if (mostLateMs !== undefined && observation.at > deadline + mostLateMs) {
       return `the ${observation.kind} was still there at ${at} ms, ${(observation.at - deadline).toFixed(1)} ms after its deadline`;

@@ -61,7 +61,7 @@ export function checkPermissions({ permissions: rights, calls, effects }: Permis
     );
     if (isAllowed) continue;
     const what = seenAt === undefined ? "wrote" : "watched";
-    return violation(`${user} ${what} ${area} at revision ${revision} without the right`);
+    return violation(`${user} ${what} ${area} at revision ${revision} without permission`);
   }
   for (const call of calls) {
     const { user, needs, invoked, returned, end, isSerializable } = call;
@@ -72,12 +72,13 @@ export function checkPermissions({ permissions: rights, calls, effects }: Permis
         ),
     );
     const text = `${user}, from ${invoked} to ${returned} ms, with ${JSON.stringify(needs)}`;
-    if (end === "ok" && lacks !== undefined) return violation(`answered without the right to ${lacks.area}: ${text}`);
+    if (end === "ok" && lacks !== undefined)
+      return violation(`succeeded without permission for ${lacks.area}: ${text}`);
     const isCertain = needs.every(({ area, write }) =>
       rightsOf(user, area, write).some((right) => right.certainFrom <= invoked && returned <= right.certainUntil),
     );
     if (end === "denied" && isCertain && !isSerializable)
-      return violation(`refused although it had the right: ${text}`);
+      return violation(`denied although it had permission: ${text}`);
   }
   return OK;
 }

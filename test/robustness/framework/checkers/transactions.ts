@@ -113,7 +113,7 @@ export function checkAppend(operations: readonly Operation[]): Verdict {
   const lines = cycle.flatMap(({ node, why }) =>
     node.operation === undefined ? [] : [`${describeOperation(node.operation)}  then, by ${why}:`],
   );
-  return violation(`no order of transactions explains ${lines.length} of them: each must stand before the next`, lines);
+  return violation(`no order of transactions explains ${lines.length} of them: each must precede the next`, lines);
 }
 
 /** Adds real-time edges: a transaction that completed before another one was invoked comes first. */

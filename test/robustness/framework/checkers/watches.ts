@@ -173,7 +173,7 @@ function resumable(record: WatchedRecord, happened: EventsByRevision): string | 
     if (first !== undefined && first.revision < start) return `opened at ${start}, reported ${first.revision}`;
     for (let revision = start; revision < (first?.revision ?? 0); revision++) {
       const missed = matching(record, happened.get(revision) ?? [])[0];
-      if (missed !== undefined) return `passed over ${text(missed, record.prevKv)}, opened at ${start}`;
+      if (missed !== undefined) return `skipped ${text(missed, record.prevKv)}, opened at ${start}`;
     }
     next = (batches.at(-1)?.revision ?? start - 1) + 1;
     if (compacted === undefined) continue;

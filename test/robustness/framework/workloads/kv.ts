@@ -186,7 +186,7 @@ function toOpResult(result: Result | OpResult): HistoryOpResult {
   if (result.kind === "range") return { kind: "get", kvs: result.kvs.map(toKeyValue) };
   if (result.kind === "deleteRange") return { kind: "delete", deleted: result.deleted };
   if (result.kind === "put") return { kind: "put" };
-  throw new TypeError(`this workload asks for no ${result.kind}`);
+  throw new TypeError(`this workload sends no ${result.kind}`);
 }
 
 export function toKeyValue(kv: KeyValue): HistoryKeyValue {

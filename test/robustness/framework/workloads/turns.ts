@@ -43,7 +43,7 @@ export const TURN_WORKLOADS: Readonly<Record<string, TurnWorkload>> = {
   sweep: { turn: sweep, applyMs: 40, check: () => ({}) },
   bank: {
     turn: bank,
-    check: (operations) => ({ "money is kept": checkBank(operations, MONEY * ACCOUNTS, ACCOUNTS) }),
+    check: (operations) => ({ "the total balance is constant": checkBank(operations, MONEY * ACCOUNTS, ACCOUNTS) }),
   },
 };
 
