@@ -14,16 +14,16 @@ const counters = (allowed: boolean): Model => ({
 });
 
 test("visits every world once", async () => {
-  expect(await search(counters(true))).toMatchObject({ complete: true, worlds: 16, events: 24, broken: undefined });
+  expect(await search(counters(true))).toMatchObject({ complete: true, worlds: 16, events: 24, violation: undefined });
 });
 
 test("finds the shortest trace to a violated invariant", async () => {
-  const { complete, violation: broken } = await search(counters(false));
+  const { complete, violation } = await search(counters(false));
   expect(complete).toBe(false);
-  expect(broken?.invariant).toBe("2 and 3");
-  expect(broken?.trace).toHaveLength(5);
+  expect(violation?.invariant).toBe("2 and 3");
+  expect(violation?.trace).toHaveLength(5);
 });
 
 test("stops at its limits, and reports an incomplete search", async () => {
-  expect(await search(counters(true), { worlds: 3 })).toMatchObject({ complete: false, broken: undefined });
+  expect(await search(counters(true), { worlds: 3 })).toMatchObject({ complete: false, violation: undefined });
 });

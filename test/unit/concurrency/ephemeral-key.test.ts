@@ -87,13 +87,17 @@ test("a rejected value leaves the key unchanged", async () => {
 });
 
 test("concurrently rejected values do not reappear when the key is registered again", async () => {
-  const { client } = await member();
-  await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
+  const stage = await Stage.open(453);
+  const { client } = await stage.client();
+  const here = await stage.settle(putEphemeral(client, "services/7", "a:1", { ttl: 3 }));
+  const read = async () => (await stage.settle(client.get("services/7"))).kvs[0];
   const rejected = [1, 2].map(() => failure(here.set(new Uint8Array(20 << 20))));
-  for (const error of await Promise.all(rejected)) expect(error).toMatchObject({ code: "REQUEST_TOO_LARGE" });
-  const { lease } = (await client.get("services/7")).kvs[0]!;
-  await client.lease.revoke(lease);
-  await vi.waitFor(async () => expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:1"), 20_000);
+  for (const error of await stage.settle(Promise.all(rejected))) {
+    expect(error).toMatchObject({ code: "REQUEST_TOO_LARGE" });
+  }
+  await stage.settle(client.lease.revoke((await read())!.lease));
+  await stage.world.runFor(3_000);
+  expect((await read())?.text()).toBe("a:1");
   expect(here.signal.aborted).toBe(false);
 });
 

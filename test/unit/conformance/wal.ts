@@ -350,7 +350,7 @@ export function walSuite(name: string, create: DiskFactory): void {
         [
           "an entry's term that falls",
           { entries: [{ ...entry(7, 0), index: at(7, 0).index }] },
-          /term of entry 7 falls/,
+          /term of entry 7 decreases/,
         ],
         ["a gap in the entries", { entries: entries(9, 9, 1) }, /entry 9 follows/],
         ["a need for a later record", { oldest: 99 }, /./],

@@ -238,11 +238,14 @@ test("an unauthenticated connection gets 16 pongs in a second", async () => {
   let pongs = 0;
   socket.on("pong", () => void (pongs += 1));
   await once(socket, "open");
+  for (let i = 0; i < 16; i++) socket.ping();
+  while (pongs < 16) await once(socket, "pong");
   // The member's one-second window may end between two pings.
   for (let i = 0; i < 33; i++) socket.ping();
   const [, reason] = await once(socket, "close");
-  expect(String(reason)).toBe("too many pings");
-  expect(pongs).toBeGreaterThanOrEqual(16);
+  expect(pongs).toBeLessThanOrEqual(16 + 32);
+  // The member destroys the socket at once, so its close frame may be lost.
+  expect(String(reason)).toMatch(/^(too many pings)?$/);
 });
 
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {

@@ -52,7 +52,7 @@ export class Holders {
     const { client } = machine;
     const options = scene.optionsOf(machine, limit);
     let hasRun = false;
-    const job = async ({ signal, token }: { readonly signal: AbortSignal; readonly token?: number | undefined }) => {
+    const job = async ({ signal, fencingToken: token }: { signal: AbortSignal; fencingToken: number | undefined }) => {
       hasRun = true;
       this.#acquired("lock", machine, { signal, token: token! });
       await work(machine, holdMs, signal);
