@@ -47,10 +47,16 @@ export function baseline(root: string): Contender {
   return contenderAt("baseline", resolve(root));
 }
 
+/** A checkout's load generator. Older checkouts have it at another path. */
+function loaderOf(root: string): string {
+  const older = join(root, "bench/quorate-load.ts");
+  return existsSync(older) ? older : join(root, "bench/load/quorate.ts");
+}
+
 function contenderAt(name: string, root: string): Contender {
   return {
     name,
-    loader: [process.execPath, ...RUN_TS, join(root, "bench/load/quorate.ts")],
+    loader: [process.execPath, ...RUN_TS, loaderOf(root)],
     command: [process.execPath, mainOf(root)],
     unsupported: {},
     isFull: true,
