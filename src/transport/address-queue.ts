@@ -35,7 +35,13 @@ export class AddressQueue<T> {
   }
 }
 
-/** The host in "host:port". */
+/**
+ * The host in "host:port", as the limits count it. For IPv6 that is the /64 prefix, because one machine can use all of its
+ * addresses. IPv4 addresses that are mapped or translated to IPv6 stay apart.
+ */
 export function hostOf(remote: string): string {
-  return remote.replace(/:\d+$/, "");
+  const ipv6 = /^\[(?!::|64:ff9b:)([\da-f:]+)/.exec(remote)?.[1];
+  if (ipv6 === undefined) return remote.replace(/:\d+$/, "");
+  const zeros = ":0".repeat(Math.max(0, 8 - ipv6.split(":").filter(Boolean).length));
+  return ipv6.replace("::", `${zeros}:`).split(":", 4).join(":");
 }

@@ -17,7 +17,10 @@ const TIME_SHARE = 0.25;
 const SHORT_BYTES = 4_096;
 
 /** Node's HTTP server sets `_paused` while pipelined responses are not read. It throws if it gets more data then. */
-type Source = Pick<Duplex, "on" | "off" | "read" | "readableLength" | "destroy" | "destroyed"> & {
+type Source = Pick<
+  Duplex,
+  "on" | "off" | "removeAllListeners" | "read" | "readableLength" | "destroy" | "destroyed"
+> & {
   readonly _paused?: boolean;
 };
 
@@ -82,6 +85,8 @@ export class ReadThrottle {
     queues?.short.delete(throttled);
     queues?.long.delete(throttled);
     socket.off("readable", throttled.onReadable);
+    // Drop what was not read. The WebSocket library would handle all of it at once when the socket closes.
+    if (socket.destroyed) socket.removeAllListeners("data").read(socket.readableLength);
   }
 
   close(): void {

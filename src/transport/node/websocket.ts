@@ -229,6 +229,7 @@ class WebSocketConnection implements Connection {
   readonly account: MemoryAccount | undefined;
   #unsent: BufferGauge | undefined;
   #pings = 0;
+  #halfClosedTicks = 0;
   #ended = false;
   #error: Error | undefined;
   onFrame: (frame: Uint8Array) => void = () => {};
@@ -291,6 +292,8 @@ class WebSocketConnection implements Connection {
   /** Call this every second. A socket reports no "drain" after short writes. */
   tick(): void {
     this.#pings = 0;
+    // After the other side's FIN, the library waits without a timeout until the queued bytes are sent.
+    if (this.#stream.readableEnded && ++this.#halfClosedTicks > 1) this.#socket.terminate();
     if (this.bufferedBytes === 0) this.#unsent?.set(0);
   }
 

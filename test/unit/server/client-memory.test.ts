@@ -14,9 +14,10 @@ import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { encodeClientHello } from "../../../src/protocol/codec.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { ReadScheduler } from "../../../src/server/services/read-scheduler.ts";
-import { AddressQueue } from "../../../src/transport/address-queue.ts";
+import { AddressQueue, hostOf } from "../../../src/transport/address-queue.ts";
 import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import type { Connection } from "../../../src/transport/network.ts";
 import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
@@ -229,6 +230,55 @@ test("the peer port reads in small pieces until the peer has authenticated", asy
   socket.write(`POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5000\r\n\r\n${"x".repeat(5_000)}`);
   await closed(socket);
   expect(Math.max(...pieces)).toBe(2_048);
+});
+
+test("the addresses of one IPv6 /64 count as one", () => {
+  const count = (...hosts: string[]): number => new Set(hosts.map((host) => hostOf(`${host}:2379`))).size;
+  expect(count("[2001:db8::1]", "[2001:db8::1:2:3:4]", "[2001:db8:0:0:1::]", "[2001:db8::]")).toBe(1);
+  expect(count("[2001:db8:1:2:3:4:5:6]", "[2001:db8:1:2::7]")).toBe(1);
+  expect(count("[fe80::1%eth0]", "[fe80::2%eth0]")).toBe(1);
+  expect(count("[2001:db8::1]", "[2001:db8:0:1::1]", "[2001::1:2:3:4:5]", "[2001::2:2:3:4:5]")).toBe(4);
+  const ipv4 = ["192.0.2.1", "192.0.2.2", "[::ffff:192.0.2.3]", "[::ffff:192.0.2.4]"];
+  expect(count(...ipv4, "[64:ff9b::c000:205]", "[64:ff9b::c000:206]", "[::1]")).toBe(7);
+});
+
+/** A WebSocket connection, and the TCP socket of its client. */
+async function rawWebSocket(budget: MemoryBudget): Promise<[Connection, Socket]> {
+  const accepted = deferred<Connection>();
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], budget },
+    onConnection: (connection) => accepted.resolve(connection),
+  });
+  onTestFinished(() => listener.close());
+  const socket = socketTo(listener.url);
+  const headers = `Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${btoa("k".repeat(16))}`;
+  socket.write(`GET / HTTP/1.1\r\nHost: localhost\r\n${headers}\r\n\r\n`);
+  await once(socket, "data");
+  return [await accepted.promise, socket];
+}
+
+test("the unread bytes of an unauthenticated connection are dropped when it closes", async () => {
+  const [connection, socket] = await rawWebSocket(new MemoryBudget(1 << 30, () => true));
+  let frames = 0;
+  connection.onFrame = () => {
+    if (frames++ === 0) connection.account!.evict();
+  };
+  // Three pieces, each with 32 frames of 64 bytes.
+  const frame = Buffer.alloc(64);
+  frame.set([0x82, 0x80 | 58]);
+  socket.write(Buffer.concat(Array(96).fill(frame)));
+  await new Promise((resolve) => (connection.onClose = resolve));
+  expect(frames).toBe(32);
+});
+
+test("a half-closed WebSocket is closed, although its client does not read", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const [connection, socket] = await rawWebSocket(budget);
+  socket.pause();
+  for (let i = 0; i < 32; i++) connection.send(new Uint8Array(1 << 20));
+  expect(budget.bytes).toBeGreaterThan(0);
+  socket.end();
+  await expect.poll(() => budget.bytes, { timeout: 10_000 }).toBe(0);
 });
 
 test("an unauthenticated connection gets 16 pongs in a second", async () => {
