@@ -116,7 +116,7 @@ test("a denial names the missing permission, and etcd clients get etcd's text", 
   const read = needs('permission to read all keys with the prefix "jobs/"');
   await expect(ann.get("jobs/", { prefix: true })).rejects.toMatchObject(read);
   await expect(ann.watch("jobs/", { prefix: true }).next()).rejects.toMatchObject(read);
-  await expect(ann.put("jobs/other", "")).rejects.toMatchObject(needs('the right to write the key "jobs/other"'));
+  await expect(ann.put("jobs/other", "")).rejects.toMatchObject(needs('permission to write the key "jobs/other"'));
   await expect(ann.request({ kind: "userList" })).rejects.toMatchObject(needs("the root role"));
   const { host } = new URL(node.clientUrl!);
   const npm = new Etcd3({ hosts: host, auth: { username: "ann", password: PASSWORD } });

@@ -73,7 +73,7 @@ test("three members with 128 file descriptors survive 240 clients, and reject th
   }
   expect(rejection).toMatchObject({ code: "TOO_MANY_CONNECTIONS", outcome: "rejected" });
   for (const client of clients) await client.close();
-  expect(running.stderr).toMatch(/128 files.*ulimit -n/);
+  expect(running.stderr).toMatch(/128 file descriptors.*ulimit -n/);
   await using late = await connect({ endpoints, timeoutMs: 20_000 });
   await late.put("late", "v");
 });

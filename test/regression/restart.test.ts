@@ -89,7 +89,7 @@ test("a corrupt member is reported, the others serve, and the printed advice res
   expect(two.ready.members).toHaveLength(2);
   await two.launcher.until(({ stderr }) => stderr.includes("It then restarts automatically"));
   expect(two.launcher.stderr).toMatch(/member replace n3 .* &&\n +rm -r /);
-  await followAdvice(two, /n3 .*damaged/);
+  await followAdvice(two, /n3 .*corrupt/);
 }, 120_000);
 
 test("with two of three directories gone, the printed commands restore the remaining data into a new cluster", async () => {

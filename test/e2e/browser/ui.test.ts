@@ -116,8 +116,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       expect(sent - before).toBeLessThan(35);
       const asked = cpuSeconds(cluster.members[0]!.process.pid!);
       await using one = await connect({ endpoints: cluster.members[0]!.clientUrl });
-      for (let i = 0; i < 5; i++) await one.get("", { prefix: true, countOnly: true, serializable: true });
-      // No request makes the member scan all keys, as counting them does.
+      const scan = { prefix: true, minModRevision: Number.MAX_SAFE_INTEGER, serializable: true };
+      for (let i = 0; i < 5; i++) await one.get("", scan);
+      // No request makes the member scan all keys, as a filter that matches none of them does.
       expect(asked - begun).toBeLessThan(cpuSeconds(cluster.members[0]!.process.pid!) - asked);
     });
 
