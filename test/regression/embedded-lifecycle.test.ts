@@ -131,7 +131,7 @@ describe("Node.open", () => {
     process.on("warning", onWarning);
     onTestFinished(() => void process.off("warning", onWarning));
     const opening = waitingForPeer(abort.signal);
-    expect(await Promise.race([warned.promise, opening])).toContain("waits for r2");
+    expect(await Promise.race([warned.promise, opening])).toContain("is waiting for r2");
     abort.abort("enough");
     expect(await failure(opening)).toMatchObject({ code: "CANCELLED", cause: "enough" });
   });
@@ -163,7 +163,9 @@ describe("a member that stops by itself", () => {
   test("emits one process warning with the reason, if the application gave no log", async () => {
     const { warnings, error } = await stop({});
     expect(error).toMatchObject({ code: "CLUSTER_MISMATCH" });
-    const text = expect.stringMatching(/^quorate: the member lone stops: this member is alone.*member replace lone/);
+    const text = expect.stringMatching(
+      /^quorate: the member lone is stopping: this member is alone.*member replace lone/,
+    );
     expect(warnings).toEqual([[text, { code: "CLUSTER_MISMATCH" }]]);
   });
 

@@ -5,7 +5,7 @@ import { connect } from "../../src/index.ts";
 import { listen } from "../support/listen.ts";
 
 it.each([
-  [301, "https://db.example.org/", /301 Moved Permanently.* on to https:\/\/db\.example\.org\//],
+  [301, "https://db.example.org/", /301 Moved Permanently.* redirects to https:\/\/db\.example\.org\//],
   [401, undefined, /401 Unauthorized/],
   [503, undefined, /503 Service Unavailable/],
 ])("%i is named in the client's error", async (status, location, expected) => {

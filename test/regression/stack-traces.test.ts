@@ -78,6 +78,6 @@ describe.each(["in the process", "over a socket"])("%s", (where) => {
       () => expect.unreachable("it must fail"),
       (reason) => reason,
     );
-    expect(error.stack).toMatch(/^\s+at .*\bcaller\b.*caller-line\.test\.ts:\d+/m);
+    expect(error.stack).toMatch(/^\s+at .*\bcaller\b.*stack-traces\.test\.ts:\d+/m);
   });
 });
