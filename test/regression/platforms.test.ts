@@ -54,7 +54,7 @@ describe.skipIf(process.platform !== "linux")("on Windows", () => {
     const launcher = start(["cluster", "--nodes", "2", "--base-port", "0", "--dir", dir], { ...ON_WINDOWS, env });
     await launcher.until(({ stderr }) => stderr.includes("second terminal"));
     process.kill(Number(/n2 is up \(pid (\d+)/.exec(launcher.stderr)![1]), "SIGKILL");
-    await launcher.until(({ stderr }) => /start it again.*\n/.test(stderr));
+    await launcher.until(({ stderr }) => /restart it.*\n/.test(stderr));
     const config = join(dir, "cluster.config.json");
     expect(launcher.stderr).toContain(
       `with: node ${join(process.cwd(), "quorate")} server --name n2 --config "${config}"\n`,
