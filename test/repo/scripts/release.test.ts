@@ -34,7 +34,7 @@ test("a release sets its version everywhere, and its tag triggers publishing", (
   expect(tried).toMatch(/tried[\s\S]+would publish small@0\.1\.0 with the tag v0\.1\.0[\s\S]+- The first line\./);
   expect(release("--dry-run", "1.0.0")).toContain("small@1.0.0 with the tag v1.0.0");
   expect([git("status", "--porcelain"), git("tag")]).toEqual(["", ""]);
-  expect(() => release("--dry-run", "1")).toThrow('"1" is no version');
+  expect(() => release("--dry-run", "1")).toThrow('"1" is not a version');
 
   expect(release()).toMatch(/checked[\s\S]+Publish this first release by hand/);
   expect(git("ls-remote", "--tags", "origin")).toContain("refs/tags/v0.1.0");
