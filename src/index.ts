@@ -19,7 +19,8 @@ export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts"
 export type { RequestOptions } from "./client/kv.ts";
 export type { ClientView } from "./client/namespace.ts";
 export { type ConnectOptions, connect } from "./node/connect.ts";
-export { Node, type NodeOptions } from "./node/node.ts";
+export { Node } from "./node/node.ts";
+export type { NodeOptions } from "./node/options.ts";
 export type { ClientTls, MemberTls } from "./node/tls.ts";
 export type { Logger } from "./platform/log.ts";
 export type { UiMode } from "./protocol/request-table.ts";

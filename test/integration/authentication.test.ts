@@ -2,7 +2,8 @@
 import { beforeEach, describe, expect, test } from "vitest";
 import type { Client } from "../../src/client/client.ts";
 import { type ConnectOptions, connect } from "../../src/node/connect.ts";
-import { Node, type NodeOptions } from "../../src/node/node.ts";
+import { Node } from "../../src/node/node.ts";
+import type { NodeOptions } from "../../src/node/options.ts";
 import { bcryptPasswords } from "../../src/platform/node/passwords.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import type { AuthRequest } from "../../src/protocol/requests.ts";

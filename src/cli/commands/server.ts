@@ -1,6 +1,6 @@
 /** `quorate server`: one member in the foreground. */
 import { type Command, InvalidArgumentError, Option } from "commander";
-import type { NodeOptions } from "../../node/node.ts";
+import type { NodeOptions } from "../../node/options.ts";
 import { fail } from "../exit.ts";
 import { commaList, connectionOf, globalsOf, type QuorateCommand } from "../globals.ts";
 import { addSettings, parseMemberList, settingsOf } from "../settings.ts";

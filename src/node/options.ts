@@ -1,0 +1,96 @@
+import {
+  flag,
+  object,
+  recordOf,
+  type Schema,
+  schema,
+  signal as signalShape,
+  text,
+  withMethods,
+} from "../base/validate.ts";
+import { ENDPOINTS } from "../client/connection.ts";
+import type { Logger } from "../platform/log.ts";
+import { STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
+import { SERVER_FIELDS, type ServerOptions } from "../server/options.ts";
+import { MEMBER_TLS, type MemberTls } from "./tls.ts";
+
+/** Options of `Node.open()`. */
+export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
+  /** The data directory. Default: none. The data is then kept in memory, and is lost when the node closes. */
+  readonly dir?: string | undefined;
+  /** The name of this member. Default "default". */
+  readonly name?: string | undefined;
+  /**
+   * The initial cluster: all members of a new cluster, including this one. Default: a single-member cluster, to which
+   * you can add members later.
+   */
+  readonly peers?: readonly StaticMember[] | undefined;
+  /** The cluster token. It distinguishes clusters whose members have the same names. Default "quorate-cluster". */
+  readonly clusterToken?: string | undefined;
+  /**
+   * A new member waits until all other members have responded. Set this if one of them is permanently lost, and this
+   * member has not run since it was added or replaced. It then waits for only 5 seconds
+   * (docs/operations/troubleshooting.md).
+   */
+  readonly skipWaitForPeers?: boolean | undefined;
+  /**
+   * Joins the running cluster at these endpoints. First add this member's peer address to the cluster, with
+   * `client.members.add()`. While authentication is enabled, joining needs the name and password of any user.
+   */
+  readonly join?:
+    | {
+        readonly endpoints: string | readonly string[];
+        readonly username?: string | undefined;
+        readonly password?: string | undefined;
+      }
+    | undefined;
+  /** The TLS certificates of this member, for `wss://` and `https://` addresses. */
+  readonly tls?: MemberTls | undefined;
+  /**
+   * Allows the client port to listen on a non-loopback address without requiring client certificates. While
+   * authentication is disabled, anyone who can reach that port can read and write everything.
+   */
+  readonly insecure?: boolean | undefined;
+  /**
+   * A file with PEM public keys or certificates, or with a shared secret. Clients may then authenticate with JSON Web
+   * Tokens signed by another service. Each token needs the claims `username` and `exp`. Default: members accept only
+   * their own tokens.
+   */
+  readonly jwtKeyFile?: string | undefined;
+  /**
+   * A JSON Web Token is accepted only if its claim `aud` is this text, or a list that contains it. Needs `jwtKeyFile`.
+   * Default: `aud` is not checked.
+   */
+  readonly jwtAudience?: string | undefined;
+  /** A JSON Web Token is accepted only if its claim `iss` is this text. Needs `jwtKeyFile`. Default: `iss` is not checked. */
+  readonly jwtIssuer?: string | undefined;
+  /** Maps addresses of other members to the addresses to dial instead, for example those of a proxy or a tunnel. */
+  readonly reroute?: Readonly<Record<string, string>> | undefined;
+  /**
+   * The member's logger. Default: nothing is logged, except a process warning while `Node.open` waits for peers, and
+   * another if the member stops with a fatal error.
+   */
+  readonly log?: Logger | undefined;
+  /** Cancels `Node.open()` with `CANCELLED`, and releases all resources. It has no effect once the node is open. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+const claim = schema<string>("a non-empty string", (value) => typeof value === "string" && value !== "");
+
+export const NODE_OPTIONS: Schema<NodeOptions> = object({
+  ...SERVER_FIELDS,
+  dir: schema<string>("a path", (value) => typeof value === "string" && value !== ""),
+  name: text,
+  peers: STATIC_MEMBERS,
+  clusterToken: text,
+  skipWaitForPeers: flag,
+  join: object<NonNullable<NodeOptions["join"]>>({ endpoints: ENDPOINTS, username: text, password: text }, "endpoints"),
+  tls: MEMBER_TLS,
+  insecure: flag,
+  jwtKeyFile: text,
+  jwtAudience: claim,
+  jwtIssuer: claim,
+  reroute: recordOf(text),
+  log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
+  signal: signalShape,
+});
