@@ -54,6 +54,8 @@ const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
   "@noble/hashes/sha2.js": "./src/browser/no-snapshots.ts",
 };
+/** These chunks are almost all library code. Only the command line loads them, so no user's bundler has to read them. */
+const COMPRESSED = /^(certificates|logging)-/;
 /** The web UI's script is split into parts of about this many characters. */
 const PART_SIZE = 40_000;
 /** A line of the bundle breaks at the first opportunity after this many characters. */
@@ -233,6 +235,17 @@ function withoutLine(text, name = "StoreError") {
   return text.replaceAll(new RegExp(`^(.*?\\bnew ${name}\\()`, "gm"), "$1/*node-do-not-add-exception-line*/");
 }
 
+/** Writes a chunk as `PATH.br`, and in its place a module that loads it. */
+function writeCompressed(path, text) {
+  writeFileSync(`${path}.br`, brotliCompressSync(text));
+  const loader = `// The code is in the Brotli file beside this one.
+const code = require("node:zlib").brotliDecompressSync(require("node:fs").readFileSync(__filename + ".br"));
+const scope = { module, exports, require, __filename, __dirname };
+require("node:vm").compileFunction(String(code), Object.keys(scope), { filename: __filename })(...Object.values(scope));
+`;
+  writeFileSync(path, loader);
+}
+
 /** The licences of the bundled libraries require this. */
 function writeLicences(inputs) {
   const packages = new Set(inputs.flatMap((path) => path.match(/^.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []));
@@ -293,7 +306,8 @@ function bundle() {
     // Names do not matter in the libraries for certificates, tokens and logs, which are a fifth of the bundle.
     const minifyIdentifiers = /^(certificates|jwt|logging)-/.test(basename(path));
     const code = transformSync(constants(text), { ...cjs, ...url, minifyIdentifiers }).code;
-    writeFileSync(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
+    const write = COMPRESSED.test(basename(path)) ? writeCompressed : writeFileSync;
+    write(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
   }
 
   const browser = buildSync({

@@ -14,6 +14,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { brotliDecompressSync } from "node:zlib";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { findBun } from "../../support/bun.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -45,7 +46,7 @@ function filesIn(dir: string): string[] {
 
 const bundledCode = (): string =>
   filesIn(join(project, "node_modules/quorate/dist/cjs"))
-    .map((file) => readFileSync(file, "utf8"))
+    .map((file) => (file.endsWith(".br") ? brotliDecompressSync(readFileSync(file)) : readFileSync(file)))
     .join("\n");
 
 it("takes at most 12 MB when it is installed, with its dependencies", () => {
@@ -125,10 +126,7 @@ it("type-checks with a recent TypeScript, under any `types` setting", { timeout:
 });
 
 it("has CommonJS chunks that call each other directly, without a getter per call", () => {
-  const parts = join(project, "node_modules/quorate/dist/cjs");
-  for (const file of readdirSync(parts)) {
-    expect(readFileSync(join(parts, file), "utf8")).not.toMatch(/\bimport_chunk_\w+\.\w/);
-  }
+  expect(bundledCode().match(/\bimport_chunk_\w+\.\w/)?.[0]).toBeUndefined();
 });
 
 it.each([
