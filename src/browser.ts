@@ -53,7 +53,6 @@ export type {
   ReadOptions,
   RequestOptions,
   StoredKeyValue,
-  TtlOptions,
 } from "./client/kv.ts";
 export type {
   KeepAlive,

@@ -44,7 +44,6 @@ export type {
   RangeSelection,
   ReadOptions,
   StoredKeyValue,
-  TtlOptions,
 } from "./client/kv.ts";
 export type { Namespace } from "./client/namespace.ts";
 export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";

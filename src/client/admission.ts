@@ -2,9 +2,11 @@
  * Backpressure: limits a client's requests in flight. Further requests wait in a FIFO queue. If all were sent at once,
  * the member would work on thousands of requests that time out before their responses arrive.
  */
+
 import { onceAborted } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
+import type { Request } from "../protocol/requests.ts";
 import { DeadlineTimer } from "../transport/pending-calls.ts";
 
 export interface AdmissionLimits {
@@ -185,4 +187,22 @@ function rejection(error: StoreError): Rejection {
   const promise = Promise.reject(error);
   promise.catch(() => {}); // If no caller awaits this shared promise, its rejection must not crash the application.
   return { error, promise };
+}
+
+/** An urgent request bypasses the queue of the application's other requests, because a lock depends on it. */
+export type Priority = "urgent" | undefined;
+
+/** The estimated memory of a waiting request, in bytes. */
+export function sizeOf(request: Request): number {
+  switch (request.kind) {
+    case "range":
+    case "deleteRange":
+      return 64 + request.key.length + (request.rangeEnd?.length ?? 0);
+    case "put":
+      return 64 + request.key.length + request.value.length;
+    case "txn":
+      return [...request.success, ...request.failure].reduce((sum, op) => sum + sizeOf(op), 64);
+    default:
+      return 64;
+  }
 }

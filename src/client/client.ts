@@ -15,13 +15,14 @@ import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from "../protocol/responses.ts";
-import { Admission, type AdmissionLimits } from "./admission.ts";
+import { hasTtlPut } from "../protocol/ttl-puts.ts";
+import { Admission, type AdmissionLimits, type Priority, sizeOf } from "./admission.ts";
 import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
 import { closedError, type Dial, Endpoints, isRetryableAuthError, mayReconnect, textOf } from "./endpoints.ts";
 import { type ClientObserver, type RequestTrace, SLOW_MS, withLog } from "./events.ts";
 import { type ClientOperation, Registrations } from "./exactly-once.ts";
-import { type ClientHost, Keys, type Priority } from "./keys.ts";
+import { type ClientHost, Keys } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
 import { rejectYielding } from "./loops.ts";
@@ -29,9 +30,10 @@ import { Members, memberSchema } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { OpenSessions } from "./open-sessions.ts";
-import { backoffMs, finalError, isWrongMember, mayRetry, nextStep, shouldFailOver } from "./retry.ts";
+import { backoffMs, finalError, isUnsupported, isWrongMember, mayRetry, nextStep, shouldFailOver } from "./retry.ts";
 import type { Route } from "./route.ts";
 import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
+import { TtlWrites } from "./ttl-writes.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
 interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOnce"> {
@@ -136,6 +138,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #listener: ClientObserver | undefined;
   readonly #writes: Admission;
   readonly #reads: Admission;
+  readonly #ttlWrites: TtlWrites;
   #waitingCalls = 0;
   #waitingBytes = 0;
   #closed = false;
@@ -156,12 +159,17 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       prefix: EMPTY,
       closed: this.#closing.signal,
       sessions: new OpenSessions(options.clock),
+      isFallingBack: () => this.#ttlWrites.isFallingBack,
     };
     this.#onClosed = options.onClosed;
     this.#listener = options.listener;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
     this.#writes = new Admission(options.clock, ADMISSION);
     this.#reads = new Admission(options.clock, ADMISSION);
+    this.#ttlWrites = new TtlWrites({
+      ...this.host,
+      send: (request, call, priority) => this.#send(request, call, priority),
+    });
     this.members = new Members((request, call) => this.#sendCopy(request, call));
     // Lease requests contain only numbers, which the caller cannot mutate, so they need no copy.
     this.lease = this.#leases((request, call) => this.send(request, call));
@@ -389,6 +397,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
+    if (!hasTtlPut(request)) return this.#send(request, options, priority);
+    return this.#ttlWrites.send(request, options, priority) as Promise<Response<ResultOf<Q>>>;
+  }
+
+  #send<Q extends Request>(request: Q, options: RequestOptions, priority: Priority): Promise<Response<ResultOf<Q>>> {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
     const startedAt = this.#startCall(options);
     const tracer = this.#listener?.tracer;
@@ -499,7 +512,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     }
   }
 
-  #recordFailure({ kind }: Request, ms: number, attempts: number, error: unknown): void {
+  #recordFailure(request: Request, ms: number, attempts: number, error: unknown): void {
+    // The call has not failed: it continues with separate grants.
+    if (isUnsupported(error) && hasTtlPut(request)) return;
+    const { kind } = request;
     this.#metrics.failed(kind, ms, error);
     this.#listener?.notify({ kind: "call", request: kind, ms, attempts, error });
   }
@@ -582,6 +598,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#closed = true;
     this.#writes.close(CLOSED);
     this.#reads.close(CLOSED);
+    this.#ttlWrites.close(CLOSED);
     for (const end of [...this.#waits]) end(closedError());
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
@@ -755,21 +772,6 @@ function unreachableError(error: unknown): StoreError {
   const hasPrefix = StoreError.is(error) && error.message.startsWith(`${message}:`);
   if (hasPrefix || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
   return new StoreError("UNAVAILABLE", { message: `${message}: ${textOf(error)}`, cause: error });
-}
-
-/** The estimated memory of a waiting request, in bytes. */
-function sizeOf(request: Request): number {
-  switch (request.kind) {
-    case "range":
-    case "deleteRange":
-      return 64 + request.key.length + (request.rangeEnd?.length ?? 0);
-    case "put":
-      return 64 + request.key.length + request.value.length;
-    case "txn":
-      return [...request.success, ...request.failure].reduce((sum, op) => sum + sizeOf(op), 64);
-    default:
-      return 64;
-  }
 }
 
 /** Creates the client for `connect`. Throws `BAD_CONFIG`. */

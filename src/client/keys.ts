@@ -1,9 +1,6 @@
 /** The key-value API, shared by clients and namespaces. */
 
 import { unshared } from "../base/bytes.ts";
-import { crc32 } from "../base/crc32.ts";
-import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
-import { type LeaseId, leaseId, NO_LEASE } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -11,9 +8,8 @@ import type { Random } from "../platform/random.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import { pagesOf } from "../transport/pagination.ts";
-import { Admission, type AdmissionLimits } from "./admission.ts";
+import type { Priority } from "./admission.ts";
 import {
-  bytesOf,
   CALL_OPTIONS,
   CHILDREN_OPTIONS,
   type ChildrenOptions,
@@ -42,12 +38,11 @@ import {
   type StoredKeyValue,
   selection,
   storedKeyValues,
-  type TtlOptions,
 } from "./kv.ts";
 import type { Leases } from "./lease.ts";
 import { iterate } from "./loops.ts";
 import type { OpenSessions } from "./open-sessions.ts";
-import { op, Txn } from "./txn.ts";
+import { Txn } from "./txn.ts";
 import { reader, type Validator } from "./value-schema.ts";
 import {
   GET_AND_WATCH_OPTIONS,
@@ -56,12 +51,6 @@ import {
   type Watch,
   type WatchOptions,
 } from "./watch.ts";
-
-/**
- * A put with a `ttl` takes several requests. If all such puts started at once, their leases could expire before the
- * keys are written.
- */
-const TTL_PUT_LIMITS: AdmissionLimits = { calls: 512, bytes: 8 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
 
 /** The parts of a client that the concurrency primitives use. */
 export interface ClientHost {
@@ -77,14 +66,12 @@ export interface ClientHost {
   /** Aborts when the client closes, with a `StoreError` as the reason. */
   readonly closed: AbortSignal;
   readonly sessions: OpenSessions;
+  /** Whether a recent put with a `ttl` has found that the cluster is an etcd, or has an older member. */
+  readonly isFallingBack: () => boolean;
 }
-
-/** An urgent request bypasses the queue of the application's other requests, because a lock depends on it. */
-export type Priority = "urgent" | undefined;
 
 /** The calls on keys. A `Client` and a `Namespace` both have them. */
 export abstract class Keys {
-  #ttlPuts: Admission | undefined;
   abstract readonly lease: Leases;
   /** @internal */
   abstract readonly host: ClientHost;
@@ -223,76 +210,17 @@ export abstract class Keys {
   put(
     key: string | Uint8Array,
     value: string | Uint8Array,
-    options: PutOptions & TtlOptions & RequestOptions = {},
+    options: PutOptions & RequestOptions = {},
   ): Promise<PutResponse> {
     // Not `async`, for speed: applications issue hundreds of thousands of puts.
     let sending: Promise<Response<PutResult>>;
     try {
       check(PUT_OPTIONS, options);
-      if (options.ttl !== undefined)
-        return this.#putWithTtl(options.ttl, bytesOf(key, "key"), bytesOf(value, "value"), options);
       sending = this.send(putRequest(key, value, options), options);
     } catch (error) {
       return Promise.reject(error);
     }
     return sending.then(putResponse);
-  }
-
-  /**
-   * Attaches the key to a new, dedicated lease, in a transaction that also reads the key's old lease. If an earlier put
-   * with a `ttl` created the old lease, it is revoked, unless an application has attached other keys to it. A lease
-   * that is not revoked expires by itself. Against etcd, no lease is revoked, because etcd does not support `ifEmpty`.
-   */
-  async #putWithTtl(
-    ttl: number,
-    key: Uint8Array,
-    value: Uint8Array,
-    { ttl: _, signal, timeoutMs, ...options }: PutOptions & TtlOptions & RequestOptions,
-  ): Promise<PutResponse> {
-    if (options.lease !== undefined || options.ignoreLease === true) {
-      throw malformedRequest("`ttl` cannot be set with `lease` or `ignoreLease`");
-    }
-    const { clock, random, timeoutMs: defaultTimeoutMs } = this.host;
-    let deadline = clock.now() + (timeoutMs ?? defaultTimeoutMs);
-    this.#ttlPuts ??= new Admission(clock, TTL_PUT_LIMITS);
-    const size = key.length + value.length;
-    const entered = this.#ttlPuts.enter(size);
-    if (typeof entered === "object") throw entered.error;
-    if (!entered) deadline = await this.#ttlPuts.wait(size, deadline, signal);
-    const call = (): RequestOptions => ({ signal, timeoutMs: Math.max(1, deadline - clock.now()) });
-    let id = leaseOf(key, random);
-    try {
-      await this.lease.grant(ttl, { ...call(), id }).catch((error: unknown) => {
-        if (StoreError.is(error) && error.outcome === "rejected") id = NO_LEASE;
-        // Whether or not the lease was granted, the key was not written.
-        throw forCaller(error, "rejected");
-      });
-      const put = op.put(key, value, { ...options, lease: id });
-      const { header, results } = await this.txn(call())
-        .then(op.get(key, { keysOnly: true }), put)
-        .commit()
-        .catch(async (error: unknown) => {
-          // The user may have permission to write the key, but not to read it. The old lease then expires by itself.
-          if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
-          const alone = await this.txn(call()).then(put).commit();
-          return { header: alone.header, results: [undefined, alone.results[0]] as const };
-        });
-      const before = results[0]?.kvs[0]?.lease ?? NO_LEASE;
-      if (isLeaseOf(before, key)) {
-        await this.request({ kind: "leaseRevoke", id: before, ifEmpty: true }, call()).catch(() => {});
-      }
-      return { header, ...results[1] };
-    } catch (error) {
-      if (id !== NO_LEASE && StoreError.is(error) && error.outcome === "rejected") {
-        // Revoke the lease even if the caller has given up, because its TTL may be days. But do not make that caller
-        // wait.
-        if (signal?.aborted === true || clock.now() >= deadline) void this.lease.revoke(id).catch(() => {});
-        else await this.lease.revoke(id, call()).catch(() => {});
-      }
-      throw error;
-    } finally {
-      this.#ttlPuts.leave(size);
-    }
   }
 
   /**
@@ -364,16 +292,4 @@ export abstract class Keys {
     const now = await this.get(first, { rangeEnd, signal, timeoutMs });
     return { ...now, watch: this.watch(first, { ...watching, rangeEnd, startRevision: now.header.revision + 1 }) };
   }
-}
-
-/**
- * The lease id for a put with a `ttl`: the checksum of the key (32 bits), followed by 31 random bits. So every client
- * can tell whether a lease is dedicated to this key. One in four billion other leases matches by chance.
- */
-function leaseOf(key: Uint8Array, random: Random): LeaseId {
-  return leaseId((BigInt(crc32(key)) << 31n) | BigInt(Math.floor(random.next() * 2 ** 31)));
-}
-
-function isLeaseOf(lease: LeaseId, key: Uint8Array): boolean {
-  return lease !== NO_LEASE && lease >> 31n === BigInt(crc32(key));
 }

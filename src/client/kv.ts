@@ -146,29 +146,31 @@ export interface PutOptions {
   readonly ignoreValue?: boolean | undefined;
   /** Keeps the current lease. The key must exist. */
   readonly ignoreLease?: boolean | undefined;
-}
-
-export const leaseSchema: Schema<LeaseId> = id("the id of a lease");
-const PUT: Fields<PutOptions> = { lease: leaseSchema, prevKv: flag, ignoreValue: flag, ignoreLease: flag };
-export const PUT_OPTIONS: Schema<PutOptions & TtlOptions & RequestOptions> = object({ ...PUT, ttl: positive, ...CALL });
-export const PUT_OP_OPTIONS: Schema<PutOptions> = object(PUT);
-
-/** Options of `client.put()`. */
-export interface TtlOptions {
   /**
    * The time to live in seconds. The key expires this long after its last put, and never earlier. No keep-alive is
-   * needed. The user also needs permission to read the key.
+   * needed. Cannot be combined with `lease` or `ignoreLease`.
    *
    * **The key can live much longer.** Only time under one leader counts. After each leader election, and each restart
    * of a single member, the TTL starts again, as in etcd. A long TTL resumes from its last checkpoint, which the leader
    * writes every 5 minutes. So a key never expires if restarts are more frequent than its TTL. If a value must not be
    * used after a certain time, such as a one-time code, store that time in the value and check it.
    *
-   * A put with a TTL costs three to four times as much as a plain put, because it grants a dedicated lease. If you
-   * write many keys that expire together, grant one lease and use `lease`.
+   * The put grants a dedicated lease for the key. In a transaction, it does so only if its branch runs. If you write
+   * many keys that expire together, grant one lease and use `lease`: that takes less memory.
    */
   readonly ttl?: number | undefined;
 }
+
+export const leaseSchema: Schema<LeaseId> = id("the id of a lease");
+const PUT: Fields<PutOptions> = {
+  lease: leaseSchema,
+  prevKv: flag,
+  ignoreValue: flag,
+  ignoreLease: flag,
+  ttl: positive,
+};
+export const PUT_OPTIONS: Schema<PutOptions & RequestOptions> = object({ ...PUT, ...CALL });
+export const PUT_OP_OPTIONS: Schema<PutOptions> = object(PUT);
 
 export interface DeleteOptions extends RangeSelection {
   /** Returns the key-values that were deleted. */
@@ -353,7 +355,13 @@ export function childrenRequest(prefix: string | Uint8Array, options: ChildrenOp
 
 export function putRequest(key: string | Uint8Array, value: string | Uint8Array, options: PutOptions): PutRequest {
   const request: Mutable<PutRequest> = { kind: "put", key: bytesOf(key, "key"), value: bytesOf(value, "value") };
-  const { lease, prevKv, ignoreValue, ignoreLease } = options;
+  const { lease, prevKv, ignoreValue, ignoreLease, ttl } = options;
+  if (ttl !== undefined) {
+    if (lease !== undefined || ignoreLease === true) {
+      throw malformedRequest("`ttl` cannot be set with `lease` or `ignoreLease`");
+    }
+    request.ttl = ttl;
+  }
   if (lease !== undefined) request.lease = lease;
   if (prevKv !== undefined) request.prevKv = prevKv;
   if (ignoreValue !== undefined) request.ignoreValue = ignoreValue;

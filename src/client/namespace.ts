@@ -1,7 +1,8 @@
 import { concatBytes } from "../base/bytes.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
-import { type ClientHost, Keys, type Priority } from "./keys.ts";
+import type { Priority } from "./admission.ts";
+import { type ClientHost, Keys } from "./keys.ts";
 import {
   bytesOf,
   type DeleteOptions,
@@ -14,7 +15,6 @@ import {
   type ReadOptions,
   type RequestOptions,
   type StoredKeyValue,
-  type TtlOptions,
 } from "./kv.ts";
 import type { LeaseHost, Leases } from "./lease.ts";
 import { prefixedRequest, strippedResult } from "./prefix.ts";
@@ -43,7 +43,7 @@ export interface ClientView {
   put(
     key: string | Uint8Array,
     value: string | Uint8Array,
-    options?: PutOptions & TtlOptions & RequestOptions,
+    options?: PutOptions & RequestOptions,
   ): Promise<PutResponse>;
   /** See {@link Keys.delete}. */
   delete(key: string | Uint8Array, options?: DeleteOptions & RequestOptions): Promise<DeleteResponse>;

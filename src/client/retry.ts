@@ -39,6 +39,16 @@ export function isWrongMember(error: unknown): boolean {
 }
 
 /**
+ * Whether the cluster lacks a feature that the request uses, and no attempt was applied. The caller may then fall back
+ * to other requests. An older member reports a field or a kind of request that it does not know as malformed.
+ */
+export function isUnsupported(error: unknown): boolean {
+  if (!StoreError.is(error) || error.outcome !== "rejected") return false;
+  if (error.code === "INVALID_REQUEST") return /: (too many fields|unknown kind of request)$/.test(error.message);
+  return error.code === "NOT_SUPPORTED_BY_CLUSTER" || error.code === "NOT_SUPPORTED_BY_ETCD";
+}
+
+/**
  * Whether the next call should fail over to another member. After `LEADER_CHANGED`, the same member is as good as any
  * other.
  */

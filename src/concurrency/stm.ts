@@ -384,8 +384,8 @@ function merged(earlier: PutRequest | DeleteRangeRequest | undefined, put: PutRe
   if (earlier === undefined || !(put.ignoreValue || put.ignoreLease)) return put;
   if (earlier.kind === "deleteRange") throw new StoreError("KEY_NOT_FOUND");
   const { value, ignoreValue } = put.ignoreValue ? earlier : put;
-  const { lease, ignoreLease } = put.ignoreLease ? earlier : put;
-  return { ...put, value, ignoreValue, lease, ignoreLease };
+  const { lease, ignoreLease, ttl } = put.ignoreLease ? earlier : put;
+  return { ...put, value, ignoreValue, lease, ignoreLease, ttl };
 }
 
 /** Identifies a key by its bytes. */

@@ -140,8 +140,15 @@ export class Store {
     this.#changes = -1;
   }
 
-  /** Returns the previous key-value if the request asks for it. The caller has called `precheckPut` (txn.ts). */
-  put(request: PutRequest, resultLimit: ResultLimit = UNBOUNDED): KeyValue | undefined {
+  /**
+   * Returns the previous key-value if the request asks for it. The caller has called `precheckPut` (txn.ts). For a put
+   * with a `ttl`, `lease` is the one that the caller has granted.
+   */
+  put(
+    request: PutRequest,
+    resultLimit: ResultLimit = UNBOUNDED,
+    lease: LeaseId = request.lease ?? NO_LEASE,
+  ): KeyValue | undefined {
     const keys = this.keys;
     const main = (this.revision + 1) as Revision;
     const sub = this.#changes++;
@@ -160,11 +167,7 @@ export class Store {
       modRevision: main,
       version: version + 1,
       value: request.ignoreValue ? (previous?.value ?? EMPTY) : request.value,
-      lease: request.ignoreLease
-        ? live
-          ? this.leaseOf(key, newest)
-          : NO_LEASE
-        : ((request.lease ?? NO_LEASE) as LeaseId),
+      lease: request.ignoreLease ? (live ? this.leaseOf(key, newest) : NO_LEASE) : lease,
     };
     if (key === NO_KEY) key = keys.add(request.key);
     const record = this.records.put(key, kv, sub);

@@ -9,7 +9,7 @@ import { type LeaseId, NO_LEASE, type Revision, revision } from "../base/ids.ts"
 import type { KeyValue } from "../protocol/key-value.ts";
 import { spanOf, TOP } from "../protocol/range.ts";
 import type { Compare, PutRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
-import type { DeleteRangeResult, OpResult, TxnResult } from "../protocol/responses.ts";
+import type { DeleteRangeResult, OpResult, PutResult, TxnResult } from "../protocol/responses.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { type KeyWalker, type Store, stepsFor } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
@@ -24,13 +24,20 @@ export function isSerializableTxn(txn: TxnRequest): boolean {
   return txn.success.every(serializable) && txn.failure.every(serializable);
 }
 
-/** The store does not know leases: `Lessor` does. */
-export type LeaseExists = (lease: LeaseId) => boolean;
+/** The leases of one command's puts. The store does not know leases: `Lessor` does. */
+export interface PutLeases {
+  /**
+   * Call this for each put in order, before any of them runs. A put may use the lease that an earlier one grants.
+   * Throws `LEASE_NOT_FOUND`, `LEASE_EXISTS` or `LEASE_TTL_TOO_LARGE`.
+   */
+  check(put: PutRequest): void;
+  /** Grants the lease of a put with a `ttl`, right before the put runs. */
+  grant(put: PutRequest, ttl: number): { readonly id: LeaseId; readonly grantedTtl: number };
+}
 
-/** Checks whether a put may run in the state at revision `at`. Throws `LEASE_NOT_FOUND` or `KEY_NOT_FOUND`. */
-export function precheckPut(store: Store, put: PutRequest, at: number, leaseExists: LeaseExists): void {
-  const lease = put.lease ?? NO_LEASE;
-  if (lease !== NO_LEASE && !leaseExists(lease)) throw new StoreError("LEASE_NOT_FOUND");
+/** Checks whether a put may run in the state at revision `at`. Throws `KEY_NOT_FOUND`, or an error of `leases`. */
+export function precheckPut(store: Store, put: PutRequest, at: number, leases: PutLeases): void {
+  leases.check(put);
   if ((put.ignoreValue || put.ignoreLease) && !store.exists(put.key, at)) {
     throw new StoreError("KEY_NOT_FOUND");
   }
@@ -44,7 +51,7 @@ export function* runTxn(
   store: Store,
   txn: TxnRequest,
   mode: TxnMode,
-  leaseExists: LeaseExists,
+  leases: PutLeases,
   budget: Budget,
   resultLimit: ResultLimit,
 ): Slices<TxnResult> {
@@ -52,10 +59,10 @@ export function* runTxn(
   const path: boolean[] = [];
   const keys = mode.kind === "write" && mode.maxKeys !== undefined ? new TxnKeys(store, txn, mode.maxKeys) : undefined;
   yield* choosePath(store, txn, at, path, budget, keys);
-  yield* precheck(store, txn, { path, at: 0 }, at, { from: undefined }, leaseExists, budget);
+  yield* precheck(store, txn, { path, at: 0 }, at, { from: undefined }, leases, budget);
   // Counts after all of etcd's checks, because a range must have a readable revision.
   if (keys !== undefined) yield* countOps(txn, { path, at: 0 }, keys, budget);
-  return yield* execute(store, txn, { path, at: 0 }, mode, budget, resultLimit, keys, true);
+  return yield* execute(store, txn, { path, at: 0 }, mode, leases, budget, resultLimit, keys, true);
 }
 
 /** With `maxKeys`, a write throws `TOO_MANY_KEYS` if it would visit more keys. */
@@ -175,7 +182,7 @@ function* precheck(
   path: Path,
   at: Revision,
   deleted: DeletedToTheEnd,
-  leaseExists: LeaseExists,
+  leases: PutLeases,
   budget: Budget,
 ): Slices<void> {
   for (const op of path.path[path.at++] ? txn.success : txn.failure) {
@@ -192,7 +199,7 @@ function* precheck(
         break;
       }
       case "put":
-        precheckPut(store, op, at, leaseExists);
+        precheckPut(store, op, at, leases);
         // The key must still exist when the put runs, and not only before the transaction.
         if ((op.ignoreValue || op.ignoreLease) && deleted.from !== undefined && deleted.from <= toByteString(op.key)) {
           throw new StoreError("KEY_NOT_FOUND");
@@ -204,7 +211,7 @@ function* precheck(
         break;
       }
       case "txn":
-        yield* precheck(store, op, path, at, deleted, leaseExists, budget);
+        yield* precheck(store, op, path, at, deleted, leases, budget);
     }
   }
 }
@@ -220,6 +227,7 @@ function* execute(
   txn: TxnRequest,
   path: Path,
   mode: TxnMode,
+  leases: PutLeases,
   budget: Budget,
   resultLimit: ResultLimit,
   keys: TxnKeys | undefined,
@@ -239,21 +247,28 @@ function* execute(
         );
         break;
       }
-      case "put": {
-        const prevKv = store.put(op, resultLimit);
-        results.push({ kind: "put", revision: store.writeRevision, prevKv });
+      case "put":
+        results.push(runPut(store, op, leases, resultLimit));
         break;
-      }
       case "deleteRange":
         results.push(yield* runDeleteRange(store, op, budget, resultLimit, keys?.walkerFor(op)));
         break;
       case "txn":
-        results.push(yield* execute(store, op, path, mode, budget, resultLimit, keys, false));
+        results.push(yield* execute(store, op, path, mode, leases, budget, resultLimit, keys, false));
     }
   }
   const current = mode.kind === "write" ? store.writeRevision : mode.at;
   // As in etcd, the result of a nested transaction has revision 0.
   return { kind: "txn", revision: isOutermost ? current : revision(0), succeeded, results };
+}
+
+/** Call this only inside an open write, and after `precheckPut`. */
+export function runPut(store: Store, put: PutRequest, leases: PutLeases, resultLimit: ResultLimit): PutResult {
+  const granted = put.ttl === undefined ? undefined : leases.grant(put, put.ttl);
+  const prevKv = store.put(put, resultLimit, granted?.id);
+  const revision = store.writeRevision;
+  if (granted === undefined || granted.id !== put.lease) return { kind: "put", revision, prevKv };
+  return { kind: "put", revision, prevKv, ttl: granted.grantedTtl };
 }
 
 /** Call this only inside an open write. */

@@ -34,6 +34,8 @@ export function checkPut(request: PutRequest): void {
   checkKey(request.key);
   if (request.ignoreValue && request.value.length > 0) throw new StoreError("VALUE_PROVIDED");
   if (request.ignoreLease && (request.lease ?? 0n) !== 0n) throw new StoreError("LEASE_PROVIDED");
+  if (request.ignoreLease && request.ttl !== undefined)
+    throw malformedRequest("`ttl` cannot be set with `ignoreLease`");
 }
 
 /**

@@ -201,8 +201,8 @@ export function writeRequest(request: { readonly kind: string }): Uint8Array | u
 // Untyped callers may pass anything. For a value of the wrong type, these functions return `undefined`, and the tables
 // throw the error. Only flags such as `prevKv` count as absent if their value is falsy.
 
-function writePut({ key, value, lease, prevKv, ignoreValue, ignoreLease }: PutRequest): Uint8Array | undefined {
-  if (lease !== undefined || prevKv || ignoreValue || ignoreLease) return undefined;
+function writePut({ key, value, lease, prevKv, ignoreValue, ignoreLease, ttl }: PutRequest): Uint8Array | undefined {
+  if (lease !== undefined || ttl !== undefined || prevKv || ignoreValue || ignoreLease) return undefined;
   if (!isBytes(key) || !isBytes(value)) return undefined;
   writer.begin(2 + 2 * HEAD_BYTES + key.length + value.length);
   writer.token(TOKEN.array | 3);
@@ -267,7 +267,8 @@ export function readRequest(
  * valid only until the next response is written.
  */
 export function writeResponse(at: number, raftTerm: number, result: Result): Uint8Array | undefined {
-  if (result.kind !== "range" && (result.kind !== "put" || result.prevKv !== undefined)) return undefined;
+  if (result.kind !== "range" && (result.kind !== "put" || result.prevKv !== undefined || result.ttl !== undefined))
+    return undefined;
   const packed = result instanceof PackedRange ? result.packed : undefined;
   let maxBytes = 8 + 5 * HEAD_BYTES;
   if (packed !== undefined) for (const { length } of packed) maxBytes += KEY_VALUE_BYTES + length;

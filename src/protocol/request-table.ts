@@ -148,6 +148,8 @@ const queue = {
   ui: "edit",
 } as const;
 
+const ADDED_BY_GRANT = 64;
+
 /** An operation within a transaction. */
 const op: Field<RequestOp> = Messages.within(() => REQUESTS, "request", "range", "put", "deleteRange", "txn");
 const id = { id: [1, lease, "ID"] } as const;
@@ -209,6 +211,7 @@ const KINDS: Kinds = {
         prevKv: [4, flag],
         ignoreValue: [5, flag],
         ignoreLease: [6, flag],
+        ttl: optional(integer),
       },
     ],
     ...write,
@@ -262,7 +265,7 @@ const KINDS: Kinds = {
   leaseGrant: {
     wire: [14, { ttl: [1, integer, "TTL"], id: [2, optional(lease), "ID"] }],
     ...write,
-    adds: 64,
+    adds: ADDED_BY_GRANT,
     requires: "login",
   },
   leaseRevoke: { wire: [15, { ...id, ifEmpty: flag }], ...write, adds: 0, requires: usesLease },
@@ -358,8 +361,8 @@ export function isReadOnlyTxn({ success, failure }: TxnRequest): boolean {
   return success.every(({ kind }) => kind === "range") && failure.every(({ kind }) => kind === "range");
 }
 
-function addedByPut({ key, value }: Pick<PutRequest, "key" | "value">): number {
-  return 256 + key.length + value.length;
+function addedByPut({ key, value, ttl }: PutRequest): number {
+  return 256 + key.length + value.length + (ttl === undefined ? 0 : ADDED_BY_GRANT);
 }
 
 /** The larger branch counts. */
@@ -421,7 +424,7 @@ const atRevision = { revision: [1, header, "header"] } as const;
 export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", readResult, {
   range: [1, { ...atRevision, count: [4, count], more: [3, boolean], kvs: [2, listOf(keyValue)] }],
   children: [31, { revision, entries: listOf(childEntry), more: boolean }],
-  put: [2, { ...atRevision, prevKv: [2, optional(keyValue)] }],
+  put: [2, { ...atRevision, prevKv: [2, optional(keyValue)], ttl: optional(integer) }],
   deleteRange: [3, { ...atRevision, deleted: [2, count], prevKvs: [3, listOf(keyValue)] }],
   txn: [4, { revision: [1, noHeader, "header"], succeeded: [2, boolean], results: [3, listOf(opResult), "responses"] }],
   compact: [5, atRevision],

@@ -57,6 +57,11 @@ export interface Requests extends QueueRequests, AuthRequests {
     prevKv?: boolean | undefined;
     ignoreValue?: boolean | undefined;
     ignoreLease?: boolean | undefined;
+    /**
+     * Grants a lease of this many seconds, and attaches the key to it. `lease` then chooses the id of the new lease.
+     * Without `lease`, the key gets a dedicated lease (ttl-puts.ts). etcd has no such field.
+     */
+    ttl?: number | undefined;
   };
   deleteRange: { key: Uint8Array; rangeEnd?: Uint8Array | undefined; prevKv?: boolean | undefined };
   txn: { compare: readonly Compare[]; success: readonly RequestOp[]; failure: readonly RequestOp[] };

@@ -19,7 +19,12 @@ interface Results {
     /** True if more entries follow. */
     more: boolean;
   };
-  put: { revision: Revision; prevKv?: KeyValue | undefined };
+  put: {
+    revision: Revision;
+    prevKv?: KeyValue | undefined;
+    /** The granted TTL in seconds, if the request had both `ttl` and `lease`. */
+    ttl?: number | undefined;
+  };
   deleteRange: { revision: Revision; deleted: number; prevKvs: readonly KeyValue[] };
   /** `results` has one element for each operation of the branch that ran, in the same order. */
   txn: { revision: Revision; succeeded: boolean; results: readonly OpResult[] };

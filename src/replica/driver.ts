@@ -14,7 +14,7 @@
  */
 import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
-import type { MemberId, Term } from "../base/ids.ts";
+import type { LeaseId, MemberId, Term } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
@@ -77,6 +77,8 @@ export interface DriverHost {
   /** The WAL record of the switch is durable. Replace the state and the state machine before this returns. */
   installed(meta: SnapshotMeta): void;
   onFailure(error: unknown): void;
+  /** Whether a revoke of this lease may be batched with other commands. */
+  readonly isQuickRevoke: (lease: LeaseId) => boolean;
 }
 
 /**
@@ -384,7 +386,7 @@ export class Driver {
         raft.proposeConfChange(proposals.proposeBatch([proposal], forwardedIn).ref, change);
         continue;
       }
-      const needsOwnEntry = !canBatch(envelope.command, data.length);
+      const needsOwnEntry = !canBatch(envelope.command, data.length, this.#host.isQuickRevoke);
       if (needsOwnEntry || group.length === GROUP_REQUESTS_MAX || bytes + data.length > this.#o.groupBytes) close();
       group.push(proposal);
       bytes += data.length;

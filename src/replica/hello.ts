@@ -52,8 +52,9 @@ export function mayServeUnconfirmed(members: readonly Member[]): boolean {
  * The peer protocol version: the newest formats of peer messages and entries that this build reads. A build with a
  * newer format increments it, and uses that format only when all the members concerned have announced at least its
  * version.
+ * - 4: a put may have a `ttl`, and a group may contain revokes.
  */
-const VERSION = 3;
+const VERSION = 4;
 /** The version of the first release. Lower numbers were never published. */
 const FIRST_VERSION = 3;
 const SNAPSHOT_HEADER_VERSION = 2;

@@ -1,7 +1,6 @@
 /**
  * Which forms of log entries the other members can read. Each member names its `VERSION` in the handshake (hello.ts). An
- * older member stops at an entry in a newer form, so nobody may propose one during a rolling upgrade. The first
- * release has only one form of each entry, but it must already name its version for the releases after it.
+ * older member stops at an entry in a newer form, so nobody may propose one during a rolling upgrade.
  */
 import { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -45,6 +44,16 @@ export class PeerVersions {
       else if (theirs < version) return false;
     }
     return isKnown ? true : undefined;
+  }
+
+  /**
+   * Call this before proposing an entry that needs this version. Throws or rejects with `NOT_SUPPORTED_BY_CLUSTER` if a
+   * member is older. Returns a promise only if the versions are not known yet.
+   */
+  require(version: number, deadline: number): Promise<void> | undefined {
+    const isSupported = this.allSupport(version);
+    if (isSupported === false) throw new StoreError("NOT_SUPPORTED_BY_CLUSTER");
+    return isSupported ? undefined : this.settle(version, deadline).then(() => this.require(version, deadline));
   }
 
   /** Waits until `allSupport` is defined: for a leader, and at most until an election timeout after the start. */

@@ -4,7 +4,7 @@
  */
 import type { LeaseId, LogIndex } from "../base/ids.ts";
 import type { Entry } from "../raft/entry.ts";
-import { revokedLease } from "../state-machine/entry-codec.ts";
+import { revokedLeases } from "../state-machine/entry-codec.ts";
 
 export class PendingRevokes {
   readonly #committedAt: (index: LogIndex) => Entry | undefined;
@@ -31,11 +31,11 @@ export class PendingRevokes {
       const at = (this.#seen + 1) as LogIndex;
       const entry = this.#committedAt(at);
       if (entry === undefined) return true;
-      // A revoke is never batched with other requests (`canBatch`).
-      const revoked = entry.kind === "normal" ? revokedLease(entry.data) : undefined;
-      if (revoked === undefined) continue;
-      this.#entries.delete(revoked);
-      this.#entries.set(revoked, at);
+      if (entry.kind !== "normal") continue;
+      for (const revoked of revokedLeases(entry.data)) {
+        this.#entries.delete(revoked);
+        this.#entries.set(revoked, at);
+      }
     }
     return this.#entries.has(lease);
   }

@@ -59,6 +59,10 @@ import { SecondClusterGuard } from "./second-cluster.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
+/** The revoke of a lease with at most this many keys is batched with other commands. */
+const QUICK_REVOKE_KEYS = 8;
+/** The peer protocol version from which a group may contain revokes. */
+const BATCHED_REVOKES_VERSION = 4;
 /** Latency is sampled for one in this many commands, because reading the clock costs time. */
 const LATENCY_SAMPLE_INTERVAL = 4;
 
@@ -707,6 +711,12 @@ export class Replica {
       },
       installed: ({ index }) => this.#onSnapshotInstalled(index),
       onFailure: (error) => this.fail(error),
+      isQuickRevoke: (id) => {
+        const lease = this.machine.lessor.lookup(id);
+        if (lease === undefined || (lease.keys?.size ?? 0) > QUICK_REVOKE_KEYS) return false;
+        // An older leader would not find the revoke in a group, and would let a keep-alive overtake it.
+        return this.peerVersions.allSupport(BATCHED_REVOKES_VERSION) === true;
+      },
     };
   }
 

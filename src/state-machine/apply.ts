@@ -3,11 +3,11 @@
  * rejected command throws before anything has changed.
  */
 import { StoreError } from "../base/errors.ts";
-import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
+import { type ClusterId, type LogIndex, revision, type Term } from "../base/ids.ts";
 import type { ResultLimit } from "../kv/result-limit.ts";
 import type { Store } from "../kv/store.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
-import { precheckPut, runDeleteRange, runTxn } from "../kv/txn.ts";
+import { precheckPut, runDeleteRange, runPut, runTxn } from "../kv/txn.ts";
 import type { Lessor } from "../lease/lessor.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { addedBy } from "../protocol/request-table.ts";
@@ -24,6 +24,7 @@ import type {
   TxnCommand,
 } from "./command.ts";
 import type { MemberStore } from "./members.ts";
+import { CommandLeases } from "./put-leases.ts";
 
 export interface ApplyContext {
   readonly store: Store;
@@ -32,7 +33,6 @@ export interface ApplyContext {
   readonly lessor: Lessor;
   readonly clientSessions: ClientSessions;
   readonly users: Users;
-  readonly leaseExists: (id: LeaseId) => boolean;
   readonly bootstrap: (id: ClusterId, initialMembers: readonly Member[]) => void;
   readonly counts: OperationCounts;
 }
@@ -54,28 +54,31 @@ export interface OperationCounts {
  */
 export function startCommand(
   context: ApplyContext,
-  { command, user }: Envelope,
+  envelope: Envelope,
   index: LogIndex,
   term: Term,
   resultLimit: ResultLimit,
   budget: Budget,
 ): { readonly result: Result } | { readonly slices: Slices<Result> } {
   const { store, members, alarms, counts } = context;
+  const { command, user } = envelope;
   // As in etcd, this check comes before those of the command (etcd-semantics 0.1).
   if (alarms.noSpace && addedBy(command) > 0) throw new StoreError("NO_SPACE");
   switch (command.kind) {
     case "put": {
-      precheckPut(store, command, store.revision, context.leaseExists);
+      const leases = new CommandLeases(context, envelope);
+      precheckPut(store, command, store.revision, leases);
       store.beginWrite();
-      const prevKv = store.put(command, resultLimit);
+      const result = runPut(store, command, leases, resultLimit);
+      leases.revokeReplaced();
       store.endWrite();
       counts.puts += 1;
-      return { result: { kind: "put", revision: store.revision, prevKv } };
+      return { result };
     }
     case "deleteRange":
       return { slices: applyDeleteRange(context, command, budget, resultLimit) };
     case "txn":
-      return { slices: applyTxn(context, command, budget, resultLimit) };
+      return { slices: applyTxn(context, command, new CommandLeases(context, envelope), budget, resultLimit) };
     case "compact":
       store.compact(command.revision);
       return { result: { kind: "compact", revision: revision(store.revision) } };
@@ -134,11 +137,18 @@ function* applyDeleteRange(
   return result;
 }
 
-function* applyTxn(context: ApplyContext, txn: TxnCommand, budget: Budget, resultLimit: ResultLimit): Slices<Result> {
-  const { store, leaseExists, counts } = context;
+function* applyTxn(
+  context: ApplyContext,
+  txn: TxnCommand,
+  leases: CommandLeases,
+  budget: Budget,
+  resultLimit: ResultLimit,
+): Slices<Result> {
+  const { store, counts } = context;
   store.beginWrite();
   try {
-    const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leaseExists, budget, resultLimit);
+    const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leases, budget, resultLimit);
+    leases.revokeReplaced();
     counts.txns += 1;
     countResults(counts, result.results);
     if (resultLimit.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });

@@ -47,9 +47,13 @@ const UNBATCHED_BYTES_MIN = 16 << 10;
 /**
  * Whether a command may be batched into one entry with others. `bytes` is the length of its envelope. The callers of
  * the other commands wait until the whole entry is applied. So the command must be quick, and write no more than its
- * own length.
+ * own length. For a revoke that depends on the keys of its lease, so `isQuickRevoke` decides.
  */
-export function canBatch(command: Command | RequestOp, bytes: number): boolean {
+export function canBatch(
+  command: Command | RequestOp,
+  bytes: number,
+  isQuickRevoke?: (lease: LeaseId) => boolean,
+): boolean {
   if (bytes >= UNBATCHED_BYTES_MIN) return false;
   switch (command.kind) {
     case "range":
@@ -58,6 +62,8 @@ export function canBatch(command: Command | RequestOp, bytes: number): boolean {
       return command.ignoreValue !== true;
     case "leaseGrant":
       return true;
+    case "leaseRevoke":
+      return isQuickRevoke?.(command.id) === true;
     case "deleteRange":
       return command.rangeEnd === undefined;
     case "txn":
@@ -157,16 +163,24 @@ function tooNew(what: string): StoreError {
   });
 }
 
-/**
- * The lease that an entry revokes. Returns `undefined` for other commands, without decoding them. Throws the errors of
- * `decodeEntry`.
- */
-export function revokedLease(data: Uint8Array): LeaseId | undefined {
-  // The command is an array: its length comes first, then the number of its kind.
-  const kind = headerBytes(data[1]!) + 1;
-  if (data[0] !== ONE || data[kind] !== COMMANDS.numbers.leaseRevoke) return undefined;
-  const { command } = decodeEnvelope(data);
-  return command.kind === "leaseRevoke" ? command.id : undefined;
+/** The leases that an entry revokes. Does not decode its other commands. Throws the errors of `decodeEntry`. */
+export function revokedLeases(data: Uint8Array): readonly LeaseId[] {
+  const revoked: LeaseId[] = [];
+  const search = (start: number, end: number): void => {
+    // The command is an array: its length comes first, then the number of its kind.
+    const kind = start + headerBytes(data[start + 1]!) + 1;
+    if (data[start] !== ONE || data[kind] !== COMMANDS.numbers.leaseRevoke) return;
+    const { command } = decodeEnvelope(data.subarray(start, end));
+    if (command.kind === "leaseRevoke") revoked.push(command.id);
+  };
+  if (data[0] !== GROUP) search(0, data.length);
+  else {
+    for (let at = GROUP_HEADER_BYTES, end = at; at < data.length; at = end) {
+      end = at + 4 + get32(data, at);
+      search(at + 4, end);
+    }
+  }
+  return revoked;
 }
 
 /** Use `slab` only for log entries. The log frees them in FIFO order, and so frees whole slabs. */

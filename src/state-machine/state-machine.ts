@@ -25,6 +25,7 @@ import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
 import { runTxn } from "../kv/txn.ts";
 import { KEYS_PER_SLICE, Lessor, LessorLoader, type LoadedLeases } from "../lease/lessor.ts";
 import { childrenSpan } from "../protocol/folders.ts";
+import { ANONYMOUS } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isOneKey } from "../protocol/range.ts";
 import type { ChildrenRequest, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
@@ -45,6 +46,7 @@ import {
 import type { Envelope } from "./command.ts";
 import { decodeEntry } from "./entry-codec.ts";
 import { MemberStore } from "./members.ts";
+import { CommandLeases } from "./put-leases.ts";
 import {
   CLUSTER_KEY,
   type ClientRecord,
@@ -358,7 +360,6 @@ export class StateMachine {
       lessor: this.lessor,
       clientSessions: this.clientSessions,
       users: this.users,
-      leaseExists: (id) => this.lessor.lookup(id) !== undefined,
       bootstrap: (id, initialMembers) => this.#bootstrap(id, initialMembers),
       counts: this.#counts,
     };
@@ -562,10 +563,10 @@ export class StateMachine {
     const at = store.revision;
     this.#counts.txns += 1;
     const lowest = Math.max(lowestRevision(request, at), store.compactRevision);
-    const { leaseExists } = this.#context;
+    const leases = new CommandLeases(this.#context, { user: ANONYMOUS, clientId: 0 });
     const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX);
     const start = (budget: Budget): Slices<TxnResult> =>
-      runTxn(store, request, { kind: "read", at }, leaseExists, budget, resultLimit);
+      runTxn(store, request, { kind: "read", at }, leases, budget, resultLimit);
     return slicedRead(store.pin(lowest), (budget) => requireComplete(resultLimit, start(budget)), resultLimit);
   }
 

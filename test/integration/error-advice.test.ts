@@ -599,6 +599,10 @@ const ELSEWHERE: Partial<Record<ErrorCode, readonly [file: string, title: string
     "test/compat/client-backends/etcd.test.ts",
     "users stay authenticated across changes of password and permissions",
   ],
+  NOT_SUPPORTED_BY_CLUSTER: [
+    "test/unit/client/ttl-writes.test.ts",
+    "a put falls back while a member is older, and is one command again after",
+  ],
   NOT_SUPPORTED_BY_ETCD: [
     "test/compat/client-backends/etcd.test.ts",
     "features that etcd lacks fail with NOT_SUPPORTED_BY_ETCD, and the",

@@ -57,6 +57,7 @@ const put = fc.record(
     prevKv: flag,
     ignoreValue: flag,
     ignoreLease: flag,
+    ttl: int,
   },
   { requiredKeys: ["kind", "key", "value"] },
 );

@@ -2,6 +2,7 @@
  * The gRPC client channel to one member of a real etcd cluster. If etcd lacks a feature, the channel emulates it with
  * other calls, or rejects the request if the result would not be exact (docs/reference/etcd-compatibility.md).
  */
+
 import { onceAborted } from "../../base/abort.ts";
 import { forCaller, StoreError, tooLarge } from "../../base/errors.ts";
 import { type ClusterId, type MemberId, NO_CLUSTER, revision, term } from "../../base/ids.ts";
@@ -21,6 +22,7 @@ import type { ResponseHeader } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { AuthenticateRequest, Request, StatusRequest } from "../../protocol/requests.ts";
 import type { HashKvResult, MembersResult, Response, ResultOf, StatusResult } from "../../protocol/responses.ts";
+import { hasTtlPut } from "../../protocol/ttl-puts.ts";
 import { httpUrl } from "../../protocol/urls.ts";
 import type { ChannelOptions, ClientChannel } from "../../transport/client-channel.ts";
 import { currentCredentials, externalToken } from "../../transport/credentials.ts";
@@ -196,6 +198,11 @@ class EtcdChannel implements ClientChannel {
         });
       case "leaseRevoke":
         if (request.ifEmpty === true) throw new StoreError("NOT_SUPPORTED_BY_ETCD");
+        return this.#callByKind(request, options);
+      case "put":
+      case "txn":
+        // etcd would ignore the field, and keep the key forever.
+        if (hasTtlPut(request)) throw new StoreError("NOT_SUPPORTED_BY_ETCD");
         return this.#callByKind(request, options);
       case "children":
         return emulateChildren(request, (part) => this.call(part, options));

@@ -1,23 +1,32 @@
 /** The KV handlers, with etcd's checks in etcd's order (etcd-semantics 0.1). */
+
+import { unlessAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
 import { checkChildren, checkKey, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
+import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { isOneKey } from "../../protocol/range.ts";
 import { isReadOnlyTxn } from "../../protocol/request-table.ts";
-import type { RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
+import type { PutRequest, RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
+import { hasTtlPut, replaceTtlPuts, type TtlPut, ttlPutsOf } from "../../protocol/ttl-puts.ts";
 import { randomId } from "../../replica/bootstrap.ts";
 import { checkPeerUrls } from "../../replica/membership.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { Command, TxnCommand } from "../../state-machine/command.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
+
+/** The peer protocol version from which a put may have a `ttl`. */
+const TTL_PUT_VERSION = 4;
 
 export interface KvOptions {
   readonly replica: Replica;
   readonly responder: Responder;
   readonly clock: Clock;
+  readonly electionTimeoutMs: number;
   readonly maxTxnOps: number;
   readonly maxTxnKeys: number;
   readonly metrics: { range(seconds: number, isRead: boolean): void };
@@ -28,6 +37,7 @@ export function kvHandlers({
   replica,
   responder,
   clock,
+  electionTimeoutMs,
   maxTxnOps,
   maxTxnKeys,
   metrics,
@@ -51,6 +61,20 @@ export function kvHandlers({
     if (!isSerializableTxn(request)) await replica.linearizable(call.deadline);
     return responder.respond(await responder.inSlices(replica.machine.startTxnRead(request), call));
   }
+  /** Raises TTLs that are too short, so that the effect of the entry does not depend on the members' options. */
+  function withTtls(command: PutRequest | TxnCommand, call: Call): Promise<Response> | Command {
+    const effective = ({ ttl }: TtlPut): number => effectiveTtl(ttl, electionTimeoutMs);
+    const tooShort = ttlPutsOf(command).filter((put) => effective(put) !== put.ttl);
+    const raised =
+      tooShort.length === 0 ? command : replaceTtlPuts(command, (put) => ({ ...put, ttl: effective(put) }));
+    const settling = replica.peerVersions.require(TTL_PUT_VERSION, call.deadline);
+    if (settling === undefined) return raised;
+    // Nothing is proposed yet, so an abort need not wait.
+    const { signal } = call;
+    const cancelled = (): StoreError => new StoreError("CANCELLED", { cause: signal?.reason });
+    const settled = signal === undefined ? settling : unlessAborted(settling, signal, cancelled);
+    return settled.then(() => responder.write(raised, call));
+  }
   return {
     range: (request, call) => {
       checkRange(request);
@@ -63,14 +87,15 @@ export function kvHandlers({
       if (!request.serializable) await replica.linearizable(call.deadline);
       return responder.respond(await responder.inSlices(replica.machine.startChildren(request, call.user), call));
     },
-    put: (request) => {
+    put: (request, call) => {
       checkPut(request);
-      return request;
+      return request.ttl === undefined ? request : withTtls(request, call);
     },
     txn: (request, call) => {
       checkTxn(request, maxTxnOps);
       if (isReadOnlyTxn(request)) return readTxn(request, call);
-      return mayExceed(request, maxTxnKeys) ? { ...request, maxKeys: maxTxnKeys } : request;
+      const command = mayExceed(request, maxTxnKeys) ? { ...request, maxKeys: maxTxnKeys } : request;
+      return hasTtlPut(request) ? withTtls(command, call) : command;
     },
     compact: async (request, call) => {
       const response = await responder.write(request, call);

@@ -19,7 +19,11 @@ const header = {
 describe("the hello between members", () => {
   test("golden bytes", () => {
     expectGoldenLines("hello", {
-      ...Object.fromEntries(Object.entries(HELLOS).map(([title, hello]) => [title, encodeHello(hello)])),
+      ...Object.fromEntries(
+        Object.entries(HELLOS).map(([title, hello]) => [`${title}, version 4`, encodeHello(hello)]),
+      ),
+      // The first release differs only in the version that it announces.
+      ...Object.fromEntries(Object.entries(HELLOS).map(([title, hello]) => [title, encodeHello(hello).fill(3, 0, 1)])),
       "head of a snapshot": encodeSnapshotHeader(header),
     });
   });

@@ -2,10 +2,11 @@
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type LogIndex, leaseId, logIndex, term } from "../../../src/base/ids.ts";
+import { Slab } from "../../../src/base/slab.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import { PendingRevokes } from "../../../src/replica/pending-revokes.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
-import { canBatch, encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
+import { encodeEntry, encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import { envelopeOf } from "../../support/state.ts";
 
 const [ONE, OTHER] = [leaseId(1n), leaseId(2n)];
@@ -13,10 +14,12 @@ const put: Command = { kind: "put", key: encodeUtf8("k"), value: encodeUtf8("") 
 const revoke: Command = { kind: "leaseRevoke", id: ONE };
 
 /** A log that begins at index 1, and may grow. */
-function revokesOf(log: readonly Command[]): (lease: bigint, applied: number, index: number) => boolean {
+function revokesOf(log: readonly (Command | Command[])[]): (lease: bigint, applied: number, index: number) => boolean {
   const revokes = new PendingRevokes((index: LogIndex): Entry | undefined => {
     const command = log[index - 1];
-    return command && { index, term: term(1), kind: "normal", data: encodeEnvelope(envelopeOf(command)) };
+    if (command === undefined) return undefined;
+    const envelopes = [command].flat().map((one) => encodeEnvelope(envelopeOf(one)));
+    return { index, term: term(1), kind: "normal", data: encodeEntry(envelopes, new Slab()) };
   });
   return (lease, applied, index) => revokes.mayRevoke(leaseId(lease), logIndex(applied), logIndex(index));
 }
@@ -36,6 +39,10 @@ test("an entry that is not known to be committed may be a revoke", () => {
   expect(mayRevoke(ONE, 0, 2)).toBe(false);
 });
 
-test("a revoke is never batched, because only unbatched entries are searched for it", () => {
-  expect(canBatch(revoke, 40)).toBe(false);
+test("the revokes in a group are found, wherever they are in it", () => {
+  const third: Command = { kind: "leaseRevoke", id: leaseId(3n), term: term(1) };
+  const mayRevoke = revokesOf([[put, put], [revoke, put, third], put]);
+  expect([1n, 2n, 3n].map((lease) => mayRevoke(lease, 0, 1))).toEqual([false, false, false]);
+  expect([1n, 2n, 3n].map((lease) => mayRevoke(lease, 0, 3))).toEqual([true, false, true]);
+  expect([1n, 2n, 3n].map((lease) => mayRevoke(lease, 2, 3))).toEqual([false, false, false]);
 });

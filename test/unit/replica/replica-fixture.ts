@@ -134,6 +134,7 @@ export class ReplicaFixture {
       },
       {
         onSoftState() {},
+        isQuickRevoke: () => false,
         onSnapshots() {},
         prepareInstall: () => Promise.reject(new Error("no test installs a snapshot")),
         installed() {},

@@ -1,0 +1,265 @@
+/** Puts with a `ttl`, as a client sees them: in one command, and with separate grants on etcd and older members. */
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { leaseId } from "../../../src/base/ids.ts";
+import type { Client } from "../../../src/client/client.ts";
+import { compare, op } from "../../../src/client/txn.ts";
+import { Session } from "../../../src/concurrency/session.ts";
+import { stm } from "../../../src/concurrency/stm.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import { PeerVersions } from "../../../src/replica/peer-versions.ts";
+import { Server } from "../../../src/server/server.ts";
+import { SimulatedCluster } from "../../../src/testing/index.ts";
+import { failure, member, Stage } from "../../support/lock-member.ts";
+import { simulatedClient } from "../../support/simulated-client.ts";
+
+/** Until the returned function is called, members that connect announce the peer protocol version of 0.1.0. */
+function announceFirstRelease(): () => void {
+  const { record } = PeerVersions.prototype;
+  const spy = vi.spyOn(PeerVersions.prototype, "record").mockImplementation(function (this: PeerVersions, peer) {
+    record.call(this, peer, 3);
+  });
+  onTestFinished(() => spy.mockRestore());
+  return () => spy.mockRestore();
+}
+
+/** The requests that reach any member from now on, except client registrations. */
+function recordRequests(): () => readonly Request["kind"][] {
+  const spy = vi.spyOn(Server.prototype, "dispatch");
+  onTestFinished(() => spy.mockRestore());
+  return () => spy.mock.calls.map(([{ kind }]) => kind).filter((kind) => kind !== "register");
+}
+
+type Backend = "this release" | "an older member" | "etcd's API";
+
+async function open(backend: Backend): Promise<{ readonly stage: Stage; readonly client: Client }> {
+  if (backend === "an older member") announceFirstRelease();
+  const stage = await Stage.open(513);
+  if (backend !== "etcd's API") return { stage, client: (await stage.client()).client };
+  const url = SimulatedCluster.clientUrl(stage.cluster.leader!).replace("ws:", "http:");
+  const client = await simulatedClient(stage.world, "grpc", [url]);
+  onTestFinished(() => client.close());
+  return { stage, client };
+}
+
+const leasesOf = async (client: Client) => (await client.lease.list()).leases;
+
+describe.each<Backend>(["this release", "an older member", "etcd's API"])("with %s", (backend) => {
+  const scenario = (title: string, run: (client: Client, stage: Stage) => Promise<void>): void =>
+    test(title, async () => {
+      const { stage, client } = await open(backend);
+      await stage.settle(run(client, stage));
+    });
+
+  scenario("only the branch that runs leaves leases, and each key expires by its own ttl", async (client, stage) => {
+    const app = client.namespace("app/");
+    const absent = compare.version("a", "=", 0);
+    const nested = op.txn(
+      [compare.version("a", ">", 0)],
+      [op.put("c", "", { ttl: 50 })],
+      [op.put("d", "", { ttl: 20 })],
+    );
+    await app
+      .txn()
+      .if(absent)
+      .then(op.put("a", "1", { ttl: 10 }), nested)
+      .else(op.put("a", "2", { ttl: 50 }), op.put("b", "", { ttl: 50 }))
+      .commit();
+    const { kvs } = await app.get("", { prefix: true });
+    expect(kvs.map((kv) => kv.keyText())).toEqual(["a", "d"]);
+    expect(new Set(await leasesOf(client))).toEqual(new Set(kvs.map(({ lease }) => lease)));
+    const events: string[] = [];
+    const startedAt = stage.world.clock.now();
+    for await (const response of app.watch("", { prefix: true })) {
+      const seconds = Math.round((stage.world.clock.now() - startedAt) / 1_000);
+      for (const { type, kv } of response.events) events.push(`${type} ${kv.keyText()} after ${seconds} s`);
+      if (events.length === 2) break;
+    }
+    expect(events).toEqual(["delete a after 10 s", "delete d after 20 s"]);
+    expect(await leasesOf(client)).toEqual([]);
+  });
+
+  scenario("a rejected transaction leaves no lease", async (client) => {
+    const txn = client.txn().then(op.put("a", "", { ttl: 10 }), op.put("b", "", { lease: leaseId(7n) }));
+    expect(await failure(txn.commit())).toMatchObject({ code: "LEASE_NOT_FOUND", outcome: "rejected" });
+    const long = client.txn().then(op.put("a", "", { ttl: 10 }), op.put("b", "", { ttl: 9_000_000_001 }));
+    expect(await failure(long.commit())).toMatchObject({ code: "LEASE_TTL_TOO_LARGE", outcome: "rejected" });
+    expect([await leasesOf(client), await client.getText("a")]).toEqual([[], undefined]);
+  });
+
+  scenario("an stm leaves only the leases of the run that commits", async (client) => {
+    let runs = 0;
+    await stm(client, async (tx) => {
+      await tx.get("a");
+      if (runs++ === 0) await client.put("a", "conflict");
+      tx.put("a", "1", { ttl: 30 });
+      tx.put("a", "2", { ignoreLease: true });
+    });
+    const [kv] = (await client.get("a")).kvs;
+    expect([runs, kv!.text(), await leasesOf(client)]).toEqual([2, "2", [kv!.lease]]);
+    expect((await client.lease.timeToLive(kv!.lease)).grantedTtl).toBe(30);
+  });
+
+  scenario("a put may choose the id of its lease, and learns the granted TTL", async (client) => {
+    const lease = leaseId(7n);
+    const put = (key: string) => ({ kind: "put", key: encodeUtf8(key), value: encodeUtf8(""), lease }) as const;
+    const success = [{ ...put("a"), ttl: 1 }, put("b")];
+    const { result } = await client.request({ kind: "txn", compare: [], success, failure: [] });
+    // The minimum is 1.5 election timeouts.
+    expect(result.results).toMatchObject([{ ttl: 2 }, { kind: "put" }]);
+    expect(await failure(client.request({ ...put("c"), ttl: 5 }))).toMatchObject({ code: "LEASE_EXISTS" });
+    expect(await client.lease.timeToLive(lease, { keys: true })).toMatchObject({ grantedTtl: 2, keys: { length: 2 } });
+    expect((await client.request({ ...put("c"), lease: leaseId(8n), ttl: 5 })).result.ttl).toBe(5);
+  });
+});
+
+describe("with separate grants", () => {
+  test("a put falls back while a member is older, and is one command again after the upgrade", async () => {
+    const upgrade = announceFirstRelease();
+    const stage = await Stage.open(514);
+    const { client } = await stage.client();
+    const asked = recordRequests();
+    const put = () => stage.settle(client.put("a", "", { ttl: 1_000 }));
+    await put();
+    await put();
+    expect(asked()).toEqual(["put", "leaseGrant", "put", "leaseGrant", "put"]);
+    expect(client.metrics()).not.toContain("NOT_SUPPORTED");
+    const ttlPut = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8(""), ttl: 5 } as const;
+    const direct = stage.cluster.server("n1")!.handle(ttlPut, { timeoutMs: 1_000 });
+    expect(await stage.failure(direct)).toMatchObject({ code: "NOT_SUPPORTED_BY_CLUSTER", outcome: "rejected" });
+    upgrade();
+    for (const name of stage.cluster.names) {
+      stage.cluster.kill(name, "process");
+      stage.cluster.start(name);
+      await stage.world.runFor(5_000);
+    }
+    const { lease } = (await stage.settle(client.get("a"))).kvs[0]!;
+    const before = asked().length;
+    await put();
+    expect(asked().slice(before)).toEqual(["put"]);
+    expect(await stage.settle(leasesOf(client))).not.toContain(lease);
+  });
+
+  test("of thousands of concurrent puts, the first finish before the last start", async () => {
+    const { stage, client } = await open("an older member");
+    await stage.settle(client.put("a", "", { ttl: 100 }));
+    const asked = recordRequests();
+    await stage.settle(Promise.all(Array.from({ length: 1_500 }, (_, i) => client.put(`a/${i}`, "", { ttl: 100 }))));
+    expect(asked().indexOf("put")).toBeLessThan(asked().lastIndexOf("leaseGrant") - 900);
+  });
+
+  test("an abort at any moment leaves a lease only if the key may have been written", async () => {
+    const { stage, client } = await open("an older member");
+    await stage.settle(client.put("first", "", { ttl: 1 }));
+    const outcomes = new Set<string>();
+    for (let ms = 0; ms < 20; ms++) {
+      const abort = new AbortController();
+      stage.world.clock.after(ms, () => abort.abort());
+      const putting = client.put(`k${ms}`, "", { ttl: 86_400, signal: abort.signal });
+      const outcome = await stage.settle(
+        putting.then(
+          () => "applied",
+          (error) => error.outcome,
+        ),
+      );
+      outcomes.add(outcome);
+      await stage.world.runFor(100);
+      expect((await stage.settle(client.get(`k${ms}`))).count).toBe(outcome === "rejected" ? 0 : 1);
+    }
+    expect(outcomes).toEqual(new Set(["rejected", "unknown", "applied"]));
+    await stage.world.runFor(3_000);
+    const { kvs } = await stage.settle(client.get("k", { prefix: true }));
+    expect(new Set(await stage.settle(leasesOf(client)))).toEqual(new Set(kvs.map(({ lease }) => lease)));
+  });
+});
+
+describe("in one command", () => {
+  test("lets the key expire after its last put, and leaves no lease behind", async () => {
+    const stage = await Stage.open(511);
+    const { client } = await stage.client();
+    const other = await stage.client();
+    const put = (value: string, by = client) => stage.settle(by.put("login", value, { ttl: 10 }));
+    const read = () => stage.settle(client.getText("login"));
+    const leases = async () => (await stage.settle(client.lease.list())).leases.length;
+    await put("0");
+    // Another client takes over, as another web server would.
+    for (const value of ["1", "2", "3"]) {
+      await stage.world.runFor(8_000);
+      await put(value, other.client);
+      expect([await read(), await leases()]).toEqual([value, 1]);
+    }
+    await stage.world.runFor(9_000);
+    expect(await read()).toBe("3");
+    await stage.world.runFor(4_000);
+    expect([await read(), await leases()]).toEqual([undefined, 0]);
+  });
+
+  test("expires and leaks no lease across leader changes, with several writers", async () => {
+    const stage = await Stage.open(512);
+    const clients = await Promise.all(Array.from({ length: 3 }, async () => (await stage.client()).client));
+    let isOver = false;
+    let puts = 0;
+    const putting = clients.map(async (client) => {
+      while (!isOver) {
+        if (await client.put("k", "v", { ttl: 5 }).catch(() => undefined)) puts += 1;
+        await new Promise<void>((resolve) => stage.world.clock.after(500, resolve));
+      }
+    });
+    for (let i = 0; i < 3; i++) {
+      await stage.world.runFor(2_000);
+      const leader = stage.cluster.leader!;
+      stage.cluster.kill(leader, "process");
+      await stage.world.runFor(4_000);
+      expect((await stage.settle(clients[0]!.get("k"))).count).toBe(1);
+      stage.cluster.start(leader);
+    }
+    isOver = true;
+    await stage.settle(Promise.all(putting));
+    expect(puts).toBeGreaterThan(50);
+    expect((await stage.settle(clients[0]!.lease.list())).leases).toHaveLength(1);
+    await stage.world.runFor(15_000);
+    expect((await stage.settle(clients[0]!.get("k"))).count).toBe(0);
+    expect((await stage.settle(clients[0]!.lease.list())).leases).toEqual([]);
+  });
+
+  test("changes nothing if it fails", async () => {
+    const { client } = await member();
+    await client.put("a", "1", { ttl: 100 });
+    const before = await client.get("a");
+    const leases = (await client.lease.list()).leases;
+    expect(await failure(client.put("a", new Uint8Array(20 << 20), { ttl: 5 }))).toMatchObject({
+      code: "REQUEST_TOO_LARGE",
+    });
+    expect((await client.get("a")).kvs).toEqual(before.kvs);
+    expect((await client.lease.list()).leases).toEqual(leases);
+    expect(await failure(client.put("a", "2", { ttl: 5, lease: leases[0]! }))).toMatchObject({
+      code: "INVALID_REQUEST",
+    });
+    expect(await failure(client.put("a", "2", { ttl: 0.5 }))).toMatchObject({ code: "INVALID_REQUEST" });
+    expect(await failure(client.put("a", 2 as never, { ttl: 5 }))).toMatchObject({ code: "INVALID_REQUEST" });
+    expect((await client.get("a")).kvs).toEqual(before.kvs);
+  });
+
+  test("deletes no other key that somebody has put on the lease", async () => {
+    const { client } = await member();
+    const app = client.namespace("app/");
+    await app.put("login", "1", { ttl: 100 });
+    const { lease } = (await app.get("login")).kvs[0]!;
+    await client.put("cart", "x", { lease });
+    await app.put("login", "2", { ttl: 100 });
+    expect(await client.getText("cart")).toBe("x");
+  });
+
+  test("does not revoke other leases, and returns a put response", async () => {
+    const { client } = await member();
+    await using session = await Session.open(client);
+    await client.put("a", "1", { lease: session.lease });
+    const { prevKv, revision } = await client.put("a", "2", { ttl: 100, prevKv: true });
+    expect(prevKv?.text()).toBe("1");
+    expect((await client.get("a")).kvs[0]?.modRevision).toBe(revision);
+    expect((await client.lease.list()).leases).toContain(session.lease);
+    // Without a ttl the key stays.
+    await client.put("a", "3");
+    expect((await client.get("a")).kvs[0]?.lease).toBe(0n);
+  });
+});
