@@ -363,6 +363,7 @@ class LiveProgram implements Live<ToProgram, View> {
           prefix: EMPTY,
           closed: new AbortController().signal,
           sessions: new OpenSessions(clock),
+          isFallingBack: () => false,
         },
         request: this.#ask,
         watch: (key, options, prefix) =>
