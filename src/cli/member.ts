@@ -207,14 +207,16 @@ async function waitForQuorum(node: Node): Promise<boolean> {
   await using client = node.client();
   for (;;) {
     try {
-      await client.members.list({ timeoutMs: 60_000 });
-      return true;
-    } catch (error) {
-      if (StoreError.is(error, "NOT_SUPPORTED_FOR_LEARNER")) {
-        // A learner rejects this request, so wait until it follows a leader.
-        if (node.leader !== undefined) return true;
+      if (node.members.some(({ id, isLearner }) => isLearner && id === node.id)) {
+        // A learner is ready once it follows a leader. `status` fails if the member has stopped.
+        if ((await client.status(node.name)).leader !== undefined) return true;
         await delay(LEARNER_POLL_MS);
-      } else if (!StoreError.is(error, "TIMEOUT") && !StoreError.is(error, "DEADLINE_EXCEEDED")) return false;
+      } else {
+        await client.members.list({ timeoutMs: 60_000 });
+        return true;
+      }
+    } catch (error) {
+      if (!StoreError.is(error, "TIMEOUT") && !StoreError.is(error, "DEADLINE_EXCEEDED")) return false;
     }
   }
 }

@@ -155,7 +155,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       random: options.random,
       timeoutMs: this.#timeoutMs,
       holder: options.holder ?? "",
-      isInProcess: route.size === 0,
+      isInProcess: route.isInProcess === true,
+      canFailOver: () => route.size > 0,
       prefix: EMPTY,
       closed: this.#closing.signal,
       sessions: new OpenSessions(options.clock),
@@ -201,7 +202,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   /** @internal */
   protected override handleNow(request: RangeRequest, options: RequestOptions): Response<RangeResult> | undefined {
     if (request.serializable !== true || this.#closed) return undefined;
-    const channel = this.#route.current;
+    const channel = this.#route.channelFor(request);
     if (channel?.handleNow === undefined) return undefined;
     this.#startCall(options);
     return channel.handleNow(request);
@@ -319,7 +320,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         for (let attempts = 1; ; attempts++) {
           const channel =
             endpoint === undefined
-              ? (this.#route.current ?? (await this.#connect(request, deadline, signal, undefined)))
+              ? (this.#route.channelFor(request) ?? (await this.#connect(request, deadline, signal, undefined)))
               : await this.#connect(request, deadline, signal, undefined, endpoint);
           try {
             // A removed member still serves its state, which may be the last copy, to callers that name its endpoint.
@@ -463,8 +464,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         if (registrations !== undefined && !registrations.areUnsupported) {
           operation ??= registrations.take() ?? (await this.#nextOperation(registrations, request, deadline, signal));
         }
-        if (ruleOf(request, "needsLeader")) this.#route.switchToLeader();
-        const channel = this.#route.current ?? (await this.#connect(request, deadline, signal, last));
+        const channel = this.#route.channelFor(request) ?? (await this.#connect(request, deadline, signal, last));
         if (trace !== undefined) Object.assign(trace, { endpoint: this.#route.endpointOf(channel), attempts });
         try {
           const timeoutMs = Math.max(1, deadline - this.#clock.now());

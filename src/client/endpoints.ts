@@ -8,6 +8,8 @@ import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { type Channel, CLOSED, type LeaderChange } from "../protocol/channel.ts";
 import { mustReauthenticate } from "../protocol/identity.ts";
+import { ruleOf } from "../protocol/request-table.ts";
+import type { Request } from "../protocol/requests.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 import type { ClientObserver } from "./events.ts";
 import { MAX_SAME_MEMBER_DIALS, Redialer } from "./redial.ts";
@@ -23,8 +25,10 @@ export interface EndpointsOptions {
   readonly dial: Dial;
   readonly dialTimeoutMs: number;
   readonly listener?: ClientObserver | undefined;
-  /** If false, `Endpoints.switchToLeader` does nothing. */
+  /** Whether requests that need the leader switch to it. */
   readonly preferLeader: boolean;
+  /** Default true: if no endpoint works, the client tries the client URLs from the member list. */
+  readonly followsClientUrls?: boolean;
 }
 
 /** If an endpoint has not responded after this time, the next one is dialed in parallel. */
@@ -63,6 +67,8 @@ class Target {
   leaderless: Timer | undefined;
   /** Refreshes the addresses of the members while there is a channel. */
   refreshTimer: Timer | undefined;
+  /** `setEndpoints` has removed the endpoint. A connection attempt may still be in flight. */
+  isDropped = false;
 
   constructor(endpoint: string, { clock, dial, dialTimeoutMs }: EndpointsOptions, closing: AbortSignal) {
     this.endpoint = endpoint;
@@ -72,7 +78,7 @@ class Target {
 
 export class Endpoints implements Route {
   readonly #o: EndpointsOptions;
-  readonly #ring: Target[];
+  #ring: Target[];
   /** The client URLs of the members, as of the last refresh. */
   #advertisedUrls: readonly string[] = [];
   readonly #named = new Map<string, Target>();
@@ -106,7 +112,25 @@ export class Endpoints implements Route {
     return this.#ring.find((target) => target.channel === channel)?.endpoint;
   }
 
-  switchToLeader(): void {
+  /** Replaces the endpoints with a list that is not empty. Calls fail over from an endpoint that is no longer listed. */
+  setEndpoints(endpoints: readonly string[]): void {
+    const wanted = new Set(endpoints);
+    const next = this.#ring[this.#at];
+    for (const target of this.#ring) target.isDropped = !wanted.delete(target.endpoint);
+    const dropped = this.#ring.filter(({ isDropped }) => isDropped);
+    this.#ring = this.#ring.filter(({ isDropped }) => !isDropped);
+    for (const endpoint of wanted) this.#ring.push(new Target(endpoint, this.#o, this.#closing.signal));
+    const at = next === undefined ? -1 : this.#ring.indexOf(next);
+    this.#at = at === -1 ? Math.floor(this.#jitter * this.#ring.length) : at;
+    for (const target of dropped) this.#retire(target);
+  }
+
+  channelFor(request: Request): ClientChannel | undefined {
+    if (ruleOf(request, "needsLeader")) this.#switchToLeader();
+    return this.current;
+  }
+
+  #switchToLeader(): void {
     const leader = this.leader?.member;
     if (!this.#o.preferLeader || leader === undefined) return;
     if (this.current === undefined || this.current.memberId === leader) return;
@@ -307,6 +331,10 @@ export class Endpoints implements Route {
       channel.close();
       throw closedError();
     }
+    if (target.isDropped) {
+      channel.close();
+      throw new StoreError("UNAVAILABLE", { message: `quorate: ${target.endpoint} is no longer a voter` });
+    }
     this.#checkCluster(target, channel);
     target.channel = channel;
     target.failedAt = undefined;
@@ -346,9 +374,11 @@ export class Endpoints implements Route {
   #listen(target: Target, channel: ClientChannel): void {
     target.memberId = channel.memberId;
     target.refreshTimer?.cancel();
-    target.refreshTimer = this.#o.clock.every(MEMBER_REFRESH_MS, () => {
-      if (this.current === channel) void this.#refreshMembers(channel);
-    });
+    if (this.#o.followsClientUrls !== false) {
+      target.refreshTimer = this.#o.clock.every(MEMBER_REFRESH_MS, () => {
+        if (this.current === channel) void this.#refreshMembers(channel);
+      });
+    }
     channel.onLeader = (change) => {
       if (target.channel !== channel) return;
       this.#onLeaderChange(change, target);
@@ -405,13 +435,16 @@ export class Endpoints implements Route {
     this.#clusterId = clusterId;
     // The terms of two clusters cannot be compared.
     this.leader = undefined;
-    for (const target of this.#ring) {
-      const { channel } = target;
-      target.channel = undefined;
-      target.leaderless?.cancel();
-      target.refreshTimer?.cancel();
-      channel?.retire();
-    }
+    for (const target of this.#ring) this.#retire(target);
+  }
+
+  #retire(target: Target): void {
+    const { channel } = target;
+    if (this.current === channel) this.current = undefined;
+    target.channel = undefined;
+    target.leaderless?.cancel();
+    target.refreshTimer?.cancel();
+    channel?.retire();
   }
 
   #onDisconnected(target: Target, channel: ClientChannel): void {

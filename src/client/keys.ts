@@ -59,8 +59,10 @@ export interface ClientHost {
   readonly holder: string;
   readonly clock: Clock;
   readonly random: Random;
-  /** Whether the client uses only the embedded member. */
+  /** Whether the client belongs to a node in this process. */
   readonly isInProcess: boolean;
+  /** False if the client uses only the embedded member, and never another. */
+  readonly canFailOver: () => boolean;
   /** The prefix of the namespace. Empty for the client itself. */
   readonly prefix: Uint8Array;
   /** Aborts when the client closes, with a `StoreError` as the reason. */

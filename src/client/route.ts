@@ -1,14 +1,18 @@
 /**
- * Request routing: how a client reaches a member, over several endpoints (endpoints.ts) or in process (in-process.ts).
+ * Request routing: how a client reaches a member, over several endpoints (endpoints.ts), or from within a node
+ * (node-route.ts).
  */
 import type { Channel } from "../protocol/channel.ts";
+import type { Request } from "../protocol/requests.ts";
 
 export interface Route {
-  /** The number of endpoints. 0 if the client uses the embedded member. */
+  /** Whether the client belongs to a node in this process. */
+  readonly isInProcess?: boolean;
+  /** The number of members that a call can try. 0 if it can use only the embedded member, and never another. */
   readonly size: number;
   readonly current: Channel | undefined;
-  /** Switches to the leader, or connects to it in the background. */
-  switchToLeader(): void;
+  /** Like `current`, for this request. If the request needs the leader, this may switch to it, or start to dial it. */
+  channelFor(request: Request): Channel | undefined;
   /** Connects to any member. Rejects if no endpoint responds. */
   connect(): Promise<Channel>;
   /** Connects to the member at `endpoint`, for requests that no other member can serve. */

@@ -45,7 +45,7 @@ export function isRetryable(error: unknown, client: ClientView): boolean {
     case "RESULT_EVICTED":
       return true;
     default:
-      // An in-process client has no other member to fail over to, and a stopped embedded member does not come back.
-      return !client.host.isInProcess && shouldFailOver(error);
+      // A stopped embedded member does not come back.
+      return client.host.canFailOver() && shouldFailOver(error);
   }
 }

@@ -182,8 +182,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
         else if (isRetryable(error, this.#client)) await context.pause(100);
         else if (context.ended === undefined) {
           this.#finish(error);
-          // An in-process client has no other member to fail over to.
-          if (StoreError.is(error, "CANCELLED") || this.#client.host.isInProcess) return;
+          if (StoreError.is(error, "CANCELLED") || !this.#client.host.canFailOver()) return;
           // The user may regain the permission. Retry rarely, because authentication is expensive for the member.
           next = 0;
           await context.pause(10_000);

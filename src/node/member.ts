@@ -2,6 +2,7 @@
 import { onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
+import type { RoutedMember } from "../client/router.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import { warnOnLowFdLimit } from "../platform/node/fd-limit.ts";
@@ -37,8 +38,9 @@ export interface MemberHooks {
 /** What `Node` needs of its member. The member may run in another thread, so only plain data crosses this interface. */
 export type LocalMember = Pick<
   Server,
-  "id" | "name" | "clientUrl" | "peerUrl" | "leader" | "members" | "stopped" | "channel" | "close"
->;
+  "id" | "name" | "clientUrl" | "peerUrl" | "leader" | "members" | "stopped" | "close"
+> &
+  RoutedMember;
 
 /** Opens a member in this thread. Throws the errors of `Node.open`. */
 export async function openMember(options: MemberOptions, { log, signal }: MemberHooks): Promise<Server> {

@@ -3,15 +3,13 @@ import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, flag, object, type Schema, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
-import { inProcessClient } from "../client/in-process.ts";
+import type { Router } from "../client/router.ts";
 import { type Logger, silent } from "../platform/log.ts";
-import { diagnostics } from "../platform/node/diagnostics.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
-import { processName } from "../platform/node/process-name.ts";
-import { nodeWorld } from "../platform/node/world.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { type LocalMember, openMember } from "./member.ts";
 import { NODE_OPTIONS, type NodeOptions } from "./options.ts";
+import { openRouter } from "./router.ts";
 
 const CLIENT_OPTIONS: Schema<NonNullable<Parameters<Node["client"]>[0]>> = object({
   exactlyOnce: flag,
@@ -59,13 +57,12 @@ function warningsOnly(name: string): Logger {
  */
 export class Node implements AsyncDisposable {
   readonly #member: LocalMember;
-  readonly #clients = new Set<Client>();
-  readonly #world: ReturnType<typeof nodeWorld>;
-  #isClosing = false;
+  readonly #router: Router;
 
-  private constructor(member: LocalMember, world: ReturnType<typeof nodeWorld>) {
+  private constructor(member: LocalMember, router: Router) {
     this.#member = member;
-    this.#world = world;
+    this.#router = router;
+    router.setMember(member);
   }
 
   /**
@@ -79,7 +76,8 @@ export class Node implements AsyncDisposable {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
       const { log = warningsOnly(options.name ?? "default"), signal, ...rest } = options;
-      return new Node(await openMember(rest, { log, signal }), nodeWorld({ dir: "." }));
+      const router = await openRouter(rest, false);
+      return new Node(await openMember(rest, { log, signal }), router);
     } catch (error) {
       throw withOwnCommand(error);
     }
@@ -122,27 +120,16 @@ export class Node implements AsyncDisposable {
   }
 
   /**
-   * Creates an in-process client of this member, without a socket. It closes with the node. With `exactlyOnce: false`,
+   * Creates a client, which closes with the node. While this member votes, the client calls it without a socket.
+   * Otherwise it calls the voters on their peer ports. Its sessions, locks and watches survive each change of role.
+   *
+   * With `exactlyOnce: false`,
    * a write whose outcome is unknown is not retried. By default the client has all permissions. With `user`, it has
    * only that user's permissions, and needs no password: use this to test which permissions an application needs.
    */
   client(options: { readonly exactlyOnce?: boolean | undefined; readonly user?: string | undefined } = {}): Client {
     check(CLIENT_OPTIONS, options);
-    const { clock, random } = this.#world;
-    const { exactlyOnce, user } = options;
-    const client: Client = inProcessClient({
-      clock,
-      random,
-      listener: diagnostics,
-      channel: this.#member.channel(user === undefined ? undefined : { name: user }),
-      exactlyOnce,
-      holder: processName(),
-      onClosed: () => this.#clients.delete(client),
-    });
-    this.#clients.add(client);
-    // A session that opened now would never be revoked.
-    if (this.#isClosing) void client.host.sessions.revokeAll();
-    return client;
+    return this.#router.client(options);
   }
 
   /**
@@ -156,12 +143,11 @@ export class Node implements AsyncDisposable {
    */
   async close(options: { readonly transferLeadership?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);
-    this.#isClosing = true;
-    const revoking = [...this.#clients].flatMap(({ host }) => host.sessions.revokeAll() ?? []);
-    if (revoking.length > 0) await Promise.all(revoking);
+    const revoking = this.#router.revokeSessions();
+    if (revoking !== undefined) await revoking;
     // Calls in flight get their responses while the server drains.
     await this.#member.close(options);
-    for (const client of [...this.#clients]) await client.close();
+    await this.#router.close();
   }
 
   /** Like `close`, for `await using`. */

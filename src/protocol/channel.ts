@@ -108,3 +108,14 @@ export interface Channel {
   readonly closed: Promise<void>;
   close(): void;
 }
+
+export interface RetirableChannel extends Channel {
+  /**
+   * Drains the channel. Call this when the client switches to another member. Watches, and calls that are safe to retry
+   * there, fail with `CONNECTION_LOST`. The channel waits for all other writes, then closes.
+   */
+  retire(): void;
+}
+
+/** The reason for the errors of `RetirableChannel.retire`. */
+export const RETIRED = "the client switched to another member";

@@ -1,6 +1,7 @@
 import type { StoreError } from "../base/errors.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
+import type { Connection } from "../transport/network.ts";
 import type { PeerTraffic } from "../transport/peers.ts";
 
 /** An observer of the replica: a component of the member that reacts to the log and to role changes. */
@@ -12,6 +13,10 @@ export interface ReplicaObserver {
   onApplied?: ((applied: Applied) => void) | undefined;
   /** The role, the term or the leader changed. */
   onRoleChange?(soft: SoftState): void;
+  /** The member list or the cluster id may have changed. Other changes of a member, such as its name, are not reported. */
+  onMembersChanged?(): void;
+  /** A client has passed the handshake on the peer port. One observer must take the connection. */
+  onPeerClient?(connection: Connection): void;
   /** A snapshot has replaced the whole state. */
   onSnapshotInstalled?(machine: StateMachine): void;
   /** The member stops because of `error`. `stop` follows at once. */

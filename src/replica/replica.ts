@@ -605,6 +605,7 @@ export class Replica {
     this.#lastAppliedTerm = machine.applied.term;
     if (this.bootstrapped === undefined) this.#bootstrapped.resolve();
     this.#membership.updatePeers();
+    this.#notifyMembersChanged();
     // The member that sent the state may have been in the middle of a compaction.
     if (machine.compactionPending) void this.#compaction.run();
     log.info({ index }, "installed a snapshot");
@@ -612,6 +613,10 @@ export class Replica {
       .close()
       .then(() => disk.remove(`state-${old.generation}`))
       .catch((error) => log.warn({ error: String(error) }, "could not remove the old state"));
+  }
+
+  #notifyMembersChanged(): void {
+    for (const observer of this.#observers) observer.onMembersChanged?.();
   }
 
   #header(): ResponseHeader {
@@ -687,6 +692,7 @@ export class Replica {
         // The observers may react with new proposals, so they come after all waiting callers.
         if (isNewTerm) for (const observer of this.#observers) observer.onTermApplied?.();
         for (const observer of this.#observers) observer.onApplied?.(applied);
+        if (isNewTerm || entry.kind === "confChange") this.#notifyMembersChanged();
         // Only now may a flush begin, because it must include the observers' writes.
         if (applied.isLast) this.#flusher.entryApplied(entry.index, applied.position + 1, entry.data.length + 24);
         // No caller waits for this, so it comes last.
@@ -799,6 +805,9 @@ export class Replica {
           header: () => this.#header(),
           members: () => this.machine.members(),
         }),
+      onClient: (connection) => {
+        for (const observer of this.#observers) observer.onPeerClient?.(connection);
+      },
       otherCluster: {
         isWanted: () => this.#secondCluster.isAlone,
         onProven: (peer) => this.#secondCluster.dialled(peer),

@@ -10,8 +10,8 @@ import { type Clock, OwnedClock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type {
   CallOptions,
-  Channel,
   LeaderChange,
+  RetirableChannel,
   ServedWatch,
   WatchSender,
   WatchStreamOptions,
@@ -76,6 +76,7 @@ export class Server implements Service {
   /** The observers of the replica's events. */
   readonly #observers: readonly ReplicaObserver[];
   readonly #leaderListeners: (() => void)[] = [];
+  readonly #memberListeners: (() => void)[] = [];
   /** The leader that was last announced to the listeners. */
   #sentLeader: LeaderChange | undefined;
   #closeCalled = false;
@@ -172,7 +173,7 @@ export class Server implements Service {
       this.#locks,
       snapshots,
       // Clients that are notified of a new leader may use it immediately.
-      { onRoleChange: (soft) => this.#notifyLeaderChange(soft), close: () => this.#listeners.close() },
+      this.#listenersObserver(),
       // May propose immediately, so it comes last.
       this.#publisher,
     ];
@@ -327,6 +328,24 @@ export class Server implements Service {
     if (isNew) for (const changed of this.#leaderListeners) changed();
   }
 
+  /** Calls `changed` after each membership change, and when the cluster is bootstrapped. */
+  onMembers(changed: () => void): void {
+    this.#memberListeners.push(changed);
+  }
+
+  #listenersObserver(): ReplicaObserver {
+    const { peerClients } = this.#listeners;
+    return {
+      onRoleChange: (soft) => this.#notifyLeaderChange(soft),
+      onMembersChanged: () => {
+        peerClients.onMembersChanged();
+        for (const changed of this.#memberListeners) changed();
+      },
+      onPeerClient: (connection) => peerClients.accept(connection),
+      close: () => this.#listeners.close(),
+    };
+  }
+
   members(): readonly Member[] {
     return this.#replica.machine.members();
   }
@@ -357,7 +376,7 @@ export class Server implements Service {
   /**
    * The channel for clients in this process. By default they have all permissions: the application has the data anyway.
    */
-  channel(identity: Identity = SYSTEM_USER): Channel {
+  channel(identity: Identity = SYSTEM_USER): RetirableChannel {
     return new InProcessChannel(this, identity);
   }
 

@@ -375,6 +375,7 @@ function guardNetwork(world: SimulatedWorld, name: string, clock: HostClock, lif
       close(reason) {
         if (!life.stopped) connection.close(reason);
       },
+      requireOrder: () => connection.requireOrder?.(),
       onFrame() {},
       onClose() {},
     };

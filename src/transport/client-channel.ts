@@ -11,8 +11,9 @@ import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts"
 import type { Logger } from "../platform/log.ts";
 import {
   type CallOptions,
-  type Channel,
   type LeaderChange,
+  RETIRED,
+  type RetirableChannel,
   WATCH_WINDOW_BYTES,
   type WatchReceiver,
   type WatchStream,
@@ -47,7 +48,7 @@ import {
 import { currentCredentials, externalToken } from "./credentials.ts";
 import { decodeFrame, MESSAGE_OVERHEAD } from "./frame.ts";
 import { type Connection, ReceiveProgress } from "./network.ts";
-import { PendingCalls } from "./pending-calls.ts";
+import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
 
 export interface ChannelOptions {
   readonly clock: Clock;
@@ -75,7 +76,7 @@ export interface ChannelOptions {
   readonly credentials?: Credentials | SecretSource | undefined;
 }
 
-export interface ClientChannel extends Channel {
+export interface ClientChannel extends RetirableChannel {
   readonly clusterId: ClusterId;
   readonly memberId: MemberId;
   /** The leader that the member reported last. `onLeader` is called for each report. */
@@ -83,14 +84,8 @@ export interface ClientChannel extends Channel {
   onLeader: ((leader: LeaderChange) => void) | undefined;
   /** The server may be down: close the connection if it sends nothing within `keepAliveTimeoutMs` / 3. */
   suspect(): void;
-  /**
-   * Drains the channel. Call this when the client switches to another member. Calls that are safe to retry there fail
-   * with `CONNECTION_LOST`. The channel waits for all other writes, then closes the connection.
-   */
-  retire(): void;
 }
 
-const RETIRED = "the client switched to another member";
 /** At each tick, the channel checks for silence. There are at least this many ticks in `keepAliveTimeMs`. */
 const TICKS = 2;
 const TICK_MAX_MS = 2_500;
@@ -409,11 +404,7 @@ class SocketChannel implements ClientChannel {
     const why = { message: `quorate: ${RETIRED}` };
     this.#endWatches(new StoreError("CONNECTION_LOST", why));
     // A write that was sent, and that is not safe to retry, may still get its response here.
-    this.#pending.giveUpAll(
-      "CONNECTION_LOST",
-      why,
-      ({ changesNothing, options, isSent }) => changesNothing || options.operation !== undefined || !isSent,
-    );
+    this.#pending.giveUpAll("CONNECTION_LOST", why, isSafeToRetry);
     // Resolve `closed` now, so that the client reconnects. A lock request may keep this connection open for hours.
     this.#end();
     const end = (): void => {

@@ -15,6 +15,7 @@
  *    watchRequest  stream: 4 | request      ->
  *    credit  stream: 4 | bytes: 4           ->
  *    login   token                          ->
+ *    user    name                           ->
  *                                           <-   events    stream: 4 | watch message
  *                                           <-   leader    term: 8 | member: 8
  *
@@ -24,6 +25,7 @@
  * - credit: flow control. The server may send as many bytes of events as the window allows. The client returns
  *   credit for what it has read.
  * - login: from now on, every request runs as the token's user.
+ * - user: like "login", without a token. Only a connection with all permissions may send it (peer-client.ts).
  * - leader: sent after the hello and after each change, so that the client can connect to the leader. The
  *   member is 0 if no leader is known.
  */
@@ -43,6 +45,7 @@ export const FROM_CLIENT = {
   watchRequest: 6,
   credit: 7,
   login: 8,
+  user: 9,
 } as const;
 export const FROM_SERVER = { hello: 1, response: 2, error: 3, pong: 4, events: 5, leader: 6 } as const;
 

@@ -15,7 +15,8 @@
  * side has handled the other's hello. The connection is up when both sides are ready.
  *
  * A stream (`openStream`) and a one-off query (`openQuery`, the purpose "query") have no hellos. A member without data
- * sends a query to learn its own id, so the ids in its frames are ignored.
+ * sends a query to learn its own id, so the ids in its frames are ignored. The same holds for the purpose "client"
+ * (peer-client.ts).
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
  *   open      := purpose (1) secret? (1) cluster (8) from (8) to (8) incarnation (8) maxFrameBytes (4) nonce (16)
@@ -52,7 +53,7 @@ const PROOF = 32;
 const NONCE = 16;
 
 /** The order is part of the protocol. */
-const PURPOSES = ["messages", "stream", "query", "requested stream"] as const;
+const PURPOSES = ["messages", "stream", "query", "requested stream", "client"] as const;
 export type Purpose = (typeof PURPOSES)[number];
 
 export interface PeerIdentity {
@@ -249,6 +250,10 @@ export class Handshake {
     return this.#purpose === "messages";
   }
 
+  get #hasIds(): boolean {
+    return this.#purpose !== "query" && this.#purpose !== "client";
+  }
+
   #sendOpen(target: MemberId): void {
     const { self, secret, maxFrameBytes, random } = this.#o;
     const body = new Uint8Array(54);
@@ -276,7 +281,7 @@ export class Handshake {
     if (this.#isForMessages && theirs !== self.clusterId && this.#o.otherCluster?.isWanted() === true) {
       this.#mismatch = this.#otherCluster(theirs);
       respondsAs = { id: memberId(view.getBigUint64(HEAD + 18)), clusterId: theirs };
-    } else if (purpose !== "query") {
+    } else if (this.#hasIds) {
       this.#checkCluster(theirs);
       const to = memberId(view.getBigUint64(HEAD + 18));
       if (to !== self.id) {
@@ -307,9 +312,9 @@ export class Handshake {
 
   #readChallenge(frame: Uint8Array, view: DataView): void {
     requireLength(frame, HEAD + 45);
-    if (this.#purpose !== "query") this.#checkCluster(clusterId(view.getBigUint64(HEAD + 1)));
+    if (this.#hasIds) this.#checkCluster(clusterId(view.getBigUint64(HEAD + 1)));
     const from = memberId(view.getBigUint64(HEAD + 9));
-    if (this.#purpose !== "query" && from !== this.#target) {
+    if (this.#hasIds && from !== this.#target) {
       throw new StoreError("MEMBER_MISMATCH", {
         message: `member ${formatId(from)} responded, not ${formatId(this.#target!)}`,
       });

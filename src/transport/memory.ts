@@ -234,6 +234,7 @@ class Direction {
   /** How many timers fired during a partition. `resume` starts the same number again. */
   #owed = 0;
   waitingBytes = 0;
+  isOrdered = false;
 
   constructor(net: NetworkContext, from: string, target: ConnectionEnd) {
     this.#net = net;
@@ -244,7 +245,7 @@ class Direction {
 
   push(item: InTransit): void {
     const net = this.#net;
-    const link = net.link(this.from, this.to);
+    const link = this.isOrdered ? HEALTHY : net.link(this.from, this.to);
     if (item.kind === "frame") {
       if (net.chance(link.loss)) return;
       if (net.chance(link.duplicate)) this.#stray(item.bytes.slice());
@@ -296,6 +297,7 @@ class ConnectionEnd implements Connection {
   readonly #maxFrameBytes: number;
   readonly #onEnd: () => void;
   #out: Direction | undefined;
+  #other: ConnectionEnd | undefined;
   /** The dialling side is open once the response has arrived. */
   #state: "opening" | "open" | "ended" = "opening";
   onOpen: () => void = () => {};
@@ -313,6 +315,11 @@ class ConnectionEnd implements Connection {
 
   connect(other: ConnectionEnd): void {
     this.#out = new Direction(this.#net, this.host, other);
+    this.#other = other;
+  }
+
+  requireOrder(): void {
+    for (const end of [this, this.#other!]) end.#out!.isOrdered = true;
   }
 
   accept(onConnection: (connection: Connection) => void): void {

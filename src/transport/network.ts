@@ -19,6 +19,8 @@ export interface Connection {
   readonly remote: string;
   /** The common name in the caller's certificate, if a trusted certificate authority (CA) has signed it. */
   readonly certificateName?: string | undefined;
+  /** Whether a trusted CA has signed the caller's certificate, which need not have a common name. */
+  readonly hasCertificate?: boolean;
   /** The memory account of an accepted connection, which charges its own buffers. Absent in the simulator. */
   readonly account?: MemoryAccount | undefined;
   /** Bytes that the operating system has not taken yet. */
@@ -34,6 +36,13 @@ export interface Connection {
    * apply.
    */
   trust?(): void;
+  /** Moves an accepted connection to a new account in this budget. */
+  useBudget?(budget: MemoryBudget): void;
+  /**
+   * For the simulator: from now on, no frame of this connection is lost, duplicated or reordered. Raft tolerates that,
+   * but the client protocol relies on TCP.
+   */
+  requireOrder?(): void;
   /**
    * Set both handlers in the event loop iteration in which you get the connection, or frames are lost. You may keep a
    * view of a frame, but it retains the whole buffer.

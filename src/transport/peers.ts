@@ -73,6 +73,8 @@ export interface PeerMeshOptions {
    * rejected.
    */
   readonly onQuery?: (connection: Connection) => void;
+  /** A client has passed the handshake (peer-client.ts). If absent, the connection is rejected. */
+  readonly onClient?: (connection: Connection) => void;
 }
 
 /**
@@ -520,6 +522,7 @@ export class PeerMesh {
         if (proven.purpose === "messages") this.#install(proven, connection, proven.id < this.#o.self.id);
         else if (proven.purpose === "stream") this.#takeStream(proven.id, connection);
         else if (proven.purpose === "requested stream") this.#takeRequestedStream(proven.id, connection);
+        else if (proven.purpose === "client") this.#takeClient(connection);
         else if (this.#o.onQuery !== undefined) this.#o.onQuery(connection);
         else release(connection, "UNAVAILABLE: this member is still waiting for its peers");
       },
@@ -552,7 +555,7 @@ export class PeerMesh {
    * with the smaller id has dialled wins. If it dialled both or neither, the newer one wins.
    */
   #rejectionOf(proven: Peer, regular: boolean): StoreError | undefined {
-    if (proven.purpose === "query") return undefined;
+    if (proven.purpose === "query" || proven.purpose === "client") return undefined;
     const peer = this.#peers.get(proven.id);
     if (peer === undefined) {
       if (this.#o.isRemoved?.(proven.id) === true) {
@@ -576,6 +579,11 @@ export class PeerMesh {
       return new StoreError("UNAVAILABLE", { message: `${formatId(proven.id)} is already connected` });
     }
     return undefined;
+  }
+
+  #takeClient(connection: Connection): void {
+    if (this.#o.onClient === undefined) release(connection, "this node is not a voter");
+    else this.#o.onClient(connection);
   }
 
   #takeStream(from: MemberId, connection: Connection): void {

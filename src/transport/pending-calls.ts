@@ -29,6 +29,10 @@ export interface PendingCall<More> {
   removeAbortListener: (() => void) | undefined;
 }
 
+export function isSafeToRetry({ changesNothing, options, isSent }: PendingCall<unknown>): boolean {
+  return changesNothing || options.operation !== undefined || !isSent;
+}
+
 export interface PendingCallsOptions<More> {
   readonly clock: Clock;
   readonly maxCalls: number;

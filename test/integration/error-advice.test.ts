@@ -57,7 +57,13 @@ class Second {
 
   async start(): Promise<void> {
     const { dir, url } = this;
-    this.node = await Node.open({ dir, name: "second", listenPeerUrl: url, join: { endpoints: [this.#cluster] } });
+    this.node = await Node.open({
+      dir,
+      name: "second",
+      listenPeerUrl: url,
+      listenClientUrl: "ws://127.0.0.1:0",
+      join: { endpoints: [this.#cluster] },
+    });
   }
 }
 
@@ -430,7 +436,10 @@ const CASES: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
   },
   NOT_SUPPORTED_FOR_LEARNER: {
     advice: "Ask a member that votes",
-    provoke: ({ second }) => second.node!.client().put("a", "1"),
+    provoke: async ({ second }) => {
+      await using client = await connect({ endpoints: [second.node!.clientUrl!] });
+      await client.put("a", "1");
+    },
     follow: ({ client }) => client.put("a", "1"),
   },
 };

@@ -360,6 +360,7 @@ class LiveProgram implements Live<ToProgram, View> {
           timeoutMs: 5_000,
           holder: "4312@web-7",
           isInProcess: false,
+          canFailOver: () => true,
           prefix: EMPTY,
           closed: new AbortController().signal,
           sessions: new OpenSessions(clock),

@@ -9,8 +9,9 @@ import { StoreError } from "../../base/errors.ts";
 import { TimeSlice } from "../../platform/time-slice.ts";
 import {
   type CallOptions,
-  type Channel,
   CLOSED,
+  RETIRED,
+  type RetirableChannel,
   type WatchReceiver,
   type WatchStream,
   type WatchStreamOptions,
@@ -22,7 +23,7 @@ import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../protocol/responses.ts";
 import { type WireEvent, weightOf } from "../../protocol/watch.ts";
-import { PendingCalls } from "../../transport/pending-calls.ts";
+import { isSafeToRetry, PendingCalls } from "../../transport/pending-calls.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 
@@ -33,7 +34,7 @@ const CALLS_MAX = 1 << 16;
 
 type RequestHandler = Pick<Service, "clock" | "stopped" | "dispatch" | "handleNow" | "watch">;
 
-export class InProcessChannel implements Channel {
+export class InProcessChannel implements RetirableChannel {
   readonly #service: RequestHandler;
   readonly #identity: Identity;
   /**
@@ -45,7 +46,8 @@ export class InProcessChannel implements Channel {
   readonly #closed = deferred<void>();
   /** Many requests need no I/O here. A polling loop must not starve the member. */
   readonly #slice: TimeSlice;
-  #isClosed = false;
+  /** Once the channel is closed or retired, creates the error for new calls. */
+  #rejection: (() => StoreError) | undefined;
 
   constructor(service: RequestHandler, identity: Identity) {
     this.#service = service;
@@ -66,7 +68,7 @@ export class InProcessChannel implements Channel {
 
   call<Q extends Request>(request: Q, options: CallOptions): Promise<Response<ResultOf<Q>>> {
     return new Promise<Response>((resolve, reject) => {
-      if (this.#isClosed) throw closed();
+      if (this.#rejection !== undefined) throw this.#rejection();
       const cancel = ruleOf(request, "waits") ? new AbortController() : undefined;
       const call = this.#calls.add(request, options, 0, cancel, resolve, reject);
       this.#calls.sent(call);
@@ -89,7 +91,7 @@ export class InProcessChannel implements Channel {
   }
 
   handleNow(request: RangeRequest): Response<RangeResult> | undefined {
-    if (this.#isClosed) throw closed();
+    if (this.#rejection !== undefined) throw this.#rejection();
     if (this.#slice.isOver()) return undefined;
     const response = this.#service.handleNow(request, this.#identity, true);
     return response === undefined ? undefined : { header: copyHeader(response.header), result: response.result };
@@ -97,8 +99,8 @@ export class InProcessChannel implements Channel {
 
   watch(receiver: WatchReceiver, options: WatchStreamOptions = {}): WatchStream {
     const { clock } = this.#service;
-    if (this.#isClosed || this.#watching.size >= CALLS_MAX) {
-      const error = this.#isClosed ? closed() : new StoreError("TOO_MANY_REQUESTS");
+    if (this.#rejection !== undefined || this.#watching.size >= CALLS_MAX) {
+      const error = this.#rejection?.() ?? new StoreError("TOO_MANY_REQUESTS");
       clock.defer(() => receiver.ended(error));
       return { request() {}, consumed() {}, close() {} };
     }
@@ -139,22 +141,35 @@ export class InProcessChannel implements Channel {
     };
   }
 
+  retire(): void {
+    if (this.#rejection !== undefined) return;
+    this.#end(retired);
+    this.#calls.onEmpty = () => this.#calls.stop();
+    this.#calls.giveUpAll("CONNECTION_LOST", { message: retired().message }, isSafeToRetry);
+    if (this.#calls.size === 0) this.#calls.stop();
+  }
+
   close(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+    if (this.#rejection === closed) return;
     this.#calls.stop();
+    this.#end(closed);
+    this.#calls.giveUpAll("CANCELLED", { message: CLOSED });
+  }
+
+  #end(rejection: () => StoreError): void {
+    this.#rejection = rejection;
     const watching = [...this.#watching];
     this.#watching.clear();
     for (const [flow, receiver] of watching) {
       flow.close();
-      receiver.ended(closed());
+      receiver.ended(rejection());
     }
-    this.#calls.giveUpAll("CANCELLED", { message: CLOSED });
     this.#closed.resolve();
   }
 }
 
 const closed = (): StoreError => new StoreError("CANCELLED", { message: CLOSED });
+const retired = (): StoreError => new StoreError("CONNECTION_LOST", { message: `quorate: ${RETIRED}` });
 
 /** Lists each field, because a spread costs ten times as much. */
 function copyHeader({ clusterId, memberId, revision, raftTerm }: ResponseHeader): ResponseHeader {

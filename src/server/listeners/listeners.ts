@@ -2,25 +2,24 @@
 
 import type { Clock } from "../../platform/clock.ts";
 import { webSocketUrl } from "../../protocol/urls.ts";
-import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Network } from "../../transport/network.ts";
 import { EtcdListener } from "../etcd/listener.ts";
 import type { Service } from "../service.ts";
+import { PeerClients, type PeerClientsOptions } from "./peer-clients.ts";
 import { UiEndpoint, type UiOptions } from "./ui.ts";
 import { ClientListener } from "./websocket.ts";
 
 /** Without `listenClientUrl` the member serves only its own process. */
-export interface ListenersOptions extends UiOptions {
+export interface ListenersOptions extends UiOptions, PeerClientsOptions {
   readonly clock: Clock;
   readonly network: Network;
-  readonly maxMessageBytes: number;
-  readonly budget: MemoryBudget;
   readonly etcdApi?: boolean | undefined;
 }
 
 export class Listeners {
   readonly #service: Service;
   readonly etcd: EtcdListener;
+  readonly peerClients: PeerClients;
   readonly #o: ListenersOptions;
   #listener: ClientListener | undefined;
   /** The advertised client URL. Undefined if the member does not listen. */
@@ -29,6 +28,7 @@ export class Listeners {
   constructor(service: Service, options: ListenersOptions) {
     this.#service = service;
     this.etcd = new EtcdListener(service, options);
+    this.peerClients = new PeerClients(service, options);
     this.#o = options;
   }
 
@@ -60,6 +60,7 @@ export class Listeners {
   }
 
   async close(): Promise<void> {
+    this.peerClients.close();
     await this.#listener?.close();
   }
 }

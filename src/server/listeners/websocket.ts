@@ -19,7 +19,13 @@ import {
   SharedEvents,
   type Stamp,
 } from "../../protocol/codec.ts";
-import { ANONYMOUS, type Identity, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
+import {
+  ANONYMOUS,
+  type Identity,
+  SYSTEM_USER,
+  UNAUTHENTICATED_REQUEST_BYTES,
+  unauthenticated,
+} from "../../protocol/identity.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
@@ -67,12 +73,11 @@ export type SocketHost = Pick<
   // If absent, the host does no authentication itself.
   Partial<Pick<Service, "isAuthenticated">>;
 
-export interface ClientListenerOptions {
+export interface ClientListenerOptions extends SessionOptions {
   readonly network: Network;
   /** "ws://host:port". Port 0 takes a free one. */
   readonly url: string;
   readonly allowedOrigins: readonly string[];
-  readonly maxFrameBytes: number;
   /** The memory budget for all connections. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
   /** See `ListenOptions`. */
@@ -81,6 +86,10 @@ export interface ClientListenerOptions {
   readonly page?: UiEndpoint | undefined;
   /** Receives HTTP requests that are not WebSocket upgrades. Default: they get 404. */
   readonly onRequest?: (exchange: HttpExchange) => void;
+}
+
+export interface SessionOptions {
+  readonly maxFrameBytes: number;
   /** The maximum number of requests in flight per connection. Default 16,384. */
   readonly maxCalls?: number | undefined;
   /** The maximum bytes of the requests in flight per connection. Default 64 MiB. */
@@ -111,6 +120,7 @@ interface Limits {
   readonly idleTicks: number;
 }
 
+const STOPPING = "the server is stopping";
 const TICK_MS = 500;
 /**
  * A client that connects before the cluster is bootstrapped gets the reason after this many ticks, which is before it
@@ -142,21 +152,19 @@ const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 /** File descriptors reserved for the member itself: for its WAL, its state, snapshots and peer connections. */
 export const RESERVED_FDS = 56;
 
-export class ClientListener {
+/** Serves the client protocol on connections that a listener has accepted. */
+export class ClientSessions {
   readonly #service: SocketHost;
-  readonly #o: ClientListenerOptions;
   readonly #limits: Limits;
   readonly #sessions = new Set<SocketSession>();
   /** All connections share the encoded events, because many clients watch the same key. */
   readonly #sharedEvents = new SharedEvents();
   readonly #rejections: RejectionLog;
-  #listener: Listener | undefined;
   #ticker: Timer | undefined;
-  #closed = false;
+  isClosed = false;
 
-  constructor(service: SocketHost, options: ClientListenerOptions) {
+  constructor(service: SocketHost, options: SessionOptions) {
     this.#service = service;
-    this.#o = options;
     this.#rejections = new RejectionLog(service.log, service.clock);
     this.#limits = {
       maxMessageBytes: options.maxFrameBytes,
@@ -170,6 +178,60 @@ export class ClientListener {
     service.onLeader(() => {
       for (const session of this.#sessions) session.announceLeader();
     });
+  }
+
+  get size(): number {
+    return this.#sessions.size;
+  }
+
+  /** Starts the timeouts. `accept` also does that. */
+  start(): void {
+    this.#ticker ??= this.#service.clock.every(TICK_MS, () => {
+      for (const session of this.#sessions) session.tick();
+      this.#sharedEvents.clear();
+    });
+  }
+
+  /** The client has `identity` until it authenticates as a user. */
+  accept(connection: Connection, identity: Identity, guard?: UiGuard): void {
+    if (this.isClosed) {
+      connection.close(STOPPING);
+      return;
+    }
+    this.start();
+    const session = new SocketSession(
+      connection,
+      identity,
+      this.#service,
+      this.#limits,
+      this.#sharedEvents,
+      this.#rejections,
+      guard,
+      () => this.#sessions.delete(session),
+    );
+    this.#sessions.add(session);
+  }
+
+  /** Sends the responses that are ready, then closes every connection. */
+  disconnect(reason: string): void {
+    for (const session of [...this.#sessions]) session.close(reason);
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.#ticker?.cancel();
+    this.disconnect(STOPPING);
+  }
+}
+
+export class ClientListener {
+  readonly #o: ClientListenerOptions;
+  readonly #sessions: ClientSessions;
+  #listener: Listener | undefined;
+
+  constructor(service: SocketHost, options: ClientListenerOptions) {
+    this.#o = options;
+    this.#sessions = new ClientSessions(service, options);
   }
 
   get connections(): number {
@@ -192,42 +254,24 @@ export class ClientListener {
       onConnection: (connection) => this.#onConnection(connection),
       ...(onRequest === undefined ? {} : { onRequest }),
     });
-    if (this.#closed) {
+    if (this.#sessions.isClosed) {
       await listener.close();
       throw new StoreError("STOPPED");
     }
     this.#listener = listener;
-    this.#ticker = this.#service.clock.every(TICK_MS, () => {
-      for (const session of this.#sessions) session.tick();
-      this.#sharedEvents.clear();
-    });
+    this.#sessions.start();
     return listener.url;
   }
 
   /** Sends the responses that are ready, then closes every connection. Idempotent. */
   async close(): Promise<void> {
-    this.#closed = true;
-    this.#ticker?.cancel();
-    for (const session of [...this.#sessions]) session.close("the server is stopping");
+    this.#sessions.close();
     await this.#listener?.close();
   }
 
   #onConnection(connection: Connection): void {
-    if (this.#closed) {
-      connection.close("the server is stopping");
-      return;
-    }
-    const guard = this.#o.page?.guard(connection);
-    const session = new SocketSession(
-      connection,
-      this.#service,
-      this.#limits,
-      this.#sharedEvents,
-      this.#rejections,
-      guard,
-      () => this.#sessions.delete(session),
-    );
-    this.#sessions.add(session);
+    const { certificateName: name } = connection;
+    this.#sessions.accept(connection, name === undefined ? ANONYMOUS : { name }, this.#o.page?.guard(connection));
   }
 }
 
@@ -300,6 +344,7 @@ class SocketSession {
 
   constructor(
     connection: Connection,
+    identity: Identity,
     service: SocketHost,
     limits: Limits,
     sharedEvents: SharedEvents,
@@ -311,7 +356,7 @@ class SocketSession {
     this.#rejections = rejections;
     this.#account = connection.account ?? unlimitedAccount();
     this.#connection = connection;
-    this.#identity = connection.certificateName === undefined ? ANONYMOUS : { name: connection.certificateName };
+    this.#identity = identity;
     this.#service = service;
     this.#limits = limits;
     this.#sharedEvents = sharedEvents;
@@ -416,6 +461,10 @@ class SocketSession {
         // With an invalid token, the next request fails.
         this.#identity = { token: decodeUtf8(message.subarray(1)) };
         this.#updateAuthentication();
+        return;
+      case FROM_CLIENT.user:
+        // Any other caller stays what it is, and its requests fail unless authentication is disabled.
+        if (this.#identity === SYSTEM_USER) this.#identity = { name: decodeUtf8(message.subarray(1)) };
         return;
       case FROM_CLIENT.ping:
         if (message.length !== 1) throw new RangeError("a malformed ping");

@@ -40,7 +40,7 @@ import {
 } from "../network.ts";
 import { RejectionLog } from "../rejection-log.ts";
 import { advertiseUrlOf, listeningHost } from "./advertise-address.ts";
-import { certificateNameOf } from "./certificate-name.ts";
+import { certificateNameOf, hasCertificate } from "./certificate-name.ts";
 import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { Http1Exchange } from "./http1.ts";
 import { Http2Socket } from "./http2.ts";
@@ -223,11 +223,13 @@ class WebSocketConnection implements Connection {
   readonly remote: string;
   readonly path: string | undefined;
   readonly certificateName: string | undefined;
+  readonly hasCertificate: boolean;
   readonly #socket: WebSocket;
   readonly #backlogBytes: number;
   readonly #stream: Socket;
-  readonly account: MemoryAccount | undefined;
+  account: MemoryAccount | undefined;
   #unsent: BufferGauge | undefined;
+  #arriving: BufferGauge | undefined;
   #pings = 0;
   #halfClosedTicks = 0;
   #ended = false;
@@ -235,6 +237,7 @@ class WebSocketConnection implements Connection {
   onFrame: (frame: Uint8Array) => void = () => {};
   onClose: (reason: string) => void = () => {};
   trust: () => void = () => {};
+  useBudget: (budget: MemoryBudget) => void = () => {};
 
   constructor(
     socket: WebSocket,
@@ -244,12 +247,12 @@ class WebSocketConnection implements Connection {
     path?: string,
     account?: MemoryAccount,
   ) {
-    this.account = account;
     this.path = path;
     this.#socket = socket;
     this.#stream = stream;
     this.remote = remote;
     this.certificateName = certificateNameOf(stream);
+    this.hasCertificate = hasCertificate(stream);
     this.#backlogBytes = backlogBytes;
     socket.on("message", (data, isBinary) => this.#receive(data, isBinary));
     socket.on("error", (error) => {
@@ -260,14 +263,19 @@ class WebSocketConnection implements Connection {
       this.#ended = true;
       this.onClose(this.#describe(code, reason));
     });
-    if (account !== undefined) this.#charge(account);
+    if (account === undefined) return;
+    this.setAccount(account);
+    this.#charge();
+  }
+
+  setAccount(account: MemoryAccount): void {
+    this.account = account;
+    this.#unsent = new BufferGauge(account);
+    this.#arriving = new BufferGauge(account);
   }
 
   /** Charges the message that is arriving, and the bytes queued for sending. Responds to pings. */
-  #charge(account: MemoryAccount): void {
-    const unsent = new BufferGauge(account);
-    this.#unsent = unsent;
-    const arriving = new BufferGauge(account);
+  #charge(): void {
     let bytes = 0;
     let isComplete = false;
     this.#socket.on("message", () => {
@@ -277,15 +285,16 @@ class WebSocketConnection implements Connection {
     this.#stream.on("data", (chunk: Buffer) => {
       bytes = isComplete ? 0 : bytes + chunk.length + CHUNK_OVERHEAD;
       isComplete = false;
-      arriving.set(bytes);
+      this.#arriving?.set(bytes);
     });
-    this.#stream.on("drain", () => unsent.wrote(0, this.bufferedBytes));
+    this.#stream.on("drain", () => this.#unsent?.wrote(0, this.bufferedBytes));
     this.#socket.on("ping", (data) => {
-      if (account.isUnauthenticated && ++this.#pings > PINGS_MAX && !this.#ended) this.destroy("too many pings");
+      if (this.account?.isUnauthenticated === true && ++this.#pings > PINGS_MAX && !this.#ended)
+        this.destroy("too many pings");
       if (this.#ended) return;
       const before = this.bufferedBytes;
       this.#socket.pong(data);
-      unsent.wrote(before, this.bufferedBytes);
+      this.#unsent?.wrote(before, this.bufferedBytes);
     });
   }
 
@@ -524,14 +533,20 @@ class WebSocketListener implements Listener {
     const remote = remoteOf(socket);
     this.#sockets.set(socket, undefined);
     this.#addUntrusted(socket);
-    const account = this.#budget.open(() => {
+    if (this.#openAccount(socket, this.#budget).isUnauthenticated) this.#unauthenticated.add(socket, remote);
+    socket.on("close", () => this.#forget(socket));
+  }
+
+  #openAccount(socket: Socket, budget: MemoryBudget): MemoryAccount {
+    const remote = remoteOf(socket);
+    const account = budget.open(() => {
       const message = "the memory budget for clients is exhausted, and this connection holds most of it";
       this.#rejections.record(remote, new StoreError("TOO_MANY_REQUESTS", { message }), "this side");
       socket.destroy();
     }, hostOf(remote));
+    this.#accounts.get(socket)?.close();
     this.#accounts.set(socket, account);
-    if (account.isUnauthenticated) this.#unauthenticated.add(socket, remote);
-    socket.on("close", () => this.#forget(socket));
+    return account;
   }
 
   #addUntrusted(socket: Socket): void {
@@ -775,6 +790,10 @@ class WebSocketListener implements Listener {
       );
       this.#sockets.set(socket, connection);
       this.#limitUntrustedBytes(connection, socket);
+      connection.useBudget = (budget) => {
+        // The account of a closed socket would never be closed.
+        if (this.#sockets.has(socket)) connection.setAccount(this.#openAccount(request.socket, budget));
+      };
       try {
         this.#options.onConnection(connection);
       } catch (error) {

@@ -1,12 +1,12 @@
 /** A quorate member in this process, in memory. */
 import { type Status, StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { inProcessClient } from "../../../src/client/in-process.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { nodeWorld } from "../../../src/platform/node/world.ts";
 import { Server } from "../../../src/server/server.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { inProcessClient } from "../../support/in-process-client.ts";
 import { Mailbox } from "./feed.ts";
 import {
   answerOf,

@@ -5,10 +5,10 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, memberId } from "../../../src/base/ids.ts";
-import { inProcessClient } from "../../../src/client/in-process.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { randomOf } from "../../../src/testing/world.ts";
+import { inProcessClient } from "../../support/in-process-client.ts";
 import { request as ofKeys } from "../../support/requests.ts";
 import { scribble } from "../../support/scribble.ts";
 import { testSeed } from "../../support/seed.ts";

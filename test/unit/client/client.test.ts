@@ -5,9 +5,9 @@ import { type ErrorCode, StoreError } from "../../../src/base/errors.ts";
 import { clusterId, memberId, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import { Client } from "../../../src/client/client.ts";
 import type { ClientEvent } from "../../../src/client/events.ts";
-import { inProcessClient } from "../../../src/client/in-process.ts";
 import { compare, op } from "../../../src/client/txn.ts";
 import type { Result, StatusResult } from "../../../src/protocol/responses.ts";
+import { inProcessClient } from "../../support/in-process-client.ts";
 import { defaultResponse, NOTHING, PUT, responseOf, Script } from "./scripted.ts";
 
 const b = encodeUtf8;

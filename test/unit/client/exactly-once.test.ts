@@ -4,7 +4,6 @@ import { ERRORS, type ErrorCode, type Outcome, StoreError, type StoreErrorOption
 import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { type ClientOperation, Registration, Registrations } from "../../../src/client/exactly-once.ts";
-import { inProcessClient } from "../../../src/client/in-process.ts";
 import { finalError, isFinal, nextStep } from "../../../src/client/retry.ts";
 import { op } from "../../../src/client/txn.ts";
 import type { OperationId } from "../../../src/protocol/channel.ts";
@@ -12,6 +11,7 @@ import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { INFLIGHT_WRITES_MAX } from "../../../src/state-machine/client-sessions.ts";
 import { COMMAND_ERRORS } from "../../../src/state-machine/state-machine.ts";
+import { inProcessClient } from "../../support/in-process-client.ts";
 import { testSeed } from "../../support/seed.ts";
 import { type Member, NOTHING, PUT, responseOf, Script } from "./scripted.ts";
 

@@ -2,13 +2,13 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { inProcessClient } from "../../../src/client/in-process.ts";
 import { op } from "../../../src/client/txn.ts";
 import type { Watch, WatchOptions, WatchResponse } from "../../../src/client/watch.ts";
 import type { WatchReceiver } from "../../../src/protocol/channel.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
+import { inProcessClient } from "../../support/in-process-client.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";

@@ -1,8 +1,9 @@
 /** Runs the steps that loop over an iterator or poll an embedded member. */
-import { inProcessClient } from "../../../../src/client/in-process.ts";
+
 import { ConfigWatcher } from "../../../../src/concurrency/config-watcher.ts";
 import { observeElection } from "../../../../src/concurrency/election.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
+import { inProcessClient } from "../../../support/in-process-client.ts";
 import { JOBS, type Machine, type Scene, TTL } from "./scene.ts";
 import type { BusyStep, LeaveStep } from "./steps.ts";
 

@@ -1,6 +1,6 @@
-import type { Channel } from "../protocol/channel.ts";
-import { Client } from "./client.ts";
-import type { Route } from "./route.ts";
+import { Client } from "../../src/client/client.ts";
+import type { Route } from "../../src/client/route.ts";
+import type { Channel } from "../../src/protocol/channel.ts";
 
 /**
  * Creates a client of the embedded member, without a socket. `status` and `hashKv` query that member, whatever endpoint
@@ -12,9 +12,10 @@ export function inProcessClient({
 }: { readonly channel: Channel } & ConstructorParameters<typeof Client>[1]): Client {
   // There is no other member to fail over to.
   const route: Route = {
+    isInProcess: true,
     size: 0,
     current: channel,
-    switchToLeader() {},
+    channelFor: () => channel,
     connect: async () => channel,
     connectTo: async () => channel,
     failed() {},

@@ -1,0 +1,197 @@
+/** The route of one client of a node. The node's router (router.ts) says whether the member in this process can serve. */
+import { type Deferred, deferred } from "../base/deferred.ts";
+import { StoreError } from "../base/errors.ts";
+import type { Clock, Timer } from "../platform/clock.ts";
+import type { Random } from "../platform/random.ts";
+import type { Channel, RetirableChannel } from "../protocol/channel.ts";
+import type { Identity } from "../protocol/identity.ts";
+import { ruleOf } from "../protocol/request-table.ts";
+import type { Request } from "../protocol/requests.ts";
+import type { ClientChannel } from "../transport/client-channel.ts";
+import type { PeerDial } from "../transport/peer-client.ts";
+import { closedError, Endpoints } from "./endpoints.ts";
+import type { ClientObserver } from "./events.ts";
+import type { Route } from "./route.ts";
+
+/**
+ * Where calls go.
+ * - "local": to the member in this process.
+ * - "local if no other": to another voter that knows a leader, and otherwise to this voter, which has none or lags.
+ * - "local reads": to this learner if it can serve them, and otherwise to the voters.
+ * - "remote": to the voters.
+ */
+export type Routing = "local" | "local if no other" | "local reads" | "remote";
+
+interface ChannelSource {
+  channel(identity?: Identity): RetirableChannel;
+}
+
+export interface RouteHost {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly listener: ClientObserver | undefined;
+  readonly outlivesMember: boolean;
+  readonly routing: Routing;
+  /** Defined unless `routing` is "remote". */
+  readonly member: ChannelSource | undefined;
+  /** The node has stopped, so no call leaves the process any more. */
+  readonly hasStopped: boolean;
+  readonly dial: PeerDial;
+  /** The peer URLs of the voters. */
+  readonly peerUrls: readonly string[];
+}
+
+const DIAL_TIMEOUT_MS = 2_000;
+/** How often the client of a voter without a leader tries another voter. */
+const SEARCH_MS = 250;
+
+export class NodeRoute implements Route {
+  readonly isInProcess = true;
+  readonly #host: RouteHost;
+  readonly #user: string | undefined;
+  #local: { readonly member: ChannelSource; readonly channel: RetirableChannel } | undefined;
+  /** Created when a call first has to leave the process. */
+  #remote: Endpoints | undefined;
+  #connecting: Deferred<Channel> | undefined;
+  #search: Timer | undefined;
+  #isClosed = false;
+
+  constructor(host: RouteHost, user: string | undefined) {
+    this.#host = host;
+    this.#user = user;
+  }
+
+  get size(): number {
+    const { hasStopped, outlivesMember, routing } = this.#host;
+    if (hasStopped) return 0;
+    if (routing === "remote" || routing === "local reads") return Math.max(1, this.#remote?.size ?? 0);
+    // An attempt may have failed on a member that the client has left, or is about to leave.
+    return outlivesMember || this.#remote !== undefined ? 1 : 0;
+  }
+
+  get current(): Channel | undefined {
+    const { routing } = this.#host;
+    if (routing === "local") return this.#localChannel();
+    if (routing === "local if no other") return this.#remoteWithLeader() ?? this.#localChannel();
+    return this.#remote?.current;
+  }
+
+  channelFor(request: Request): Channel | undefined {
+    const { routing } = this.#host;
+    if (routing === "local" || routing === "local if no other") return this.current;
+    if (routing === "local reads" && ruleOf(request, "allowedOnLearner")) return this.#localChannel();
+    return this.#remote?.channelFor(request);
+  }
+
+  connect(): Promise<Channel> {
+    const { current } = this;
+    if (current !== undefined) return Promise.resolve(current);
+    if (this.#connecting === undefined) {
+      // `update` resolves this earlier if the member in this process becomes a voter.
+      const connecting = deferred<Channel>();
+      this.#connecting = connecting;
+      this.#connectRemote()
+        .finally(() => {
+          if (this.#connecting === connecting) this.#connecting = undefined;
+        })
+        .then(connecting.resolve, connecting.reject);
+    }
+    return this.#connecting.promise;
+  }
+
+  /** `status` and `hashKv` query the member in this process, or else any voter, whatever endpoint the caller names. */
+  async connectTo(): Promise<Channel> {
+    return this.#host.routing === "remote" ? this.connect() : this.#localChannel();
+  }
+
+  failed(channel: Channel): void {
+    this.#remote?.failed(channel);
+  }
+
+  /** A peer URL leads to only one member. */
+  async findAnother(): Promise<boolean> {
+    return false;
+  }
+
+  endpointOf(channel: Channel): string | undefined {
+    return this.#remote?.endpointOf(channel);
+  }
+
+  /** Call this after each change of the host. */
+  update(): void {
+    const { member, routing, hasStopped, peerUrls } = this.#host;
+    if (routing === "remote" || member !== this.#local?.member) this.#retireLocal();
+    if (hasStopped) this.#remote?.close();
+    else if (peerUrls.length > 0) this.#remote?.setEndpoints(peerUrls);
+    if (this.#connecting !== undefined && (routing === "local" || routing === "local if no other")) {
+      this.#connecting.resolve(this.#localChannel());
+      this.#connecting = undefined;
+    }
+    this.#scheduleSearch();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#scheduleSearch();
+    this.#remote?.close();
+    this.#local?.channel.close();
+  }
+
+  #localChannel(): Channel {
+    if (this.#local === undefined) {
+      const member = this.#host.member!;
+      this.#local = { member, channel: member.channel(this.#user === undefined ? undefined : { name: this.#user }) };
+      if (this.#isClosed) this.#local.channel.close();
+      this.#scheduleSearch();
+    }
+    return this.#local.channel;
+  }
+
+  /** A removed member never learns the outcome of its last proposals, so calls must not wait for it. */
+  #retireLocal(): void {
+    const local = this.#local;
+    if (local === undefined) return;
+    this.#local = undefined;
+    // The member reports its changes in the middle of its own work.
+    this.#host.clock.defer(() => local.channel.retire());
+  }
+
+  #remoteWithLeader(): ClientChannel | undefined {
+    const channel = this.#remote?.current;
+    return channel?.leader?.member === undefined ? undefined : channel;
+  }
+
+  async #connectRemote(): Promise<Channel> {
+    const { clock, random, listener, peerUrls, dial, hasStopped } = this.#host;
+    if (this.#isClosed || hasStopped) throw closedError();
+    if (peerUrls.length === 0) {
+      throw new StoreError("UNAVAILABLE", { message: "quorate: this node knows no voter of its cluster yet" });
+    }
+    this.#remote ??= new Endpoints({
+      ...{ clock, random, listener, endpoints: peerUrls, dialTimeoutMs: DIAL_TIMEOUT_MS },
+      ...{ preferLeader: true, followsClientUrls: false },
+      dial: (url, timeoutMs, signal) => dial(url, { timeoutMs, signal, user: this.#user }),
+    });
+    return this.#remote.connect();
+  }
+
+  /** The search runs only while calls may be waiting for a voter that cannot serve them. */
+  #scheduleSearch(): void {
+    const { clock, routing } = this.#host;
+    if (this.#isClosed || routing !== "local if no other" || this.#local === undefined) {
+      this.#search?.cancel();
+      this.#search = undefined;
+      return;
+    }
+    this.#search ??= clock.after(SEARCH_MS, () => {
+      this.#search = undefined;
+      if (this.#remoteWithLeader() !== undefined) this.#retireLocal();
+      else {
+        const leaderless = this.#remote?.current;
+        if (leaderless !== undefined) this.failed(leaderless);
+        this.#connectRemote().catch(() => {}); // The search continues.
+      }
+      this.#scheduleSearch();
+    });
+  }
+}

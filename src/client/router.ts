@@ -1,0 +1,197 @@
+/**
+ * The router of a node: it creates the node's clients, and knows where their calls can go. That is the member in this
+ * process while it votes, and otherwise the peer ports of the voters. To a client, each change of role is a failover,
+ * so its sessions, watches and retried writes continue (docs/internals/decisions/0048).
+ */
+import { StoreError } from "../base/errors.ts";
+import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
+import type { Clock } from "../platform/clock.ts";
+import type { Random } from "../platform/random.ts";
+import type { LeaderChange, RetirableChannel } from "../protocol/channel.ts";
+import type { Identity } from "../protocol/identity.ts";
+import type { Member } from "../protocol/key-value.ts";
+import type { ClientChannel } from "../transport/client-channel.ts";
+import type { PeerDial, PeerDialOptions } from "../transport/peer-client.ts";
+import { Client } from "./client.ts";
+import type { ClientObserver } from "./events.ts";
+import { NodeRoute, type RouteHost, type Routing } from "./node-route.ts";
+
+/** What the router needs of the member in this process. */
+export interface RoutedMember {
+  readonly id: MemberId;
+  /** `NO_CLUSTER` until the cluster is bootstrapped. */
+  readonly clusterId: ClusterId;
+  readonly stopped: Promise<unknown>;
+  leader(): LeaderChange;
+  members(): readonly Member[];
+  onLeader(changed: () => void): void;
+  /** Also reports the bootstrap of the cluster. */
+  onMembers(changed: () => void): void;
+  channel(identity?: Identity): RetirableChannel;
+}
+
+export interface RouterOptions {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly dial: PeerDial;
+  /**
+   * True if the node continues without a member, as it does with the autopilot. Its owner then calls `setCluster`. If
+   * false, the clients fail once the member has stopped, and only a learner's calls leave the process.
+   */
+  readonly outlivesMember: boolean;
+  readonly listener?: ClientObserver | undefined;
+  /** The value stored in the lock keys of the clients. */
+  readonly holder?: string | undefined;
+}
+
+export interface RouterClientOptions {
+  readonly exactlyOnce?: boolean | undefined;
+  readonly user?: string | undefined;
+}
+
+export interface Voters {
+  /** If it is unknown, the first voter that responds determines the cluster. */
+  readonly clusterId?: ClusterId | undefined;
+  readonly peerUrls: readonly string[];
+}
+
+const CONFIRM_TIMEOUT_MS = 5_000;
+const CONFIRM_BACKOFF_MS = 100;
+
+export class Router {
+  readonly #o: RouterOptions;
+  readonly #host: { -readonly [K in keyof RouteHost]: RouteHost[K] } & { member: RoutedMember | undefined };
+  readonly #clients = new Map<Client, NodeRoute>();
+  /** All calls go to this cluster. Never changes once it is known. */
+  #clusterId: ClusterId | undefined;
+  /** The linearizable read that shows whether the member has caught up with its leader. */
+  #confirmation: { isDone: boolean } | undefined;
+  #isClosing = false;
+
+  constructor(options: RouterOptions) {
+    this.#o = options;
+    const { clock, random, listener, outlivesMember } = options;
+    this.#host = {
+      ...{ clock, random, listener, outlivesMember },
+      ...{ routing: "remote", member: undefined, hasStopped: false, peerUrls: [] },
+      dial: (url, dialing) => this.#dial(url, dialing),
+    };
+  }
+
+  client({ exactlyOnce, user }: RouterClientOptions = {}): Client {
+    const { clock, random, listener, holder } = this.#o;
+    const route = new NodeRoute(this.#host, user);
+    const onClosed = (): void => void this.#clients.delete(client);
+    const client: Client = new Client(route, { clock, random, listener, holder, exactlyOnce, onClosed });
+    this.#clients.set(client, route);
+    // A session that opened now would never be revoked.
+    if (this.#isClosing) void client.host.sessions.revokeAll();
+    return client;
+  }
+
+  /** Call this when a member has opened in this process. With `undefined`, calls move to the voters at once. */
+  setMember(member: RoutedMember | undefined): void {
+    const host = this.#host;
+    if (member === host.member) return;
+    host.member = member;
+    this.#confirmation = undefined;
+    const update = (): void => {
+      if (host.member === member) this.#update();
+    };
+    member?.onLeader(update);
+    member?.onMembers(update);
+    void member?.stopped.then(() => {
+      if (host.member !== member) return;
+      if (this.#o.outlivesMember) host.member = undefined;
+      else host.hasStopped = true;
+      this.#update();
+    });
+    this.#update();
+  }
+
+  /**
+   * Call this with each new list of the voters' peer URLs. Clients leave a voter that is no longer listed. An empty
+   * list changes nothing, because the old addresses are better than none.
+   */
+  setCluster({ clusterId = NO_CLUSTER, peerUrls }: Voters): void {
+    if (clusterId !== NO_CLUSTER) this.#clusterId ??= clusterId;
+    if (peerUrls.length === 0 || peerUrls.join() === this.#host.peerUrls.join()) return;
+    this.#host.peerUrls = peerUrls;
+    this.#update();
+  }
+
+  /** Revokes the sessions of all clients, and allows no new ones. Returns undefined if there is nothing to wait for. */
+  revokeSessions(): Promise<unknown> | undefined {
+    this.#isClosing = true;
+    const revoking = [...this.#clients.keys()].flatMap(({ host }) => host.sessions.revokeAll() ?? []);
+    return revoking.length === 0 ? undefined : Promise.all(revoking);
+  }
+
+  /** Closes all clients. The calls of a client that is created later fail. */
+  async close(): Promise<void> {
+    await this.revokeSessions();
+    for (const client of [...this.#clients.keys()]) await client.close();
+    this.#host.hasStopped = true;
+    this.#update();
+  }
+
+  #update(): void {
+    this.#host.routing = this.#routing();
+    if (this.#host.routing === "remote") this.#confirmation = undefined;
+    for (const route of this.#clients.values()) route.update();
+  }
+
+  #routing(): Routing {
+    const { member, hasStopped } = this.#host;
+    if (member === undefined) return "remote";
+    if (hasStopped) return "local";
+    const { clusterId } = member;
+    if (clusterId !== NO_CLUSTER) this.#clusterId ??= clusterId;
+    // Leases, revisions and sequence numbers of one cluster mean something else in another.
+    if (clusterId !== NO_CLUSTER && clusterId !== this.#clusterId) return "remote";
+    const members = member.members();
+    const self = members.find(({ id }) => id === member.id);
+    if (!this.#o.outlivesMember) {
+      this.#host.peerUrls = members.flatMap(({ isLearner, peerUrls }) => (isLearner ? [] : peerUrls));
+      return self?.isLearner === true ? "local reads" : "local";
+    }
+    if (self === undefined || self.isLearner) return "remote";
+    if (clusterId === NO_CLUSTER && this.#clusterId !== undefined) return "remote";
+    if (member.leader().member === undefined) this.#confirmation = undefined;
+    else if (this.#confirmation === undefined) void this.#confirm(member);
+    return this.#confirmation?.isDone === true ? "local" : "local if no other";
+  }
+
+  /** After a restart or a network partition, a voter knows its leader long before it can serve a call. */
+  async #confirm(member: RoutedMember): Promise<void> {
+    const confirmation = { isDone: false };
+    this.#confirmation = confirmation;
+    // The member reports its changes in the middle of its own work.
+    await Promise.resolve();
+    const channel = member.channel();
+    try {
+      await channel.call({ kind: "memberList", linearizable: true }, { timeoutMs: CONFIRM_TIMEOUT_MS });
+      confirmation.isDone = true;
+      if (this.#confirmation === confirmation) this.#update();
+    } catch {
+      if (this.#confirmation !== confirmation) return;
+      this.#o.clock.after(CONFIRM_BACKOFF_MS, () => {
+        if (this.#confirmation !== confirmation) return;
+        this.#confirmation = undefined;
+        this.#update();
+      });
+    } finally {
+      channel.close();
+    }
+  }
+
+  async #dial(url: string, options: PeerDialOptions): Promise<ClientChannel> {
+    const channel = await this.#o.dial(url, options);
+    this.#clusterId ??= channel.clusterId;
+    if (channel.clusterId === this.#clusterId) return channel;
+    channel.close();
+    throw new StoreError("UNAVAILABLE", {
+      message: `quorate: ${url} belongs to cluster ${formatId(channel.clusterId)}, not ${formatId(this.#clusterId)}`,
+    });
+  }
+}

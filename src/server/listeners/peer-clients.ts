@@ -1,0 +1,59 @@
+/**
+ * Clients on the peer port: the spares and learners of this cluster, which reach the voters without a client port. The
+ * peer handshake has authenticated such a connection before it arrives here (docs/internals/decisions/0048).
+ */
+import { ANONYMOUS, SYSTEM_USER } from "../../protocol/identity.ts";
+import type { MemoryBudget } from "../../transport/memory-budget.ts";
+import type { Connection } from "../../transport/network.ts";
+import type { Service } from "../service.ts";
+import { ClientSessions } from "./websocket.ts";
+
+export interface PeerClientsOptions {
+  readonly secret?: string | undefined;
+  readonly maxMessageBytes: number;
+  readonly budget: MemoryBudget;
+}
+
+const NOT_A_VOTER = "this member is not a voter";
+
+export class PeerClients {
+  readonly #service: Service;
+  readonly #o: PeerClientsOptions;
+  /** Created for the first client. */
+  #sessions: ClientSessions | undefined;
+
+  constructor(service: Service, options: PeerClientsOptions) {
+    this.#service = service;
+    this.#o = options;
+  }
+
+  accept(connection: Connection): void {
+    const service = this.#service;
+    const { secret, maxMessageBytes, budget } = this.#o;
+    // A peer can read and change all data anyway. But on a loopback port, the handshake may have proved nothing.
+    const identity = secret !== undefined || connection.hasCertificate === true ? SYSTEM_USER : ANONYMOUS;
+    if (!service.isRunning || !this.#isVoter) connection.close(NOT_A_VOTER);
+    else if (!service.isAuthenticated(identity)) {
+      connection.close("authentication is enabled, so the members need a cluster secret or peer certificates");
+    } else {
+      connection.useBudget?.(budget);
+      this.#sessions ??= new ClientSessions(service, { maxFrameBytes: maxMessageBytes });
+      this.#sessions.accept(connection, identity);
+    }
+  }
+
+  /** A removed member never learns the outcome of its last proposals, so its clients must fail over now. */
+  onMembersChanged(): void {
+    const sessions = this.#sessions;
+    // The caller that removed this member gets its response first.
+    if (sessions !== undefined && !this.#isVoter) this.#service.clock.defer(() => sessions.disconnect(NOT_A_VOTER));
+  }
+
+  close(): void {
+    this.#sessions?.close();
+  }
+
+  get #isVoter(): boolean {
+    return this.#service.members().some(({ id, isLearner }) => id === this.#service.id && !isLearner);
+  }
+}

@@ -1,0 +1,69 @@
+/**
+ * The client protocol on a peer port. A process that has the cluster secret, or a peer certificate, needs no client
+ * port: it passes the peer handshake, and then speaks as a client on the same connection
+ * (docs/internals/decisions/0048).
+ */
+import { onceAborted } from "../base/abort.ts";
+import { encodeUtf8 } from "../base/bytes.ts";
+import { messageOf, StoreError } from "../base/errors.ts";
+import { clusterId, memberId } from "../base/ids.ts";
+import { silent } from "../platform/log.ts";
+import { type ClientChannel, connectChannel } from "./client-channel.ts";
+import { FROM_CLIENT, FrameWriter } from "./client-wire.ts";
+import { Handshake, type HandshakeOptions } from "./handshake.ts";
+import type { Network } from "./network.ts";
+
+export interface PeerClientOptions extends Pick<HandshakeOptions, "clock" | "random" | "hmac"> {
+  readonly network: Network;
+  readonly secret?: string | undefined;
+}
+
+export interface PeerDialOptions {
+  /** The timeout for each step: the connection, the peer handshake and the member's hello. */
+  readonly timeoutMs: number;
+  /** Cancels the attempt, and later closes the channel. */
+  readonly signal: AbortSignal;
+  /** The channel has only this user's permissions. Default: all permissions. */
+  readonly user?: string | undefined;
+}
+
+/**
+ * Opens a channel to the voter at a peer URL. Every failure is `UNAVAILABLE`, so that the caller retries: the address
+ * of a former voter may belong to anyone by now.
+ */
+export type PeerDial = (url: string, options: PeerDialOptions) => Promise<ClientChannel>;
+
+const FRAME_BYTES_MAX = 1 << 30;
+/** The handshake ignores the ids of a client. */
+const NO_MEMBER = { id: memberId(1), clusterId: clusterId(1n), incarnation: 0 };
+/** A client notices a silent voter after two seconds, which leaves a call time to fail over. */
+const KEEP_ALIVE = { keepAliveTimeMs: 500, keepAliveTimeoutMs: 1_500 };
+
+export function peerClientDialer({ network, clock, random, hmac, secret }: PeerClientOptions): PeerDial {
+  const common = {
+    ...{ self: NO_MEMBER, clock, random, hmac, secret, maxFrameBytes: FRAME_BYTES_MAX },
+    ...{ hello: () => new Uint8Array(0), onHello: async () => {}, admit: () => undefined },
+  };
+  const dial: PeerDial = async (url, { timeoutMs, signal, user }) => {
+    const connection = await network.dial(url, { maxFrameBytes: FRAME_BYTES_MAX, timeoutMs, signal });
+    connection.requireOrder?.();
+    const forget = onceAborted(signal, () => connection.close("the client is closed"));
+    // As within the process, only the member limits the size of a request.
+    const options = { ...KEEP_ALIVE, clock, log: silent, timeoutMs, signal, maxSendBytes: Infinity };
+    const channel = await new Promise<ClientChannel>((resolve, reject) => {
+      const events = { onDone: () => resolve(connectChannel(connection, options)), onFailed: reject };
+      new Handshake(connection, { ...common, timeoutMs }, events, { target: NO_MEMBER.id, purpose: "client" });
+    }).finally(forget);
+    if (user !== undefined) {
+      const writer = new FrameWriter(64);
+      writer.plain(FROM_CLIENT.user, encodeUtf8(user));
+      connection.send(writer.finish());
+    }
+    return channel;
+  };
+  return (url, options) =>
+    dial(url, options).catch((cause: unknown) => {
+      const why = messageOf(cause).replace(/^quorate: /, "");
+      throw new StoreError("UNAVAILABLE", { message: `quorate: ${why.includes(url) ? why : `${url}: ${why}`}`, cause });
+    });
+}
