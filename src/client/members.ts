@@ -1,10 +1,13 @@
-import type { MemberId } from "../base/ids.ts";
+import { malformedRequest, StoreError } from "../base/errors.ts";
+import { formatId, type MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, flag, id, listOf, object, type Schema, text } from "../base/validate.ts";
+import { decodeMemberStats } from "../health/stats.ts";
 import type { Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
-import type { MembersResult, Response } from "../protocol/responses.ts";
+import type { Response, ResultOf } from "../protocol/responses.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
+import { isUnsupported } from "./retry.ts";
 
 /** The member list after the call. */
 export interface MemberListResponse {
@@ -13,7 +16,7 @@ export interface MemberListResponse {
   readonly members: readonly Member[];
 }
 
-/** The response of `client.members.add()`. */
+/** The response of `client.members.add()` and `client.members.replace()`. */
 export interface MemberAddResponse extends MemberListResponse {
   /** The new member. Start it with `join` and the same peer address. */
   readonly member: Member;
@@ -34,9 +37,12 @@ type MembersRequest = Extract<
   Request,
   { readonly kind: "memberList" | "memberAdd" | "memberRemove" | "memberUpdate" | "memberPromote" }
 >;
-type Send = (request: MembersRequest, options: RequestOptions) => Promise<Response<MembersResult>>;
+type Send = <Q extends Request>(request: Q, options: RequestOptions) => Promise<Response<ResultOf<Q>>>;
 
-/** Cluster membership: `client.members` lists, adds, removes, updates and promotes members. */
+/** After a restart, a member waits for five seconds before it changes the membership. */
+const REPLACE_TIMEOUT_MS = 10_000;
+
+/** Cluster membership: `client.members` lists, adds, removes, replaces, updates and promotes members. */
 export class Members {
   readonly #send: Send;
 
@@ -86,6 +92,49 @@ export class Members {
     check(CALL_OPTIONS, options);
     check(memberSchema, id, "id");
     return this.#request({ kind: "memberRemove", id }, options);
+  }
+
+  /**
+   * Replaces a member that has lost its data: removes it, and adds a new member with the same peer URLs. `member` is its
+   * name or its id. Then start it as before, with an empty directory. `timeoutMs` applies to each step, default 10,000.
+   *
+   * Throws `MEMBER_NOT_FOUND`, `INVALID_REQUEST` if the member is running (quorate only), and the errors of `remove` and `add`. If only
+   * the removal succeeded, the outcome is "unknown", and the message says how to add the member.
+   *
+   * @example
+   * await client.members.replace("n3");
+   */
+  async replace(member: string | MemberId, options: RequestOptions = {}): Promise<MemberAddResponse> {
+    check(CALL_OPTIONS, options);
+    if (typeof member !== "string") check(memberSchema, member, "member");
+    const call = { signal: options.signal, timeoutMs: options.timeoutMs ?? REPLACE_TIMEOUT_MS };
+    const { members } = await this.list(call);
+    // Members that never started have no name.
+    const lost = members.find(({ id, name }) => id === member || (name === member && name !== ""));
+    if (lost === undefined) throw new StoreError("MEMBER_NOT_FOUND");
+    const { id, peerUrls, isLearner } = lost;
+    const name = lost.name || formatId(id);
+    if (await this.#isRunning(id, call)) {
+      throw malformedRequest(`${name} is running and has its data: stop it first if you want to replace it`);
+    }
+    await this.remove(id, call);
+    return this.add(peerUrls, { ...call, isLearner }).catch((cause: unknown) => {
+      if (!StoreError.is(cause)) throw cause;
+      const again = `client.members.add(${JSON.stringify(peerUrls)}, { isLearner: ${isLearner} })`;
+      const message = `${cause.message}. ${name} was removed. If it is not in the list again, call \`${again}\``;
+      throw new StoreError(cause.code, { outcome: "unknown", message, details: cause.details, cause });
+    });
+  }
+
+  async #isRunning(id: MemberId, call: RequestOptions): Promise<boolean> {
+    try {
+      const { result } = await this.#send({ kind: "stats" }, call);
+      return decodeMemberStats(result).some(({ member, now }) => member.id === id && now !== undefined);
+    } catch (error) {
+      // etcd cannot tell.
+      if (isUnsupported(error)) return false;
+      throw error;
+    }
   }
 
   /**

@@ -34,12 +34,19 @@ export interface ConfigWatcherOptions<Prefix extends boolean = boolean> extends 
   /** Watches all keys that start with `key`, not only `key` itself. */
   readonly prefix?: Prefix | undefined;
   /**
+   * The initial read uses the member's own copy, so the watcher opens without a quorum. `current` may then be stale,
+   * until the member reaches a leader. Default false.
+   */
+  readonly serializable?: boolean | undefined;
+  /**
    * Converts the stored key-value to the validator's input. If it throws, the value is invalid. Default: parses JSON.
    */
   readonly parse?: ((kv: StoredKeyValue) => unknown) | undefined;
 }
 
-const OPTIONS: Schema<ConfigWatcherOptions> = object({ ...CALL, prefix: flag, parse: func() });
+type ReadOptions = Omit<ConfigWatcherOptions, "prefix" | "parse">;
+
+const OPTIONS: Schema<ConfigWatcherOptions> = object({ ...CALL, prefix: flag, serializable: flag, parse: func() });
 /** To find the last valid value of a key, the watcher reads at most this many older versions. */
 const HISTORY_MAX = 100;
 
@@ -108,11 +115,11 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   ): Promise<ConfigWatcher<T, Prefix>> {
     check(clientSchema, client, "client");
     check(OPTIONS, options);
-    const { parse = (kv) => kv.json(), prefix = false, signal, timeoutMs }: ConfigWatcherOptions = options;
+    const { parse = (kv) => kv.json(), prefix = false, ...call }: ConfigWatcherOptions = options;
     const bytes = bytesOf(key, "key");
     if (bytes.length === 0 && !prefix) throw new StoreError("EMPTY_KEY");
     const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator, parse));
-    void watcher.#run(await watcher.#readCurrent({ signal, timeoutMs }));
+    void watcher.#run(await watcher.#readCurrent(call));
     return watcher;
   }
 
@@ -194,7 +201,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   /** Reads the current values. Returns the revision at which the watch must start. */
-  async #readCurrent(call: RequestOptions): Promise<number> {
+  async #readCurrent(call: ReadOptions): Promise<number> {
     const prefix = this.#only === undefined;
     const { header, kvs } = await this.#client.get(this.key, { prefix, ...call });
     const gone = new Set(this.#only === undefined ? this.#states.keys() : [this.#only]);
@@ -224,7 +231,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   /** The latest valid value between the revision `after` and the invalid value, as far back as the history goes. */
-  async #lastValid(invalid: StoredKeyValue, after: number, call: RequestOptions): Promise<ConfigUpdate<T>[]> {
+  async #lastValid(invalid: StoredKeyValue, after: number, call: ReadOptions): Promise<ConfigUpdate<T>[]> {
     let { version, modRevision } = invalid;
     for (let i = 0; i < HISTORY_MAX && version > 1; i++) {
       let older: StoredKeyValue | undefined;

@@ -252,12 +252,18 @@ export function dataLost(
 ): StoreError {
   const why = `quorate: ${reason}. If its disk is not mounted, mount it, and start the member again. If its data is lost`;
   const command = replaceCommand(name, members);
-  const message = `${why}: ${runHint(command)}`;
+  const message = `${why}: ${replaceHint(name, command)}, then start it as before`;
   return new StoreError("MEMBER_DATA_LOST", { message, details: { ...details, why, command } });
 }
 
 /** The error's `details` have the command too, so that `quorate server` can print it on a line of its own. */
 const runHint = (command: string): string => `run \`${command}\`, then start it as before`;
+
+/** Embedded members may have no client port, and then the command cannot reach them. */
+function replaceHint(name: string, command: string): string {
+  const call = `call \`client.members.replace(${JSON.stringify(name)})\` on another member`;
+  return command.includes(" --endpoints ") ? `${call}, or run \`${command}\`` : call;
+}
 
 /** The command that replaces a member which has lost data. */
 function replaceCommand(name: string, members: readonly Member[]): string {
@@ -292,7 +298,7 @@ export function withRecoveryHint(reason: unknown, name: string, members: readonl
   const why = members.length > 1 ? problem : `${alone}. If it has other members`;
   const command = replaceCommand(name, members);
   // Replace the member first. Without a quorum that fails, and this directory may be the last copy of the data.
-  const message = `${why}: run \`${command}\`. If that succeeds, delete its data directory, then start it as before`;
+  const message = `${why}: ${replaceHint(name, command)}. If that succeeds, delete its data directory, then start it as before`;
   return new StoreError(code, { message, outcome, details: { ...details, why, command }, cause: error });
 }
 

@@ -103,6 +103,7 @@ function calls(of: Client): Readonly<Record<string, readonly [Untyped, Given]>> 
     "members.list": [method(of.members, "list"), [{ linearizable: true }]],
     "members.add": [method(of.members, "add"), [["not an address"], { isLearner: true }]],
     "members.remove": [method(of.members, "remove"), [77n, {}]],
+    "members.replace": [method(of.members, "replace"), [77n, {}]],
     "members.update": [method(of.members, "update"), [77n, url, {}]],
     "members.promote": [method(of.members, "promote"), [77n, {}]],
     "alarms.list": [method(of.alarms, "list"), [{}]],

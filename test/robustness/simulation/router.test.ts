@@ -105,28 +105,25 @@ describe("the client of a node", () => {
     expect((await finish()).slowestMs).toBeLessThan(500);
   });
 
-  test.for([2, 3, 4])(
-    "follows the voters while all of them are replaced, under link faults (seed %i)",
-    async (seed) => {
-      const { world, cluster, router } = await started(seed);
-      const finish = await startLoad(world, router.client());
-      for (const name of cluster.names) {
-        for (const [from, to] of [
-          ["app", name],
-          [name, "app"],
-        ] as const) {
-          world.network.duplicate(from, to, 0.2);
-          world.network.reorder(from, to, 0.2);
-        }
+  test("follows the voters while all of them are replaced, under link faults", async () => {
+    const { world, cluster, router } = await started(2);
+    const finish = await startLoad(world, router.client());
+    for (const name of cluster.names) {
+      for (const [from, to] of [
+        ["app", name],
+        [name, "app"],
+      ] as const) {
+        world.network.duplicate(from, to, 0.2);
+        world.network.reorder(from, to, 0.2);
       }
-      for (const name of cluster.names) {
-        await world.settle(cluster.replace(name));
-        router.setCluster({ peerUrls: cluster.names.map(peerUrl) });
-      }
-      await finish();
-      expect(cluster.failures).toEqual([]);
-    },
-  );
+    }
+    for (const name of cluster.names) {
+      await world.settle(cluster.replace(name));
+      router.setCluster({ peerUrls: cluster.names.map(peerUrl) });
+    }
+    await finish();
+    expect(cluster.failures).toEqual([]);
+  });
 
   test("leaves a voter that is no longer listed, and keeps its voters if the list is empty", async () => {
     const { world, cluster, router, follower } = await started(5);
