@@ -1,11 +1,13 @@
 /** The performance budgets. Each is checked against the results of the same run, never against an earlier one. */
-import { type Sample, summary } from "./comparison.ts";
+import { type Sample, type Sizes, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
+import { KEY_MEMORY_CASES } from "./key-memory.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER } from "./loads.ts";
+import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, WITH_MUTEX, waitersCase } from "./locks.ts";
 import { MEMORY_CASE } from "./memory.ts";
 import { UPPER_BOUND } from "./upper-bound.ts";
 
@@ -25,7 +27,7 @@ const MEETS: Readonly<Record<Sign, (measured: number, bound: number) => boolean>
   "<": (measured, bound) => measured < bound,
 };
 
-export function verdicts(samples: readonly Sample[]): Verdict[] {
+export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters">): Verdict[] {
   const of = (contender: string, benchmark: string, name: string, metric: string): number | undefined =>
     summary(samples, benchmark, name, contender, metric)?.median;
   const ratio = (benchmark: string, name: string, metric: string, base = "etcd"): number | undefined =>
@@ -53,6 +55,33 @@ export function verdicts(samples: readonly Sample[]): Verdict[] {
   }
   for (const name of LARGE_RANGE_CASES) {
     add(`large range, ${name}: time`, ratio("large-range", name, "meanMs"), "x etcd", "<=", 0.01);
+  }
+  for (const [{ of: name }, bound] of [
+    [LOCK_CASES.alone, 1],
+    [LOCK_CASES.apart, 3],
+    [LOCK_CASES.together, 3],
+  ] as const) {
+    add(`withLock, ${name}: ops/s`, ratio("lock", name, "opsPerSecond"), "x etcd", ">=", bound);
+    const [mutex, theirs] = [WITH_MUTEX, "etcd"].map((contender) => of(contender, "lock", name, "opsPerSecond"));
+    add(`Mutex, ${name}: ops/s`, divided(mutex, theirs), "x etcd", ">=", bound);
+  }
+  for (const [{ of: name }, bound] of [
+    [DISTANCE_CASES.uncontended, 2.5],
+    [DISTANCE_CASES.handover, 1.5],
+    [DISTANCE_CASES.ttl, 1.5],
+  ] as const) {
+    add(name, of("quorate", "distance", name, "roundTrips"), "round trips", "<=", bound);
+  }
+  for (const { of: name } of TTL_CASES) {
+    add(`put with ttl, ${name}: ops/s`, ratio("put-ttl", name, "opsPerSecond", PLAIN_PUTS), "x plain puts", ">=", 0.5);
+  }
+  const [few, many] = [FEW_WAITERS, sizes.waiters].map(waitersCase) as [string, string];
+  const handovers = (name: string): number | undefined => of("quorate", "waiters", name, "opsPerSecond");
+  add(`${many}: handovers/s`, divided(handovers(many), handovers(few)), `x ${few}`, ">=", 0.5);
+  const errors = samples.filter(({ benchmark }) => benchmark === "waiters").map(({ metrics }) => metrics.errors!);
+  add("waiters: errors in the worst round", errors.length === 0 ? undefined : Math.max(...errors), "errors", "<=", 0);
+  for (const name of Object.values(KEY_MEMORY_CASES)) {
+    add(`memory for each key, ${name}`, ratio("key-memory", name, "bytesPerKey", "baseline"), "x baseline", "<=", 1.1);
   }
   add("linearizable get, 100 clients: ops/s", ratio("get", "100 clients", "opsPerSecond"), "x etcd", ">=", 10);
   for (const [name, metric, sign, bound] of [

@@ -29,6 +29,10 @@ export type LoadKind =
   | "watch-many"
   /** A renewal of one of `leases`. */
   | "lease"
+  /** Locks and unlocks. Client `i` uses the lock `i % keys`. Every pair that completes in the measured time counts. */
+  | "lock"
+  /** All clients queue for one lock before the first gets it. They queue again until they had `keys` turns in all. */
+  | "queue"
   /** Puts every 20 ms. For each line on its stdin, prints the time until a put started after it is acknowledged. */
   | "fail-over";
 
@@ -40,12 +44,17 @@ export interface Contender {
   readonly loader: readonly string[];
   /** Its CLI, if one is available. */
   readonly command?: readonly string[];
+  /** The URL of its library, if it is a build of quorate. */
+  readonly library?: string;
   /** The loads that it does not support, with the reason. */
   readonly unsupported: Partial<Readonly<Record<LoadKind, string>>>;
   /** Whether it also supports failover, growth and member replacement. */
   readonly isFull: boolean;
-  start(scratch: Scratch, name: string, nodes: number): Promise<Cluster>;
+  start(scratch: Scratch, name: string, nodes: number, route?: PeerRoute): Promise<Cluster>;
 }
+
+/** Returns the port that the other members dial to reach a member's peer port, such as that of a proxy. */
+export type PeerRoute = (port: number) => Promise<number>;
 
 export interface Cluster {
   readonly members: readonly Member[];

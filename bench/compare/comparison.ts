@@ -16,6 +16,8 @@ export interface Sizes {
   readonly nodes: readonly number[];
   readonly watchers: readonly [one: number, many: number];
   readonly leases: number;
+  /** The length of the long queue on one lock. */
+  readonly waiters: number;
   /** The idle time before memory is measured. */
   readonly idleSeconds: number;
 }
@@ -99,7 +101,7 @@ export class Comparison {
   #started = 0;
   #newName(contender: Contender): string {
     this.#started += 1;
-    return `${contender.name}-${this.#started}`;
+    return `${contender.name.replaceAll(" ", "-")}-${this.#started}`;
   }
 }
 

@@ -8,7 +8,17 @@ import { delimiter, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import type { Scratch } from "../support/scratch.ts";
-import { accepted, type Cluster, type Contender, isHealthy, logFile, Member, post, startAll } from "./cluster.ts";
+import {
+  accepted,
+  type Cluster,
+  type Contender,
+  isHealthy,
+  logFile,
+  Member,
+  type PeerRoute,
+  post,
+  startAll,
+} from "./cluster.ts";
 
 const LOADER_SOURCE = fileURLToPath(new URL("../load/etcd", import.meta.url));
 /** Where Go's installer puts it. It is often not in the PATH. */
@@ -27,9 +37,9 @@ export function etcd(scratch: Scratch): Contender {
     name: "etcd",
     note: `etcd ${version}`,
     loader: [buildLoader(scratch)],
-    unsupported: {},
+    unsupported: { queue: "its load generator lacks this load" },
     isFull: true,
-    start: (own, name, nodes) => start(own, binary, name, nodes),
+    start: (own, name, nodes, route) => start(own, binary, name, nodes, route),
   };
 }
 
@@ -67,17 +77,24 @@ interface EtcdStatus {
   readonly leader?: string;
 }
 
-async function start(scratch: Scratch, binary: string, name: string, nodes: number): Promise<Cluster> {
+async function start(
+  scratch: Scratch,
+  binary: string,
+  name: string,
+  nodes: number,
+  route: PeerRoute = async (port) => port,
+): Promise<Cluster> {
   const base = await freeBlock(2 * nodes);
   const names = Array.from({ length: nodes }, (_, i) => `e${i + 1}`);
   const clientUrl = (i: number): string => `http://127.0.0.1:${base + 2 * i}`;
-  const peerUrl = (i: number): string => `http://127.0.0.1:${base + 2 * i + 1}`;
+  const routes = await Promise.all(names.map((_, i) => route(base + 2 * i + 1)));
+  const peerUrl = (i: number): string => `http://127.0.0.1:${routes[i]}`;
   const initial = names.map((own, i) => `${own}=${peerUrl(i)}`).join(",");
   const dirOf = (i: number): string => join(scratch.dir, name, names[i]!);
   const command = (i: number, state: "new" | "existing"): string[] => [
     ...[binary, "--name", names[i]!, "--data-dir", dirOf(i), "--quota-backend-bytes", String(QUOTA_BYTES)],
     ...["--listen-client-urls", clientUrl(i), "--advertise-client-urls", clientUrl(i)],
-    ...["--listen-peer-urls", peerUrl(i), "--initial-advertise-peer-urls", peerUrl(i)],
+    ...["--listen-peer-urls", `http://127.0.0.1:${base + 2 * i + 1}`, "--initial-advertise-peer-urls", peerUrl(i)],
     ...["--initial-cluster", initial, "--initial-cluster-state", state],
   ];
   const members = names.map(

@@ -14,6 +14,10 @@ export interface Load {
   readonly keys?: number;
   readonly watchers?: number;
   readonly leases?: number;
+  /** Each put has this TTL in seconds. etcd's load generator grants a lease first. */
+  readonly ttl?: number;
+  /** Whether all clients connect to the leader. */
+  readonly atLeader?: boolean;
   /**
    * The minimum interval between a client's calls. Default: the next call starts as soon as the last has its response.
    */
@@ -47,9 +51,9 @@ export interface LoadResult {
 const SLACK_SECONDS = 240;
 const SATURATED = 0.9;
 
-export function loadFlags(cluster: Cluster, load: Load): string[] {
+export function loadFlags(cluster: Cluster, load: Load, members: Cluster["members"] = cluster.members): string[] {
   const flags: Record<string, string | number | undefined> = {
-    endpoints: cluster.members.map(({ endpoint }) => endpoint).join(","),
+    endpoints: members.map(({ endpoint }) => endpoint).join(","),
     pids: cluster.members.map(({ pid }) => pid).join(","),
     load: load.kind,
     clients: load.clients,
@@ -57,6 +61,7 @@ export function loadFlags(cluster: Cluster, load: Load): string[] {
     keys: load.keys,
     watchers: load.watchers,
     leases: load.leases,
+    ttl: load.ttl,
     "every-ms": load.everyMs,
     seconds: load.seconds,
     warmup: load.warmup,
@@ -71,7 +76,8 @@ export async function runLoad(
   load: Load,
 ): Promise<LoadResult> {
   const [command, ...args] = contender.loader;
-  const child = scratch.run(command!, [...args, ...loadFlags(cluster, load)], { stdio: ["ignore", "pipe", "inherit"] });
+  const flags = loadFlags(cluster, load, load.atLeader === true ? [await cluster.leader()] : cluster.members);
+  const child = scratch.run(command!, [...args, ...flags], { stdio: ["ignore", "pipe", "inherit"] });
   const limit = setTimeout(() => child.kill("SIGKILL"), ((load.seconds ?? 600) + SLACK_SECONDS) * 1_000);
   const ended = new Promise((resolve) => child.once("exit", resolve));
   try {

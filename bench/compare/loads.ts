@@ -21,11 +21,11 @@ export const LOAD_COLUMNS: readonly Column[] = [
 const START_SECONDS = 5;
 /** The generator's startup time. */
 const LOADER_SECONDS = 1;
-const KEYS = 10_000;
+export const KEYS = 10_000;
 /** On a busy machine, a tenth of a second may pass without any response. */
 const SILENCE_SECONDS = 1;
 
-interface Case {
+export interface Case {
   readonly of: string;
   readonly load: (sizes: Sizes) => Load;
 }
@@ -132,7 +132,7 @@ const LOADS: readonly LoadBenchmark[] = [
 
 const everybody = ({ contenders }: Comparison): readonly Contender[] => contenders;
 
-export const loadBenchmarks: readonly Benchmark[] = LOADS.map(({ name, title, cases, fill, among = everybody }) => ({
+export const loadBenchmark = ({ name, title, cases, fill, among = everybody }: LoadBenchmark): Benchmark => ({
   name,
   title,
   columns: LOAD_COLUMNS,
@@ -181,7 +181,9 @@ export const loadBenchmarks: readonly Benchmark[] = LOADS.map(({ name, title, ca
       }
     });
   },
-}));
+});
+
+export const loadBenchmarks: readonly Benchmark[] = LOADS.map(loadBenchmark);
 
 /** One load of each kind: the last, which is the heaviest. */
 function kindsOf(cases: readonly Case[], sizes: Sizes): readonly Load[] {

@@ -24,9 +24,11 @@ import { embedded } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
 import { growth } from "./growth.ts";
+import { keyMemory } from "./key-memory.ts";
 import { kubernetes } from "./kubernetes.ts";
 import { largeRange } from "./large-range.ts";
 import { loadBenchmarks } from "./loads.ts";
+import { lockBenchmarks } from "./locks.ts";
 import { memory } from "./memory.ts";
 import { nodes } from "./nodes.ts";
 import { baseline, encrypted, QUORATE } from "./quorate.ts";
@@ -36,11 +38,13 @@ import { UPPER_BOUND, UPPER_BOUND_WITH_KEYS } from "./upper-bound.ts";
 
 const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
+  ...lockBenchmarks,
   kubernetes,
   coldStart,
   start,
   embedded,
   memory,
+  keyMemory,
   failOver,
   nodes,
   growth,
@@ -59,6 +63,7 @@ const { values } = flags({
     nodes: { type: "string", default: "3,5,7" },
     watchers: { type: "string", default: "1000,10000" },
     leases: { type: "string", default: "10000" },
+    waiters: { type: "string", default: "10000" },
     "idle-seconds": { type: "string", default: "30" },
     json: { type: "string" },
     charts: { type: "string" },
@@ -81,6 +86,7 @@ const sizes: Sizes = {
   nodes: numbers(values.nodes),
   watchers: [watchOne, watchMany],
   leases: Number(values.leases),
+  waiters: Number(values.waiters),
   idleSeconds: Number(values["idle-seconds"]),
 };
 const benchmarks = chosen(values.only);
@@ -101,7 +107,7 @@ const failed: string[] = [];
     await comparison.attempt(benchmark.name, () => benchmark.run(comparison));
   }
   progress.end();
-  const budgets = verdicts(comparison.samples);
+  const budgets = verdicts(comparison.samples, sizes);
   console.log(machineLine());
   console.log(`${sizes.rounds} rounds of ${sizes.seconds} s, one contender after the other`);
   console.log(report(comparison, benchmarks, budgets));

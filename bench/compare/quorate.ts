@@ -1,5 +1,5 @@
 /** quorate as a contender: the build, started as `quorate cluster` does, with default settings except the quota. */
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
@@ -18,6 +18,7 @@ import {
   isHealthy,
   logFile,
   Member,
+  type PeerRoute,
   startAll,
 } from "./cluster.ts";
 
@@ -33,9 +34,9 @@ export function encrypted(scratch: Scratch): Contender {
     ...QUORATE,
     name: "quorate-tls",
     loader: [...QUORATE.loader, "--certs", certs],
-    start: async (scratch, name, nodes) => {
+    start: async (scratch, name, nodes, route) => {
       await makeCertificates(certs, [["localhost"]], 1);
-      return await start(scratch, name, nodes, { certs });
+      return await start(scratch, name, nodes, { certs, route });
     },
   };
 }
@@ -58,9 +59,12 @@ function contenderAt(name: string, root: string): Contender {
     name,
     loader: [process.execPath, ...RUN_TS, loaderOf(root)],
     command: [process.execPath, mainOf(root)],
-    unsupported: {},
+    library: pathToFileURL(join(root, "dist/index.mjs")).href,
+    unsupported: readFileSync(loaderOf(root), "utf8").includes("withLock")
+      ? {}
+      : { lock: "its load generator is older" },
     isFull: true,
-    start: (scratch, name, nodes) => start(scratch, name, nodes, { root }),
+    start: (scratch, name, nodes, route) => start(scratch, name, nodes, { root, route }),
   };
 }
 
@@ -69,13 +73,14 @@ interface StartOptions {
   readonly root?: string;
   /** The directory that `quorate certs init` wrote. Enables TLS. */
   readonly certs?: string | undefined;
+  readonly route?: PeerRoute | undefined;
 }
 
 async function start(
   scratch: Scratch,
   name: string,
   nodes: number,
-  { root = ROOT, certs }: StartOptions = {},
+  { root = ROOT, certs, route }: StartOptions = {},
 ): Promise<Cluster> {
   const main = mainOf(root);
   const { engineOptions, memberEnvironment } = await launcherOf(root);
@@ -98,6 +103,10 @@ async function start(
     })),
   };
   writeFileSync(config, JSON.stringify(description));
+  if (route !== undefined) {
+    const reroute = async (port: number) => `${scheme}://127.0.0.1:${port}=${scheme}://127.0.0.1:${await route(port)}`;
+    server.push("--reroute", (await Promise.all(ports.map((port) => reroute(port + 1)))).join(","));
+  }
   const members = ports.map((port, i) => {
     const own = `n${i + 1}`;
     return new Member(scratch, own, {

@@ -13,7 +13,7 @@ const MEMBER = fileURLToPath(new URL("./upper-bound-member.ts", import.meta.url)
 const LOADER = fileURLToPath(new URL("../load/upper-bound.ts", import.meta.url));
 const OTHERS: readonly LoadKind[] = [
   ...(["overwrite", "get", "get-serializable", "mixed", "cas", "range"] as const),
-  ...(["watch-one", "watch-many", "lease"] as const),
+  ...(["watch-one", "watch-many", "lease", "lock", "queue"] as const),
 ];
 
 const upperBound = (title: string, note: string, flags: readonly string[]): Contender => ({

@@ -13,13 +13,19 @@ import { directoryKeyOf, directoryOf, generator, keyOf } from "../support/keys.t
 
 /** One connection. */
 export interface Store {
-  put(key: string, value: Uint8Array): Promise<unknown>;
+  /** `ttl` is in seconds. */
+  put(key: string, value: Uint8Array, ttl?: number): Promise<unknown>;
   get(key: string, serializable: boolean): Promise<unknown>;
   range(start: string, end: string): Promise<unknown>;
   /** Writes if the key is at this revision (0: absent). Returns its revision afterwards. */
   putIf(key: string, revision: number, value: Uint8Array): Promise<number>;
   grant?(ttl: number): Promise<bigint>;
   keepAlive?(lease: bigint): Promise<unknown>;
+  count?(prefix: string): Promise<number>;
+  /** Runs `held` with the lock's fencing token. */
+  withLock?(name: string, held: (token: number) => unknown): Promise<unknown>;
+  /** Opens a session. The returned operation locks and unlocks with it. */
+  mutex?(name: string): Promise<() => Promise<unknown>>;
   /** Resolves once the watch is created. */
   watch?(key: string, onPut: () => void): Promise<unknown>;
   close(): Promise<void>;
@@ -32,6 +38,7 @@ const LEASE_TTL_SECONDS = 120;
 const PREPARING = 200;
 const ERROR_PAUSE_MS = 10;
 const FILL_ERRORS_MAX = 10_000;
+const QUEUE_POLL_MS = 10;
 const FAIL_OVER_PUT_MS = 20;
 
 const { values } = parseArgs({
@@ -47,6 +54,9 @@ const { values } = parseArgs({
     keys: { type: "string", default: "10000" },
     watchers: { type: "string", default: "1000" },
     leases: { type: "string", default: "10000" },
+    ttl: { type: "string" },
+    /** The load "lock" uses a session and a `Mutex` for each client, instead of `withLock`. */
+    mutex: { type: "boolean", default: false },
     "every-ms": { type: "string", default: "0" },
     /** The directory that `quorate certs init` wrote. Enables TLS. */
     certs: { type: "string" },
@@ -56,6 +66,7 @@ const kind = values.load as LoadKind;
 const clients = Number(values.clients);
 const valueBytes = Number(values["value-bytes"]);
 const keys = Number(values.keys);
+const ttl = values.ttl === undefined ? undefined : Number(values.ttl);
 const everyMs = Number(values["every-ms"]);
 
 let stopped = false;
@@ -74,6 +85,8 @@ const FOR_LEADER: ReadonlySet<LoadKind> = new Set<LoadKind>([
   "cas",
   "range",
   "lease",
+  "lock",
+  "queue",
   "fill",
   "fill-directories",
 ]);
@@ -92,6 +105,7 @@ export async function generateLoad(
   const of = (i: number): Store => stores[i % stores.length]!;
   try {
     if (kind === "fail-over") await failOver(of);
+    else if (kind === "queue") say(await queue(of));
     else say(kind === "fill" || kind === "fill-directories" ? await fill(of) : await loop(await prepare(of)));
   } finally {
     await Promise.all(stores.map((store) => store.close()));
@@ -104,9 +118,9 @@ type Operation = () => Promise<unknown>;
 async function prepare(of: (i: number) => Store): Promise<(i: number) => Operation> {
   switch (kind) {
     case "put":
-      return each(of, (store, _, value) => store.put(keyOf(fresh++), value()));
+      return each(of, (store, _, value) => store.put(keyOf(fresh++), value(), ttl));
     case "overwrite":
-      return each(of, (store, random, value) => store.put(keyOf(random(keys)), value()));
+      return each(of, (store, random, value) => store.put(keyOf(random(keys)), value(), ttl));
     case "get":
     case "get-serializable":
       return each(of, (store, random) => store.get(keyOf(random(keys)), kind === "get-serializable"));
@@ -135,6 +149,12 @@ async function prepare(of: (i: number) => Store): Promise<(i: number) => Operati
     case "lease": {
       const leases = await many(Number(values.leases), (i) => of(i).grant!(LEASE_TTL_SECONDS));
       return each(of, (store, random) => store.keepAlive!(leases[random(leases.length)]!));
+    }
+    case "lock": {
+      const names = Array.from({ length: keys }, () => keyOf(fresh++));
+      if (!values.mutex) return (i) => () => of(i).withLock!(names[i % keys]!, () => {});
+      const mutexes = await many(clients, (i) => of(i).mutex!(names[i % keys]!));
+      return (i) => mutexes[i]!;
     }
     case "watch-one":
       return watchOne(of);
@@ -230,14 +250,15 @@ async function many<T>(count: number, call: (i: number) => Promise<T>): Promise<
 
 async function repeat(operation: Operation): Promise<void> {
   while (!stopped) {
-    const inWindow = measuring;
+    // A task may wait for a lock for much of the window. Leaving out its first turn would penalize the slower store.
+    const mayCount = measuring || kind === "lock";
     const begun = performance.now();
     try {
       await operation();
       // Only operations that start and complete inside the window count.
-      if (inWindow && !stopped) latencies.push(performance.now() - begun);
+      if (mayCount && measuring && !stopped) latencies.push(performance.now() - begun);
     } catch {
-      if (inWindow && !stopped) errors += 1;
+      if (mayCount && measuring && !stopped) errors += 1;
       await delay(ERROR_PAUSE_MS);
     }
     if (everyMs > 0) await delay(Math.max(0, begun + everyMs - performance.now()));
@@ -267,11 +288,36 @@ async function fill(of: (i: number) => Store): Promise<LoadResult> {
     while (next < keys) {
       const key = name(next++);
       const begun = performance.now();
-      while (!(await succeeds(store.put(key, value())))) await delay(ERROR_PAUSE_MS);
+      while (!(await succeeds(store.put(key, value(), ttl)))) await delay(ERROR_PAUSE_MS);
       latencies.push(performance.now() - begun);
     }
   };
   await Promise.all(Array.from({ length: clients }, (_, i) => worker(i)));
+  return window.end();
+}
+
+/** The measured time includes the queueing. A fencing token that does not rise counts as an error. */
+async function queue(of: (i: number) => Store): Promise<LoadResult> {
+  const name = keyOf(fresh++);
+  let turns = 0;
+  let lastToken = 0;
+  const held = (token: number): void => {
+    if (token <= lastToken) errors += 1;
+    lastToken = token;
+  };
+  const task = async (i: number): Promise<void> => {
+    while (turns++ < keys) {
+      const begun = performance.now();
+      if (await succeeds(of(i).withLock!(name, held))) latencies.push(performance.now() - begun);
+    }
+  };
+  const window = new Window();
+  let tasks: Promise<void>[] = [];
+  await of(0).withLock!(name, async () => {
+    tasks = Array.from({ length: clients }, (_, i) => task(i));
+    while ((await of(0).count!(`${name}/`)) + errors <= clients) await delay(QUEUE_POLL_MS);
+  });
+  await Promise.all(tasks);
   return window.end();
 }
 

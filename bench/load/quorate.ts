@@ -3,7 +3,7 @@ import type { LeaseId } from "../../src/base/ids.ts";
 import { clientTls } from "../../test/support/certificate-paths.ts";
 import { generateLoad } from "./closed-loop.ts";
 
-const { compare, connect, op } = (await import(
+const { compare, connect, Mutex, op, Session, withLock } = (await import(
   new URL("../../dist/index.mjs", import.meta.url).href
 )) as typeof import("../../src/index.ts");
 
@@ -13,7 +13,7 @@ const SERIALIZABLE = { ...CALL, serializable: true };
 await generateLoad(async (endpoints, certs) => {
   const client = await connect({ endpoints, tls: certs === undefined ? undefined : clientTls(certs) });
   return {
-    put: (key, value) => client.put(key, value, CALL),
+    put: (key, value, ttl) => client.put(key, value, ttl === undefined ? CALL : { timeoutMs: CALL.timeoutMs, ttl }),
     get: (key, serializable) => client.get(key, serializable ? SERIALIZABLE : CALL),
     range: (start, end) => client.get(start, { ...CALL, rangeEnd: end }),
     putIf: async (key, revision, value) => {
@@ -28,6 +28,15 @@ await generateLoad(async (endpoints, certs) => {
     },
     grant: async (ttl) => (await client.lease.grant(ttl, CALL)).id,
     keepAlive: (lease) => client.lease.keepAliveOnce(lease as LeaseId, CALL),
+    count: async (prefix) => (await client.get(prefix, { ...CALL, prefix: true, countOnly: true })).count,
+    withLock: (name, held) => withLock(client, name, ({ fencingToken }) => held(fencingToken)),
+    mutex: async (name) => {
+      const mutex = new Mutex(await Session.open(client), name);
+      return async () => {
+        await mutex.lock();
+        await mutex.unlock();
+      };
+    },
     watch: async (key, onPut) => {
       const watch = client.watch(key);
       await watch.opened();

@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
 const (
@@ -78,6 +79,8 @@ func prepare(kind string, of func(int) *clientv3.Client) (func(i int) operation,
 		}, nil
 	case "lease":
 		return keepAlives(of)
+	case "lock":
+		return locks(of)
 	case "watch-one":
 		return watchOne(of), nil
 	case "watch-many":
@@ -101,8 +104,39 @@ func each(of func(int) *clientv3.Client, call func(*clientv3.Client, *rand.Rand,
 func put(client *clientv3.Client, key, value string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	_, err := client.Put(ctx, key, value)
+	var options []clientv3.OpOption
+	if *ttl > 0 {
+		lease, err := client.Grant(ctx, *ttl)
+		if err != nil {
+			return err
+		}
+		options = append(options, clientv3.WithLease(lease.ID))
+	}
+	_, err := client.Put(ctx, key, value, options...)
 	return err
+}
+
+// One session per loop. An operation locks and unlocks.
+func locks(of func(int) *clientv3.Client) (func(i int) operation, error) {
+	first := fresh.Add(uint64(*keys))
+	mutexes := make([]*concurrency.Mutex, *clients)
+	err := many(*clients, func(i int) error {
+		session, err := concurrency.NewSession(of(i))
+		if err == nil {
+			mutexes[i] = concurrency.NewMutex(session, keyOf(first-uint64(i%*keys)))
+		}
+		return err
+	})
+	return func(i int) operation {
+		return func() error {
+			ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+			defer cancel()
+			if err := mutexes[i].Lock(ctx); err != nil {
+				return err
+			}
+			return mutexes[i].Unlock(ctx)
+		}
+	}, err
 }
 
 func get(client *clientv3.Client, key string, options ...clientv3.OpOption) error {

@@ -54,6 +54,7 @@ var (
 	keys        = flag.Int("keys", 10000, "keys that are filled, or were")
 	watchers    = flag.Int("watchers", 1000, "for watch-one and watch-many")
 	leases      = flag.Int("leases", 10000, "for lease")
+	ttl         = flag.Int64("ttl", 0, "each put grants a lease of this many seconds first")
 	everyMs     = flag.Float64("every-ms", 0, "a loop begins an operation at most this often")
 
 	// Each run uses different keys.
@@ -110,8 +111,8 @@ func loop(operationOf func(int) operation) result {
 			for !stopped.Load() {
 				inWindow, begun := measuring.Load(), time.Now()
 				err := operation()
-				// Only operations that start and complete inside the window count.
-				counts := inWindow && !stopped.Load()
+				// Only operations that start and complete inside the window count. For locks, see ../closed-loop.ts.
+				counts := (inWindow || *kind == "lock") && measuring.Load() && !stopped.Load()
 				if err != nil {
 					if counts {
 						errors.Add(1)
