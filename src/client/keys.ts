@@ -70,6 +70,17 @@ export interface ClientHost {
   readonly sessions: OpenSessions;
   /** Whether a recent put with a `ttl` has found that the cluster is an etcd, or has an older member. */
   readonly isFallingBack: () => boolean;
+  /** Set by `simulate`, which needs to know who holds which lock. */
+  readonly onAcquired?: ((lock: AcquiredLock) => void) | undefined;
+}
+
+/** A lock or a leadership that a client has just acquired. */
+export interface AcquiredLock {
+  readonly kind: "lock" | "election";
+  /** The holder's key in the queue, without the prefix of the namespace. */
+  readonly key: Uint8Array;
+  readonly session: { readonly lease: LeaseId; readonly ttl: number; readonly client: { readonly host: ClientHost } };
+  readonly signal: AbortSignal;
 }
 
 /** The calls on keys. A `Client` and a `Namespace` both have them. */

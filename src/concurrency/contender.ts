@@ -104,6 +104,8 @@ export class Contender {
     // A second `lock()` by the holder changes nothing.
     if (this.ownership?.token === fencingToken && !this.ownership.signal.aborted) return;
     this.ownership = new Ownership(this.session, this.queueKey.key, fencingToken, confirmation);
+    const { session, queueKey } = this;
+    session.client.host.onAcquired?.({ ...queueKey, session, signal: this.ownership.signal });
   }
 
   /** `take` waits for the lock or the leadership. `tryTake` returns false if another session holds it. */

@@ -1,7 +1,18 @@
 import { type ErrorCode, isError, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId, revision as toRevision } from "../base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../base/prng.ts";
-import { check, func, isObject, object, positive, type Schema, schema, withMethods } from "../base/validate.ts";
+import {
+  check,
+  func,
+  isObject,
+  listOf,
+  object,
+  positive,
+  type Schema,
+  schema,
+  text,
+  withMethods,
+} from "../base/validate.ts";
 import { Client, type ClientOptions } from "../client/client.ts";
 import { sleep } from "../platform/clock.ts";
 import { type Logger, silent } from "../platform/log.ts";
@@ -34,6 +45,16 @@ export interface ClusterOptions {
    * world's seed.
    */
   readonly random?: RandomSource;
+  /**
+   * The names of the members, instead of n1, n2 and so on.
+   * @internal
+   */
+  readonly names?: readonly string[];
+  /**
+   * Called when a member is running. An application that embeds the member shares its process.
+   * @internal
+   */
+  readonly onStart?: (name: string, server: Server, process: ProcessWorld) => void;
 }
 
 const OPTIONS: Schema<ClusterOptions> = object(
@@ -44,6 +65,8 @@ const OPTIONS: Schema<ClusterOptions> = object(
     log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
     applyMs: func(),
     random: func(),
+    names: listOf(text),
+    onStart: func(),
   },
   "nodes",
 );
@@ -93,7 +116,7 @@ export class SimulatedCluster implements FaultControls {
     this.world = world;
     this.#options = options;
     this.#random = options.random ?? prng(world.seed);
-    this.#initialMembers = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
+    this.#initialMembers = options.names ?? Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
     this.#names = this.#initialMembers;
   }
 
@@ -158,6 +181,7 @@ export class SimulatedCluster implements FaultControls {
         this.#ids.set(name, formatId(server.id));
         this.#memberIds.set(name, server.id);
         this.#note("start", formatId(server.id), name);
+        this.#options.onStart?.(name, server, booted);
         void server.stopped.then((error) => {
           if (isCurrentBoot() && error !== undefined) this.#onStopped(name, error, "stopped");
         });
@@ -510,7 +534,19 @@ export function simulatedClient(
   endpoints: readonly string[],
   options: (process: ProcessWorld) => Partial<ClientOptions> = () => ({}),
 ): Promise<Client> {
-  const process = world.host(name).boot();
+  return clientIn(world.host(name).boot(), name, endpoints, options);
+}
+
+/**
+ * Opens a client in a running process.
+ * @internal
+ */
+export function clientIn(
+  process: ProcessWorld,
+  name: string,
+  endpoints: readonly string[],
+  options: (process: ProcessWorld) => Partial<ClientOptions>,
+): Promise<Client> {
   const { clock, random, network } = process;
   return Client.open({
     ...{ clock, random, endpoints, exactlyOnce: true, holder: name, preferLeader: random.next() < 0.5 },

@@ -6,6 +6,24 @@
  * @module quorate/testing
  */
 
+// --- Testing your application: docs/guide/testing.md ---
+
+export {
+  type FastCheck,
+  type Fault,
+  type FaultScheduleOptions,
+  faultSchedules,
+  type Moment,
+} from "./simulate/faults.ts";
+export type { Machine, MachineOptions, Program, Simulation } from "./simulate/scenario.ts";
+export {
+  type Checks,
+  type RunSummary,
+  type SimulateOptions,
+  SimulationFailure,
+  simulate,
+} from "./simulate/simulate.ts";
+
 // --- Simulated clusters: docs/guide/testing.md ---
 
 export type { RandomSource } from "../base/prng.ts";

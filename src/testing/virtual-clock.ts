@@ -197,6 +197,8 @@ export class HostClock implements Clock {
   readonly #clock: VirtualClock;
   readonly #gates: readonly Gate[];
   readonly #drift: ClockDrift;
+  /** Runs each callback that has passed the gates. `simulate` replaces it, to know which machine's code is running. */
+  enter: (callback: () => void) => void = (callback) => callback();
 
   /** A callback passes the gates in the order of `gates`. */
   constructor(clock: VirtualClock, gates: readonly Gate[], drift: ClockDrift = new ClockDrift(clock)) {
@@ -249,6 +251,6 @@ export class HostClock implements Clock {
       gate.run(() => this.#pass(i + 1, callback));
       return;
     }
-    callback();
+    this.enter(callback);
   }
 }

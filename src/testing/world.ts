@@ -84,6 +84,11 @@ export class SimulatedWorld {
   readonly trace: Trace;
   /** @internal */
   readonly network: MemoryNetwork;
+  /**
+   * False while Node.js handles real I/O and real timers, between two batches of events.
+   * @internal
+   */
+  isInEvent: boolean = false;
   readonly #hosts = new Map<string, Host>();
 
   constructor(options: WorldOptions) {
@@ -123,20 +128,22 @@ export class SimulatedWorld {
       const turn = (): void => {
         if (isOver) return;
         try {
-          if (wanted()) take();
+          this.isInEvent = wanted();
+          if (this.isInEvent) take();
           else {
             isOver = true;
             resolve();
           }
         } catch (error) {
           isOver = true;
+          this.isInEvent = false;
           reject(error);
         }
       };
       const batch = (): void => {
-        turn();
         if (isOver) return;
-        for (let i = 1; i < EVENTS_PER_ITERATION; i++) setImmediate(turn);
+        this.isInEvent = false;
+        for (let i = 0; i < EVENTS_PER_ITERATION; i++) setImmediate(turn);
         setImmediate(batch);
       };
       setImmediate(batch);

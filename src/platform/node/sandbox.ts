@@ -1,0 +1,271 @@
+/**
+ * Gives ordinary code the time and the randomness of a simulated machine (docs/internals/decisions/0050).
+ * `AsyncLocalStorage` says which machine is calling. Code that runs on no machine gets the real functions.
+ */
+import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
+import crypto from "node:crypto";
+import { syncBuiltinESMExports } from "node:module";
+import { performance as nodePerformance } from "node:perf_hooks";
+import timers from "node:timers";
+import { format } from "node:util";
+import { runInThisContext } from "node:vm";
+import { badConfig } from "../../base/errors.ts";
+import type { Timer } from "../clock.ts";
+import type { Random } from "../random.ts";
+import { MAX_TIMER_MS } from "./clock.ts";
+import { clearTimeout } from "./real-time.ts";
+
+/** What a simulated machine provides to the code that runs on it. */
+export interface SandboxHost {
+  now(): number;
+  wallNow(): number;
+  readonly random: Random;
+  /** Starts a timer of the application. `isActive` is false while the timer is cleared or unreferenced. */
+  after(ms: number, callback: () => void, isActive: () => boolean): Timer;
+  /** Returns true if the line should also be printed. */
+  log(line: string): boolean;
+  onUnhandledRejection(reason: unknown): void;
+  /** The application has started real I/O, such as "a file operation". */
+  onRealIo(what: string): void;
+}
+
+/** The fields of Node's timers that say what to call, and when. */
+interface NodeTimeout extends NodeJS.Timeout {
+  _idleTimeout: number;
+  _onTimeout(...args: unknown[]): void;
+  readonly _timerArgs: unknown[] | undefined;
+  readonly _repeat: number | null;
+  readonly _destroyed: boolean;
+}
+
+interface NodeImmediate {
+  _onImmediate: ((...args: unknown[]) => void) | null;
+  readonly _argv: unknown[] | undefined;
+}
+
+/** An immediate takes some time. Otherwise a loop that polls with immediates would stop the simulated clock. */
+const IMMEDIATE_MS = 0.25;
+
+/** By the types of Node's async resources. */
+const REAL_IO: readonly (readonly [RegExp, string])[] = [
+  [/^(FSREQ|FILEHANDLE)/, "a file operation"],
+  [/^(TCP|PIPECONNECT|GETADDRINFO|QUERYWRAP|HTTP|UDP|TLS)/, "a network request"],
+  [/^(PROCESSWRAP|WORKER|MESSAGEPORT)/, "a process or thread"],
+  [/^ZLIB|REQUEST$/, "work in Node's thread pool"],
+];
+
+const current = new AsyncLocalStorage<Sandbox | undefined>();
+const clearedImmediates = new WeakSet<object>();
+
+/** The code of one simulated process. */
+export class Sandbox {
+  readonly host: SandboxHost;
+  /** The real timers that stand for simulated ones. */
+  readonly #timeouts: NodeTimeout[] = [];
+
+  constructor(host: SandboxHost) {
+    this.host = host;
+  }
+
+  /** Runs the callback, and all asynchronous work that it starts, on this machine. */
+  run(callback: () => void): void {
+    current.run(this, callback);
+  }
+
+  close(): void {
+    for (const timeout of this.#timeouts.splice(0)) clearTimeout(timeout);
+  }
+
+  /**
+   * All of Node's timer functions create this object, so it does not matter how or when the application imported them.
+   * The real timer is postponed for good, and a simulated timer calls its callback.
+   */
+  adoptTimeout(timeout: NodeTimeout): void {
+    const ms = timeout._idleTimeout;
+    const context = new AsyncResource("SimulatedTimer");
+    let timer: Timer | undefined;
+    const fire = (): void => {
+      if (timeout._destroyed) return;
+      if (timeout._repeat) timeout.refresh();
+      context.runInAsyncScope(() => timeout._onTimeout(...(timeout._timerArgs ?? [])));
+    };
+    timeout._idleTimeout = MAX_TIMER_MS;
+    timeout.refresh = () => {
+      timer?.cancel();
+      timer = this.host.after(ms, fire, () => !timeout._destroyed && timeout.hasRef());
+      return timeout;
+    };
+    timeout.refresh();
+    this.#timeouts.push(timeout);
+  }
+
+  adoptImmediate(immediate: NodeImmediate): void {
+    const callback = immediate._onImmediate;
+    const context = new AsyncResource("SimulatedTimer");
+    let hasRealRun = false;
+    immediate._onImmediate = () => {
+      hasRealRun = true;
+    };
+    // Node.js resets the callback when the immediate is cleared, and also when it has run.
+    const isActive = (): boolean =>
+      !clearedImmediates.has(immediate) && (hasRealRun || immediate._onImmediate !== null);
+    const fire = (): void => {
+      if (isActive()) context.runInAsyncScope(() => callback?.apply(immediate, immediate._argv ?? []));
+    };
+    this.host.after(IMMEDIATE_MS, fire, isActive);
+  }
+}
+
+const callbacks = {
+  // Newer releases of Node.js then skip the hook for promises, which is much faster.
+  trackPromises: false,
+  init(_id: number, type: string, _trigger: number, resource: object): void {
+    if (type === "PROMISE" || type === "SimulatedTimer") return;
+    const sandbox = current.getStore();
+    if (sandbox === undefined) return;
+    if (type === "Timeout") sandbox.adoptTimeout(resource as NodeTimeout);
+    else if (type === "Immediate") sandbox.adoptImmediate(resource as NodeImmediate);
+    else {
+      const what = REAL_IO.find(([pattern]) => pattern.test(type))?.[1];
+      if (what !== undefined) sandbox.host.onRealIo(what);
+    }
+  },
+};
+const hook = createHook(callbacks);
+
+type Simulated = (host: SandboxHost, args: unknown[], real: () => unknown) => unknown;
+
+/** Makes `owner[name]` call `simulated` on a machine. Returns a function that undoes this. */
+function patch(owner: object, name: string, simulated: Simulated): () => void {
+  const proxy = new Proxy(Reflect.get(owner, name), {
+    apply(real, self, args) {
+      const host = current.getStore()?.host;
+      if (host === undefined) return Reflect.apply(real, self, args);
+      return simulated(host, args, () => current.run(undefined, () => Reflect.apply(real, self, args)));
+    },
+  });
+  return replace(owner, name, proxy);
+}
+
+function replace(owner: object, name: string, value: unknown): () => void {
+  const before = Object.getOwnPropertyDescriptor(owner, name);
+  Object.defineProperty(owner, name, {
+    value,
+    configurable: true,
+    writable: true,
+    enumerable: before?.enumerable ?? false,
+  });
+  return () => {
+    // Somebody else, such as a test's spy, may have replaced it since. The proxy is harmless outside a machine.
+    if (Reflect.get(owner, name) !== value) return;
+    if (before === undefined) Reflect.deleteProperty(owner, name);
+    else Object.defineProperty(owner, name, before);
+  };
+}
+
+function patchTime(): (() => void)[] {
+  const wallNow = (host: SandboxHost): number => Math.floor(host.wallNow());
+  const RealDate = Date;
+  const SimulatedDate = new Proxy(RealDate, {
+    construct(real, args, target) {
+      const host = args.length === 0 ? current.getStore()?.host : undefined;
+      return Reflect.construct(real, host === undefined ? args : [wallNow(host)], target);
+    },
+    apply: (): string => new SimulatedDate().toString(),
+  });
+  const nanoseconds = (host: SandboxHost): number => Math.floor(host.now() * 1e6);
+  const clear: Simulated = (_, [immediate], real) => {
+    if (typeof immediate === "object" && immediate !== null) clearedImmediates.add(immediate);
+    return real();
+  };
+  return [
+    patch(RealDate, "now", wallNow),
+    replace(globalThis, "Date", SimulatedDate),
+    replace(RealDate.prototype, "constructor", SimulatedDate),
+    ...[...new Set([performance, nodePerformance])].map((each) => patch(each, "now", (host) => host.now())),
+    patch(process.hrtime, "bigint", (host) => BigInt(nanoseconds(host))),
+    patch(process, "hrtime", (host, [since]) => {
+      const [seconds = 0, rest = 0] = (since ?? []) as number[];
+      const elapsed = nanoseconds(host) - seconds * 1e9 - rest;
+      return [Math.floor(elapsed / 1e9), elapsed % 1e9];
+    }),
+    patch(globalThis, "clearImmediate", clear),
+    patch(timers, "clearImmediate", clear),
+  ];
+}
+
+function patchRandomness(): (() => void)[] {
+  const uuid: Simulated = ({ random }) => {
+    const bytes = Buffer.from(random.bytes(16));
+    bytes[6] = (bytes[6]! & 0x0f) | 0x40;
+    bytes[8] = (bytes[8]! & 0x3f) | 0x80;
+    return bytes.toString("hex").replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  };
+  /** The real function validates the arguments and creates the result. */
+  const refill: Simulated = ({ random }, _, real) => {
+    const view = real();
+    if (ArrayBuffer.isView(view))
+      new Uint8Array(view.buffer, view.byteOffset, view.byteLength).set(random.bytes(view.byteLength));
+    return view;
+  };
+  const randomInt: Simulated = ({ random }, args, real) => {
+    const result = real();
+    if (result === undefined) return result;
+    const [min, max] = (args[1] === undefined ? [0, args[0]] : args) as [number, number];
+    return min + Math.floor(random.next() * (max - min));
+  };
+  const webCryptos: object[] = [...new Set([crypto.webcrypto, globalThis.crypto ?? crypto.webcrypto])];
+  return [
+    patch(Math, "random", ({ random }) => random.next()),
+    ...[crypto, ...webCryptos].map((each) => patch(each, "randomUUID", uuid)),
+    ...webCryptos.map((each) => patch(each, "getRandomValues", refill)),
+    patch(crypto, "randomBytes", refill),
+    patch(crypto, "randomInt", randomInt),
+  ];
+}
+
+function patchProcess(): (() => void)[] {
+  // Jest gives tests a copy of `process`, which gets no events.
+  const realProcess: object = runInThisContext("process");
+  return [
+    ...["log", "info", "debug", "warn", "error"].map((name) =>
+      // The real function runs outside the machine, because a test runner's console has timers of its own.
+      patch(console, name, (host, args, real) => (host.log(format(...args)) ? real() : undefined)),
+    ),
+    patch(realProcess, "emit", (host, [event, reason], real) => {
+      if (event !== "unhandledRejection") return real();
+      host.onUnhandledRejection(reason);
+      return true;
+    }),
+  ];
+}
+
+let users = 0;
+let undo: (() => void)[] = [];
+
+/** Sandboxes work only while `work` runs. Calls may overlap. Throws `BAD_CONFIG` if fake timers are installed. */
+export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
+  if ("clock" in globalThis.setTimeout)
+    throw badConfig("simulate() has its own timers: turn off fake timers first, for example with useRealTimers()");
+  if (current.getStore() !== undefined) throw badConfig("simulate() cannot run inside a simulation");
+  if (users++ === 0) {
+    undo = [...patchTime(), ...patchRandomness(), ...patchProcess()];
+    syncBuiltinESMExports();
+    hook.enable();
+  }
+  try {
+    return await work();
+  } finally {
+    if (--users === 0) {
+      hook.disable();
+      current.disable();
+      for (const restore of undo.reverse()) restore();
+      syncBuiltinESMExports();
+    }
+  }
+}
+
+/** Runs the callback on no machine. */
+export function outsideSandbox<T>(callback: () => T): T {
+  return current.run(undefined, callback);
+}

@@ -1,0 +1,109 @@
+/**
+ * Chooses faults while a run goes on. Bugs hide in short windows, such as between a read and a write, which a fault at
+ * a random time rarely hits. So faults aim at *sites*: a moment, in one program, for one folder of keys. Each site gets
+ * about the same number of faults, however often the programs pass it.
+ */
+import { type RandomSource, randomInt } from "../../base/prng.ts";
+import type { Fault, Moment } from "./faults.ts";
+import { folderOf } from "./journal.ts";
+
+export interface AimOptions {
+  readonly random: RandomSource;
+  readonly kinds: readonly Fault["kind"][];
+  /** No fault begins after this time. */
+  readonly untilMs: number;
+}
+
+/** A moment that a program has reached. */
+export interface Opportunity {
+  readonly machine: string;
+  /** The same for all machines that run the same program. */
+  readonly group: string;
+  readonly moment: Moment;
+  readonly key: string;
+  readonly holdsLock: boolean;
+  readonly atMs: number;
+}
+
+/** A longer lease is hardly meant to detect a failure, and outlasting it would take too long. */
+const TTL_MAX_MS = 120_000;
+const FAULTS_MAX = 16;
+
+export class Aim {
+  readonly #random: RandomSource;
+  readonly #kinds: readonly Fault["kind"][];
+  readonly #untilMs: number;
+  /** The expected number of aimed faults in the whole run, and at the first visits of sites. */
+  readonly #steady: number;
+  readonly #early: number;
+  readonly #sites = new Map<string, { visits: number; lastMs: number }>();
+  #faults = 0;
+
+  constructor({ random, kinds, untilMs }: AimOptions) {
+    this.#random = random;
+    this.#untilMs = untilMs;
+    // Swarm testing: some bugs appear only when certain faults are absent.
+    const some = kinds.filter(() => random() < 0.6);
+    this.#kinds = some.length > 0 ? some : kinds;
+    this.#steady = this.#pick([3, 6, 10]);
+    this.#early = this.#pick([0, 1, 2]);
+  }
+
+  /** Faults at fixed times. They also reach members, and programs that wait and pass no site. */
+  timed(programs: readonly string[], members: readonly string[]): Fault[] {
+    const kinds = this.#kinds.filter((kind) => kind !== "unknown");
+    if (kinds.length === 0) return [];
+    return [programs, programs, members, members]
+      .filter((names) => names.length > 0 && this.#random() < 0.5)
+      .map((names) => ({
+        kind: this.#pick(kinds),
+        machines: [this.#pick(names)],
+        atMs: Math.floor(this.#random() * this.#untilMs),
+        durationMs: this.#duration(10_000),
+      }));
+  }
+
+  /** `ttlMs` is the longest TTL that the programs have used so far. */
+  at({ machine, group, moment, key, holdsLock, atMs }: Opportunity, ttlMs: number): Fault | undefined {
+    if (atMs > this.#untilMs || this.#faults >= FAULTS_MAX) return undefined;
+    // Ids in keys would make each visit a new site.
+    const folder = folderOf(key);
+    const name = `${group} ${moment} ${folder.replace(/[\w-]*\d[\w-]*/g, "#")} ${holdsLock}`;
+    const site = this.#sites.get(name) ?? { visits: 0, lastMs: atMs };
+    this.#sites.set(name, site);
+    site.visits += 1;
+    const steady = (this.#steady * (atMs - site.lastMs)) / this.#untilMs;
+    site.lastMs = atMs;
+    // Code that runs only at the start, or only after an error, has few visits.
+    const early = this.#early / site.visits;
+    const chance = Math.min(0.5, (steady + early / Math.sqrt(site.visits)) / Math.max(4, this.#sites.size));
+    if (this.#random() >= chance) return undefined;
+    // "unknown" can strike only here, so it gets a larger share.
+    const kinds = this.#kinds.flatMap((kind) =>
+      kind !== "unknown" ? kind : moment === "after write" ? [kind, kind] : [],
+    );
+    if (kinds.length === 0) return undefined;
+    this.#faults += 1;
+    const kind = this.#pick(kinds);
+    const fault = {
+      kind,
+      machines: [machine],
+      atMs: Math.floor(atMs),
+      on: moment,
+      ...(folder !== "" && { key: folder }),
+    };
+    if (kind === "unknown") return fault;
+    return { ...fault, durationMs: kind === "crash" && this.#random() < 0.6 ? 1_000 : this.#duration(ttlMs) };
+  }
+
+  /** Most faults outlast the TTL, and leave another machine the time to take over. */
+  #duration(ttlMs: number): number {
+    const random = this.#random;
+    if (random() < 0.25) return 100 * randomInt(random, 1, 30);
+    return Math.min(ttlMs, TTL_MAX_MS) + 1_000 * randomInt(random, 2, 10);
+  }
+
+  #pick<T>(list: readonly T[]): T {
+    return list[randomInt(this.#random, 0, list.length - 1)]!;
+  }
+}

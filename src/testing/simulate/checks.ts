@@ -1,0 +1,146 @@
+/** The built-in checks. A false alarm is worse than a miss, so each check needs evidence from the run itself. */
+import { type Entry, folderOf, type Journal, nameOf, overlap, type Problem, seconds, type Tenure } from "./journal.ts";
+import { spanText } from "./requests.ts";
+
+export const NOT_SIMULATED: string =
+  "Files, sockets, child processes and dynamic import() are not simulated. Load what you need before simulate(), and replace other services with fakes that use only timers. " +
+  "Create all state inside the function that you pass to simulate(), because it runs many times.";
+
+/**
+ * Finds a write without a condition that was applied after the lock that guards its key was lost.
+ *
+ * A machine also writes keys that have nothing to do with its locks. So a lock *guards* a key only if every write of
+ * the key without a condition was issued under that lock (the lockset algorithm of Eraser), and if another machine has
+ * used the key under the same lock.
+ */
+export function unfencedWrite({ entries }: Journal): Problem | undefined {
+  const blind = entries.filter(({ access }) => access?.isBlind === true && access.writes.length > 0);
+  for (const entry of blind) {
+    const { under, revision, writes } = entry.access!;
+    const isLost = ({ deleted }: Tenure): boolean => deleted !== undefined && deleted.revision < revision;
+    if (!under.some(isLost)) continue;
+    for (const span of writes) {
+      let alike = blind.filter(({ access }) => access!.writes.some((other) => overlap(other, span)));
+      // A key of one machine, such as a new job, has too few writes to tell. So the whole folder counts.
+      if (alike.every(({ machine }) => machine === entry.machine))
+        alike = blind.filter(({ access }) => access!.writes.some(({ low }) => folderOf(low) === folderOf(span.low)));
+      const guards = under.filter(({ name }) => alike.every((other) => isUnder(other, name)));
+      if (!guards.every(isLost)) continue;
+      const isUsedBy = (other: Entry, { name }: Tenure): boolean =>
+        other.machine !== entry.machine &&
+        isUnder(other, name) &&
+        [...other.access!.reads, ...other.access!.writes].some((used) => overlap(used, span));
+      const tenure = guards.find((guard) => entries.some((other) => isUsedBy(other, guard)));
+      if (tenure === undefined) continue;
+      const meanwhile = entries.filter(
+        (other) =>
+          isUsedBy(other, tenure) && other.access!.revision >= tenure.deleted!.revision && other.atMs <= entry.atMs,
+      );
+      return {
+        check: "unfencedWrite",
+        summary: `unfenced write: ${entry.machine} writes ${spanText(span)} after it has lost ${nameOf(tenure)}`,
+        advice:
+          "Make the write depend on the lock: client.txn().if(isOwner()).then(op.put(key, value)).commit(), and look at `succeeded`. " +
+          "Checking `signal` first is not enough, because a pause can come between the check and the write.",
+        entries: [tenure.acquired, ...(tenure.lost ? [tenure.lost] : []), ...meanwhile.slice(-1), entry],
+      };
+    }
+  }
+  return undefined;
+}
+
+const isUnder = ({ access }: Entry, lock: string): boolean => access?.under.some(({ name }) => name === lock) === true;
+
+/** A former leader may take this long to finish its current step. */
+const WIND_DOWN_MS = 10_000;
+/** A former leader that fences its writes does less harm, so it may finish a longer job. */
+const FENCED_WIND_DOWN_MS = 30_000;
+const WIND_DOWN_STEPS = 3;
+
+/**
+ * Finds a former leader that keeps working although its signal has aborted, while another machine leads. Steps during
+ * a fault do not count, because the leader may only be retrying its last request.
+ */
+export function twoLeaders({ tenures, strikes }: Journal): Problem | undefined {
+  for (const tenure of tenures) {
+    if (tenure.kind !== "election" || tenure.lost === undefined || tenure.lateSteps.length < WIND_DOWN_STEPS) continue;
+    const rivals = tenures.filter(({ name, acquired }) => name === tenure.name && acquired.atMs > tenure.acquired.atMs);
+    const rival = rivals.find(({ machine }) => machine !== tenure.machine);
+    if (rival === undefined) continue;
+    const steps = tenure.lateSteps.filter((atMs) => atMs >= rival.acquired.atMs);
+    // Faults on other programs do not hold up this one.
+    const others = new Set(tenures.map(({ machine }) => machine).filter((machine) => machine !== tenure.machine));
+    const faults = strikes.filter(({ machines }) => !machines.every((machine) => others.has(machine)));
+    const isCalm = (from: number, to: number): boolean =>
+      faults.every(({ began, endsAtMs }) => endsAtMs <= from || began.atMs >= to);
+    const calm = steps.filter((atMs, i) => i > 0 && isCalm(steps[i - 1]!, atMs) && atMs > steps[i - 1]!);
+    const workedMs = steps.reduce(
+      (sum, atMs, i) => (i > 0 && isCalm(steps[i - 1]!, atMs) ? sum + atMs - steps[i - 1]! : sum),
+      0,
+    );
+    const isFencing = [tenure, ...rivals].some((each) => each.isFencing);
+    if (calm.length < WIND_DOWN_STEPS || workedMs < (isFencing ? FENCED_WIND_DOWN_MS : WIND_DOWN_MS)) continue;
+    const text = `still works as the leader, ${seconds(steps.at(-1)! - tenure.abortedAtMs!)} after its signal has aborted`;
+    return {
+      check: "twoLeaders",
+      summary: `two leaders: ${tenure.machine} keeps working after ${rival.machine} has taken over ${nameOf(tenure)}`,
+      advice:
+        "Stop when the leadership's `signal` aborts: loop with `while (!signal.aborted)`, and pass the signal to timers, watches and retries. " +
+        "With an `Election`, also call resign() or close the session.",
+      entries: [
+        tenure.acquired,
+        tenure.lost,
+        rival.acquired,
+        { atMs: steps.at(-1)!, machine: tenure.machine, type: "lock", text },
+      ],
+    };
+  }
+  return undefined;
+}
+
+export interface Activity {
+  readonly journal: Journal;
+  readonly machines: number;
+  readonly hasFinally: boolean;
+  readonly hasFinishedEarly: boolean;
+}
+
+/** Finds programs that do next to nothing, so that a green test would prove nothing. */
+export function idle({ journal, machines, hasFinally, hasFinishedEarly }: Activity): Problem | undefined {
+  const { operations, tenures, entries, realIo } = journal;
+  if (operations > 2 * machines || tenures.length > 0) return undefined;
+  // Programs that do one thing and finish, or that wait for events, are fine if the test looks at the result.
+  const isWaiting = entries.some(({ type }) => type === "watch");
+  if (operations > 0 && hasFinally && (hasFinishedEarly || isWaiting || entries.some(({ text }) => text === "returns")))
+    return undefined;
+  const thrown = entries.findLast(({ text }) => text.startsWith("throws"));
+  let advice = "The programs are stuck or asleep. Look for a promise that never settles, or raise `durationMs`.";
+  if (realIo !== undefined) advice = `${realIo}. ${NOT_SIMULATED}`;
+  else if (thrown !== undefined) advice = `${thrown.machine} ${thrown.text}`;
+  else if (hasFinishedEarly)
+    advice =
+      "The programs return at once. Let them use `client` and loop until `signal` aborts, or check their result in sim.finally().";
+  const summary = `the run does next to nothing: even without faults, its programs complete only ${operations} ${operations === 1 ? "request" : "requests"}`;
+  return { check: "idle", summary, advice };
+}
+
+/**
+ * Compares two runs of one seed. Keys and values may differ, because a counter in a module, or a library's pool of
+ * random bytes, gives other ids in each run, and that is harmless.
+ */
+export function divergence(first: Journal, second: Journal): Problem | undefined {
+  const [a, b] = [first, second].map(({ entries }) => entries.filter(({ type }) => type !== "log")) as [
+    Entry[],
+    Entry[],
+  ];
+  for (let i = 0; i < Math.max(a.length, b.length); i++) {
+    if (a[i]?.atMs === b[i]?.atMs && a[i]?.machine === b[i]?.machine && a[i]?.type === b[i]?.type) continue;
+    const [once, then] = [a[i], b[i]].map((entry) =>
+      entry === undefined ? "nothing more happens" : `${entry.machine} ${entry.text} at ${entry.atMs.toFixed(1)} ms`,
+    );
+    const io = first.realIo === undefined ? "" : `${first.realIo}. `;
+    const summary = `the run is not deterministic: in one run of this seed ${once}, but in the next ${then}`;
+    return { check: "determinism", summary, advice: `${io}${NOT_SIMULATED}` };
+  }
+  return undefined;
+}

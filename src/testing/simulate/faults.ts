@@ -1,0 +1,158 @@
+/** Fault schedules as plain data, and a fast-check arbitrary for them. */
+import { badConfig } from "../../base/errors.ts";
+import { aboveZero, check, count, listOf, object, oneOf, type Schema, schema, text } from "../../base/validate.ts";
+
+/**
+ * A moment in the life of a program at which a fault can strike.
+ *
+ * - "lock acquired": the program has just acquired a lock or a leadership.
+ * - "after read": a read has returned, and the program has not seen the response yet.
+ * - "before write": the program has issued a write, which has not left the machine yet.
+ * - "after write": a write is applied, and the program has not seen the response yet.
+ * - "watch event": events have arrived, and the program has not seen them yet.
+ * - "timer": a timer is due, and its callback has not run yet.
+ */
+export type Moment = "lock acquired" | "after read" | "before write" | "after write" | "watch event" | "timer";
+
+/** One fault of a schedule. It is plain data, so you can store it as JSON. */
+export interface Fault {
+  /**
+   * - "pause": the machines run nothing, as after SIGSTOP, in a long garbage collection or in a VM migration.
+   * - "partition": the machines cannot reach any other machine. They can still reach each other.
+   * - "crash": the machines lose power. After `durationMs`, their programs start again.
+   * - "unknown": the next write is applied, but its call fails with `TIMEOUT` and the outcome "unknown".
+   */
+  readonly kind: "pause" | "partition" | "crash" | "unknown";
+  /**
+   * The names of your machines, or of the members n1, n2 and so on. The fault strikes all of them. With `on`, and for
+   * "unknown", it strikes only the first one that reaches the moment.
+   */
+  readonly machines: readonly string[];
+  /** When the fault strikes, in milliseconds after the programs have started. With `on`: the earliest time. */
+  readonly atMs: number;
+  /** How long the fault lasts, in milliseconds. Default 15,000. It has no effect on "unknown". */
+  readonly durationMs?: number | undefined;
+  /** Waits for this moment. It has no effect on "unknown", which always strikes on "after write". */
+  readonly on?: Moment | undefined;
+  /** With `on`: waits for a moment whose key or lock name starts with this. A timer has the key of the last request. */
+  readonly key?: string | undefined;
+}
+
+export const DEFAULT_FAULT_MS = 15_000;
+
+const KINDS: Readonly<Record<Fault["kind"], true>> = { pause: true, partition: true, crash: true, unknown: true };
+const MOMENTS: Readonly<Record<Moment, true>> = {
+  "lock acquired": true,
+  "after read": true,
+  "before write": true,
+  "after write": true,
+  "watch event": true,
+  timer: true,
+};
+
+export const ALL_KINDS = Object.keys(KINDS) as readonly Fault["kind"][];
+export const KIND: Schema<Fault["kind"]> = oneOf(KINDS);
+export const milliseconds: Schema<number> = schema(
+  "a finite number, at least 0",
+  (ms) => Number.isFinite(ms) && Number(ms) >= 0,
+);
+
+export const FAULTS: Schema<readonly Fault[]> = listOf(
+  object<Fault>(
+    {
+      kind: KIND,
+      machines: listOf(text),
+      atMs: milliseconds,
+      durationMs: milliseconds,
+      on: oneOf(MOMENTS),
+      key: text,
+    },
+    ...(["kind", "machines", "atMs"] as const),
+  ),
+);
+
+/** The moment that the fault waits for. */
+export function momentOf(fault: Fault): Moment | undefined {
+  return fault.kind === "unknown" ? "after write" : fault.on;
+}
+
+/** Throws `BAD_CONFIG` if a fault could never strike, because the test would then pass without testing anything. */
+export function checkTargets(faults: readonly Fault[], programs: readonly string[], members: readonly string[]): void {
+  const all = [...new Set([...programs, ...members])];
+  for (const fault of faults) {
+    if (fault.machines.length === 0) throw badConfig("a fault needs at least one machine");
+    if (fault.key !== undefined && momentOf(fault) === undefined) throw badConfig("a fault with `key` also needs `on`");
+    for (const name of fault.machines) {
+      if (!all.includes(name)) throw badConfig(`there is no machine "${name}". The machines are ${all.join(", ")}`);
+      if (momentOf(fault) !== undefined && !programs.includes(name))
+        throw badConfig(`${name} runs no program, so it never reaches the moment "${momentOf(fault)}"`);
+    }
+  }
+}
+
+/** Options of `faultSchedules`. */
+export interface FaultScheduleOptions {
+  /** The names of the machines to strike. A fault strikes any subset of them. */
+  readonly machines: readonly string[];
+  /** Default: "pause", "partition" and "crash". Add "unknown" only if all `machines` run programs. */
+  readonly kinds?: readonly Fault["kind"][] | undefined;
+  /** Lets faults wait for these moments. All `machines` must then run programs. Default: none. */
+  readonly moments?: readonly Moment[] | undefined;
+  /** The maximum number of faults in a schedule. Default 5. */
+  readonly maxFaults?: number | undefined;
+  /** The latest time of a fault, in milliseconds. Default 40,000. */
+  readonly maxAtMs?: number | undefined;
+  /** The maximum duration of a fault, in milliseconds. Default 25,000. */
+  readonly maxDurationMs?: number | undefined;
+}
+
+/** The functions of fast-check that `faultSchedules` calls. `A` is fast-check's `Arbitrary<Fault[]>`. */
+export interface FastCheck<A> {
+  /** Only used to infer `A`. */
+  readonly constant: (value: Fault[]) => A;
+  /** `fc.array`. */
+  array(item: unknown, constraints: { maxLength: number }): unknown;
+  /** `fc.record`. */
+  record(model: object, constraints: object): unknown;
+  /** `fc.constantFrom`. */
+  constantFrom(...values: unknown[]): unknown;
+  /** `fc.subarray`. */
+  subarray(values: string[], constraints: { minLength: number }): unknown;
+  /** `fc.nat`. */
+  nat(constraints: { max: number }): unknown;
+}
+
+const SCHEDULE_OPTIONS: Schema<FaultScheduleOptions> = object(
+  {
+    machines: listOf(text),
+    kinds: listOf(KIND),
+    moments: listOf(oneOf(MOMENTS)),
+    maxFaults: count,
+    maxAtMs: count,
+    maxDurationMs: aboveZero,
+  },
+  "machines",
+);
+
+/**
+ * Returns a fast-check arbitrary of fault schedules, for the option `faults` of `simulate`. Pass your own copy of
+ * fast-check: quorate does not depend on it. Schedules shrink to fewer, earlier and shorter faults. Throws `BAD_CONFIG`.
+ *
+ * @example
+ * const schedules = faultSchedules(fc, { machines: ["web1", "web2", "n1", "n2", "n3"] });
+ * await fc.assert(fc.asyncProperty(schedules, async (faults) => void (await simulate(scenario, { faults, seeds: 1 }))));
+ */
+export function faultSchedules<A>(fc: FastCheck<A>, options: FaultScheduleOptions): A {
+  check(SCHEDULE_OPTIONS, options, "", "BAD_CONFIG");
+  const { machines, kinds = ["pause", "partition", "crash"], moments = [] } = options;
+  if (machines.length === 0 || kinds.length === 0) throw badConfig("`machines` and `kinds` must not be empty");
+  const required = {
+    kind: fc.constantFrom(...kinds),
+    machines: fc.subarray([...machines], { minLength: 1 }),
+    atMs: fc.nat({ max: options.maxAtMs ?? 40_000 }),
+    durationMs: fc.nat({ max: Math.ceil(options.maxDurationMs ?? 25_000) }),
+  };
+  const model = moments.length === 0 ? required : { ...required, on: fc.constantFrom(...moments) };
+  const fault = fc.record(model, { requiredKeys: Object.keys(required), noNullPrototype: true });
+  return fc.array(fault, { maxLength: options.maxFaults ?? 5 }) as A;
+}

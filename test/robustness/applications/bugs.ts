@@ -1,0 +1,151 @@
+/** Six realistic bugs, each in a short program with ordinary timers, and each with its correction. */
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import pRetry from "p-retry";
+import { type Client, compare, op, withLeadership, withLock } from "../../../src/index.ts";
+import type { Simulation, SimulationFailure } from "../../../src/testing/index.ts";
+
+export interface Bug {
+  readonly name: string;
+  /** What reports the bug. */
+  readonly check: SimulationFailure["check"];
+  scenario(sim: Simulation, isFixed: boolean): void;
+}
+
+const numberAt = async (client: Client, key: string): Promise<number> => Number((await client.getText(key)) ?? 0);
+
+export const BUGS: readonly Bug[] = [
+  {
+    name: "an unfenced write under a lock",
+    check: "unfencedWrite",
+    scenario(sim, isFixed) {
+      sim.machines("web", 3, async ({ client, signal }) => {
+        const credit = (): Promise<void> =>
+          withLock(client, "locks/ada", async ({ isOwner }) => {
+            const balance = await numberAt(client, "balance/ada");
+            await sleep(500 + 500 * Math.random());
+            if (isFixed)
+              await client
+                .txn()
+                .if(isOwner())
+                .then(op.put("balance/ada", `${balance + 1}`))
+                .commit();
+            else await client.put("balance/ada", `${balance + 1}`);
+          });
+        while (!signal.aborted) await pRetry(credit, { retries: 3 });
+      });
+    },
+  },
+  {
+    name: "a leader that ignores its signal",
+    check: "twoLeaders",
+    scenario(sim, isFixed) {
+      sim.machines("mailer", 3, async ({ client, signal: stop }) => {
+        const sendMails = async ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
+          while (!(isFixed ? signal : stop).aborted) {
+            await pRetry(() => sleep(50), { randomize: true });
+            await new Promise((resolve) => setTimeout(resolve, 1_000));
+          }
+        };
+        await withLeadership(client, "mailer", sendMails, { signal: stop });
+      });
+    },
+  },
+  {
+    name: "read-modify-write without a compare",
+    check: "finally",
+    scenario(sim, isFixed) {
+      const confirmed: string[] = [];
+      sim.machines("web", 3, async ({ client, signal }) => {
+        const add = async (item: string): Promise<void> => {
+          const [kv] = (await client.get("cart")).kvs;
+          const items = `${kv?.text() ?? ""} ${item}`;
+          if (!isFixed) return void (await client.put("cart", items));
+          const isUnchanged = compare.modRevision("cart", "=", kv?.modRevision ?? 0);
+          if (!(await client.txn().if(isUnchanged).then(op.put("cart", items)).commit()).succeeded) await add(item);
+        };
+        while (!signal.aborted) {
+          await sleep(10_000 * Math.random());
+          const item = randomUUID().slice(0, 8);
+          await pRetry(() => add(item));
+          confirmed.push(item);
+        }
+      });
+      sim.finally(async (client) => {
+        const cart = (await client.getText("cart")) ?? "";
+        assert.deepEqual(
+          confirmed.filter((item) => !cart.includes(item)),
+          [],
+        );
+      });
+    },
+  },
+  {
+    name: "a retry of a non-idempotent step after an unknown outcome",
+    check: "finally",
+    scenario(sim, isFixed) {
+      sim.machines("shop", 2, async ({ client, signal }) => {
+        while (!signal.aborted) {
+          const order = randomUUID();
+          await pRetry(() => client.put(`charges/${isFixed ? order : randomUUID()}`, order));
+          await sleep(1_000);
+        }
+      });
+      sim.finally(async (client) => {
+        const orders = (await client.get("charges/", { prefix: true })).kvs.map((kv) => kv.text());
+        assert.equal(orders.length, new Set(orders).size, "an order is charged twice");
+      });
+    },
+  },
+  {
+    name: "a get followed by a watch that misses changes in between",
+    check: "finally",
+    scenario(sim, isFixed) {
+      const caches = new Map<string, Set<string>>();
+      const addRoutes = async ({ client }: { readonly client: Client }): Promise<void> => {
+        for (let i = 0; i < 20; i++) {
+          await sleep(2_000);
+          await pRetry(() => client.put(`routes/${i}`, "up"));
+        }
+      };
+      sim.machine("admin", addRoutes, { faults: false });
+      sim.machines("proxy", 2, async ({ name, client, signal }) => {
+        const { kvs, header } = await pRetry(() => client.get("routes/", { prefix: true }));
+        const cache = new Set(kvs.map((kv) => kv.keyText()));
+        caches.set(name, cache);
+        const from = isFixed ? { startRevision: header.revision + 1 } : {};
+        for await (const { events } of client.watch("routes/", { prefix: true, signal, ...from }))
+          for (const { kv } of events) cache.add(kv.keyText());
+      });
+      sim.finally(() => {
+        for (const [name, cache] of caches) assert.equal(cache.size, 20, `${name} has missed a route`);
+      });
+    },
+  },
+  {
+    name: "a job that is deleted before it is done",
+    check: "finally",
+    scenario(sim, isFixed) {
+      const done = new Set<string>();
+      sim.setup(async (client) => {
+        for (let i = 0; i < 30; i++) await client.put(`jobs/${i}`, "mail");
+      });
+      sim.machines("worker", 3, async ({ client, signal }) => {
+        while (!signal.aborted) {
+          const { kvs } = await pRetry(() => client.get("jobs/", { prefix: true }));
+          const job = kvs[Math.floor(Math.random() * kvs.length)]?.keyText();
+          if (job === undefined) return;
+          if (!isFixed) await pRetry(() => client.delete(job));
+          await sleep(1_000);
+          done.add(job);
+          if (isFixed) await pRetry(() => client.delete(job));
+        }
+      });
+      sim.finally(async (client) => {
+        const { count } = await client.get("jobs/", { prefix: true, countOnly: true });
+        assert.ok(done.size + count >= 30, "a job is lost");
+      });
+    },
+  },
+];
