@@ -7,6 +7,7 @@ import { endpointUrl } from "../client/addresses.ts";
 import { type Client, openClient } from "../client/client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions, endpointsOf } from "../client/connection.ts";
 import type { Dial } from "../client/endpoints.ts";
+import { simulation } from "../client/simulated.ts";
 import { silent } from "../platform/log.ts";
 import { useNodeBytes } from "../platform/node/bytes.ts";
 import { NodeClock } from "../platform/node/clock.ts";
@@ -47,6 +48,8 @@ const OPTIONS: Schema<ConnectOptions> = object({
  */
 export async function connect(given: ConnectOptions = {}): Promise<Client> {
   check(OPTIONS, given, "", "BAD_CONFIG");
+  const simulated = simulation.connector?.();
+  if (simulated !== undefined) return simulated(given);
   const options = { ...given, endpoints: given.endpoints ?? (process.env.QUORATE_ENDPOINTS || undefined) };
   useNodeBytes();
   // During a backoff a call has no socket, so the clock's timers must keep the process alive.

@@ -265,6 +265,11 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
   }
 }
 
+/** The machine of the calling code. */
+export function currentHost(): SandboxHost | undefined {
+  return current.getStore()?.host;
+}
+
 /** Runs the callback on no machine. */
 export function outsideSandbox<T>(callback: () => T): T {
   return current.run(undefined, callback);

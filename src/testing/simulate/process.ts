@@ -3,6 +3,7 @@ import { onceAborted } from "../../base/abort.ts";
 import { concatBytes, toByteString } from "../../base/bytes.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
+import type { ConnectionOptions } from "../../client/connection.ts";
 import type { AcquiredLock } from "../../client/keys.ts";
 import type { Watch } from "../../client/watch.ts";
 import type { Timer } from "../../platform/clock.ts";
@@ -11,7 +12,7 @@ import type { Random } from "../../platform/random.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { HostClock } from "../virtual-clock.ts";
-import type { SimulatedWorld } from "../world.ts";
+import type { ProcessWorld, SimulatedWorld } from "../world.ts";
 import type { Moment } from "./faults.ts";
 import { type Journal, keyText, nameOf, type Tenure } from "./journal.ts";
 import {
@@ -32,6 +33,8 @@ export interface ProcessOwner {
   readonly journal: Journal;
   /** The prefixes of the lock queues. Requests for these keys come from quorate, not from the application. */
   readonly queues: Set<string>;
+  /** Opens a client over the simulated network. */
+  connect(process: Process, options: ConnectionOptions): Promise<Client>;
   /** Faults may strike now. Returns true if the write that has just been applied must be reported as "unknown". */
   reach(process: Process, moment: Moment, key: string): boolean;
   /** The application relies on a lease with this TTL, in seconds. */
@@ -52,6 +55,8 @@ const DELIVERY_MS = 0.5;
 export class Process implements SandboxHost {
   readonly name: string;
   readonly random: Random;
+  /** The machine's network, clock and disk. */
+  readonly booted: ProcessWorld;
   /** The locks that the application has acquired, and has not released. It may have lost them. */
   tenures: readonly Tenure[] = [];
   hasReturned = false;
@@ -68,7 +73,9 @@ export class Process implements SandboxHost {
   #cause: Tenure | undefined;
   #lastKey = "";
 
-  constructor(owner: ProcessOwner, name: string, clock: HostClock, random: Random) {
+  constructor(owner: ProcessOwner, name: string, booted: ProcessWorld, random: Random) {
+    const { clock } = booted;
+    this.booted = booted;
     this.#owner = owner;
     this.name = name;
     this.#clock = clock;
@@ -142,6 +149,9 @@ export class Process implements SandboxHost {
       },
     };
   }
+
+  /** What `connect()` does on this machine. */
+  readonly connect = (options: ConnectionOptions): Promise<Client> => this.#owner.connect(this, options);
 
   /** Routes the client's requests, watches and locks through this process. */
   attach(client: Client): Client {

@@ -1,8 +1,10 @@
 /** One run of a scenario: one seed, and one fault schedule. */
 import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
+import type { ConnectionOptions } from "../../client/connection.ts";
 import { inProcessClient } from "../../client/in-process.ts";
-import { outsideSandbox } from "../../platform/node/sandbox.ts";
+import { simulation } from "../../client/simulated.ts";
+import { currentHost, outsideSandbox } from "../../platform/node/sandbox.ts";
 import type { Server } from "../../server/server.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
@@ -83,6 +85,10 @@ export class Run implements ProcessOwner {
 
   /** Rejects only if the scenario itself throws or is invalid. Failures are in `journal.problems`. */
   static async of(options: RunOptions): Promise<Run> {
+    simulation.connector ??= () => {
+      const host = currentHost();
+      return host instanceof Process ? host.connect : undefined;
+    };
     const run = new Run(options);
     try {
       await run.#run();
@@ -103,12 +109,11 @@ export class Run implements ProcessOwner {
 
   async #run(): Promise<void> {
     const { world, declared, journal } = this;
-    const booted = world.host(TEST).boot();
-    const test = this.#newProcess(TEST, booted);
+    const test = this.#newProcess(TEST, world.host(TEST).boot());
     await this.#step(test, "the scenario", () => this.#options.scenario(declared.simulation(this.seed)));
     declared.isClosed = true;
     await this.#startCluster();
-    const client = await this.#connect(test, booted);
+    const client = await this.#clientOf(test);
     const steps = async (check: "setup" | "finally"): Promise<void> => {
       for (const step of declared[check]) {
         if (this.#hasFailed) return;
@@ -274,22 +279,29 @@ export class Run implements ProcessOwner {
     return this.declared.machines.find((each) => each.name === name)!;
   }
 
-  #newProcess(name: string, { clock }: ProcessWorld): Process {
+  #newProcess(name: string, booted: ProcessWorld): Process {
     const random = randomOf(this.world.random(`program ${name} ${this.world.host(name).boots}`));
-    const process = new Process(this, name, clock, random);
+    const process = new Process(this, name, booted, random);
     this.#processes.set(name, process);
     return process;
   }
 
-  async #connect(process: Process, booted: ProcessWorld): Promise<Client> {
-    const { name } = process;
+  /** The client that a program gets. */
+  async #clientOf(process: Process): Promise<Client> {
+    const { name, booted } = process;
     const server = this.#embedded.get(name)?.server;
-    if (server !== undefined) {
-      const { clock, random } = booted;
-      return process.attach(inProcessClient({ clock, random, channel: server.channel(), holder: name }));
-    }
+    if (server === undefined) return this.connect(process, {});
+    const { clock, random } = booted;
+    return process.attach(inProcessClient({ clock, random, channel: server.channel(), holder: name }));
+  }
+
+  async connect(process: Process, options: ConnectionOptions): Promise<Client> {
+    if (this.members.length === 0)
+      throw badConfig("the cluster has not started yet: call connect() in a program or a step");
+    const { timeoutMs, dialTimeoutMs, exactlyOnce, preferLeader } = options;
     const endpoints = this.members.map(SimulatedCluster.clientUrl);
-    return process.attach(await clientIn(booted, name, endpoints, () => ({ preferLeader: true })));
+    const own = { timeoutMs, dialTimeoutMs, exactlyOnce, preferLeader };
+    return process.attach(await clientIn(process.booted, process.name, endpoints, () => own));
   }
 
   #startProgram(name: string): void {
@@ -299,7 +311,7 @@ export class Run implements ProcessOwner {
     this.#stops.set(process, stop);
     const main = async (): Promise<void> => {
       if (this.#phase !== "running") stop.abort();
-      const client = await this.#connect(process, booted);
+      const client = await this.#clientOf(process);
       this.journal.add(name, "process", "starts");
       await this.#declaredAs(name).program({ name, client, signal: stop.signal });
       process.hasReturned = true;
