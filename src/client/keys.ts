@@ -1,6 +1,7 @@
 /** The key-value API, shared by clients and namespaces. */
 
 import { unshared } from "../base/bytes.ts";
+import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
 import type { Clock } from "../platform/clock.ts";

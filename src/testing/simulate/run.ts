@@ -2,10 +2,11 @@
 import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
-import { inProcessClient } from "../../client/in-process.ts";
+import { Router } from "../../client/router.ts";
 import { simulation } from "../../client/simulated.ts";
 import { currentHost, outsideSandbox } from "../../platform/node/sandbox.ts";
 import type { Server } from "../../server/server.ts";
+import { peerClientDialer } from "../../transport/peer-client.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
 import { Aim } from "./aim.ts";
@@ -291,8 +292,14 @@ export class Run implements ProcessOwner {
     const { name, booted } = process;
     const server = this.#embedded.get(name)?.server;
     if (server === undefined) return this.connect(process, {});
-    const { clock, random } = booted;
-    return process.attach(inProcessClient({ clock, random, channel: server.channel(), holder: name }));
+    const router = new Router({
+      ...booted,
+      dial: peerClientDialer({ ...booted, secret: undefined }),
+      outlivesMember: false,
+      holder: name,
+    });
+    router.setMember(server);
+    return process.attach(router.client());
   }
 
   async connect(process: Process, options: ConnectionOptions): Promise<Client> {
