@@ -285,7 +285,7 @@ function bundle() {
         /^export \{([^}]*)\};$/m,
         (_, names) => `module.exports = {${names.replaceAll(/(\S+) as (\w+)/g, "$2: $1")}};`,
       );
-  const entryPoints = { ...ENTRIES, run: "src/cli/run.ts" };
+  const entryPoints = { ...ENTRIES, run: "src/cli/run.ts", "thread-worker": "src/node/thread-worker.ts" };
   const parts = { absWorkingDir: root, outdir: join(fresh, "cjs"), bundle: true, splitting: true, write: false };
   const define = { COMMIT: JSON.stringify(commit()) };
   const target = { platform: "node", target: "es2022", logLevel: "error", define };

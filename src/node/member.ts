@@ -26,7 +26,7 @@ import type { NodeOptions } from "./options.ts";
 import { openMemberTls } from "./tls.ts";
 
 /** The options of a member. They are plain data, so that they can be sent to a worker thread. */
-export type MemberOptions = Omit<NodeOptions, "log" | "signal">;
+export type MemberOptions = Omit<NodeOptions, "log" | "signal" | "thread">;
 
 /** What a member needs from the application, and cannot be copied to another thread. */
 export interface MemberHooks {

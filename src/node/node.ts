@@ -8,7 +8,7 @@ import { type Logger, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { type LocalMember, openMember } from "./member.ts";
-import { NODE_OPTIONS, type NodeOptions } from "./options.ts";
+import { copyOptions, NODE_OPTIONS, type NodeOptions } from "./options.ts";
 import { openRouter } from "./router.ts";
 
 const CLIENT_OPTIONS: Schema<NonNullable<Parameters<Node["client"]>[0]>> = object({
@@ -75,9 +75,10 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
-      const { log = warningsOnly(options.name ?? "default"), signal, ...rest } = options;
+      const { log = warningsOnly(options.name ?? "default"), signal, thread, ...rest } = copyOptions(options);
+      const open = thread === true ? (await import("./thread.ts")).openInThread : openMember;
       const router = await openRouter(rest, false);
-      return new Node(await openMember(rest, { log, signal }), router);
+      return new Node(await open(rest, { log, signal }), router);
     } catch (error) {
       throw withOwnCommand(error);
     }

@@ -1,5 +1,6 @@
 import {
   flag,
+  isObject,
   object,
   recordOf,
   type Schema,
@@ -67,6 +68,11 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   /** Maps addresses of other members to the addresses to dial instead, for example those of a proxy or a tunnel. */
   readonly reroute?: Readonly<Record<string, string>> | undefined;
   /**
+   * Runs the member in a worker thread, so that a busy application does not slow down the cluster. Clients stay in the
+   * application's thread, so a blocked application still loses its locks. Default false.
+   */
+  readonly thread?: boolean | undefined;
+  /**
    * The member's logger. Default: nothing is logged, except a process warning while `Node.open` waits for peers, and
    * another if the member stops with a fatal error.
    */
@@ -91,6 +97,19 @@ export const NODE_OPTIONS: Schema<NodeOptions> = object({
   jwtAudience: claim,
   jwtIssuer: claim,
   reroute: recordOf(text),
+  thread: flag,
   log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
   signal: signalShape,
 });
+
+/** A deep copy of valid options, with their inherited fields. A spread and a structured clone would both omit those. */
+export function copyOptions<T>(value: T): T {
+  if (Array.isArray(value)) return value.map(copyOptions) as T;
+  if (!isObject(value)) return value;
+  const entries: [string, unknown][] = [];
+  for (const name in value) {
+    if (!Object.hasOwn(value, name) && name in Object.prototype) continue;
+    entries.push([name, name === "log" || name === "signal" ? value[name] : copyOptions(value[name])]);
+  }
+  return Object.fromEntries(entries) as T;
+}

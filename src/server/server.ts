@@ -223,6 +223,11 @@ export class Server implements Service {
     await replica.close();
   }
 
+  /** Stops the member with a fatal error, and closes its databases without a flush. */
+  fail(reason: unknown): void {
+    this.#replica.fail(reason);
+  }
+
   /** For the simulator: stops like a killed process. */
   kill(): void {
     this.#replica.kill();

@@ -55,12 +55,17 @@ const PUT_AND_GET = `
   console.log((await client.get("greeting")).kvs[0].text());
   await client.close();`;
 
-/** Bundles the application, and runs the bundle with only the `external` packages installed. */
-async function bundled(program: string, format: Format, external: readonly string[], ...args: readonly string[]) {
+/** Bundles the application, and runs the bundle with only the packages in `external` and `beside` installed. */
+async function bundled(
+  program: string,
+  format: Format,
+  external: readonly string[],
+  { args = [], beside = [] }: Readonly<Partial<Record<"args" | "beside", readonly string[]>>> = {},
+) {
   const project = temporaryDir();
   withPackages(project, "quorate");
   const elsewhere = temporaryDir();
-  withPackages(elsewhere, ...external);
+  withPackages(elsewhere, ...external, ...beside);
   const outfile = join(elsewhere, format === "esm" ? "program.mjs" : "program.cjs");
   await build({
     stdin: { contents: program, resolveDir: project },
@@ -87,13 +92,20 @@ describe.each<Format>(["esm", "cjs"])("a self-contained bundle (esbuild, %s)", (
     await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
     const program = `import { connect } from "quorate";
       connect({ endpoints: [process.argv[2]] }).then(async (client) => {${PUT_AND_GET}});`;
-    expect(await bundled(program, format, [], node.clientUrl!)).toBe("hello\n");
+    expect(await bundled(program, format, [], { args: [node.clientUrl!] })).toBe("hello\n");
   });
 
   it("runs a member on a disk, beside the native database", async () => {
     const program = `import { Node } from "quorate";
       Node.open({ dir: "data" }).then(async (node) => { const client = node.client();${PUT_AND_GET} await node.close(); });`;
     expect(await bundled(program, format, ["level"])).toBe("hello\n");
+  });
+
+  it("runs a member in a worker thread, which does not run the application again", async () => {
+    const program = `import { Node } from "quorate";
+      console.log("started");
+      Node.open({ dir: "data", thread: true }).then(async (node) => { const client = node.client();${PUT_AND_GET} await node.close(); });`;
+    expect(await bundled(program, format, ["level"], { beside: ["quorate"] })).toBe("started\nhello\n");
   });
 
   it("runs a member in memory", async () => {

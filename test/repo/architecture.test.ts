@@ -127,7 +127,8 @@ const PURE: readonly Rule[] = [
 
 const PURE_FOLDERS = /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\//;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
-const SHELL = /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/(process-)?metrics\.ts)/;
+const SHELL =
+  /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;
 
 /** Named exceptions, each with its reason. */
 const ALLOWED: readonly { readonly file: string; readonly what: string; readonly because: string }[] = [

@@ -153,6 +153,38 @@ it("keeps the names of classes and private methods in stack traces", async () =>
   expect(bundledCode()).not.toMatch(/\bthis\.#\w\(/);
 });
 
+const IN_THREAD = `async function main() {
+  const node = await Node.open({ dir: "data", thread: true });
+  await node.client().put("greeting", "hello");
+  const text = await node.client().getText("greeting");
+  await node.close();
+  return text;
+}`;
+const PRINTED = `${IN_THREAD}\nmain().then(console.log);`;
+const IMPORT = 'import { Node } from "quorate";';
+const bin = (name: string): string => join(ROOT, "node_modules/.bin", name);
+
+it.each([
+  ["require", "app.cjs", `const { Node } = require("quorate");\n${PRINTED}`, ["node", "app.cjs"]],
+  ["tsx as an ES module", "app.mts", `${IMPORT}\n${PRINTED}`, [bin("tsx"), "app.mts"]],
+  ["tsx as CommonJS", "app.cts", `${IMPORT}\n${PRINTED}`, [bin("tsx"), "app.cts"]],
+  [
+    "vitest",
+    "app.test.ts",
+    `${IMPORT}\n${IN_THREAD}\ntest("thread", async () => console.log(await main()), 60_000);`,
+    [bin("vitest"), "run", "--globals", "--pool=threads", "--root=."],
+  ],
+] as const)("runs a member in a worker thread under %s", async (name, file, source, [command, ...args]) => {
+  const dir = folder(name);
+  writeFileSync(join(dir, file), source);
+  expect(await run(dir, command, ...args)).toMatch(/^hello$/m);
+});
+
+it("has a worker thread that shares the package's chunks", () => {
+  expect(statSync(join(project, "node_modules/quorate/dist/cjs/thread-worker.js")).size).toBeLessThan(5_000);
+  expect(bundledCode().match(/["`]last flush failed["`]/g)).toHaveLength(1);
+});
+
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const LONG_TIMEOUT = { timeout: 600_000 };
 it.concurrent.for([
@@ -199,6 +231,14 @@ it.concurrent.for([
       mkdirSync(join(dir, "node_modules"));
       symlinkSync(join(project, "node_modules", name), join(dir, "node_modules", name));
     }
-    expect(await run(dir, "node", "index.js")).toBe("watched built\ndata built\nrestored built\n");
+    const printed = (more: string): string => `watched built\ndata built\n${more}restored built\n`;
+    // nft has copied the package itself.
+    const missing = tool === "nft" ? "" : 'BAD_CONFIG needs the package "quorate"\n';
+    expect(await run(dir, "node", "index.js")).toBe(printed(missing));
+    if (tool === "nft") return;
+    mkdirSync(join(dir, "node_modules"), { recursive: true });
+    symlinkSync(join(project, "node_modules/quorate"), join(dir, "node_modules/quorate"));
+    for (const name of ["data", "restored", "backup.snap"]) rmSync(join(dir, name), { recursive: true });
+    expect(await run(dir, "node", "index.js")).toBe(printed(""));
   },
 );

@@ -40,7 +40,11 @@ async function main() {
   await member.close();
   await restoreSnapshot({ file: "backup.snap", dir: "restored" });
   for (const dir of ["data", "restored"]) {
-    const again = await Node.open({ dir });
+    // A bundle can start a thread only if the package is installed beside it.
+    const again = await Node.open({ dir, thread: dir === "restored" }).catch((error) => {
+      console.log(error.code, /needs the package "\w+"/.exec(error.message)?.[0] ?? error.message);
+      return Node.open({ dir });
+    });
     console.log(dir, await again.client().getText("jobs/1"));
     await again.close();
   }

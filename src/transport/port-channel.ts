@@ -1,0 +1,335 @@
+/**
+ * Channels between two threads, over one message port. The application's thread has `PortChannels`, and the member's
+ * thread has `PortListener`, which passes each call to an in-process channel. Requests and responses cross the port in
+ * their wire encoding. A port neither loses nor delays messages, so there is no handshake, no keep-alive and no
+ * reconnect: a blocked application keeps its channels.
+ */
+import { deferred } from "../base/deferred.ts";
+import { isError, StoreError } from "../base/errors.ts";
+import type { Clock } from "../platform/clock.ts";
+import {
+  type CallOptions,
+  type Channel,
+  CLOSED,
+  type OperationId,
+  RETIRED,
+  type RetirableChannel,
+  type WatchReceiver,
+  type WatchStream,
+  type WatchStreamOptions,
+} from "../protocol/channel.ts";
+import {
+  decodeRequest,
+  decodeResponse,
+  decodeWatchRequest,
+  decodeWatchResponse,
+  encodeRequest,
+  encodeResponse,
+  encodeWatchRequest,
+  encodeWatchResponse,
+} from "../protocol/codec.ts";
+import type { Identity } from "../protocol/identity.ts";
+import { ruleOf } from "../protocol/request-table.ts";
+import type { Request } from "../protocol/requests.ts";
+import type { Response, ResultOf } from "../protocol/responses.ts";
+import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
+
+/**
+ * Backpressure: a port queues without limit, so all channels together may have only this many requests without a
+ * response. A request counts until the member responds, even if its caller has given up.
+ */
+const PORT_CALLS_MAX = 1 << 16;
+const PORT_BYTES_MAX = 256 << 20;
+
+/** The first two numbers are the channel, and the call or the watch stream. */
+export type ToListener =
+  | readonly ["open", channel: number, identity: Identity | undefined]
+  | readonly ["close", channel: number]
+  | readonly ["call", number, number, request: Uint8Array, timeoutMs: number, operation: OperationId | undefined]
+  | readonly ["cancel", number, number]
+  | readonly ["watch", number, number, WatchStreamOptions]
+  | readonly ["watchRequest", number, number, request: Uint8Array]
+  | readonly ["consumed", number, number, bytes: number]
+  | readonly ["unwatch", number, number];
+
+export type FromListener =
+  | readonly ["response", number, number, requestBytes: number, response: Uint8Array]
+  | readonly ["error", number, number, requestBytes: number, PlainError]
+  | readonly ["events", number, number, windowBytes: number, response: Uint8Array]
+  | readonly ["ended", number, number, PlainError];
+
+/** An error as plain data. A structured clone would lose its class, and properties such as `code`. */
+export interface PlainError {
+  readonly store?: Pick<StoreError, "code" | "outcome" | "message" | "details">;
+  /** A built-in error, which keeps its class and stack trace in a structured clone. */
+  readonly other?: Error;
+  readonly properties?: object;
+  readonly cause?: PlainError | undefined;
+}
+
+export function toPlainError(error: unknown): PlainError {
+  if (!isError(error)) return { other: new Error(String(error)) };
+  if (StoreError.is(error)) {
+    const { code, outcome, message, details, cause } = error;
+    return { store: { code, outcome, message, details }, cause: cause === undefined ? cause : toPlainError(cause) };
+  }
+  const isPlain = ([, value]: [string, unknown]): boolean => typeof value !== "object" && typeof value !== "function";
+  return { other: error, properties: Object.fromEntries(Object.entries(error).filter(isPlain)) };
+}
+
+export function fromPlainError({ store, other, properties, cause }: PlainError): Error {
+  if (store === undefined) return Object.assign(other!, properties);
+  return new StoreError(store.code, { ...store, cause: cause && fromPlainError(cause) });
+}
+
+/** Encoded bytes are a view of a large shared buffer, and a port would copy all of that buffer. */
+const own = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes);
+
+export interface PortChannelsOptions {
+  readonly clock: Clock;
+  readonly send: (message: ToListener) => void;
+  readonly maxCalls?: number | undefined;
+  readonly maxBytes?: number | undefined;
+}
+
+/** What the channels of one port share. */
+interface Port extends PortChannelsOptions {
+  readonly channels: Map<number, PortChannel>;
+  /** The requests without a response, and their bytes. */
+  calls: number;
+  bytes: number;
+}
+
+/** The application's end of the port. */
+export class PortChannels {
+  readonly #port: Port;
+  #last = 0;
+  #isStopped = false;
+
+  constructor(options: PortChannelsOptions) {
+    this.#port = { ...options, channels: new Map(), calls: 0, bytes: 0 };
+  }
+
+  open(identity: Identity | undefined): RetirableChannel {
+    const channel = new PortChannel(this.#port, ++this.#last, identity);
+    if (this.#isStopped) channel.end("STOPPED");
+    return channel;
+  }
+
+  receive(message: FromListener): void {
+    if (message[0] === "response" || message[0] === "error") {
+      this.#port.calls -= 1;
+      this.#port.bytes -= message[3];
+    }
+    this.#port.channels.get(message[1])?.receive(message);
+  }
+
+  /** The member has stopped. All calls and watches fail with `STOPPED`, now and later. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const channel of [...this.#port.channels.values()]) channel.end("STOPPED");
+  }
+}
+
+class PortChannel implements RetirableChannel {
+  readonly #port: Port;
+  readonly #id: number;
+  readonly #calls: PendingCalls<undefined>;
+  readonly #watching = new Map<number, WatchReceiver>();
+  readonly #closed = deferred<void>();
+  readonly closed: Promise<void> = this.#closed.promise;
+  #lastWatch = 0;
+  #endedWith: EndCode | undefined;
+
+  constructor(port: Port, id: number, identity: Identity | undefined) {
+    this.#port = port;
+    this.#id = id;
+    this.#calls = new PendingCalls({
+      clock: port.clock,
+      maxCalls: Infinity,
+      maxBytes: Infinity,
+      // The member's own error says more than a timeout here, so it gets more time to arrive.
+      graceMs: 400,
+      givenUp: ({ number }) => port.send(["cancel", id, number]),
+    });
+    port.channels.set(id, this);
+    port.send(["open", id, identity]);
+  }
+
+  call<Q extends Request>(request: Q, options: CallOptions): Promise<Response<ResultOf<Q>>> {
+    return new Promise<Response>((resolve, reject) => {
+      if (this.#endedWith !== undefined) throw endError(this.#endedWith);
+      const port = this.#port;
+      const { maxCalls = PORT_CALLS_MAX, maxBytes = PORT_BYTES_MAX } = port;
+      const body = encodeRequest(request);
+      // A single oversized request passes, so that the member rejects it with its own limit.
+      const isFull = port.calls >= maxCalls || (port.calls > 0 && port.bytes + body.length > maxBytes);
+      if (isFull) throw new StoreError("TOO_MANY_REQUESTS");
+      const call = this.#calls.add(request, options, 0, undefined, resolve, reject);
+      port.calls += 1;
+      port.bytes += body.length;
+      port.send(["call", this.#id, call.number, own(body), options.timeoutMs, options.operation]);
+      this.#calls.sent(call);
+    }) as Promise<Response<ResultOf<Q>>>;
+  }
+
+  watch(receiver: WatchReceiver, options: WatchStreamOptions = {}): WatchStream {
+    const { clock, send } = this.#port;
+    const code = this.#endedWith;
+    if (code !== undefined) {
+      clock.defer(() => receiver.ended(endError(code)));
+      return { request() {}, consumed() {}, close() {} };
+    }
+    const stream = ++this.#lastWatch;
+    this.#watching.set(stream, receiver);
+    send(["watch", this.#id, stream, options]);
+    return {
+      request: (request) => send(["watchRequest", this.#id, stream, own(encodeWatchRequest(request))]),
+      consumed: (bytes) => send(["consumed", this.#id, stream, bytes]),
+      close: () => {
+        if (this.#watching.delete(stream)) send(["unwatch", this.#id, stream]);
+      },
+    };
+  }
+
+  receive(message: FromListener): void {
+    const number = message[2];
+    if (message[0] === "events") {
+      this.#watching.get(number)?.receive(decodeWatchResponse(message[4]), message[3]);
+    } else if (message[0] === "ended") {
+      const receiver = this.#watching.get(number);
+      this.#watching.delete(number);
+      receiver?.ended(fromPlainError(message[3]) as StoreError);
+    } else {
+      const call = this.#calls.get(number);
+      // The caller has given up.
+      if (call === undefined) return;
+      this.#calls.end(call);
+      if (message[0] === "response") call.resolve(decodeResponse(message[4]));
+      else call.reject(fromPlainError(message[4]));
+    }
+  }
+
+  close(): void {
+    this.end("CANCELLED");
+  }
+
+  retire(): void {
+    if (this.#endedWith === undefined) this.end("CONNECTION_LOST");
+  }
+
+  /** Only a retired channel still waits for the responses to writes that are not safe to retry. */
+  end(code: EndCode): void {
+    if (this.#endedWith === "CANCELLED") return;
+    this.#endedWith = code;
+    const watching = [...this.#watching];
+    this.#watching.clear();
+    for (const [stream, receiver] of watching) {
+      this.#port.send(["unwatch", this.#id, stream]);
+      receiver.ended(endError(code));
+    }
+    const { message } = endError(code);
+    this.#calls.giveUpAll(code, { message }, code === "CONNECTION_LOST" ? isSafeToRetry : undefined);
+    if (this.#calls.size === 0) this.#release();
+    else this.#calls.onEmpty = () => this.#release();
+    this.#closed.resolve();
+  }
+
+  #release(): void {
+    this.#calls.stop();
+    if (this.#port.channels.delete(this.#id)) this.#port.send(["close", this.#id]);
+  }
+}
+
+type EndCode = "STOPPED" | "CANCELLED" | "CONNECTION_LOST";
+
+function endError(code: EndCode): StoreError {
+  if (code === "STOPPED") return new StoreError(code);
+  return new StoreError(code, { message: code === "CANCELLED" ? CLOSED : `quorate: ${RETIRED}` });
+}
+
+interface Served {
+  readonly channel: Channel;
+  /** Only for requests that wait for other clients. The member finishes all other requests anyway. */
+  readonly cancellable: Map<number, AbortController>;
+  readonly streams: Map<number, WatchStream>;
+}
+
+/** The member's end of the port. It responds to each call exactly once, also to a cancelled one. */
+export class PortListener {
+  readonly #open: (identity: Identity | undefined) => Channel;
+  readonly #send: (message: FromListener) => void;
+  readonly #served = new Map<number, Served>();
+
+  constructor(open: (identity: Identity | undefined) => Channel, send: (message: FromListener) => void) {
+    this.#open = open;
+    this.#send = send;
+  }
+
+  receive(message: ToListener): void {
+    const id = message[1];
+    if (message[0] === "open") {
+      this.#served.set(id, { channel: this.#open(message[2]), cancellable: new Map(), streams: new Map() });
+      return;
+    }
+    const served = this.#served.get(id);
+    if (served === undefined) return;
+    const { channel, cancellable, streams } = served;
+    switch (message[0]) {
+      case "close":
+        this.#served.delete(id);
+        channel.close();
+        break;
+      case "call":
+        void this.#call(served, message);
+        break;
+      case "cancel":
+        cancellable.get(message[2])?.abort();
+        break;
+      case "watch":
+        this.#watch(served, message);
+        break;
+      case "watchRequest":
+        streams.get(message[2])?.request(decodeWatchRequest(message[3]));
+        break;
+      case "consumed":
+        streams.get(message[2])?.consumed(message[3]);
+        break;
+      case "unwatch":
+        streams.get(message[2])?.close();
+        streams.delete(message[2]);
+        break;
+    }
+  }
+
+  /** Closes all channels. */
+  close(): void {
+    for (const { channel } of this.#served.values()) channel.close();
+    this.#served.clear();
+  }
+
+  async #call({ channel, cancellable }: Served, message: Extract<ToListener, { 0: "call" }>): Promise<void> {
+    const [, id, number, body, timeoutMs, operation] = message;
+    try {
+      const request = decodeRequest(body);
+      const cancel = ruleOf(request, "waits") ? new AbortController() : undefined;
+      if (cancel !== undefined) cancellable.set(number, cancel);
+      const response = await channel.call(request, { timeoutMs, operation, signal: cancel?.signal });
+      this.#send(["response", id, number, body.length, own(encodeResponse(response))]);
+    } catch (error) {
+      this.#send(["error", id, number, body.length, toPlainError(error)]);
+    }
+    cancellable.delete(number);
+  }
+
+  #watch({ channel, streams }: Served, [, id, number, options]: Extract<ToListener, { 0: "watch" }>): void {
+    const receiver: WatchReceiver = {
+      receive: (response, bytes) => this.#send(["events", id, number, bytes, own(encodeWatchResponse(response))]),
+      ended: (error) => {
+        streams.delete(number);
+        this.#send(["ended", id, number, toPlainError(error)]);
+      },
+    };
+    streams.set(number, channel.watch(receiver, options));
+  }
+}

@@ -1,0 +1,133 @@
+/** `thread: true`: a member in a worker thread. */
+import { spawnSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { describe, expect, test } from "vitest";
+import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
+import { type FromWorker, forwardingLogger } from "../../src/node/thread-messages.ts";
+import { silent } from "../../src/platform/log.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { temporaryDir } from "../support/directory.ts";
+import { failure } from "../support/failure.ts";
+import { openNode } from "../support/node.ts";
+import { run } from "../support/program.ts";
+
+test("serves calls, watches and locks, and keeps errors, logs and the member list as they are", async () => {
+  const logged: string[] = [];
+  const log: Logger = { ...silent, info: (_, message) => void logged.push(message) };
+  const dir = temporaryDir();
+  // Inherited options count too.
+  const node = await Node.open(Object.create({ dir, thread: true, log, listenPeerUrl: "ws://127.0.0.1:0" }));
+  const client = node.client();
+  const watch = await client.watch("k/", { prefix: true });
+  // Together the events exceed the watch's window.
+  const value = "v".repeat(2_000);
+  await Promise.all(Array.from({ length: 1_000 }, (_, i) => client.put(`k/${i}`, value)));
+  let seen = 0;
+  for await (const { events } of watch) if ((seen += events.length) === 1_000) break;
+  expect(node.leader).toBe(node.id);
+  expect(logged).toContain("role");
+
+  const { header } = await client.put("k/0", "new");
+  await client.compact(header.revision);
+  expect(await failure(client.get("k/0", { revision: 2 }))).toMatchObject({ code: "COMPACTED", outcome: "rejected" });
+  expect(await failure(client.put("large", "x".repeat(3 << 20)))).toMatchObject({ code: "REQUEST_TOO_LARGE" });
+  await client.members.add(["ws://127.0.0.1:1"], { isLearner: true });
+  expect(node.members).toHaveLength(2);
+  expect(await failure(Node.open({ dir, thread: true }))).toMatchObject({ code: "DATA_DIR_IN_USE" });
+
+  const lock = await acquireLock(client, "lock");
+  await Promise.all([node.close(), node.close()]);
+  expect(lock.signal.aborted).toBe(true);
+  expect(await node.closed).toBeUndefined();
+  await using again = await Node.open({ dir });
+  expect(await again.client().getText("k/0")).toBe("new");
+  expect((await again.client().get("lock", { prefix: true })).count).toBe(0);
+});
+
+test("while the application is blocked, the member serves others, and the application's lock expires", async () => {
+  const node = await openNode({ thread: true, electionTimeoutMs: 100, heartbeatIntervalMs: 20 });
+  const lock = await acquireLock(node.client(), "lock", { ttl: 1 });
+  const url = `${node.clientUrl!.replace("ws:", "http:")}/v3/lock/lock`;
+  const other = `fetch("${url}", { method: "POST", body: '{"name":"${btoa("lock")}"}' }).then((r) => console.log(r.status))`;
+  // This blocks the thread until the other process has the lock.
+  expect(spawnSync(process.execPath, ["-e", other], { encoding: "utf8", timeout: 60_000 }).stdout).toBe("200\n");
+  await expect.poll(() => lock.signal.aborted).toBe(true);
+});
+
+test("an error of Node.open keeps its class, code and cause", async () => {
+  const options = { listenClientUrl: "wss://127.0.0.1:0", tls: { certFile: "missing.crt", keyFile: "missing.key" } };
+  const { code, message, details, outcome } = await failure(Node.open(options));
+  const error = await failure(Node.open({ ...options, thread: true }));
+  expect(error).toBeInstanceOf(StoreError);
+  expect(error).toMatchObject({ code, message, details, outcome, cause: { code: "ENOENT" } });
+});
+
+test.each(["before the worker runs", "while it waits for its peers"])("a signal cancels Node.open %s", async (when) => {
+  const port = await freeBlock(2);
+  const peers = ["a", "b"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const controller = new AbortController();
+  const abort = (): void => controller.abort("enough");
+  const options = { thread: true, name: "a", peers, listenPeerUrl: peers[0]!.peerUrl, signal: controller.signal };
+  if (when === "before the worker runs") process.once("worker", abort);
+  const error = await failure(Node.open({ ...options, log: { debug: abort, info: abort, warn: abort, error: abort } }));
+  expect(error).toMatchObject({ code: "CANCELLED", cause: "enough" });
+  await openNode({ listenPeerUrl: options.listenPeerUrl });
+});
+
+test("drops log records while the application's thread does not read them, and says how many", () => {
+  const sent: FromWorker[] = [];
+  const shared = new Int32Array(2);
+  const log = forwardingLogger((message) => void sent.push(message), shared);
+  for (let i = 0; i < 1_005; i++) log.info({ i }, "busy");
+  expect(sent).toHaveLength(1_000);
+  log.error({ uncloneable: Symbol("s") }, "fatal");
+  expect(sent.slice(1_000)).toEqual([
+    ["log", "warn", { dropped: 5 }, expect.any(String)],
+    ["log", "error", { uncloneable: "Symbol(s)" }, "fatal"],
+  ]);
+});
+
+describe("the databases close before the thread ends", () => {
+  async function ended(how: string, ...more: string[]) {
+    const root = temporaryDir();
+    const [dir, file] = [join(root, "data"), join(root, "events")];
+    const setUp = `export EVENTS='${file}' NODE_OPTIONS='--require "${resolve("test/support/observe-threads.cjs")}"'`;
+    const end = await run("thread-exits.ts", [dir, how, ...more], { setUp }).ended;
+    const events = readFileSync(file, "utf8").trim().split("\n");
+    const firstEnd = events.findIndex((event) => event !== "open" && event !== "close");
+    const count = (name: string): number => events.slice(0, firstEnd).filter((event) => event === name).length;
+    expect(count("open"), end.stderr).toBeGreaterThan(0);
+    return { ...end, dir, openAtEnd: count("open") - count("close") };
+  }
+
+  test.each([
+    ["close() and an empty event loop", 0],
+    ["process.exit()", 3],
+    ["an uncaught exception", 1],
+  ])("after %s", async (how, code) => {
+    const end = await ended(how);
+    expect(end).toMatchObject({ code, openAtEnd: 0 });
+    await using node = await Node.open({ dir: end.dir });
+    expect((await node.client().get("key")).kvs[0]?.modRevision).toBe(JSON.parse(end.stdout).revision);
+  });
+
+  test("after an exit while the member opens", async () => {
+    const port = await freeBlock(2);
+    expect(await ended("exit while it opens", `${port}`, `${port + 1}`)).toMatchObject({ code: 3, openAtEnd: 0 });
+  });
+
+  test("after an uncaught exception in the worker, which `closed` reports", async () => {
+    const end = await ended("worker throws");
+    expect(end).toMatchObject({ code: 0, openAtEnd: 0, stderr: expect.stringContaining("is stopping: a bug") });
+    const message = "quorate: a bug in the worker";
+    expect(JSON.parse(end.stdout)).toEqual({ code: "INTERNAL", message, isRangeError: true, later: "STOPPED" });
+  });
+
+  test("unless the worker ends abruptly, which `closed` reports too", async () => {
+    const end = await ended("worker exits");
+    expect(end.code).toBe(0);
+    const message = expect.stringContaining("crashed: it exited with code 7");
+    expect(JSON.parse(end.stdout)).toMatchObject({ code: "INTERNAL", message, later: "STOPPED" });
+  });
+});

@@ -1,0 +1,35 @@
+/**
+ * Preloaded into every thread of a process, with NODE_OPTIONS. Appends to the file `$EVENTS` when a worker thread opens
+ * or closes a database, and when the process has run its last exit handler. It also lets the main thread crash a worker.
+ */
+const { appendFileSync } = require("node:fs");
+const { BroadcastChannel, isMainThread, workerData } = require("node:worker_threads");
+
+const record = (event) => appendFileSync(process.env.EVENTS, `${event}\n`);
+
+// The process that compiles TypeScript gets NODE_OPTIONS too.
+if (isMainThread && process.argv[1].endsWith(".ts")) {
+  const { emit } = process;
+  process.emit = function (name, ...args) {
+    const result = emit.call(this, name, ...args);
+    // After this, Node.js terminates the workers.
+    if (name === "exit") record("process exits");
+    return result;
+  };
+} else if (workerData?.quorateMember !== undefined) {
+  const { prototype } = require("classic-level").ClassicLevel;
+  for (const name of ["open", "close"]) {
+    const original = prototype[`_${name}`];
+    prototype[`_${name}`] = async function (...args) {
+      await original.apply(this, args);
+      record(name);
+    };
+  }
+  process.on("exit", () => record("thread ends"));
+  const crashes = new BroadcastChannel("crash");
+  crashes.onmessage = ({ data }) => {
+    if (data === "exit") process.exit(7);
+    throw new RangeError("a bug in the worker");
+  };
+  crashes.unref();
+}

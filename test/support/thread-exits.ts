@@ -1,0 +1,37 @@
+/** `thread-exits.ts DIR HOW`: writes to a member in a worker thread, prints what was acknowledged, and ends in this way. */
+import { writeSync } from "node:fs";
+import { BroadcastChannel } from "node:worker_threads";
+import { Node } from "../../src/index.ts";
+
+const [dir, how] = process.argv.slice(2);
+const print = (value: object): void => void writeSync(1, JSON.stringify(value));
+
+if (how === "exit while it opens") {
+  const peers = ["a", "b"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${process.argv[4 + i]}` }));
+  const exit = (): void => process.exit(3);
+  const log = { debug: exit, info: exit, warn: exit, error: exit };
+  await Node.open({ dir, thread: true, name: "a", peers, listenPeerUrl: peers[0]!.peerUrl, log });
+}
+
+const node = await Node.open({ dir, thread: true });
+const client = node.client();
+const { header } = await client.put("key", "acknowledged");
+// The thread that exits by itself must be idle. In the other cases, writes are in flight.
+if (how !== "worker exits") for (let i = 0; i < 100; i++) client.put(`more/${i}`, "x".repeat(2_000)).catch(() => {});
+await client.get("key", { serializable: true });
+
+if (how?.startsWith("worker")) {
+  const crashes = new BroadcastChannel("crash");
+  crashes.postMessage(how === "worker exits" ? "exit" : "throw");
+  const error = await node.closed;
+  crashes.close();
+  const later = await client.put("key", "late", { timeoutMs: 100 }).catch((failure: { code: string }) => failure.code);
+  print({ code: error?.code, message: error?.message, isRangeError: error?.cause instanceof RangeError, later });
+  await node.close();
+} else {
+  print({ revision: header.revision });
+  if (how === "process.exit()") process.exit(3);
+  if (how === "an uncaught exception") throw new Error("a bug in the application");
+  // Nothing but the member keeps the event loop alive now.
+  setTimeout(() => void node.close(), 10).unref();
+}
