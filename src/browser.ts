@@ -100,4 +100,11 @@ export type { MemberStats, Sample, Stats, Trends } from "./health/stats.ts";
 export type { Logger } from "./platform/log.ts";
 export type { KeyValue, Member, ResponseHeader } from "./protocol/key-value.ts";
 export type { AlarmType, Compare, CompareResult, SortTarget } from "./protocol/requests.ts";
-export type { Alarm, ChildEntry, LeaseDetails, PeerStats } from "./protocol/responses.ts";
+export type {
+  Alarm,
+  AutopilotStatus,
+  AutopilotStep,
+  ChildEntry,
+  LeaseDetails,
+  PeerStats,
+} from "./protocol/responses.ts";

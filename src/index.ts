@@ -13,6 +13,8 @@
 
 // --- Opening and connecting: docs/guide/embedding.md ---
 
+export type { NodeStatus, Role } from "./autopilot/autopilot.ts";
+export type { AutopilotOptions } from "./autopilot/options.ts";
 export type { Client } from "./client/client.ts";
 export type { ConnectionOptions } from "./client/connection.ts";
 export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts";
@@ -127,7 +129,7 @@ export type { MemberAddResponse, MemberListResponse, Members } from "./client/me
 export type { MemberStats, Sample, Stats, Trends } from "./health/stats.ts";
 export type { Member } from "./protocol/key-value.ts";
 export type { AlarmType } from "./protocol/requests.ts";
-export type { Alarm, PeerStats } from "./protocol/responses.ts";
+export type { Alarm, AutopilotStatus, AutopilotStep, PeerStats } from "./protocol/responses.ts";
 
 // --- Backups: docs/operations/backup-and-restore.md ---
 

@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
-import type { PeerStats, StartCommand, StatsResult } from "../protocol/responses.ts";
+import type { AutopilotStatus, PeerStats, StartCommand, StatsResult } from "../protocol/responses.ts";
 
 /**
  * The stats that a member samples every ten seconds and keeps for an hour. Counters start at 0 when the member starts.
@@ -149,6 +149,8 @@ export interface MemberStats {
   readonly samples: readonly Sample[];
   /** The member's view of its peers. */
   readonly peers: readonly PeerStats[];
+  /** What the autopilot knows and did. Absent if the member runs without it. */
+  readonly autopilot?: AutopilotStatus | undefined;
   /** @internal */
   readonly ownCommand?: string | undefined;
   /** @internal */

@@ -11,8 +11,9 @@ import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { findSelfIn } from "../replica/bootstrap.ts";
-import { type Bootstrap, DEFAULT_CLUSTER_TOKEN } from "../replica/options.ts";
+import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, type ReplicaWorld } from "../replica/options.ts";
 import { RESERVED_FDS } from "../server/listeners/websocket.ts";
+import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { isSameAddress, parseListenAddress } from "../transport/address.ts";
@@ -26,7 +27,7 @@ import type { NodeOptions } from "./options.ts";
 import { openMemberTls } from "./tls.ts";
 
 /** The options of a member. They are plain data, so that they can be sent to a worker thread. */
-export type MemberOptions = Omit<NodeOptions, "log" | "signal" | "thread">;
+export type MemberOptions = Omit<NodeOptions, "log" | "signal" | "thread" | "autopilot">;
 
 /** What a member needs from the application, and cannot be copied to another thread. */
 export interface MemberHooks {
@@ -42,15 +43,22 @@ export type LocalMember = Pick<
 > &
   RoutedMember;
 
-/** Opens a member in this thread. Throws the errors of `Node.open`. */
-export async function openMember(options: MemberOptions, { log, signal }: MemberHooks): Promise<Server> {
+export interface Assembled {
+  readonly world: ReplicaWorld;
+  readonly serverOptions: Omit<ServerOptions, "bootstrap">;
+  /** The caller must close them. */
+  readonly newMetrics: () => NodeMetrics;
+}
+
+/** Opens nothing that must be closed. Throws `BAD_CONFIG`. */
+export async function assemble(options: MemberOptions, log: Logger): Promise<Assembled> {
   const {
     dir,
-    name,
+    name = "default",
     peers,
-    clusterToken,
-    skipWaitForPeers,
-    join,
+    clusterToken: _token,
+    skipWaitForPeers: _skip,
+    join: _join,
     insecure,
     tls,
     jwtKeyFile,
@@ -59,11 +67,7 @@ export async function openMember(options: MemberOptions, { log, signal }: Member
     reroute: instead,
     ...rest
   } = options;
-  const throwIfAborted = (): void => {
-    if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
-  };
-  throwIfAborted();
-  const addresses = addressesOf({ ...rest, insecure, tls }, name ?? "default", peers);
+  const addresses = addressesOf({ ...rest, insecure, tls }, name, peers);
   const readJwt = await openJwtReader(jwtKeyFile, { audience: jwtAudience, issuer: jwtIssuer });
   // Like a listening server, an open member keeps its process alive.
   const base = nodeWorld({ dir: dir ?? ".", log });
@@ -74,13 +78,26 @@ export async function openMember(options: MemberOptions, { log, signal }: Member
     disk: dir === undefined ? await memoryDisk(base) : base.disk,
     network: reroute(new WebSocketNetwork({ tls: secured?.tls, log }), instead ?? {}),
   };
+  const newMetrics = (): NodeMetrics => new NodeMetrics({ expiresAt: secured?.expiresAt, dir });
+  warnOnLowFdLimit(log, RESERVED_FDS);
+  return { world, serverOptions: { ...rest, ...addresses, name }, newMetrics };
+}
+
+/** Opens a member in this thread. Throws the errors of `Node.open`. */
+export async function openMember(options: MemberOptions, { log, signal }: MemberHooks): Promise<Server> {
+  const { peers, clusterToken, skipWaitForPeers, join } = options;
+  const throwIfAborted = (): void => {
+    if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
+  };
+  throwIfAborted();
+  const { world, serverOptions, newMetrics } = await assemble(options, log);
   let bootstrap: Bootstrap;
   if (join !== undefined) {
     // If the directory already has a member's data, its identity comes from there.
     const hasData = (await probeDataDir(world.disk)) === "present";
     bootstrap = hasData
       ? { kind: "alone", hasJoined: true }
-      : { ...(await joinCluster({ ...options, ...addresses }, signal)), skipWaitForPeers };
+      : { ...(await joinCluster({ ...options, ...serverOptions }, signal)), skipWaitForPeers };
   } else if (peers !== undefined) {
     bootstrap = {
       kind: "static",
@@ -93,15 +110,9 @@ export async function openMember(options: MemberOptions, { log, signal }: Member
   }
   const aborted = deferred<void>();
   const unsubscribe = onceAborted(signal, aborted.resolve);
-  warnOnLowFdLimit(log, RESERVED_FDS);
-  const metrics = new NodeMetrics({ expiresAt: secured?.expiresAt, dir });
+  const metrics = newMetrics();
   try {
-    const server = await Server.open(
-      world,
-      { ...rest, ...addresses, name: name ?? "default", bootstrap },
-      metrics,
-      aborted.promise,
-    );
+    const server = await Server.open(world, { ...serverOptions, bootstrap }, metrics, aborted.promise);
     if (signal?.aborted === true) await server.close({ transferLeadership: false });
     throwIfAborted();
     // A member may also stop by itself, after a fatal error.

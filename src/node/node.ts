@@ -1,13 +1,18 @@
-import { StoreError } from "../base/errors.ts";
+import { NOT_READY, type NodeStatus, type Role, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
+import { closeReplica, followReplica, type LocalReplica } from "../autopilot/local-replica.ts";
+import { onceAborted } from "../base/abort.ts";
+import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, flag, object, type Schema, text } from "../base/validate.ts";
+import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import type { Router } from "../client/router.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
-import { type LocalMember, openMember } from "./member.ts";
+import { openAutopilot } from "./autopilot.ts";
+import { fixedReplica } from "./fixed-replica.ts";
+import { openMember } from "./member.ts";
 import { copyOptions, NODE_OPTIONS, type NodeOptions } from "./options.ts";
 import { openRouter } from "./router.ts";
 
@@ -15,7 +20,11 @@ const CLIENT_OPTIONS: Schema<NonNullable<Parameters<Node["client"]>[0]>> = objec
   exactlyOnce: flag,
   user: text,
 });
-const CLOSE_OPTIONS: Schema<NonNullable<Parameters<Node["close"]>[0]>> = object({ transferLeadership: flag });
+const CLOSE_OPTIONS: Schema<NonNullable<Parameters<Node["close"]>[0]>> = object({
+  transferLeadership: flag,
+  leave: flag,
+});
+const READY_OPTIONS: Schema<NonNullable<Parameters<Node["ready"]>[0]>> = object({ signal: signalShape });
 
 /** If the error mentions a quorate command, rewrites it to the form in which users run it in this installation. */
 function withOwnCommand(error: unknown): unknown {
@@ -35,12 +44,14 @@ function warningsOnly(name: string): Logger {
   return {
     ...silent,
     warn(fields, message) {
+      if (message === NOT_READY && "reason" in fields) process.emitWarning(`quorate: ${message}: ${fields.reason}`);
       if (!("waitingFor" in fields) || !Array.isArray(fields.waitingFor)) return;
       const warning = `quorate: Node.open is waiting for ${fields.waitingFor.join(", ")}: ${message}`;
       if (warning !== last) process.emitWarning(warning);
       last = warning;
     },
     error(fields, message) {
+      if (message === SECOND_CLUSTER) process.emitWarning(`quorate: ${message}`, { code: "CLUSTER_MISMATCH" });
       if (message !== "the member is stopping" || !("code" in fields && "error" in fields)) return;
       const reason = String(fields.error).replace(/^quorate: /, "");
       process.emitWarning(`quorate: the member ${name} is stopping: ${reason}`, { code: String(fields.code) });
@@ -56,18 +67,27 @@ function warningsOnly(name: string): Logger {
  * await node.client().put("greeting", "hello");
  */
 export class Node implements AsyncDisposable {
-  readonly #member: LocalMember;
+  readonly #replica: LocalReplica;
   readonly #router: Router;
+  readonly #hasAutopilot: boolean;
+  readonly #stopped = new AbortController();
+  #isClosing = false;
 
-  private constructor(member: LocalMember, router: Router) {
-    this.#member = member;
+  private constructor(replica: LocalReplica, router: Router, hasAutopilot: boolean) {
+    this.#replica = replica;
     this.#router = router;
-    router.setMember(member);
+    this.#hasAutopilot = hasAutopilot;
+    void replica.stopped.then((error) => this.#stopped.abort(error ?? new StoreError("STOPPED")));
+    if (hasAutopilot) followReplica(router, replica);
+    else router.setMember(replica.server);
   }
 
   /**
    * Opens a member. By default it forms a single-member cluster. With `peers` it bootstraps a new cluster with them,
    * and with `join` it joins a running one. Close the member when you are done, or the process does not exit.
+   *
+   * With `autopilot`, it returns as soon as the replica listens, and opens its data afterwards. Errors from then on,
+   * such as `WAL_CORRUPT`, resolve `closed`.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.
@@ -75,49 +95,126 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
-      const { log = warningsOnly(options.name ?? "default"), signal, thread, ...rest } = copyOptions(options);
+      const {
+        log = warningsOnly(options.name ?? "default"),
+        signal,
+        thread,
+        autopilot = false,
+        ...rest
+      } = copyOptions(options);
       const open = thread === true ? (await import("./thread.ts")).openInThread : openMember;
-      const router = await openRouter(rest, false);
-      return new Node(await open(rest, { log, signal }), router);
+      const router = await openRouter(rest, autopilot !== false);
+      const replica =
+        autopilot === false
+          ? fixedReplica(await open(rest, { log, signal }))
+          : await openAutopilot(rest, autopilot === true ? {} : autopilot, { log, signal });
+      return new Node(replica, router, autopilot !== false);
     } catch (error) {
       throw withOwnCommand(error);
     }
   }
 
-  /** The id of this member. */
+  /** The id of this member. With the autopilot, it changes each time that the replica becomes a spare. */
   get id(): MemberId {
-    return this.#member.id;
+    return this.#replica.state.id;
   }
 
   /** The name of this member. */
   get name(): string {
-    return this.#member.name;
+    return this.#replica.state.name;
   }
 
   /** The id of the current leader, which may be this member. `undefined` if this member knows no leader. */
   get leader(): MemberId | undefined {
-    return this.#member.leader().member;
+    return this.#replica.state.leader;
   }
 
   /** The URL at which clients reach this member. `undefined` if it does not listen for clients. */
   get clientUrl(): string | undefined {
-    return this.#member.clientUrl;
+    return this.#replica.state.clientUrl;
   }
 
   /** The URL at which other members reach this member. `undefined` if it does not listen for peers. */
   get peerUrl(): string | undefined {
-    return this.#member.peerUrl;
+    return this.#replica.state.peerUrl;
   }
 
   /** All members of the cluster, as known to this member. */
   get members(): readonly Member[] {
     // Copy the list, because the member itself uses it.
-    return structuredClone(this.#member.members()).map(printable);
+    return structuredClone(this.#replica.state.members).map(printable);
+  }
+
+  /** What this replica is to its cluster. Without the autopilot: "voter", or "joining" for a learner. */
+  get role(): Role {
+    return this.#replica.state.role;
+  }
+
+  /** Whether this replica can serve calls. Use it for a readiness probe. `status.reason` says why not. */
+  get isReady(): boolean {
+    return this.#replica.state.isReady && !this.#isClosing;
+  }
+
+  /** The role, the readiness with its reason, and what the autopilot knows and did. */
+  get status(): NodeStatus {
+    const { role, reason, autopilot } = this.#replica.state;
+    const why = this.#isClosing ? "closing" : reason;
+    return { role, isReady: this.isReady, reason: why, autopilot: structuredClone(autopilot) };
+  }
+
+  /**
+   * Calls `listener` after each change of the role, the readiness or its reason. Returns a function that removes it. An
+   * error of the listener becomes an unhandled rejection, and does not affect the replica.
+   */
+  onChange(listener: (status: NodeStatus) => void): () => void {
+    check(func(), listener, "listener");
+    let last = this.status;
+    let isRemoved = false;
+    const remove = this.#replica.onChange(() => {
+      const { status } = this;
+      if (status.role === last.role && status.reason === last.reason) return;
+      last = status;
+      // The replica is in the middle of its own work.
+      void Promise.resolve().then(() => isRemoved || listener(status));
+    });
+    return () => {
+      isRemoved = true;
+      remove();
+    };
+  }
+
+  /**
+   * Resolves when `isReady` is true. It has no timeout. Throws `CANCELLED` if `signal` aborts, `STOPPED` if the node
+   * closes, or the error with which it has stopped.
+   */
+  async ready(options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
+    check(READY_OPTIONS, options);
+    const { signal } = options;
+    if (this.isReady && signal?.aborted !== true) return;
+    const cleanUps: (() => void)[] = [];
+    await new Promise<void>((resolve, reject) => {
+      cleanUps.push(
+        onceAborted(signal, () => reject(new StoreError("CANCELLED", { cause: signal?.reason }))),
+        this.#replica.onChange(() => this.isReady && resolve()),
+        onceAborted(this.#stopped.signal, () => reject(this.#stopped.signal.reason)),
+      );
+    }).finally(() => {
+      for (const cleanUp of cleanUps) cleanUp();
+    });
+  }
+
+  /**
+   * Bootstraps a new, empty cluster on this replica, which the others then join. It needs the autopilot. Call it once,
+   * on one replica, and only if you know that no cluster exists: never at each start. Throws `BAD_CONFIG` if this
+   * replica, or one that it reaches, belongs to a cluster.
+   */
+  bootstrap(): Promise<void> {
+    return this.#replica.bootstrap();
   }
 
   /** Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. */
   get closed(): Promise<StoreError | undefined> {
-    return this.#member.stopped;
+    return this.#replica.stopped;
   }
 
   /**
@@ -141,14 +238,16 @@ export class Node implements AsyncDisposable {
    * Functions running in `withLock`, `withLeadership` or `initializeOnce` get one second to return. Then the sessions are
    * revoked. Without a quorum, revoking fails after a few seconds, and the leases expire later. Orphaned sessions,
    * sessions that were opened with a `lease`, and keys with a `ttl` are not revoked.
+   *
+   * With the autopilot, a voter then hands its vote to a spare, and waits for at most `closeTimeoutMs`. Without a spare,
+   * it keeps its vote and its data. With `leave`, it gives up its vote even then, if the other voters have a quorum: use
+   * this to shrink a cluster below `voters`.
    */
-  async close(options: { readonly transferLeadership?: boolean } = {}): Promise<void> {
+  async close(options: { readonly transferLeadership?: boolean; readonly leave?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);
-    const revoking = this.#router.revokeSessions();
-    if (revoking !== undefined) await revoking;
-    // Calls in flight get their responses while the server drains.
-    await this.#member.close(options);
-    await this.#router.close();
+    if (options.leave === true && !this.#hasAutopilot) throw badConfig("close({ leave: true }) needs the autopilot");
+    this.#isClosing = true;
+    await closeReplica(this.#router, this.#replica, options);
   }
 
   /** Like `close`, for `await using`. */

@@ -1,3 +1,4 @@
+import { AUTOPILOT_OPTIONS, type AutopilotOptions } from "../autopilot/options.ts";
 import {
   flag,
   isObject,
@@ -19,13 +20,22 @@ import { MEMBER_TLS, type MemberTls } from "./tls.ts";
 export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   /** The data directory. Default: none. The data is then kept in memory, and is lost when the node closes. */
   readonly dir?: string | undefined;
-  /** The name of this member. Default "default". */
+  /**
+   * The name of this member. Default "default". With the autopilot, the default is the host name, followed by the peer
+   * port unless there are `peers`.
+   */
   readonly name?: string | undefined;
   /**
    * The initial cluster: all members of a new cluster, including this one. Default: a single-member cluster, to which
    * you can add members later.
    */
   readonly peers?: readonly StaticMember[] | undefined;
+  /**
+   * The replicas manage the membership by themselves. Three of them vote, and the others are spares without data. A
+   * dead or departing voter is swapped for a spare, and a replica with an empty disk replaces its old identity.
+   * `Node.open` then does not wait for other replicas: use `node.isReady` or `node.ready()`. Default false.
+   */
+  readonly autopilot?: boolean | AutopilotOptions | undefined;
   /** The cluster token. It distinguishes clusters whose members have the same names. Default "quorate-cluster". */
   readonly clusterToken?: string | undefined;
   /**
@@ -83,11 +93,12 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
 
 const claim = schema<string>("a non-empty string", (value) => typeof value === "string" && value !== "");
 
-export const NODE_OPTIONS: Schema<NodeOptions> = object({
+export const NODE_OPTIONS: Schema<NodeOptions> = object<NodeOptions>({
   ...SERVER_FIELDS,
   dir: schema<string>("a path", (value) => typeof value === "string" && value !== ""),
   name: text,
   peers: STATIC_MEMBERS,
+  autopilot: { validate: (value) => (typeof value === "boolean" ? undefined : AUTOPILOT_OPTIONS.validate(value)) },
   clusterToken: text,
   skipWaitForPeers: flag,
   join: object<NonNullable<NodeOptions["join"]>>({ endpoints: ENDPOINTS, username: text, password: text }, "endpoints"),

@@ -39,7 +39,16 @@ import type {
   SortOrder,
   SortTarget,
 } from "./requests.ts";
-import type { Alarm, ChildEntry, LeaseDetails, PeerStats, StartCommand, WireStats } from "./responses.ts";
+import type {
+  Alarm,
+  AutopilotStatus,
+  AutopilotStep,
+  ChildEntry,
+  LeaseDetails,
+  PeerStats,
+  StartCommand,
+  WireStats,
+} from "./responses.ts";
 
 export const SORT_ORDER: Numbers<SortOrder> = { none: 0, ascend: 1, descend: 2 };
 export const SORT_TARGET: Numbers<SortTarget> = { key: 0, version: 1, create: 2, mod: 3, value: 4 };
@@ -104,6 +113,22 @@ export const memberInfo: Field<Member> = tuple<Member>({
   isLearner: [5, boolean, "isLearner"],
 });
 
+export const autopilotStatus: Field<AutopilotStatus> = tuple<AutopilotStatus>({
+  voters: count,
+  spares: listOf(tuple<AutopilotStatus["spares"][number]>({ name: text, peerUrl: text, mayVote: boolean })),
+  steps: listOf(
+    tuple<AutopilotStep>({
+      time: integer,
+      action: oneOf({ add: 0, promote: 1, swap: 2, remove: 3 }, "step"),
+      name: text,
+      reason: text,
+      replaces: optional(text),
+    }),
+  ),
+  otherClusters: listOf(tuple<AutopilotStatus["otherClusters"][number]>({ name: text, clusterId: cluster })),
+  pending: optional(text),
+});
+
 export const stats: Field<WireStats> = tuple<WireStats>({
   member: memberInfo,
   error: optional(text),
@@ -116,6 +141,7 @@ export const stats: Field<WireStats> = tuple<WireStats>({
   peers: listOf(tuple<PeerStats>({ id: member, isConnected: boolean, index: count })),
   ownCommand: optional(text),
   starts: optional(listOf(tuple<StartCommand>({ name: text, command: text }))),
+  autopilot: optional(autopilotStatus),
 });
 
 export const leaseOrder: Field<LeaseOrder> = oneOf(LEASE_ORDER, "order");

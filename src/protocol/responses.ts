@@ -224,6 +224,33 @@ export interface WireStats {
   readonly ownCommand?: string | undefined;
   /** The commands that restart each member on the same machine. */
   readonly starts?: readonly StartCommand[] | undefined;
+  readonly autopilot?: AutopilotStatus | undefined;
+}
+/** What the autopilot knows and what it did, as the leader last reported it. */
+export interface AutopilotStatus {
+  /** The target number of voters. */
+  readonly voters: number;
+  /** The replicas without data, at most 64. `mayVote` is false for one that is not in the fixed list of peers. */
+  readonly spares: readonly { readonly name: string; readonly peerUrl: string; readonly mayVote: boolean }[];
+  /** The last 16 membership changes, oldest first. They are kept in memory, and survive a leader change. */
+  readonly steps: readonly AutopilotStep[];
+  /** Members of other clusters that the leader has found, with the same secret. An operator must stop one cluster. */
+  readonly otherClusters: readonly { readonly name: string; readonly clusterId: ClusterId }[];
+  /** What the autopilot is doing or waiting for. Absent if the cluster is as it should be. */
+  readonly pending?: string | undefined;
+}
+/** A membership change that the autopilot has made. */
+export interface AutopilotStep {
+  /** Unix time in milliseconds, by the leader's clock. */
+  readonly time: number;
+  /** "add" makes a spare a learner, and "promote" a learner a voter. "swap" promotes one and removes a voter at once. */
+  readonly action: "add" | "promote" | "swap" | "remove";
+  /** The replica that was added, promoted or removed. */
+  readonly name: string;
+  /** Why, such as "web-2 is shutting down". */
+  readonly reason: string;
+  /** The voter that a swap has removed. */
+  readonly replaces?: string | undefined;
 }
 export interface StartCommand {
   readonly name: string;

@@ -152,6 +152,8 @@ export function joinState({
  * members.
  */
 export const DIVERGED_MARKER = "other-data";
+/** The name of a file in the data directory. It names the cluster in which the autopilot has used this directory. */
+export const CLUSTER_MARKER = "cluster";
 const KEEP_DIR_HINT =
   "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#stale-data-directories explains how to proceed";
 

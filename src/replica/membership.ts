@@ -26,12 +26,14 @@ export interface MembershipOptions {
   readonly log: Logger;
   /** The members that the operator listed at the start. */
   readonly listed: readonly Member[];
+  readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
   readonly raft: () => Raft;
   readonly machine: () => StateMachine;
   /** Absent if this member does not listen for other members. */
   readonly mesh: () => PeerMesh | undefined;
   /** Resolves when everything that the Raft core has now is durable. */
   readonly written: () => Promise<void>;
+  readonly onPeersChanged: () => void;
   /** This member has applied its own removal. */
   readonly onRemoved: () => void;
 }
@@ -95,7 +97,8 @@ export class Membership {
     for (const { id, name, peerUrls } of machine().members()) {
       // The operator's list may be older than a `member update`, so the recorded addresses come first. If all members
       // have moved at once, only the list has the new ones.
-      const urls = [...new Set([...peerUrls, ...this.#listedUrls(id, name)])];
+      const reported = this.#o.addressOf?.(id) ?? [];
+      const urls = [...new Set([reported, peerUrls, this.#listedUrls(id, name)].flat())];
       this.#lastUrls.set(id, urls);
       peers.set(id, urls);
     }
@@ -106,6 +109,7 @@ export class Membership {
     peers.delete(self);
     connections.setPeers([...peers].map(([id, urls]) => ({ id, urls })));
     if (machine().removedMembers.has(self)) onRemoved();
+    this.#o.onPeersChanged();
   }
 
   /** Also matches by name: after `member replace`, the member's id is no longer derived from the list. */

@@ -15,6 +15,8 @@ export interface ReplicaObserver {
   onRoleChange?(soft: SoftState): void;
   /** The member list or the cluster id may have changed. Other changes of a member, such as its name, are not reported. */
   onMembersChanged?(): void;
+  /** A peer has connected or disconnected, or a membership change is persisted. */
+  onPeersChanged?(): void;
   /** A client has passed the handshake on the peer port. One observer must take the connection. */
   onPeerClient?(connection: Connection): void;
   /** A snapshot has replaced the whole state. */

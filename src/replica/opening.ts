@@ -1,11 +1,23 @@
 /** Opens or creates a member's data directory, and loads its state machine. */
 
+import { StoreError } from "../base/errors.ts";
+import type { ClusterId } from "../base/ids.ts";
 import type { OwnedClock } from "../platform/clock.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { encodeConfState } from "../raft/codec.ts";
+import { CLUSTER_KEY, encodeCluster } from "../state-machine/records.ts";
 import { memberRecords, type StateMachine } from "../state-machine/state-machine.ts";
 import { createDataDir, type DataDir, openDataDir, probeDataDir } from "../storage/data-dir.ts";
-import { DIVERGED_MARKER, divergedError, initialStateOf, requireOwnDataDir, withRecoveryHint } from "./bootstrap.ts";
+import type { StateRecord } from "../storage/state-backend.ts";
+import {
+  CLUSTER_MARKER,
+  DIVERGED_MARKER,
+  divergedError,
+  type InitialState,
+  initialStateOf,
+  requireOwnDataDir,
+  withRecoveryHint,
+} from "./bootstrap.ts";
 import { checkBootstrap } from "./bootstrap-check.ts";
 import { CONF_KEY, loadStateMachine } from "./loading.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
@@ -20,6 +32,20 @@ export interface OpenedMember {
   readonly machine: StateMachine;
   /** The members that the options list. Only their addresses are used, beside those that the cluster has recorded. */
   readonly listed: readonly Member[];
+}
+
+/**
+ * Creates a member in an empty directory. The caller must hold the disk's lock. With `id`, a lone member starts with
+ * this cluster id, and does not draw one for the log's first entry.
+ */
+export function createMember(
+  { disk, checksum }: Pick<ReplicaWorld, "disk" | "checksum">,
+  { memberId, clusterId, conf, base, members }: InitialState,
+  id?: ClusterId,
+): Promise<void> {
+  const seed: StateRecord[] = [...memberRecords(members), [CONF_KEY, encodeConfState(conf)]];
+  if (id !== undefined) seed.push([CLUSTER_KEY, encodeCluster(id)]);
+  return createDataDir(disk, { identity: { memberId, clusterId, incarnation: 0 }, conf, base, seed, checksum });
 }
 
 /**
@@ -40,14 +66,11 @@ export async function openMember(
   try {
     if (await disk.exists(DIVERGED_MARKER)) throw divergedError();
     if ((await probeDataDir(disk)) === "empty") {
-      const { memberId, clusterId, conf, base, members } = await checkBootstrap(world, options, peerUrl, aborted);
-      await createDataDir(disk, {
-        identity: { memberId, clusterId, incarnation: 0 },
-        conf,
-        base,
-        seed: [...memberRecords(members), [CONF_KEY, encodeConfState(conf)]],
-        checksum,
-      });
+      if (bootstrap.kind === "alone" && (await disk.exists(CLUSTER_MARKER))) {
+        const message = "quorate: the data directory belongs to a spare of a cluster: start it with the autopilot";
+        throw new StoreError("DATA_DIR_MISMATCH", { message });
+      }
+      await createMember(world, await checkBootstrap(world, options, peerUrl, aborted));
     }
   } catch (error) {
     await lock.close();

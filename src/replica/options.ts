@@ -124,6 +124,8 @@ export const STATIC_MEMBERS: Schema<readonly StaticMember[]> = listOf(
 /** The platform's interfaces for a member, and the network. */
 export interface ReplicaWorld extends World {
   readonly network: Network;
+  /** The address that a member has reported to the autopilot. It may be newer than the one in the log. */
+  readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
   /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */

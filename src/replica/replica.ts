@@ -180,6 +180,7 @@ export class Replica {
       machine: () => this.machine,
       mesh: () => this.#mesh,
       written: () => this.#driver.written(),
+      onPeersChanged: () => this.#notifyPeersChanged(),
       onRemoved: () => this.#removal.removed("applied"),
     });
     this.#raft = this.#makeRaft(electionTicks, machine.applied.index);
@@ -354,12 +355,14 @@ export class Replica {
     steps: ConfChange["steps"],
     deadline: number,
     user: number,
+    onlyInTerm?: Term,
   ): Promise<MembersResult> {
     if ("peerUrls" in command) checkPeerUrls(command.peerUrls);
     const { membershipTransition: transition } = this.#options;
     const { outcome } = await this.propose(command, deadline, {
       change: (context) => ({ steps, transition, context }),
       user,
+      onlyInTerm,
     });
     if (!outcome.ok) throw outcome.error;
     if (outcome.result.kind !== "members") throw new StoreError("INTERNAL", { outcome: "applied" });
@@ -396,6 +399,16 @@ export class Replica {
     return this.#mesh?.connectedSince(member);
   }
 
+  /** Whether this member has persisted the removal of that one. */
+  rejects(member: MemberId): boolean {
+    return this.#membership.rejects(member);
+  }
+
+  /** Call this when `addressOf` has a new address. */
+  updatePeers(): void {
+    this.#membership.updatePeers();
+  }
+
   /** Starts a leadership transfer. Returns false if this member is not the leader, or if `to` is not a voter. */
   transferLeader(to: MemberId): boolean {
     const isStarted = this.#raft.transferLeader(to);
@@ -419,7 +432,7 @@ export class Replica {
     // these requests, so wait for the end of the entry.
     await new Promise<void>((resolve) => this.atBoundary(resolve));
     const { index } = this.machine.applied;
-    await this.#flush();
+    await this.flush();
     if (this.#state.appliedIndex < index) throw installingSnapshot();
     return this.#state.snapshot();
   }
@@ -428,7 +441,7 @@ export class Replica {
   async reclaim(): Promise<void> {
     // Each flush empties only one segment of the value log, so loop.
     do {
-      await this.#flush();
+      await this.flush();
       // A paused flusher returns at once. The loop would never yield, and the installation could never finish.
       if (this.#flusher.isPaused) throw installingSnapshot();
     } while (this.#state.wantsFlush);
@@ -436,7 +449,8 @@ export class Replica {
     if (!this.isRunning) throw new StoreError("STOPPED");
   }
 
-  async #flush(): Promise<void> {
+  /** Writes the applied state to disk now. */
+  async flush(): Promise<void> {
     try {
       await this.#flusher.flush();
     } catch (error) {
@@ -615,6 +629,10 @@ export class Replica {
       .catch((error) => log.warn({ error: String(error) }, "could not remove the old state"));
   }
 
+  #notifyPeersChanged(): void {
+    for (const observer of this.#observers) observer.onPeersChanged?.();
+  }
+
   #notifyMembersChanged(): void {
     for (const observer of this.#observers) observer.onMembersChanged?.();
   }
@@ -789,12 +807,14 @@ export class Replica {
       onUp: (peer) => {
         log.info({ peer: formatId(peer) }, "peer connected");
         this.#flusher.peerUp(peer);
+        this.#notifyPeersChanged();
       },
       onDown: (peer, reason) => {
         log.info({ peer: formatId(peer), reason }, "peer disconnected");
         this.#calls.peerDown(peer);
         this.#flusher.peerDown(peer);
         if (this.isRunning) this.#driver.peerDown(peer);
+        this.#notifyPeersChanged();
       },
       onRoundTrip: (peer, ms) => this.#timings.peerRoundTrip(peer, ms / 1000),
       onStream: (from, connection) => this.#catchUp.accept(from, connection),

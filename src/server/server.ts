@@ -20,7 +20,7 @@ import { REQUEST_OVERHEAD } from "../protocol/codec.ts";
 import { type Identity, SYSTEM_USER } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
-import type { Alarm, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
+import type { Alarm, AutopilotStatus, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { ReplicaObserver } from "../replica/observer.ts";
 import type { OwnedWorld } from "../replica/opening.ts";
@@ -52,6 +52,14 @@ import { SnapshotSessions } from "./services/snapshot-sessions.ts";
 import { MemberStatus, type ServerStatus } from "./services/status.ts";
 import { Watches } from "./watch/streams.ts";
 
+/** How a member is tied to the autopilot that has opened it. */
+interface AutopilotHooks {
+  readonly observer: ReplicaObserver;
+  status(): AutopilotStatus | undefined;
+  /** Pending while a new cluster does not have its voters yet. Clients wait for it, as for the bootstrap. */
+  formed(): Promise<void> | undefined;
+}
+
 export class Server implements Service {
   readonly id: MemberId;
   readonly name: string;
@@ -62,6 +70,7 @@ export class Server implements Service {
   readonly stopped: Promise<StoreError | undefined>;
 
   readonly #replica: Replica;
+  #autopilot: AutopilotHooks | undefined;
   readonly #responder: Responder;
   readonly #dispatcher: Dispatcher;
   readonly #authenticator: Authenticator;
@@ -89,7 +98,7 @@ export class Server implements Service {
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`.
    */
   static async open(
-    world: ReplicaWorld,
+    world: ReplicaWorld & { readonly autopilot?: AutopilotHooks },
     given: ServerOptions,
     metrics: MetricsSink = new MetricsSink(),
     aborted: Promise<void> = new Promise(() => {}),
@@ -102,6 +111,7 @@ export class Server implements Service {
       throw error;
     });
     const server = new Server(owned, options, metrics, replica);
+    server.#autopilot = world.autopilot;
     try {
       await server.#start();
       return server;
@@ -194,7 +204,8 @@ export class Server implements Service {
   }
 
   async #start(): Promise<void> {
-    await this.#replica.start(this.#observers, (request, deadline) => this.#serve(request, deadline));
+    const observers = [...this.#observers, ...(this.#autopilot === undefined ? [] : [this.#autopilot.observer])];
+    await this.#replica.start(observers, (request, deadline) => this.#serve(request, deadline));
     await this.#status.begin();
     if (!this.#replica.isRunning) throw new StoreError("STOPPED");
     await this.#listeners.open();
@@ -290,7 +301,12 @@ export class Server implements Service {
   }
 
   get bootstrapped(): Promise<void> | undefined {
-    return this.#replica.bootstrapped;
+    return this.#replica.bootstrapped ?? this.#autopilot?.formed();
+  }
+
+  /** For the autopilot. */
+  get replica(): Replica {
+    return this.#replica;
   }
 
   /** What a joining member needs (`Bootstrap`). */

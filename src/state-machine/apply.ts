@@ -111,9 +111,11 @@ export function startCommand(
     case "memberRemove":
     case "memberUpdate":
     case "memberPromote":
+    case "memberReconfigure":
     case "memberPublish": {
       const member = members.apply(command);
       if (command.kind === "memberRemove") alarms.memberRemoved(command.id);
+      if (command.kind === "memberReconfigure" && command.remove !== undefined) alarms.memberRemoved(command.remove);
       return { result: { kind: "members", member, members: members.list() } };
     }
     default:

@@ -76,6 +76,16 @@ export class MemberStore {
         this.#save({ kind: "member", member: { ...member, isLearner: false } });
         return undefined;
       }
+      case "memberReconfigure": {
+        const { promote, remove } = command;
+        const voters = this.list().flatMap(({ id, isLearner }) => (isLearner ? [] : [id]));
+        if (voters.join() !== command.voters.join()) throw new StoreError("MEMBER_NOT_FOUND");
+        // Check first, so that a rejected command changes nothing.
+        if (remove !== undefined) this.#require(remove);
+        if (promote !== undefined) this.apply({ kind: "memberPromote", id: promote });
+        if (remove !== undefined) this.apply({ kind: "memberRemove", id: remove });
+        return undefined;
+      }
       case "memberPublish": {
         const member = this.#byId.get(command.id);
         // The member was removed after it had proposed this.

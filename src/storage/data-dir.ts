@@ -11,7 +11,7 @@ import { type Logger, silent } from "../platform/log.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
-import { ValueLog } from "./value-log.ts";
+import { VALUES, ValueLog } from "./value-log.ts";
 import { neededFrom, type Recovered, recoverWal, Wal } from "./wal.ts";
 import { encodeRecord, type MemberIdentity, recordKey } from "./wal-record.ts";
 import {
@@ -85,6 +85,11 @@ export async function probeDataDir(disk: Disk): Promise<"empty" | "present"> {
   // An interrupted creation leaves only the first state. Any other state belonged to a member that has lost its `wal`.
   if (states.some((name) => !isBeingCreated || name !== statePath(FIRST_GENERATION))) return "present";
   return names.includes(TAIL) && !isBeingCreated ? "present" : "empty";
+}
+
+/** Whether a name in the data directory belongs to the WAL, the state or the value log. */
+export function isDataName(name: string): boolean {
+  return [WAL, TAIL, VALUES, CREATING].includes(name) || LEFTOVER_NAME.test(name);
 }
 
 /** The files of an interrupted creation. Remove `creating` last: it proves that there was never a member here. */

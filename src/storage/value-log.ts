@@ -32,7 +32,7 @@ const CHUNK_BYTES = 256 << 10;
 const OWN_RECORD_BYTES: number = CHUNK_BYTES / 16;
 /** LevelDB's write buffer, as a multiple of a segment's size. It is so large that LevelDB never writes a table. */
 const BUFFER_SEGMENTS = 8;
-const VALUES = "values";
+export const VALUES = "values";
 const WAL = "wal";
 /** Added to the number of a WAL segment. Lower numbers are segments in `values/`. */
 const WAL_SEGMENT_FLAG = 0x8000_0000;

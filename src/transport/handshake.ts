@@ -15,8 +15,8 @@
  * side has handled the other's hello. The connection is up when both sides are ready.
  *
  * A stream (`openStream`) and a one-off query (`openQuery`, the purpose "query") have no hellos. A member without data
- * sends a query to learn its own id, so the ids in its frames are ignored. The same holds for the purpose "client"
- * (peer-client.ts).
+ * sends a query to learn its own id, so the ids in its frames are ignored. The same holds for the purposes "client"
+ * (peer-client.ts) and "autopilot" (autopilot/links.ts).
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
  *   open      := purpose (1) secret? (1) cluster (8) from (8) to (8) incarnation (8) maxFrameBytes (4) nonce (16)
@@ -53,7 +53,7 @@ const PROOF = 32;
 const NONCE = 16;
 
 /** The order is part of the protocol. */
-const PURPOSES = ["messages", "stream", "query", "requested stream", "client"] as const;
+const PURPOSES = ["messages", "stream", "query", "requested stream", "client", "autopilot"] as const;
 export type Purpose = (typeof PURPOSES)[number];
 
 export interface PeerIdentity {
@@ -251,7 +251,7 @@ export class Handshake {
   }
 
   get #hasIds(): boolean {
-    return this.#purpose !== "query" && this.#purpose !== "client";
+    return this.#purpose !== "query" && this.#purpose !== "client" && this.#purpose !== "autopilot";
   }
 
   #sendOpen(target: MemberId): void {
@@ -417,6 +417,11 @@ const NOTHING = new Uint8Array(0);
 /** Frames with messages cannot look like this. They start with a length, and "QRTP" would be a length of 1.3 GB. */
 export function isHandshakeFrame(frame: Uint8Array): boolean {
   return frame.length >= HEAD && MAGIC.every((byte, i) => frame[i] === byte);
+}
+
+/** The purpose that the first frame of a connection names. Undefined if it is not such a frame. */
+export function purposeOf(frame: Uint8Array): Purpose | undefined {
+  return isHandshakeFrame(frame) && frame[6] === KIND.open ? PURPOSES[frame[HEAD] ?? -1] : undefined;
 }
 
 /** The error for a closed connection. `reason` comes from the other side, or says how the connection was lost. */

@@ -21,7 +21,7 @@ import {
   type PeerIdentity,
   type Purpose,
 } from "./handshake.ts";
-import { type Connection, type Listener, type Network, ReceiveProgress } from "./network.ts";
+import { type Connection, type Listener, type ListenOptions, type Network, ReceiveProgress } from "./network.ts";
 import { RejectionLog } from "./rejection-log.ts";
 
 export interface PeerMeshOptions {
@@ -193,6 +193,24 @@ interface KnownPeer extends PeerTraffic {
   lastFailure: string;
 }
 
+/** The limits of a peer port. */
+export function peerListenOptions(
+  url: string,
+  maxFrameBytes: number,
+  allowedOrigins: readonly string[],
+): Omit<ListenOptions, "onConnection"> {
+  return {
+    url,
+    maxFrameBytes,
+    untrustedBytes: HANDSHAKE_BYTES_MAX,
+    reservedFds: RESERVED_FDS,
+    maxUntrusted: HALF_OPEN_MAX,
+    allowedOrigins,
+    isForPeers: true,
+    http2: false,
+  };
+}
+
 export class PeerMesh {
   readonly #o: PeerMeshOptions;
   readonly #peers = new Map<MemberId, KnownPeer>();
@@ -219,14 +237,7 @@ export class PeerMesh {
     if (url === undefined) throw badConfig("no peer address to listen on");
     this.#startTicker();
     const listener = await network.listen({
-      url,
-      maxFrameBytes,
-      untrustedBytes: HANDSHAKE_BYTES_MAX,
-      reservedFds: RESERVED_FDS,
-      maxUntrusted: HALF_OPEN_MAX,
-      allowedOrigins,
-      isForPeers: true,
-      http2: false,
+      ...peerListenOptions(url, maxFrameBytes, allowedOrigins),
       onConnection: (connection) => this.#accept(connection),
     });
     if (this.#closed !== undefined) {
@@ -556,6 +567,8 @@ export class PeerMesh {
    */
   #rejectionOf(proven: Peer, regular: boolean): StoreError | undefined {
     if (proven.purpose === "query" || proven.purpose === "client") return undefined;
+    if (proven.purpose === "autopilot")
+      return new StoreError("BAD_CONFIG", { message: "it runs without the autopilot" });
     const peer = this.#peers.get(proven.id);
     if (peer === undefined) {
       if (this.#o.isRemoved?.(proven.id) === true) {

@@ -17,6 +17,7 @@ const LAYERS = [
   "scripts",
   "src/cli  src/index.ts",
   "src/node  src/testing  src/ui  src/browser.ts",
+  "src/autopilot",
   "src/server  src/concurrency  src/browser",
   "src/server/listeners  src/server/metrics",
   "src/server/etcd  src/server/services  src/server/watch",

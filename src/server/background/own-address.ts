@@ -2,9 +2,9 @@
  * Persists the peer URLs that this member has published for itself. If the cluster has a different URL, an operator has
  * set it (`member update`), and a restart must not undo that.
  */
-import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
+import { readTextFile, writeTextFile } from "../../storage/text-file.ts";
 import { isSameAddress } from "../../transport/address.ts";
 
 const FILE = "peer-urls";
@@ -39,25 +39,9 @@ export async function recordOwnUrl(
 }
 
 async function readOwnUrls(disk: Disk): Promise<readonly string[] | undefined> {
-  if (!(await disk.exists(FILE))) return undefined;
-  const file = await disk.openFile(FILE, { create: false });
-  try {
-    return decodeUtf8(await file.read()).split("\n");
-  } finally {
-    await file.close();
-  }
+  return (await readTextFile(disk, FILE))?.split("\n");
 }
 
-async function writeOwnUrls(disk: Disk, urls: readonly string[]): Promise<void> {
-  const bytes = encodeUtf8(urls.join("\n"));
-  const next = `${FILE}.new`;
-  await disk.remove(next);
-  const file = await disk.openFile(next, { create: true, sizeBytes: bytes.length });
-  try {
-    await file.write(0, bytes);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  await disk.rename(next, FILE);
+function writeOwnUrls(disk: Disk, urls: readonly string[]): Promise<void> {
+  return writeTextFile(disk, FILE, urls.join("\n"));
 }

@@ -1,0 +1,107 @@
+/** Calls the application's functions: discovery, and the bootstrap hook. Both may fail, hang, or return anything. */
+import { messageOf } from "../base/errors.ts";
+import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
+import type { Clock } from "../platform/clock.ts";
+import type { Logger } from "../platform/log.ts";
+import type { Random } from "../platform/random.ts";
+import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
+
+const CALL_TIMEOUT_MS = 10_000;
+/** A replica dials at most this many of the discovered addresses. Any replica that it reaches names the members. */
+const DISCOVERED_MAX = 32;
+
+export interface HookWorld {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Logger;
+  /** A call has ended. */
+  readonly onChange: () => void;
+}
+
+/** Keeps the last result of a function. One call runs at a time, unless it times out. */
+export class Polled<A, T> {
+  readonly #world: HookWorld;
+  readonly #what: string;
+  readonly #call: (argument: A) => Promise<T>;
+  #endedAt = -Infinity;
+  #isCalling = false;
+  /** The last result. It stays after a failure. */
+  value: T | undefined;
+  /** Set if the last call has failed. */
+  failure: string | undefined;
+
+  constructor(world: HookWorld, what: string, call: (argument: A) => Promise<T>) {
+    this.#world = world;
+    this.#what = what;
+    this.#call = call;
+  }
+
+  get hasEnded(): boolean {
+    return this.#endedAt > -Infinity;
+  }
+
+  /** Calls the function, unless its last call has ended less than `intervalMs` ago. */
+  refresh(argument: A, intervalMs: number): void {
+    const { clock, log, onChange } = this.#world;
+    if (this.#isCalling || clock.now() - this.#endedAt < intervalMs) return;
+    this.#isCalling = true;
+    let isOver = false;
+    const end = (value: T | undefined, failure: string | undefined): void => {
+      if (isOver) return;
+      isOver = true;
+      timer.cancel();
+      if (failure !== undefined && failure !== this.failure) log.warn({ error: failure }, `${this.#what} has failed`);
+      this.#isCalling = false;
+      this.#endedAt = clock.now();
+      this.value = value;
+      this.failure = failure;
+      onChange();
+    };
+    const timer = clock.after(CALL_TIMEOUT_MS, () => end(this.value, `no result within ${CALL_TIMEOUT_MS} ms`));
+    this.#call(argument).then(
+      (value) => end(value, undefined),
+      (error) => end(this.value, messageOf(error)),
+    );
+  }
+}
+
+/** Completes an address with the scheme and the port of `ownUrl`. Throws `BAD_CONFIG`. */
+export function peerUrlOf(address: string, ownUrl: string): string {
+  const { secure, port } = parseAddress(ownUrl);
+  const isIpv6 = !address.startsWith("[") && address.split(":").length > 2;
+  let url = address;
+  if (!address.includes("://")) {
+    const hasPort = !isIpv6 && /:\d+$/.test(address);
+    const host = address.replace(/^\[(.*)\]$/, "$1");
+    url = hasPort ? `${secure ? "wss" : "ws"}://${address}` : formatAddress(host, port, secure);
+  }
+  parseReachableAddress(url);
+  return url;
+}
+
+export function discoveryOf(
+  world: HookWorld,
+  discover: () => Promise<readonly string[]>,
+  ownUrl: string,
+): Polled<void, readonly string[]> {
+  return new Polled(world, "discovery", async () => {
+    const found = await discover();
+    if (!Array.isArray(found) || !found.every((address) => typeof address === "string")) {
+      throw new TypeError("the result is not a list of addresses");
+    }
+    const first = found.length > DISCOVERED_MAX ? Math.floor(world.random.next() * found.length) : 0;
+    const some = [...found.slice(first), ...found.slice(0, first)].slice(0, DISCOVERED_MAX);
+    return some.map((address) => peerUrlOf(address, ownUrl));
+  });
+}
+
+export function bootstrapHookOf(
+  world: HookWorld,
+  store: (id: string) => Promise<string>,
+): Polled<ClusterId, ClusterId> {
+  return new Polled(world, "the bootstrap hook", async (id) => {
+    const stored = parseId(await store(formatId(id)));
+    if (!stored) throw new TypeError("the result is not the stored id");
+    return clusterId(stored);
+  });
+}

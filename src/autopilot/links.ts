@@ -1,0 +1,353 @@
+/**
+ * The peer port of a replica, and its links to other replicas. A link is a connection over which both ends send their
+ * reports. The port stays open while members come and go behind it: it passes every other connection to the member.
+ *
+ *     frame := REPORT sequence (8 bytes) report  |  BOOTSTRAP  |  RESULT error?
+ */
+import { concatBytes, EMPTY, equalBytes, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { deferred } from "../base/deferred.ts";
+import { messageOf, StoreError } from "../base/errors.ts";
+import { clusterId, memberId } from "../base/ids.ts";
+import { pauseAwareTimeout, type Timer } from "../platform/clock.ts";
+import { decodeError, encodeError } from "../protocol/codec.ts";
+import type { ReplicaWorld } from "../replica/options.ts";
+import { errorFromCloseReason, Handshake, purposeOf } from "../transport/handshake.ts";
+import type { Connection, Listener, Network } from "../transport/network.ts";
+import { peerListenOptions } from "../transport/peers.ts";
+import { RejectionLog } from "../transport/rejection-log.ts";
+import { decodeReport, encodeReport, type Report } from "./report.ts";
+
+const REPORT = 1;
+const BOOTSTRAP = 2;
+const RESULT = 3;
+const REPORT_HEADER = 9;
+const REPORT_BYTES_MAX = 1 << 20;
+/** Like the limit of a member, because its connections share the port. */
+const FRAME_BYTES_MAX = 64 << 20;
+const HEARTBEAT_MS = 1_000;
+/** A link closes after this many heartbeats without a frame. Counting them is safe if this process pauses. */
+const SILENT_HEARTBEATS = 4;
+const DIAL_TIMEOUT_MS = 2_000;
+const HANDSHAKE_MS = 5_000;
+const BACKOFF_MIN_MS = 50;
+const BACKOFF_MAX_MS = 1_000;
+const LINKS_MAX = 2_048;
+const COMMAND_TIMEOUT_MS = 10_000;
+
+type LinkWorld = Pick<ReplicaWorld, "network" | "clock" | "random" | "hmac"> & { readonly secret?: string | undefined };
+
+export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
+  /** As in this replica's reports. */
+  readonly instance: string;
+  /** A report has changed, a link has closed, or an address has failed for the first time. */
+  readonly onChange: () => void;
+  /** Handles `requestBootstrap`. */
+  readonly onBootstrap: () => Promise<void>;
+}
+
+interface Link {
+  readonly connection: Connection;
+  readonly target: Target | undefined;
+  received: { readonly sequence: number; readonly report: Report } | undefined;
+  silentHeartbeats: number;
+}
+
+/** An address to which this replica keeps a link. */
+interface Target {
+  readonly url: string;
+  link: Link | undefined;
+  timer: Timer | undefined;
+  failures: number;
+  /** It has sent a report, or has failed. */
+  wasTried: boolean;
+  lastRejection: string | undefined;
+}
+
+export class Links {
+  readonly #o: LinksOptions;
+  readonly #links = new Set<Link>();
+  readonly #targets = new Map<string, Target>();
+  readonly #rejections: RejectionLog;
+  readonly #heartbeat: Timer;
+  /** Dialled connections whose handshake is not over. */
+  readonly #dialled = new Set<Connection>();
+  #listener: Listener | undefined;
+  #toMember: ((connection: Connection) => void) | undefined;
+  #report: Uint8Array = EMPTY;
+  #frame: Uint8Array | undefined;
+  #sequence = 0;
+  #isClosed = false;
+
+  constructor(options: LinksOptions) {
+    this.#o = options;
+    this.#rejections = new RejectionLog(options.log, options.clock);
+    this.#heartbeat = options.clock.every(HEARTBEAT_MS, () => this.#onHeartbeat());
+  }
+
+  /** Returns the address with the real port. Throws `ADDRESS_IN_USE` or `BAD_CONFIG`. */
+  async listen(url: string, allowedOrigins: readonly string[]): Promise<string> {
+    this.#listener = await this.#o.network.listen({
+      ...peerListenOptions(url, FRAME_BYTES_MAX, allowedOrigins),
+      onConnection: (connection) => this.#accept(connection),
+    });
+    return this.#listener.url;
+  }
+
+  /** The network for a member. Its peer listener gets its connections from this port. */
+  get memberNetwork(): Network {
+    const { network } = this.#o;
+    return {
+      dial: (url, options) => network.dial(url, options),
+      listen: async (options) => {
+        if (options.isForPeers !== true) return network.listen(options);
+        this.#toMember = options.onConnection;
+        const close = async (): Promise<void> => {
+          this.#toMember = undefined;
+        };
+        return { url: this.#listener!.url, close };
+      },
+    };
+  }
+
+  /** The newest report of each linked process. */
+  get reports(): readonly Report[] {
+    const newest = new Map<string, NonNullable<Link["received"]>>();
+    for (const { received } of this.#links) {
+      if (received === undefined) continue;
+      const { instance } = received.report;
+      if (received.sequence > (newest.get(instance)?.sequence ?? 0)) newest.set(instance, received);
+    }
+    return [...newest.values()].map(({ report }) => report);
+  }
+
+  /** Every target has responded or failed once. */
+  get hasTriedAll(): boolean {
+    return [...this.#targets.values()].every(({ wasTried }) => wasTried);
+  }
+
+  /** Why a target rejects this replica, for example because of a wrong secret. */
+  get rejection(): string | undefined {
+    return [...this.#targets.values()].find(({ lastRejection }) => lastRejection !== undefined)?.lastRejection;
+  }
+
+  /** Sends the report over all links, if it has changed. */
+  publish(report: Report): void {
+    const bytes = encodeReport(report);
+    if (equalBytes(bytes, this.#report)) return;
+    this.#report = bytes;
+    const frame = concatBytes([new Uint8Array(REPORT_HEADER), bytes]);
+    frame[0] = REPORT;
+    this.#sequence += 1;
+    writeCounter(frame, 1, this.#sequence);
+    this.#frame = frame;
+    for (const link of this.#links) this.#send(link);
+  }
+
+  /** Keeps a link to each of these addresses, and closes the other links that this replica has dialled. */
+  setTargets(urls: ReadonlySet<string>): void {
+    if (this.#isClosed) return;
+    for (const target of [...this.#targets.values()]) {
+      if (urls.has(target.url)) continue;
+      this.#targets.delete(target.url);
+      target.timer?.cancel();
+      if (target.link !== undefined) this.#drop(target.link, "done");
+    }
+    for (const url of urls) {
+      if (this.#targets.has(url)) continue;
+      const target = { url, link: undefined, timer: undefined, failures: 0, wasTried: false, lastRejection: undefined };
+      this.#targets.set(url, target);
+      this.#dial(target);
+    }
+  }
+
+  async close(): Promise<void> {
+    this.setTargets(new Set());
+    this.#isClosed = true;
+    this.#heartbeat.cancel();
+    for (const link of [...this.#links]) this.#drop(link, "STOPPED: this replica is closing");
+    for (const connection of [...this.#dialled]) connection.close("STOPPED: this replica is closing");
+    await this.#listener?.close();
+  }
+
+  /** The first frame says who handles the connection. */
+  #accept(connection: Connection): void {
+    const timer = pauseAwareTimeout(this.#o.clock, HANDSHAKE_MS, () => connection.close("TIMEOUT: no handshake"));
+    connection.onClose = () => timer.cancel();
+    connection.onFrame = (frame) => {
+      timer.cancel();
+      connection.onFrame = () => {};
+      if (purposeOf(frame) === "autopilot" && this.#links.size < LINKS_MAX) {
+        shakeHands(this.#o, connection, false, {
+          onDone: () => this.#install(connection, undefined),
+          onFailed: (error, by) => {
+            if (!isTransient(error)) this.#rejections.record(connection.remote, error, by);
+          },
+        });
+      } else if (purposeOf(frame) === "autopilot") connection.close("TOO_MANY_CONNECTIONS: too many replicas");
+      else if (this.#toMember !== undefined) this.#toMember(connection);
+      else connection.close("UNAVAILABLE: this replica is not a member now");
+      connection.onFrame(frame);
+    };
+  }
+
+  #dial(target: Target): void {
+    const isWanted = (): boolean => this.#targets.get(target.url) === target;
+    const failed = (error: unknown): void => {
+      if (!isWanted()) return;
+      const rejection = isTransient(error) ? undefined : `${target.url}: ${messageOf(error)}`;
+      const isNews = !target.wasTried || rejection !== target.lastRejection;
+      target.wasTried = true;
+      target.lastRejection = rejection;
+      this.#redial(target);
+      if (isNews) this.#o.onChange();
+    };
+    this.#o.network
+      .dial(target.url, { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: DIAL_TIMEOUT_MS })
+      .then((connection) => {
+        if (!isWanted()) return connection.close("done");
+        this.#dialled.add(connection);
+        shakeHands(this.#o, connection, true, {
+          onDone: () => {
+            this.#dialled.delete(connection);
+            if (isWanted()) this.#install(connection, target);
+            else connection.close("done");
+          },
+          onFailed: (error) => {
+            this.#dialled.delete(connection);
+            failed(error);
+          },
+        });
+      }, failed);
+  }
+
+  #redial(target: Target): void {
+    const { clock, random } = this.#o;
+    const most = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** target.failures);
+    target.failures += 1;
+    target.timer = clock.after(most * (0.5 + random.next() / 2), () => this.#dial(target));
+  }
+
+  #install(connection: Connection, target: Target | undefined): void {
+    if (this.#isClosed) {
+      connection.close("STOPPED: this replica is closing");
+      return;
+    }
+    const link: Link = { connection, target, received: undefined, silentHeartbeats: 0 };
+    this.#links.add(link);
+    if (target !== undefined) target.link = link;
+    connection.onFrame = (frame) => this.#onFrame(link, frame);
+    connection.onClose = () => this.#lost(link);
+    this.#send(link);
+  }
+
+  /** Ignores unknown kinds of frames, which a newer release may send. */
+  #onFrame(link: Link, frame: Uint8Array): void {
+    link.silentHeartbeats = 0;
+    if (frame[0] === BOOTSTRAP) void this.#serveBootstrap(link.connection);
+    if (frame[0] !== REPORT) return;
+    try {
+      if (frame.length > REPORT_BYTES_MAX) throw new RangeError("too large");
+      const sequence = readCounter(viewOf(frame), 1);
+      if (sequence <= (link.received?.sequence ?? 0)) return;
+      link.received = { sequence, report: decodeReport(frame, REPORT_HEADER) };
+    } catch (error) {
+      const rejection = new StoreError("INVALID_REQUEST", { message: `malformed report: ${messageOf(error)}` });
+      this.#rejections.record(link.connection.remote, rejection, "this side");
+      this.#lost(link, `${rejection.code}: ${rejection.message}`);
+      return;
+    }
+    if (link.target !== undefined)
+      Object.assign(link.target, { failures: 0, wasTried: true, lastRejection: undefined });
+    // Discovery has returned this replica's own address. The end that has dialled closes the link, and does not redial.
+    if (link.received.report.instance === this.#o.instance) {
+      link.received = undefined;
+      if (link.target !== undefined) this.#drop(link, "done");
+    }
+    this.#o.onChange();
+  }
+
+  async #serveBootstrap(connection: Connection): Promise<void> {
+    const result = await this.#o.onBootstrap().then(
+      () => EMPTY,
+      (cause) => encodeError(StoreError.is(cause) ? cause : new StoreError("INTERNAL", { outcome: "unknown", cause })),
+    );
+    connection.send(concatBytes([Uint8Array.of(RESULT), result]));
+  }
+
+  /** A slow receiver misses reports. It gets the newest one at a later heartbeat. */
+  #send({ connection }: Link): void {
+    if (this.#frame !== undefined && connection.bufferedBytes < REPORT_BYTES_MAX) connection.send(this.#frame);
+  }
+
+  #onHeartbeat(): void {
+    for (const link of [...this.#links]) {
+      link.silentHeartbeats += 1;
+      if (link.silentHeartbeats >= SILENT_HEARTBEATS) this.#lost(link, "TIMEOUT: nothing received");
+      else this.#send(link);
+    }
+  }
+
+  #drop(link: Link, reason: string): void {
+    this.#links.delete(link);
+    if (link.target !== undefined) link.target.link = undefined;
+    link.connection.onFrame = () => {};
+    link.connection.onClose = () => {};
+    link.connection.close(reason);
+  }
+
+  #lost(link: Link, reason: string = "done"): void {
+    this.#drop(link, reason);
+    if (link.target !== undefined) {
+      link.target.wasTried = true;
+      this.#redial(link.target);
+    }
+    this.#o.onChange();
+  }
+}
+
+function isTransient(error: unknown): boolean {
+  return StoreError.is(error) && ["UNAVAILABLE", "CONNECTION_LOST", "TIMEOUT", "STOPPED"].includes(error.code);
+}
+
+/** Both sides prove that they know the secret. The ids in the handshake mean nothing: the reports have the real ones. */
+function shakeHands(
+  { clock, random, hmac, secret }: LinkWorld,
+  connection: Connection,
+  dials: boolean,
+  events: ConstructorParameters<typeof Handshake>[2],
+): void {
+  const self = { id: memberId(1), clusterId: clusterId(1), incarnation: 0 };
+  const options = {
+    ...{ self, clock, random, hmac, secret, maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: HANDSHAKE_MS },
+    ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined },
+  };
+  new Handshake(connection, options, events, dials ? { target: self.id, purpose: "autopilot" } : undefined);
+}
+
+/** Makes the replica at this peer address bootstrap a cluster. Throws the errors of `Autopilot.bootstrap`. */
+export async function requestBootstrap(world: LinkWorld, url: string): Promise<void> {
+  const connection = await world.network.dial(url, { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: DIAL_TIMEOUT_MS });
+  const done = deferred<void>();
+  const fail = (code: StoreError["code"], message?: string): void =>
+    done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
+  const timer = world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
+  shakeHands(world, connection, true, {
+    onFailed: done.reject,
+    onDone: () => {
+      connection.onClose = (reason) => fail("CONNECTION_LOST", errorFromCloseReason(reason).message);
+      connection.onFrame = (frame) => {
+        // Respond to each report, or the replica would close the link as silent.
+        if (frame[0] !== RESULT) connection.send(Uint8Array.of(RESULT));
+        else if (frame.length === 1) done.resolve();
+        else done.reject(decodeError(frame.slice(1)));
+      };
+      connection.send(Uint8Array.of(BOOTSTRAP));
+    },
+  });
+  try {
+    await done.promise;
+  } finally {
+    timer.cancel();
+    connection.close("done");
+  }
+}

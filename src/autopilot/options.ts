@@ -1,0 +1,76 @@
+import { badConfig } from "../base/errors.ts";
+import { aboveZero, count, listOf, object, type Schema, schema, text } from "../base/validate.ts";
+
+/** The options of the autopilot. All replicas should have the same ones. */
+export interface AutopilotOptions {
+  /** How many replicas vote: 1, 3, 5 or 7. The others are spares without data. Default 3. */
+  readonly voters?: number | undefined;
+  /**
+   * Where to look for the other replicas, besides `peers`:
+   * - a list of addresses, such as "ws://10.0.0.7:7401", "10.0.0.7:7401" or "10.0.0.7". The default scheme and port
+   *   are those of this replica;
+   * - "dns:HOST" or "dns:HOST:PORT", for all A and AAAA records of a host name;
+   * - "srv:NAME", for the SRV records of a name;
+   * - a function that returns a list of addresses. It is called again while it fails.
+   *
+   * Discovery is only a hint: finding nobody never bootstraps a cluster.
+   */
+  readonly discovery?: string | readonly string[] | (() => Promise<readonly string[]>) | undefined;
+  /**
+   * What may bootstrap the cluster.
+   * - A function: a compare-and-set in a store that all replicas share. It must store `id` if no id is stored, and
+   *   return the stored id. The replica whose id was stored bootstraps the cluster. It is called again while it fails.
+   * - "manual": only `node.bootstrap()` or `quorate bootstrap`.
+   *
+   * Default with `peers`: the agreement of all of them. Only they may then vote. Default without `peers`: "manual". A
+   * replica without a peer address bootstraps alone.
+   */
+  readonly bootstrap?: "manual" | ((id: string) => Promise<string>) | undefined;
+  /**
+   * Milliseconds after which a silent voter is swapped for a spare, and a learner without progress is removed. Without
+   * a spare, a voter is never removed. Default 30,000.
+   */
+  readonly swapAfterMs?: number | undefined;
+  /**
+   * Milliseconds for which two more replicas must run before the cluster grows from one voter to three, or from three
+   * to five. A new cluster and a swap do not wait. Default 10,000.
+   */
+  readonly stabilizationMs?: number | undefined;
+  /** Milliseconds for which `close()` waits until a spare has taken over this replica's vote. Default 3,500. */
+  readonly closeTimeoutMs?: number | undefined;
+}
+
+const addresses = listOf(text);
+const isFunction = (value: unknown): boolean => typeof value === "function";
+
+export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptions>({
+  voters: schema("1, 3, 5 or 7", (value) => value === 1 || value === 3 || value === 5 || value === 7),
+  discovery: schema(
+    'a list of addresses, "dns:HOST", "srv:NAME" or a function',
+    (value) =>
+      isFunction(value) ||
+      (typeof value === "string" ? /^(dns|srv):[^\s/]+$/.test(value) : addresses.validate(value) === undefined),
+  ),
+  bootstrap: schema('"manual" or a function', (value) => value === "manual" || isFunction(value)),
+  swapAfterMs: aboveZero,
+  stabilizationMs: count,
+  closeTimeoutMs: count,
+});
+
+export const AUTOPILOT_DEFAULTS = {
+  voters: 3,
+  swapAfterMs: 30_000,
+  stabilizationMs: 10_000,
+  closeTimeoutMs: 3_500,
+} as const;
+
+/** The options below the shell, which has turned DNS names into a function. */
+export interface AutopilotSettings extends AutopilotOptions {
+  readonly discovery?: Exclude<AutopilotOptions["discovery"], string>;
+}
+
+/** Throws `BAD_CONFIG` for options that only make sense with a peer port. */
+export function requireAlone({ discovery, bootstrap }: AutopilotSettings, hasPeers: boolean): void {
+  if (discovery === undefined && bootstrap === undefined && !hasPeers) return;
+  throw badConfig("a replica that looks for others needs a peer address (listenPeerUrl, --listen-peer-urls)");
+}

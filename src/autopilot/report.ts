@@ -1,0 +1,104 @@
+/** What replicas tell each other. Each sends its whole report after every change, and once a second. */
+import type { ClusterId, MemberId, Term } from "../base/ids.ts";
+import { autopilotStatus, cluster, memberInfo } from "../protocol/common-messages.ts";
+import { boolean, type Field, listOf, member, oneOf, optional, term, text, tuple } from "../protocol/fields.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { MsgpackReader, pack } from "../protocol/msgpack.ts";
+import type { AutopilotStatus } from "../protocol/responses.ts";
+import { parseAddress } from "../transport/address.ts";
+import type { Shutdown } from "./decide.ts";
+
+/** Two clusters are the same only if both ids are equal. */
+export interface ClusterIdentity {
+  /** The random id from the log, which clients see (docs/internals/decisions/0030). */
+  readonly id: ClusterId;
+  /** The id in the handshake between members. */
+  readonly peerId: ClusterId;
+}
+
+/** The cluster, as a running member sees it. */
+export interface ClusterView {
+  readonly term: Term;
+  readonly leader?: MemberId | undefined;
+  readonly members: readonly Member[];
+  /** The ids of linked replicas whose removal is complete. */
+  readonly removed: readonly MemberId[];
+  /** Set by the leader. */
+  readonly verdict?: Verdict | undefined;
+}
+
+/** The result of the leader's last decision. */
+export interface Verdict {
+  /** Closing members that need not wait any longer. */
+  readonly released: readonly MemberId[];
+  /** Spares and learners that the leader knows, and is not about to make voters. */
+  readonly settled: readonly MemberId[];
+  /** A new cluster from a list does not have all its voters yet, and serves no clients. */
+  readonly isForming: boolean;
+  readonly status: AutopilotStatus;
+}
+
+export interface Report {
+  /** Random for each start of the process. */
+  readonly instance: string;
+  readonly name: string;
+  readonly peerUrl: string;
+  /** The id of its member, or the id under which it would join. Absent while it opens or retires its data. */
+  readonly id?: MemberId | undefined;
+  readonly hasData: boolean;
+  readonly shutdown: Shutdown;
+  /** The cluster that it belongs to, if it has ever found one. */
+  readonly cluster?: ClusterIdentity | undefined;
+  /** The cluster token and the names of its fixed list. Absent if the list cannot bootstrap the cluster. */
+  readonly list?: string | undefined;
+  /** See `confirmedBy` in startup.ts. */
+  readonly confirms?: string | undefined;
+  /** The addresses of the members to which it has a link. */
+  readonly memberUrls: readonly string[];
+  readonly view?: ClusterView | undefined;
+}
+
+const REPORT: Field<Report> = tuple<Report>({
+  instance: text,
+  name: text,
+  peerUrl: text,
+  id: optional(member),
+  hasData: boolean,
+  shutdown: oneOf<Shutdown>({ no: 0, closing: 1, leaving: 2 }, "shutdown"),
+  cluster: optional(tuple<ClusterIdentity>({ id: cluster, peerId: cluster })),
+  list: optional(text),
+  confirms: optional(text),
+  memberUrls: listOf(text),
+  view: optional(
+    tuple<ClusterView>({
+      term,
+      leader: optional(member),
+      members: listOf(memberInfo),
+      removed: listOf(member),
+      verdict: optional(
+        tuple<Verdict>({
+          released: listOf(member),
+          settled: listOf(member),
+          isForming: boolean,
+          status: autopilotStatus,
+        }),
+      ),
+    }),
+  ),
+});
+
+export function encodeReport(report: Report): Uint8Array {
+  // Copy, because the result is kept.
+  return pack(REPORT.write(report) as readonly unknown[]).slice();
+}
+
+/** A newer release may append more bytes. Throws for malformed ones. */
+export function decodeReport(bytes: Uint8Array, start: number): Report {
+  const report = REPORT.read(new MsgpackReader(bytes, start));
+  parseAddress(report.peerUrl);
+  return report;
+}
+
+export function isSameCluster(a: ClusterIdentity | undefined, b: ClusterIdentity | undefined): boolean {
+  return a !== undefined && a.id === b?.id && a.peerId === b.peerId;
+}

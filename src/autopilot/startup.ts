@@ -1,0 +1,121 @@
+/**
+ * What a replica does while it knows no cluster, as pure functions. "Nobody responds" is never a reason to bootstrap,
+ * because a first start and a network partition look the same (docs/internals/decisions/0047).
+ */
+import { type ClusterId, formatId } from "../base/ids.ts";
+import type { ClusterIdentity, Report } from "./report.ts";
+
+/** What permits a bootstrap. */
+export type Authority =
+  /** The replica has no peer port, so no other can find it. */
+  | { readonly kind: "alone" }
+  /** `names` is sorted. `list` is as in `Report`. */
+  | { readonly kind: "list"; readonly names: readonly string[]; readonly list: string }
+  /** `stored` is the hook's last result. `failure` is set if its last call has failed. */
+  | { readonly kind: "hook"; readonly stored: ClusterId | undefined; readonly failure: string | undefined }
+  | { readonly kind: "manual" };
+
+/** The part of a report that matters here. */
+export type Peer = Pick<Report, "instance" | "name" | "hasData" | "cluster" | "list" | "confirms"> & {
+  readonly view?: object | undefined;
+};
+
+/** A replica without data, which has not known a cluster since its process started. */
+export interface Newcomer {
+  readonly instance: string;
+  readonly name: string;
+  /** The id of the cluster that it would bootstrap. Only this process knows it. */
+  readonly candidate: ClusterId;
+  readonly authority: Authority;
+  /** The command that makes this replica bootstrap. */
+  readonly command: string;
+}
+
+export type StartupStep =
+  | { readonly kind: "bootstrap" }
+  /** Become a spare of this cluster. */
+  | { readonly kind: "adopt"; readonly cluster: ClusterIdentity }
+  | { readonly kind: "wait"; readonly reason: string };
+
+const wait = (reason: string): StartupStep => ({ kind: "wait", reason });
+const isEmpty = ({ hasData, cluster }: Peer): boolean => !hasData && cluster === undefined;
+
+/**
+ * The processes of all listed names, if this replica is listed and sees each of them empty. If all of them confirm the
+ * same processes, then all were running and empty when the last one started. So no cluster existed then, because only
+ * listed names vote. It is not enough that each was empty at some time: the data can move from one to another.
+ */
+export function confirmedBy({ instance, name, authority }: Newcomer, peers: readonly Peer[]): string | undefined {
+  if (authority.kind !== "list" || !authority.names.includes(name)) return undefined;
+  if (missingOf(name, authority, peers).length > 0) return undefined;
+  return authority.names.map((each) => (each === name ? instance : named(peers, each)[0]!.instance)).join();
+}
+
+const named = (peers: readonly Peer[], name: string): readonly Peer[] => peers.filter((peer) => peer.name === name);
+
+function missingOf(
+  self: string,
+  { names, list }: Extract<Authority, { readonly kind: "list" }>,
+  peers: readonly Peer[],
+): readonly string[] {
+  return names.flatMap((name) => {
+    const found = named(peers, name);
+    if (found.length > (name === self ? 0 : 1)) return [`${name} (two processes have this name)`];
+    if (name === self) return [];
+    if (found[0] === undefined || !isEmpty(found[0])) return [name];
+    return found[0].list === list ? [] : [`${name} (it has other peers, or another cluster token)`];
+  });
+}
+
+/** The id to pass to the hook. An existing cluster comes first, because it may be older than the hook. */
+export function idToStore({ candidate }: Newcomer, peers: readonly Peer[]): ClusterId | undefined {
+  if (peers.every(isEmpty)) return candidate;
+  return peers.find(({ view, cluster }) => view !== undefined && cluster !== undefined)?.cluster?.id;
+}
+
+/** Why this replica must not bootstrap, whatever its authority says. */
+export function objectionTo(peers: readonly Peer[]): string | undefined {
+  const other = peers.find((peer) => !isEmpty(peer));
+  if (other === undefined) return undefined;
+  return `${other.name} ${other.cluster === undefined ? "has data" : `belongs to cluster ${formatId(other.cluster.id)}`}`;
+}
+
+export function startupStep(self: Newcomer, peers: readonly Peer[]): StartupStep {
+  const { authority, name, command } = self;
+  const stored = authority.kind === "hook" ? authority.stored : undefined;
+  const { cluster } =
+    peers.find((peer) => peer.view !== undefined && (stored === undefined || peer.cluster?.id === stored)) ?? {};
+  // An outage of the hook's database must not keep new replicas out of a running cluster.
+  const isAsking = authority.kind === "hook" && stored === undefined && authority.failure === undefined;
+  if (cluster !== undefined && !isAsking) return { kind: "adopt", cluster };
+  const objection = objectionTo(peers);
+  if (objection !== undefined) {
+    const wanted = stored === undefined ? "that cluster" : `the stored cluster ${formatId(stored)}`;
+    return wait(`${objection}: waiting for a member of ${wanted}`);
+  }
+  switch (authority.kind) {
+    case "alone":
+      return { kind: "bootstrap" };
+    case "manual":
+      return wait(`no cluster was found. If this is the first start, run \`${command}\``);
+    case "hook":
+      if (stored === self.candidate) return { kind: "bootstrap" };
+      if (stored === undefined) return wait(`waiting for the bootstrap hook${colon(authority.failure)}`);
+      return wait(
+        `the bootstrap hook has stored cluster ${formatId(stored)}, but no member of it responds. If its first ` +
+          `replica has died, or all its data is lost, restore a backup, or run \`${command}\` for an empty cluster`,
+      );
+    case "list": {
+      const missing = missingOf(name, authority, peers);
+      if (missing.length > 0) return wait(`a new cluster needs all listed peers: waiting for ${missing.join(", ")}`);
+      const [first, ...others] = authority.names;
+      const confirmed = confirmedBy(self, peers);
+      if (name === first && others.every((each) => named(peers, each)[0]!.confirms === confirmed)) {
+        return { kind: "bootstrap" };
+      }
+      return wait(`${first} bootstraps the cluster when all listed peers have reached each other`);
+    }
+  }
+}
+
+const colon = (detail: string | undefined): string => (detail === undefined ? "" : `: ${detail}`);

@@ -1,0 +1,48 @@
+/** Assembles a replica with the autopilot on Node.js. */
+import { Autopilot } from "../autopilot/autopilot.ts";
+import type { AutopilotOptions } from "../autopilot/options.ts";
+import { toHex } from "../base/bytes.ts";
+import { badConfig, StoreError } from "../base/errors.ts";
+import { NodeRandom } from "../platform/node/random.ts";
+import type { Random } from "../platform/random.ts";
+import { parseListenAddress } from "../transport/address.ts";
+import { discoverByDns, hostName } from "../transport/node/discovery.ts";
+import { assemble, type MemberHooks, type MemberOptions } from "./member.ts";
+
+/** Throws the errors of `Node.open`. */
+export async function openAutopilot(
+  options: MemberOptions,
+  { discovery, ...settings }: AutopilotOptions,
+  { log, signal }: MemberHooks,
+): Promise<Autopilot> {
+  const { peers, clusterToken, join, skipWaitForPeers } = options;
+  if (join !== undefined) throw badConfig("the autopilot joins by itself: use autopilot.discovery instead of join");
+  if (skipWaitForPeers === true)
+    throw badConfig("with the autopilot, use node.bootstrap() instead of skipWaitForPeers");
+  const cancelled = (): StoreError => new StoreError("CANCELLED", { cause: signal?.reason });
+  if (signal?.aborted === true) throw cancelled();
+  const name = options.name ?? defaultName(options, new NodeRandom());
+  const { world, serverOptions, newMetrics } = await assemble({ ...options, name }, log);
+  const autopilot = {
+    ...settings,
+    discovery: typeof discovery === "string" ? () => discoverByDns(discovery) : discovery,
+  };
+  const metrics = newMetrics();
+  try {
+    const replica = await Autopilot.start(world, { ...serverOptions, peers, clusterToken, autopilot }, metrics);
+    void replica.stopped.then(() => metrics.close());
+    if (!signal?.aborted) return replica;
+    await replica.close();
+    throw cancelled();
+  } catch (error) {
+    metrics.close();
+    throw error;
+  }
+}
+
+/** The same options must give each replica another name, also on one machine. */
+function defaultName({ peers, listenPeerUrl }: MemberOptions, random: Random): string {
+  if (peers !== undefined) return hostName();
+  if (listenPeerUrl === undefined) return "default";
+  return `${hostName()}-${parseListenAddress(listenPeerUrl).port || toHex(random.bytes(3))}`;
+}

@@ -1,0 +1,42 @@
+/** A replica without the autopilot: one member, for as long as the node is open. */
+import type { ReplicaState } from "../autopilot/autopilot.ts";
+import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { badConfig } from "../base/errors.ts";
+import type { LocalMember } from "./member.ts";
+
+export function fixedReplica(member: LocalMember): LocalReplica {
+  const listeners = new Set<() => void>();
+  let isClosing = false;
+  const notify = (): void => {
+    for (const listener of [...listeners]) listener();
+  };
+  const stop = (): void => {
+    isClosing = true;
+    notify();
+  };
+  member.onLeader(notify);
+  member.onMembers(notify);
+  void member.stopped.then(stop);
+  return {
+    get state(): ReplicaState {
+      const { id, name, peerUrl, clientUrl, clusterId } = member;
+      const members = member.members();
+      const leader = member.leader().member;
+      const reason = isClosing ? "closing" : leader === undefined ? "there is no leader" : undefined;
+      const role = members.some((each) => each.id === id && each.isLearner) ? "joining" : "voter";
+      const status = { role, isReady: reason === undefined, reason, autopilot: undefined } as const;
+      return { ...status, id, name, peerUrl, clientUrl, clusterId, members, leader, voterUrls: [] };
+    },
+    server: member,
+    stopped: member.stopped,
+    onChange(listener) {
+      listeners.add(listener);
+      return () => void listeners.delete(listener);
+    },
+    bootstrap: () => Promise.reject(badConfig("bootstrap() needs the autopilot")),
+    close({ transferLeadership = true }) {
+      stop();
+      return member.close({ transferLeadership });
+    },
+  };
+}

@@ -1,0 +1,84 @@
+/** `Node.open({ autopilot })` with real sockets and directories. The simulator's tests have the other flows. */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { Node, type NodeOptions, type Role } from "../../src/index.ts";
+import { silent } from "../../src/platform/log.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { discoverByDns } from "../../src/transport/node/discovery.ts";
+import { temporaryDir } from "../support/directory.ts";
+
+async function open(options: NodeOptions): Promise<Node> {
+  const node = await Node.open({ log: silent, ...options });
+  onTestFinished(() => node.close());
+  return node;
+}
+
+test("without a peer address, a replica is a cluster of one, and keeps its data", async () => {
+  const dir = temporaryDir();
+  const first = await open({ dir, autopilot: true });
+  await first.client().put("a", "1");
+  await first.close();
+  const second = await open({ dir, autopilot: true });
+  expect(await second.client().getText("a")).toBe("1");
+  await second.ready();
+  expect(second.status).toMatchObject({ role: "voter", isReady: true, reason: undefined });
+});
+
+test("open does not wait for the listed peers, and an empty disk replaces itself", async () => {
+  const port = await freeBlock(3);
+  const peers = ["a", "b", "c"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const a = await open({ name: "a", peers, autopilot: true });
+  expect([a.role, a.isReady]).toEqual(["waiting", false]);
+  await expect(a.ready({ signal: AbortSignal.abort() })).rejects.toMatchObject({ code: "CANCELLED" });
+  const [, c] = await Promise.all(["b", "c"].map((name) => open({ name, peers, autopilot: true })));
+  await a.ready();
+  await a.client().put("a", "1");
+  await c!.close();
+  await expect(c!.ready()).rejects.toMatchObject({ code: "STOPPED" });
+
+  const again = await open({ name: "c", peers, autopilot: true });
+  const roles = new Set<Role>();
+  again.onChange(({ role }) => roles.add(role));
+  await again.ready();
+  expect(await again.client().getText("a")).toBe("1");
+  expect([...roles].filter((role) => role !== "waiting")).toEqual(["spare", "joining", "voter"]);
+});
+
+test("a closing voter hands its vote to a replica that DNS has led to it, and never starts alone again", async () => {
+  const dir = temporaryDir();
+  const options = { listenPeerUrl: "ws://127.0.0.1:0", secret: "the cluster secret" };
+  const first = await open({ ...options, dir, autopilot: { voters: 1 } });
+  const discovery = `dns:localhost:${new URL(first.peerUrl!).port}`;
+  const stranger = await open({ ...options, secret: "another", autopilot: { discovery } });
+  const second = await open({ ...options, dir: temporaryDir(), autopilot: { voters: 1, discovery } });
+  await first.bootstrap();
+  await second.ready();
+  const client = second.client();
+  await client.put("a", "1");
+  expect(second.role).toBe("spare");
+  await vi.waitFor(() => expect(stranger.status.reason).toContain("wrong cluster secret"), 10_000);
+
+  await first.close();
+  expect(await client.getText("a")).toBe("1");
+  expect(second.members.map(({ name }) => name)).toEqual([second.name]);
+  await expect(Node.open({ dir })).rejects.toMatchObject({ code: "DATA_DIR_MISMATCH" });
+  await expect(Node.open({ dir, autopilot: true })).rejects.toMatchObject({ code: "BAD_CONFIG" });
+});
+
+test("SRV records give the host and the port of each replica", async () => {
+  const resolveSrv = async (name: string) => [{ name: `web-0.${name}`, port: 7401, priority: 0, weight: 0 }];
+  expect(await discoverByDns("srv:web.internal", { resolveSrv })).toEqual(["web-0.web.internal:7401"]);
+});
+
+test.for<[NodeOptions, string]>([
+  [{ autopilot: { voters: 2 } }, "autopilot.voters must be 1, 3, 5 or 7"],
+  [{ autopilot: { discovery: "web.internal" } }, "autopilot.discovery must be"],
+  [{ autopilot: { discovery: ["a"] } }, "needs a peer address"],
+  [{ autopilot: { discovery: ["ws://0.0.0.0:1"] }, listenPeerUrl: "ws://127.0.0.1:0" }, "cannot advertise"],
+  [{ autopilot: true, join: { endpoints: "a:1" } }, "instead of join"],
+  [{ autopilot: true, peers: [], listenPeerUrl: "ws://127.0.0.1:0" }, "at least one replica"],
+])("rejects %j", async ([options, message]) => {
+  await expect(Node.open(options)).rejects.toMatchObject({
+    code: "BAD_CONFIG",
+    message: expect.stringContaining(message),
+  });
+});

@@ -1,0 +1,326 @@
+/** The life of replicas with the autopilot, on virtual time. */
+import { describe, expect, test } from "vitest";
+import { sleep } from "../../../src/platform/clock.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { SimulatedWorld } from "../../../src/testing/index.ts";
+import { listOf, peerUrlOf, type ReplicaOptions, SimulatedReplicas } from "../../support/simulated-replicas.ts";
+
+const THREE = ["a", "b", "c"];
+const FIVE = [...THREE, "d", "e"];
+const listed = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names) });
+
+function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
+  const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
+  const warnings: string[] = [];
+  const replicas = new SimulatedReplicas(world, options, (host) => {
+    const record = (fields: object, message: string): void =>
+      void warnings.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
+    return { ...silent, warn: record, error: record };
+  });
+  const start = (hosts: readonly string[], own?: ReplicaOptions) =>
+    world.settle(Promise.all(hosts.map((host) => replicas.start(host, own))));
+  const stateOf = (host: string) => replicas.get(host).autopilot.state;
+  const until = async (holds: () => boolean, limitMs: number): Promise<void> => {
+    if (await world.until(holds, limitMs)) return;
+    const states = [...replicas.running.keys()].map((host) => `${host} ${stateOf(host).role} ${stateOf(host).reason}`);
+    throw new Error([`not within ${limitMs} ms`, ...states, ...replicas.failures].join("\n"));
+  };
+  return {
+    ...{ world, replicas, warnings, start, stateOf, until },
+    ready: (limitMs = 2_000) => until(() => replicas.areReady, limitMs),
+    close: (host: string, own?: { leave: boolean }) => world.settle(replicas.close(host, own), 5_000),
+    wipe: (host: string) => {
+      replicas.kill(host);
+      world.host(host).replaceDisk();
+    },
+    put: (host: string, value: string) => world.settle(replicas.get(host).client.put("key", value)),
+    get: (host: string) => world.settle(replicas.get(host).client.getText("key")),
+  };
+}
+
+async function started(seed: number, hosts: readonly string[], options?: Parameters<typeof setUp>[1]) {
+  const rig = setUp(seed, options);
+  await rig.start(hosts);
+  await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === Math.min(3, hosts.length), 3_000);
+  await rig.put(hosts.at(-1)!, "1");
+  return rig;
+}
+
+describe("bootstrap", () => {
+  test("a list waits for all its replicas, says for whom, and serves only with three voters", async () => {
+    const { world, replicas, start, stateOf, warnings, until, put } = setUp(1, listed(FIVE));
+    await start(["a", "b", "c", "d"]);
+    await world.runFor(6_000);
+    expect(replicas.withRole("waiting")).toHaveLength(4);
+    expect(stateOf("a").reason).toContain("waiting for e");
+    expect(warnings.filter((line) => line.startsWith("a: this replica is not ready"))).toHaveLength(1);
+    await start(["e"]);
+    await until(() => stateOf("a").role === "voter", 2_000);
+    await put("a", "1");
+    expect(replicas.voters).toHaveLength(3);
+    await until(() => replicas.areReady, 500);
+    expect(replicas.withRole("spare")).toHaveLength(2);
+  });
+
+  test("lists that differ bootstrap nothing", async () => {
+    const { world, replicas, start, stateOf } = setUp(2, listed(THREE));
+    await start(["a", "b"]);
+    await start(["c"], { clusterToken: "another" });
+    await world.runFor(3_000);
+    expect(replicas.withRole("waiting")).toEqual(THREE);
+    expect(stateOf("a").reason).toContain("c (it has other peers, or another cluster token)");
+  });
+
+  test("with a list, a replica that is not listed serves calls, and never votes", async () => {
+    const { world, replicas, start, ready, close, get } = await started(3, THREE, listed(THREE));
+    await start(["x"]);
+    await ready();
+    await close("c");
+    await world.runFor(35_000);
+    expect(replicas.voters).toEqual(THREE);
+    expect(await get("x")).toBe("1");
+  });
+
+  test("a hook lets one replica bootstrap, even if discovery finds nobody", async () => {
+    const { world, replicas, start, stateOf } = setUp(4, ({ platform }) => ({
+      autopilot: { ...platform, discovery: [] },
+    }));
+    await start(THREE);
+    await world.runFor(3_000);
+    expect(replicas.withRole("voter")).toHaveLength(1);
+    expect(stateOf(replicas.leader!).clusterId?.toString(16)).toBe(replicas.stored);
+    expect(replicas.withRole("waiting")).toHaveLength(2);
+  });
+
+  test("if the hook's winner has died, the others name the command, which then works once", async () => {
+    const { world, replicas, start, stateOf, ready } = setUp(5);
+    replicas.stored = "abc";
+    await start(THREE);
+    await world.runFor(3_000);
+    expect(stateOf("b").reason).toContain(`quorate bootstrap ${peerUrlOf("b")}`);
+    await world.settle(replicas.get("b").autopilot.bootstrap());
+    await ready();
+    expect(stateOf("c").clusterId).toBe(0xabcn);
+    await expect(world.settle(replicas.get("c").autopilot.bootstrap())).rejects.toMatchObject({ code: "BAD_CONFIG" });
+  });
+
+  test("a hook that fails or hangs is called again, and keeps no replica out of a running cluster", async () => {
+    let calls = 0;
+    const { replicas, start, ready } = setUp(6, ({ platform }) => ({
+      autopilot: {
+        ...platform,
+        bootstrap: async (id) => {
+          calls += 1;
+          if (calls === 1) await new Promise(() => {});
+          if (calls !== 3) throw new Error("the database is down");
+          return id;
+        },
+      },
+    }));
+    await start(["a"]);
+    await ready(13_000);
+    await start(["b"]);
+    await ready();
+    expect(replicas.failures).toEqual([]);
+  });
+
+  test("a replica stops if the hook has stored another cluster", async () => {
+    const { replicas, start, until } = await started(7, THREE);
+    replicas.kill("c");
+    replicas.stored = "abc";
+    await start(["c"]);
+    await until(() => replicas.failures.length > 0, 2_000);
+    expect(replicas.failures[0]).toContain("c: CLUSTER_MISMATCH");
+  });
+
+  test("with discovery alone nobody bootstraps, and two clusters notice each other", async () => {
+    let found: string[] = [];
+    const { world, replicas, start, stateOf, warnings, until } = setUp(8, () => ({
+      autopilot: { discovery: async () => found },
+    }));
+    await start(["a", "b"]);
+    await world.runFor(3_000);
+    expect(replicas.withRole("waiting")).toEqual(["a", "b"]);
+    for (const host of ["a", "b"]) await world.settle(replicas.get(host).autopilot.bootstrap());
+    found = ["a", "b"];
+    await until(() => stateOf("a").autopilot?.otherClusters[0]?.name === "b", 11_000);
+    expect(warnings.join()).toContain("a: found a second cluster");
+  });
+});
+
+describe("growth", () => {
+  test("the second replica learns, and votes only with a stable third", async () => {
+    const { world, replicas, start, ready, get, until } = await started(10, ["a"]);
+    await world.runFor(10_000);
+    await start(["b"]);
+    await ready();
+    expect(await get("b")).toBe("1");
+    await world.runFor(11_000);
+    await start(["c"]);
+    await world.runFor(9_000);
+    expect(replicas.voters).toEqual(["a"]);
+    await until(() => replicas.voters.length === 3, 3_000);
+  });
+
+  test("3 -> 8 -> 2 -> 3 replicas need no command", async () => {
+    const { replicas, start, ready, close, get, put, stateOf, until } = await started(11, THREE);
+    await start(["d", "e", "f", "g", "h"]);
+    await ready();
+    expect(replicas.voters).toEqual(THREE);
+    await until(() => stateOf("h").autopilot?.spares.length === 5, 100);
+    for (const host of ["a", "b", "c", "d", "e", "f"]) await close(host);
+    await put("g", "2");
+    await start(["i"]);
+    await ready();
+    expect(replicas.voters).toEqual(["g", "h", "i"]);
+    expect(await get("i")).toBe("2");
+  });
+});
+
+describe("a voter that fails", () => {
+  test("is swapped for a spare after swapAfterMs, and is a spare when it comes back", async () => {
+    const { world, replicas, start, ready, until, get, stateOf } = await started(20, [...THREE, "d"]);
+    const [spare] = replicas.withRole("spare");
+    const victim = replicas.leader!;
+    replicas.kill(victim, "power loss");
+    await world.runFor(29_000);
+    expect(replicas.voters).toContain(victim);
+    await until(() => replicas.voters.includes(spare!), 4_000);
+    await start([victim]);
+    await until(() => stateOf(victim).role === "spare", 2_000);
+    await ready();
+    await world.runFor(100);
+    expect(await get(victim)).toBe("1");
+    expect(await world.settle(world.host(victim).disk.list(""))).toEqual(["cluster", "removed"]);
+    const { members } = await world.settle(replicas.get(victim).client.stats());
+    expect(members[0]?.autopilot?.steps.at(-1)).toMatchObject({
+      ...{ action: "swap", name: spare, replaces: victim },
+      reason: `${victim} has been silent for 30000 ms`,
+    });
+  });
+
+  test.for(THREE)("replaces itself at once if it comes back with an empty disk (%s)", async (host) => {
+    const { replicas, start, ready, wipe, get, stateOf } = await started(21, THREE, listed(THREE));
+    const { id } = stateOf(host);
+    wipe(host);
+    await start([host]);
+    await ready(3_000);
+    expect(replicas.withRole("voter")).toEqual(THREE);
+    expect(stateOf(host).id).not.toBe(id);
+    expect(await get(host)).toBe("1");
+  });
+
+  test("keeps its data and its vote at a new address, even if all voters move at once", async () => {
+    const { world, replicas, start, ready, get, stateOf } = await started(22, THREE);
+    const ids = THREE.map((host) => stateOf(host).id);
+    for (const host of THREE) replicas.kill(host);
+    for (const host of THREE) await start([host], { listenPeerUrl: `ws://${host}:8000` });
+    await ready(5_000);
+    expect(await get("a")).toBe("1");
+    await world.runFor(1_000);
+    expect(THREE.map((host) => stateOf(host).id)).toEqual(ids);
+    expect(
+      stateOf("a")
+        .members.flatMap(({ peerUrls }) => peerUrls)
+        .sort(),
+    ).toEqual(THREE.map((host) => `ws://${host}:8000`));
+  });
+
+  test("stops the cluster if a quorum has lost its disks, also once the last disk is lost", async () => {
+    const { world, replicas, start, wipe, stateOf } = await started(23, THREE, listed(THREE));
+    for (const host of ["a", "b"]) wipe(host);
+    await start(["a", "b"]);
+    await world.runFor(35_000);
+    expect(replicas.leader).toBeUndefined();
+    for (const host of THREE) expect(stateOf(host).reason).toMatch(/There is no quorum.*restore a backup/);
+    wipe("c");
+    await start(["c"]);
+    await world.runFor(5_000);
+    expect(replicas.withRole("voter")).toEqual([]);
+  });
+});
+
+describe("close", () => {
+  test.for([
+    { replicas: 3, surge: true },
+    { replicas: 3, surge: false },
+    { replicas: 5, surge: true },
+    { replicas: 1, surge: true },
+  ])("a rolling deploy with new names and empty disks fails no call: %j", async ({ replicas: count, surge }) => {
+    const old = FIVE.slice(0, count);
+    const { world, replicas, start, ready, close, warnings } = await started(30 + count, old);
+    let written = 0;
+    let slowestMs = 0;
+    const stops = new Map<string, () => Promise<void>>();
+    const load = (host: string): void => {
+      const { client } = replicas.get(host);
+      let isRunning = true;
+      const loop = (async () => {
+        while (isRunning) {
+          const startedAt = world.clock.now();
+          await client.put("counter", host);
+          written += 1;
+          slowestMs = Math.max(slowestMs, world.clock.now() - startedAt);
+          await sleep(world.clock, 10);
+        }
+      })();
+      loop.catch(() => {});
+      stops.set(host, () => {
+        isRunning = false;
+        return world.settle(loop);
+      });
+    };
+    old.forEach(load);
+    for (const host of old) {
+      const leave = async (): Promise<void> => {
+        await stops.get(host)!();
+        const startedAt = world.clock.now();
+        await close(host);
+        expect(world.clock.now() - startedAt).toBeLessThan(1_000);
+      };
+      if (!surge) await leave();
+      await start([`new-${host}`]);
+      await ready();
+      load(`new-${host}`);
+      if (surge) await leave();
+    }
+    for (const stop of stops.values()) await stop();
+    expect(replicas.voters.filter((name) => name.startsWith("new-"))).toHaveLength(Math.min(3, count));
+    expect((await world.settle(replicas.get("new-a").client.get("counter"))).kvs[0]?.version).toBe(written);
+    expect(slowestMs).toBeLessThan(500);
+    expect([...replicas.failures, ...warnings]).toEqual([]);
+  });
+
+  test.for([40, 41, 42])("all replicas at once leave three copies, and start again (seed %i)", async (seed) => {
+    const { world, replicas, start, ready, get } = await started(seed, FIVE);
+    const random = world.random("signals");
+    const closing = FIVE.map((host) => sleep(world.clock, 150 * random()).then(() => replicas.close(host)));
+    await world.settle(Promise.all(closing), 3_000);
+    await start(FIVE);
+    await ready(5_000);
+    expect(replicas.withRole("voter")).toEqual(replicas.voters);
+    expect(replicas.voters).toHaveLength(3);
+    expect(await get("a")).toBe("1");
+  });
+
+  test("a voter without a spare keeps its vote, unless it leaves", async () => {
+    const { replicas, start, ready, close, put, until } = await started(43, THREE);
+    await close("c");
+    expect(replicas.voters).toEqual(THREE);
+    await start(["c"]);
+    await ready();
+    await close("c", { leave: true });
+    await close("b", { leave: true });
+    await until(() => replicas.voters.join() === "a", 500);
+    await put("a", "2");
+  });
+
+  test("gives up on a spare that cannot catch up after closeTimeoutMs", async () => {
+    const { world, replicas, close, warnings, put } = await started(44, [...THREE, "d"]);
+    world.host(replicas.withRole("spare")[0]!).disk.stall(true);
+    const [voter, other] = replicas.voters;
+    await close(voter!);
+    expect(warnings.join()).toContain("closing before a spare has taken over");
+    await put(other!, "2");
+  });
+});
