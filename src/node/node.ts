@@ -221,9 +221,9 @@ export class Node implements AsyncDisposable {
    * Creates a client, which closes with the node. While this member votes, the client calls it without a socket.
    * Otherwise it calls the voters on their peer ports. Its sessions, locks and watches survive each change of role.
    *
-   * With `exactlyOnce: false`,
-   * a write whose outcome is unknown is not retried. By default the client has all permissions. With `user`, it has
-   * only that user's permissions, and needs no password: use this to test which permissions an application needs.
+   * With `exactlyOnce: false`, a write whose outcome is unknown is not retried. By default the client has all
+   * permissions. With `user`, it has only that user's permissions, and needs no password: use this to test which
+   * permissions an application needs.
    */
   client(options: { readonly exactlyOnce?: boolean | undefined; readonly user?: string | undefined } = {}): Client {
     check(CLIENT_OPTIONS, options);

@@ -53,6 +53,8 @@ const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
   options: { nodes: 3, ...options },
 });
 
+const ROUTER = "test/robustness/simulation/router.test.ts";
+
 // Deduplication would mask these mutants, so their clients write without sequence numbers.
 const PLAIN = { seconds: 20, exactlyOnce: false } as const;
 const KV = sim(10, { ...PLAIN, faults: PARTED });
@@ -1320,4 +1322,52 @@ export const MUTANTS: readonly Mutant[] = [
     find: "stop.abort();",
     replace: "",
   }),
+  {
+    id: "route-no-secret",
+    what: "a client on a peer port without a secret has all permissions",
+    edits: [{ in: "PeerClients.accept", find: "SYSTEM_USER : ANONYMOUS", replace: "SYSTEM_USER : SYSTEM_USER" }],
+    probe: { kind: "rule", file: ROUTER, name: "without a secret gives no permissions" },
+  },
+  {
+    id: "route-any-user",
+    what: "any client may name its user without a password",
+    edits: [{ in: "SocketSession.#onMessage", find: "this.#identity === SYSTEM_USER", replace: "true" }],
+    probe: { kind: "rule", file: ROUTER, name: "is the only port on which" },
+  },
+  {
+    id: "route-drops-user",
+    what: "a client for one user has all permissions on the peer port",
+    edits: [{ in: "NodeRoute.#connectRemote", find: "user: this.#user", replace: "user: undefined" }],
+    probe: { kind: "rule", file: ROUTER, name: "gives a client all permissions" },
+  },
+  {
+    id: "route-other-voter",
+    what: "a node's client calls a voter of another cluster",
+    edits: [{ in: "Router.#dial", find: "channel.clusterId === this.#clusterId", replace: "true" }],
+    probe: { kind: "rule", file: ROUTER, name: "never calls a voter or a member" },
+  },
+  {
+    id: "route-other-member",
+    what: "a node's client calls its own member in another cluster",
+    edits: [{ in: "Router.#routing", find: "clusterId !== this.#clusterId", replace: "false" }],
+    probe: { kind: "rule", file: ROUTER, name: "never calls a voter or a member" },
+  },
+  {
+    id: "route-stays-local",
+    what: "calls wait for the removed member in their process",
+    edits: [{ in: "NodeRoute.#retireLocal", find: "local.channel.retire()", replace: "{}" }],
+    probe: { kind: "rule", file: ROUTER, name: "keeps its lock, its watch and its writes" },
+  },
+  {
+    id: "route-stays-remote",
+    what: "calls wait for a removed member on its peer port",
+    edits: [{ in: "PeerClients.onMembersChanged", find: "!this.#isVoter", replace: "false" }],
+    probe: { kind: "rule", file: ROUTER, name: "fails over at once" },
+  },
+  {
+    id: "route-no-budget",
+    what: "clients on the peer port have no memory budget",
+    edits: [{ in: "PeerClients.accept", find: "connection.useBudget?.(budget);", replace: "" }],
+    probe: { kind: "rule", file: "test/integration/peer-clients.test.ts", name: "counts against" },
+  },
 ];

@@ -100,8 +100,9 @@ describe("the client of a node", () => {
     await world.runFor(300);
     await world.settle(client.put("after", "1"));
     expect((await world.settle(local.next())).value?.header.memberId).not.toBe(member.id);
+    // The removed member stops after an election timeout. Neither the watch nor a call has waited for that.
+    expect(member.isRunning).toBe(true);
     await world.runFor(2_000);
-    // The removed member stops after an election timeout. No call has waited for that.
     expect((await finish()).slowestMs).toBeLessThan(500);
   });
 
