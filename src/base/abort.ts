@@ -10,13 +10,57 @@ interface AbortCallbacks {
 const callbacksBySignal = new WeakMap<AbortSignal, AbortCallbacks>();
 
 /**
+ * A cheap `AbortController`. A real signal and an error with its stack trace cost more CPU time than a whole request,
+ * so both are created only when somebody reads them.
+ */
+export class Cancellation {
+  aborted: boolean = false;
+  #createReason: (() => unknown) | undefined;
+  #reason: unknown;
+  #controller: AbortController | undefined;
+  #callbacks: Set<() => void> | undefined;
+
+  get reason(): unknown {
+    if (this.#createReason !== undefined) this.#reason = this.#createReason();
+    this.#createReason = undefined;
+    return this.#reason;
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.aborted) this.#controller.abort(this.reason);
+    return this.#controller.signal;
+  }
+
+  /** Only the first call has an effect. */
+  abort(createReason: () => unknown): void {
+    if (this.aborted) return;
+    this.aborted = true;
+    this.#createReason = createReason;
+    for (const callback of this.#callbacks ?? []) callback();
+    this.#callbacks = undefined;
+    this.#controller?.abort(this.reason);
+  }
+
+  /** Use `onceAborted`. */
+  subscribe(callback: () => void): () => void {
+    this.#callbacks ??= new Set();
+    this.#callbacks.add(callback);
+    return () => void this.#callbacks?.delete(callback);
+  }
+}
+
+export type Abortable = AbortSignal | Cancellation;
+
+/**
  * Runs `callback` once the signal aborts, or at once if it already has. Returns a function that removes the callback.
  */
-export function onceAborted(signal: AbortSignal | undefined, callback: () => void): () => void {
+export function onceAborted(signal: Abortable | undefined, callback: () => void): () => void {
   if (signal === undefined || signal.aborted) {
     if (signal !== undefined) callback();
     return () => {};
   }
+  if (signal instanceof Cancellation) return signal.subscribe(callback);
   const { callbacks, listener } = callbacksBySignal.get(signal) ?? listenTo(signal);
   callbacks.add(callback);
   return () => {
@@ -38,7 +82,7 @@ function listenTo(signal: AbortSignal): AbortCallbacks {
 }
 
 /** Rejects with `reason()` once the signal aborts. The work behind the promise continues. */
-export function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal, reason: () => unknown): Promise<T> {
+export function unlessAborted<T>(promise: Promise<T>, signal: Abortable, reason: () => unknown): Promise<T> {
   return new Promise((resolve, reject) => {
     const unsubscribe = onceAborted(signal, () => reject(reason()));
     promise.then(resolve, reject).finally(unsubscribe);

@@ -471,7 +471,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
           const response = await channel.call(request, { timeoutMs, signal, operation });
           const ms = this.#clock.now() - startedAt;
           this.#metrics.succeeded(request, ms, response.result);
-          if (ms >= SLOW_MS) this.#listener?.notify({ kind: "call", request: request.kind, ms, attempts });
+          if (ms >= SLOW_MS && request.kind !== "awaitTurn")
+            this.#listener?.notify({ kind: "call", request: request.kind, ms, attempts });
           return response;
         } catch (error) {
           const { size } = this.#route;

@@ -17,6 +17,8 @@ export interface OpenSession {
 export class OpenSessions {
   /** If true, no new session may open. */
   isClosing = false;
+  /** The state that the locks of these sessions share (concurrency/turn.ts). */
+  readonly locks: { isOnEtcd: boolean; longPolls: number } = { isOnEtcd: false, longPolls: 0 };
   readonly #clock: Clock;
   readonly #open = new Set<OpenSession>();
   #revoking: Promise<void> | undefined;

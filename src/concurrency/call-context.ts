@@ -1,4 +1,5 @@
 /** The call context of the concurrency primitives: what cancels a call, and which errors it retries. */
+import type { Abortable } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import { firstArgument, type Schema } from "../base/validate.ts";
 import { rejectYielding } from "../client/loops.ts";
@@ -16,18 +17,21 @@ const MAX_BACKOFF_MS = 1_000;
 export class ClientCallContext extends CallContext {
   readonly #client: ClientView;
 
-  /** If `session` aborts, the call fails with `SESSION_LOST`. If the client closes, it fails with `CANCELLED`. */
-  constructor(client: ClientView, options: WaitOptions, session?: AbortSignal) {
+  /**
+   * If an owner aborts, the call fails with its reason: for a session, that is `SESSION_LOST`. If the client closes, the
+   * call fails with `CANCELLED`.
+   */
+  constructor(client: ClientView, options: WaitOptions, ...owners: (Abortable | undefined)[]) {
     const { clock, random, closed } = client.host;
     const backoffMs = (attempts: number): number =>
       Math.min(MAX_BACKOFF_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + random.next() / 2);
-    super({ clock, isRetryable: (error) => isRetryable(error, client), backoffMs }, options, session, closed);
+    super({ clock, isRetryable: (error) => isRetryable(error, client), backoffMs }, options, ...owners, closed);
     this.#client = client;
   }
 
-  override retry<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+  override retryWithoutSignal<T>(attempt: () => Promise<T>): Promise<T> {
     const { clock, closed } = this.#client.host;
-    return closed.aborted ? rejectYielding(clock, closed.reason) : super.retry(attempt);
+    return closed.aborted ? rejectYielding(clock, closed.reason) : super.retryWithoutSignal(attempt);
   }
 }
 

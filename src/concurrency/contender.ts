@@ -6,11 +6,10 @@ import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { bytesOf } from "../client/kv.ts";
-import type { ClientView } from "../client/namespace.ts";
 import {
-  type AwaitedKey,
   isQueueKeyLost,
   NAMED,
+  notHeld,
   type QueueKey,
   type QueueKind,
   queueKeyOf,
@@ -18,12 +17,13 @@ import {
   sessionLost,
   withRetries,
 } from "../lock-queue/queue.ts";
-import type { CallContext, WaitOptions } from "../lock-queue/retry.ts";
+import type { WaitOptions } from "../lock-queue/retry.ts";
 import { CLEANUP_TIMEOUT_MS, type QueueWaiter, resumed, Waiters } from "../lock-queue/waiters.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ClientCallContext } from "./call-context.ts";
 import { type Confirmation, Ownership } from "./ownership.ts";
 import type { Session } from "./session.ts";
+import { awaitTurn } from "./turn.ts";
 
 /** The `Mutex` and `Election` objects of one session may have the same key, so they share one `Waiters`. */
 const waiters = new WeakMap<Session, Waiters>();
@@ -81,7 +81,7 @@ export class Contender {
   }
 
   #notHeld(): StoreError {
-    return new StoreError(this.queueKey.kind === "lock" ? "LOCK_RELEASED" : "ELECTION_NOT_LEADER");
+    return notHeld(this.queueKey.kind);
   }
 
   /**
@@ -102,7 +102,7 @@ export class Contender {
 
   #own(fencingToken: Revision, confirmation: Confirmation): void {
     // A second `lock()` by the holder changes nothing.
-    if (this.ownership?.token === fencingToken && !this.ownership.signal.aborted) return;
+    if (this.ownership?.token === fencingToken && this.ownership.isHeld) return;
     this.ownership = new Ownership(this.session, this.queueKey.key, fencingToken, confirmation);
     const { session, queueKey } = this;
     session.client.host.onAcquired?.({ ...queueKey, session, signal: this.ownership.signal });
@@ -111,22 +111,26 @@ export class Contender {
   /** `take` waits for the lock or the leadership. `tryTake` returns false if another session holds it. */
   async enter(value: Uint8Array, options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
     const { session, queueKey } = this;
-    const { client, signal } = session;
+    const { client, ended } = session;
     session.assertHeld();
-    using context = new ClientCallContext(client, options, signal);
+    using context = new ClientCallContext(client, options, ended);
     const entering: Entering = { context, ended: deferred() };
     this.#entering = entering;
-    // If the call succeeds, its last request has confirmed the key.
+    // When the last request that confirmed the key was sent.
     let sentAt = 0;
     try {
       const acquisition = await this.#waiters[how](queueKey, value, {
         context,
-        detached: (cleanupOptions = {}) => new ClientCallContext(client, cleanupOptions, signal),
+        detached: (cleanupOptions = {}) => new ClientCallContext(client, cleanupOptions, ended),
         send: (request, call) => {
           sentAt = client.host.clock.now();
           return client.request(request, call);
         },
-        deletion: (awaited) => deletion(client, awaited, context),
+        awaitTurn: async (token, { revision }) => {
+          const notice = await awaitTurn({ session, queueKey, token, confirmation: { revision, sentAt }, context });
+          sentAt = notice.sentAt;
+          return notice.header;
+        },
         mayWaitFor: requireSameName,
         entered: (waiter) => {
           entering.waiter = waiter;
@@ -172,7 +176,7 @@ export class Contender {
     context.throwIfEnded();
     const wasDeleted = this.ownership?.isDeleted === true;
     // Another process takes over as soon as the key is deleted, so the signal aborts before that.
-    this.ownership?.end(this.#notHeld());
+    this.ownership?.end(() => this.#notHeld());
     if (entering === undefined) return (await this.#delete(held!, context, wasAlive)) && !wasDeleted;
 
     entering.isResigned = true;
@@ -223,27 +227,4 @@ export class Contender {
 function resigned(cause: StoreError): StoreError {
   const message = "election: the candidate has resigned";
   return new StoreError("ELECTION_NOT_LEADER", { message, outcome: cause.outcome, cause });
-}
-
-function deletion(
-  client: ClientView,
-  awaited: readonly AwaitedKey[],
-  context: CallContext,
-): Promise<Uint8Array | undefined> {
-  return context.retry(async ({ signal }) => {
-    const watches = awaited.map(({ from, key }) => client.watch(key, { startRevision: from, noPut: true, signal }));
-    try {
-      return await Promise.race(
-        watches.map(async (watch, i) => {
-          for await (const { events } of watch) if (events.length > 0) return awaited[i]!.key;
-          return undefined;
-        }),
-      );
-    } catch (error) {
-      if (StoreError.is(error, "COMPACTED")) return undefined;
-      throw error;
-    } finally {
-      for (const watch of watches) void watch.close();
-    }
-  });
 }

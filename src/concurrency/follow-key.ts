@@ -20,6 +20,8 @@ export interface FollowedKey {
   readonly key: Uint8Array;
   /** A revision at which the key was in the expected state. */
   readonly revision: number;
+  /** When the request that showed this was sent. Default: now. */
+  readonly confirmedAt?: number | undefined;
   /** Whether the key, if it exists, is in the expected state. */
   readonly isOurs: (kv: KeyValue) => boolean;
   /** Called after each read that found the key in the expected state, with the time at which the read was sent. */
@@ -32,7 +34,7 @@ export interface FollowedKey {
 export function followKey(session: Session, followed: FollowedKey): () => void {
   let context: ClientCallContext | undefined;
   const timer = session.client.host.clock.after(WATCH_AFTER_MS, () => {
-    context = new ClientCallContext(session.client, {}, session.signal);
+    context = new ClientCallContext(session.client, {}, session.ended);
     void follow(session, followed, context);
   });
   return () => {
@@ -67,7 +69,7 @@ async function follow({ client, ttl }: Session, followed: FollowedKey, context: 
   };
 
   void watch(followed.revision);
-  let readAt = clock.now() - WATCH_AFTER_MS + intervalMs;
+  let readAt = (followed.confirmedAt ?? clock.now() - WATCH_AFTER_MS) + intervalMs;
   for (;;) {
     await context.pause(readAt - clock.now());
     if (signal.aborted) return;

@@ -1,15 +1,15 @@
-import { onceAborted } from "../base/abort.ts";
+import { Cancellation, onceAborted } from "../base/abort.ts";
+import { encodeUtf8 } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { createdAt, isQueueKeyLost } from "../lock-queue/queue.ts";
+import { createdAt, type QueueKind } from "../lock-queue/queue.ts";
 import type { Compare } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, isRetryable, type WaitOptions } from "./call-context.ts";
-import { Election } from "./election.ts";
-import { Mutex } from "./mutex.ts";
-import { Session, ttlSchema } from "./session.ts";
+import { type Claim, claim } from "./claim.ts";
+import { type Session, ttlSchema } from "./session.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
@@ -54,7 +54,9 @@ export class LockHandle implements AsyncDisposable {
    *
    * A signal can abort only while the event loop runs. After long synchronous work, call `assertHeld()`.
    */
-  readonly signal: AbortSignal;
+  get signal(): AbortSignal {
+    return this.#stopWork.signal;
+  }
   /** The fencing token. Each holder has a higher token than all earlier holders. */
   readonly fencingToken: Revision;
   /** @internal */
@@ -65,24 +67,22 @@ export class LockHandle implements AsyncDisposable {
    * @internal
    */
   isReleased: boolean = false;
-  readonly #primitive: Mutex | Election;
-  readonly #abort = new AbortController();
+  readonly #claim: Claim;
+  readonly #stopWork = new Cancellation();
   #isGivenUp = false;
   #isLost = false;
 
   /** @internal */
-  constructor(primitive: Mutex | Election, signal: AbortSignal | undefined) {
-    this.#primitive = primitive;
-    this.session = primitive.session;
-    this.fencingToken = primitive.fencingToken!;
-    this.signal = this.#abort.signal;
+  constructor(held: Claim, signal: AbortSignal | undefined) {
+    this.#claim = held;
+    this.session = held.session;
+    this.fencingToken = held.token;
     // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would leak a record for each lock.
-    const unsubscribe = onceAborted(signal, () => this.#abort.abort(signal?.reason));
-    const held = primitive.signal;
-    onceAborted(held, () => {
+    const unsubscribe = onceAborted(signal, () => this.#stopWork.abort(() => signal?.reason));
+    onceAborted(held.ended, () => {
       unsubscribe();
       this.#isLost = !this.#isGivenUp;
-      this.#abort.abort(held.reason);
+      this.#stopWork.abort(() => held.ended.reason);
     });
   }
 
@@ -92,37 +92,35 @@ export class LockHandle implements AsyncDisposable {
    * @internal
    */
   get isLost(): boolean {
-    return this.#primitive.signal.aborted && this.#isLost;
+    return !this.#claim.isHeld && this.#isLost;
   }
 
   /**
    * Returns a condition for `txn().if()`. It is false once another process may have taken over, so it fences off late
    * writes.
    */
-  readonly isOwner = (): Compare => createdAt(this.#primitive.key, this.fencingToken);
+  readonly isOwner = (): Compare => createdAt(this.#claim.queueKeys[0]!.key, this.fencingToken);
 
   /**
    * Throws `SESSION_LOST` if the lock or the leadership may be lost. It also throws after `release`. It checks the
    * clock and sends no request, so it is cheap, and it is correct even if the event loop was blocked. Call it before
    * each step of long work.
    */
-  readonly assertHeld = (): void => this.#primitive.assertHeld();
+  readonly assertHeld = (): void => this.#claim.assertHeld();
 
-  /** Releases the lock or the leadership. Returns whether it was still held. Throws the errors of `Mutex.unlock`. */
+  /**
+   * Releases the lock or the leadership. Returns whether it was still held. Throws the errors of a write. Without a
+   * response, throws `DEADLINE_EXCEEDED` after 5 seconds. The session's lease then expires by itself.
+   */
   async release(): Promise<boolean> {
     const wasHeld = this.#giveUp();
     try {
-      const hadKey = await (this.#primitive instanceof Mutex ? this.#primitive.unlock() : this.#primitive.resign());
+      const hadKey = await this.#claim.release();
       this.isReleased ||= hadKey;
       return hadKey;
     } catch (error) {
-      if (isQueueKeyLost(error)) return false;
       this.isReleased ||= wasHeld;
-      // The cluster may be unreachable. So orphan the session: disposing of it then waits only briefly for a response.
-      this.session.orphan();
       throw error;
-    } finally {
-      await this.session[Symbol.asyncDispose]();
     }
   }
 
@@ -134,40 +132,27 @@ export class LockHandle implements AsyncDisposable {
 
   /** Returns whether the lock or the leadership was held until now, as far as this process knows. */
   #giveUp(): boolean {
-    const wasHeld = !this.#primitive.signal.aborted;
+    const wasHeld = this.#claim.isHeld;
     this.#isGivenUp = true;
     // Another process takes over as soon as the key is deleted, so stop the work before that.
-    this.#abort.abort(new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" }));
+    this.#stopWork.abort(released);
     return wasHeld;
   }
 }
 
-/**
- * Opens a session, and waits for the lock or the leadership. If the session or its key is lost during the wait, `acquire`
- * starts over with a new session, because no work relies on the old one yet.
- */
+const released = (): StoreError =>
+  new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" });
+
 async function acquire(
   client: ClientView,
   context: ClientCallContext,
   { ttl = TTL, signal }: LockOptions,
-  enter: (session: Session, wait: WaitOptions) => Promise<Mutex | Election>,
+  kind: QueueKind,
+  name: Uint8Array,
+  value: Uint8Array,
 ): Promise<LockHandle> {
-  for (;;) {
-    // A lost response may leak a lease. It is not renewed, so it expires by itself.
-    const session = await context.retry((call) => Session.open(client, { ttl, ...call }));
-    try {
-      const primitive = await enter(session, { signal: context.signal });
-      // A slow response may have used up the TTL.
-      primitive.assertHeld();
-      return new LockHandle(primitive, signal);
-    } catch (error) {
-      // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
-      if (context.ended !== undefined) session.orphan();
-      await session[Symbol.asyncDispose]();
-      if (context.ended !== undefined) throw forCaller(context.ended);
-      if (!isQueueKeyLost(error)) throw forCaller(error);
-    }
-  }
+  const held = await claim(client, context, { kind, names: [name], value, ttl });
+  return new LockHandle(held!, signal);
 }
 
 /** Like `acquireLock`, for use inside another call, whose call context limits the wait. */
@@ -177,13 +162,7 @@ export function acquireLockWithin(
   context: ClientCallContext,
   options: LockOptions,
 ): Promise<LockHandle> {
-  // The caller may modify its bytes before the session is open.
-  const own = bytesOf(name, "name of a lock");
-  return acquire(client, context, options, async (session, wait) => {
-    const mutex = new Mutex(session, own);
-    await mutex.lock(wait);
-    return mutex;
-  });
+  return acquire(client, context, options, "lock", bytesOf(name, "name of a lock"), encodeUtf8(client.host.holder));
 }
 
 /**
@@ -270,11 +249,7 @@ export async function withLeadership<T>(
   const [own, value] = [bytesOf(name, "name of an election"), bytesOf(options.value ?? "", "value")];
   const campaign = async (): Promise<LockHandle> => {
     using context = new ClientCallContext(client, waitOf(options));
-    return await acquire(client, context, options, async (session, wait) => {
-      const election = new Election(session, own);
-      await election.campaign(value, wait);
-      return election;
-    });
+    return await acquire(client, context, options, "election", own, value);
   };
   using outages = new ClientCallContext(client, { signal });
   for (let hasRun = false; ; hasRun = true) {

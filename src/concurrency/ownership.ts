@@ -1,4 +1,4 @@
-import { onceAborted } from "../base/abort.ts";
+import { Cancellation, onceAborted } from "../base/abort.ts";
 import { decodeUtf8 } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -22,9 +22,10 @@ export class Ownership {
   readonly token: Revision;
   /** True once the key is known to have been deleted by another client. */
   isDeleted = false;
+  /** Aborts when the ownership is released or lost. */
+  readonly ended: Cancellation = new Cancellation();
   readonly #session: Session;
   readonly #key: Uint8Array;
-  readonly #abort = new AbortController();
   readonly #stopFollowing: () => void;
   readonly #unsubscribeSession: (() => void) | undefined;
   #deadline = 0;
@@ -38,24 +39,29 @@ export class Ownership {
     this.#stopFollowing = followKey(session, {
       key,
       revision,
+      confirmedAt: sentAt,
       isOurs: ({ createRevision }) => createRevision === token,
       confirmed: (at) => this.#confirmed(at),
       lost: () => this.deleted(),
     });
-    const { signal } = session;
-    this.#unsubscribeSession = onceAborted(signal, () => this.end(signal.reason));
+    const { ended } = session;
+    this.#unsubscribeSession = onceAborted(ended, () => this.end(() => ended.reason));
   }
 
   /** Also checks the clock, because after a process pause the timers may not have fired yet. */
-  get signal(): AbortSignal {
+  get isHeld(): boolean {
     const session = this.#session;
-    if (!session.signal.aborted && session.client.host.clock.now() >= this.#deadline) this.#expire();
-    return this.#abort.signal;
+    if (session.isAlive && session.client.host.clock.now() >= this.#deadline) this.#expire();
+    return !this.ended.aborted;
+  }
+
+  get signal(): AbortSignal {
+    void this.isHeld;
+    return this.ended.signal;
   }
 
   assertHeld(): void {
-    const { signal } = this;
-    if (signal.aborted) throw forCaller(signal.reason);
+    if (!this.isHeld) throw forCaller(this.ended.reason);
   }
 
   deleted(): void {
@@ -64,11 +70,11 @@ export class Ownership {
   }
 
   /** Only the first call has an effect. */
-  end(reason: StoreError): void {
+  end(createReason: () => unknown): void {
     this.#deadlineTimer?.cancel();
     this.#stopFollowing();
     this.#unsubscribeSession?.();
-    this.#abort.abort(reason);
+    this.ended.abort(createReason);
   }
 
   #confirmed(sentAt: number): void {
@@ -85,6 +91,6 @@ export class Ownership {
 
   #lose(why: string): void {
     const message = `quorate: the key "${decodeUtf8(this.#key)}" ${why}: another process may have taken over`;
-    this.end(new StoreError("SESSION_LOST", { message, details: { leaseId: this.#session.lease } }));
+    this.end(() => new StoreError("SESSION_LOST", { message, details: { leaseId: this.#session.lease } }));
   }
 }

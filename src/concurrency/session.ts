@@ -1,3 +1,4 @@
+import { Cancellation, onceAborted } from "../base/abort.ts";
 import { toHex } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
@@ -8,6 +9,7 @@ import { CALL, leaseSchema, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
+import type { Timer } from "../platform/clock.ts";
 import { clientSchema } from "./call-context.ts";
 
 /** `signal` and `timeoutMs` apply to opening the session, not to its lifetime. */
@@ -35,7 +37,8 @@ const TTL = 60;
 
 type SessionLease = Pick<LeaseKeepAliveResponse, "id" | "ttl" | "deadline">;
 
-const closing = (): StoreError => new StoreError("CANCELLED", { message: "quorate: the client is closed or closing" });
+export const closing = (): StoreError =>
+  new StoreError("CANCELLED", { message: "quorate: the client is closed or closing" });
 
 /**
  * A lease that is kept alive until you close the session. It survives lost connections and leader changes. When the
@@ -70,8 +73,18 @@ export class Session implements AsyncDisposable {
    * @internal
    */
   hasJob: boolean = false;
-  readonly #keepAlive: KeepAlive;
-  readonly #abort = new AbortController();
+  /**
+   * Aborts like `signal`, but does not check the clock.
+   *
+   * @internal
+   */
+  readonly ended: Cancellation = new Cancellation();
+  /** The deadline until the first renewal. */
+  readonly #firstDeadline: number;
+  /** Starts the keep-alives after a third of the TTL. Most locks are released sooner, and never need one. */
+  readonly #firstRenewal: Timer;
+  #keepAlive: KeepAlive | undefined;
+  readonly #unsubscribeClient: (() => void) | undefined;
   /** Removes the session from the open sessions of its client. */
   readonly #unregister: () => void;
   readonly #closed = deferred<void>();
@@ -80,7 +93,7 @@ export class Session implements AsyncDisposable {
   #endsWithClient: boolean;
 
   private constructor(client: ClientView, { id: lease, ttl, deadline }: SessionLease, isGranted: boolean) {
-    const { random, holder, sessions } = client.host;
+    const { clock, random, holder, sessions, closed } = client.host;
     if (sessions.isClosing) throw closing();
     this.client = client;
     this.lease = lease;
@@ -89,14 +102,28 @@ export class Session implements AsyncDisposable {
     this.holder = isGranted ? holder : `${holder} ${toHex(random.bytes(3))}`;
     this.#endsWithClient = isGranted;
     this.#unregister = sessions.add({
-      abort: () => this.#end(this.#lost("quorate: the session is closed because its client is closing")),
+      abort: () => this.#end("quorate: the session is closed because its client is closing"),
       revoke: async (graceOver) => {
         if (this.hasJob) await Promise.race([this.#closed.promise, graceOver]);
         if (this.#endsWithClient || this.#closing !== undefined) await this[Symbol.asyncDispose]();
       },
     });
-    this.#keepAlive = client.lease.keepAlive(lease, { since: { ttl, deadline } });
-    void this.#keepAlive.ended.then((reason) => this.#lose(reason));
+    this.#firstDeadline = deadline;
+    this.#firstRenewal = clock.after(Math.max(0, deadline - (2 * ttl * 1000) / 3 - clock.now()), () => {
+      if (!this.isAlive) return;
+      this.#keepAlive = client.lease.keepAlive(lease, { since: { ttl, deadline } });
+      void this.#keepAlive.ended.then((reason) => this.#lose(reason));
+    });
+    this.#unsubscribeClient = onceAborted(closed, () => this.#lose(closed.reason));
+  }
+
+  /**
+   * A session on a lease that the caller has just granted.
+   *
+   * @internal
+   */
+  static granted(client: ClientView, lease: SessionLease): Session {
+    return new Session(client, lease, true);
   }
 
   /**
@@ -128,12 +155,22 @@ export class Session implements AsyncDisposable {
   /** Aborts when the session is lost or closed. The reason is a `StoreError` with the code `SESSION_LOST`. */
   get signal(): AbortSignal {
     this.#checkDeadline();
-    return this.#abort.signal;
+    return this.ended.signal;
+  }
+
+  /**
+   * Like `!signal.aborted`, without the cost of a signal.
+   *
+   * @internal
+   */
+  get isAlive(): boolean {
+    this.#checkDeadline();
+    return !this.ended.aborted;
   }
 
   /** The session is guaranteed to live until this time, in milliseconds on the client's monotonic clock. */
   get deadline(): number {
-    return this.#keepAlive.deadline ?? 0;
+    return this.#keepAlive?.deadline ?? this.#firstDeadline;
   }
 
   /**
@@ -141,14 +178,13 @@ export class Session implements AsyncDisposable {
    * it right before work that relies on the session.
    */
   assertHeld(): void {
-    this.#checkDeadline();
-    if (this.#abort.signal.aborted) throw forCaller(this.#abort.signal.reason);
+    if (!this.isAlive) throw forCaller(this.ended.reason);
   }
 
   /** Stops renewing the lease, but does not revoke it. Its keys remain for up to one TTL. */
   orphan(): void {
     this.#endsWithClient = false;
-    this.#end(this.#lost("quorate: the session is orphaned"));
+    this.#end("quorate: the session is orphaned");
   }
 
   /**
@@ -156,7 +192,10 @@ export class Session implements AsyncDisposable {
    * expires by itself within one TTL. If the lease is already gone, this resolves. Safe to call twice.
    */
   close(): Promise<void> {
-    this.#closing ??= this.#close();
+    // The lease expires by itself, and Docker kills a process ten seconds after SIGTERM. So do not wait long for a
+    // response.
+    const timeoutMs = Math.min(this.ttl * 1000, this.ended.aborted ? 2_000 : 5_000);
+    this.#closing ??= this.#close(() => this.#revoke(timeoutMs));
     return this.#closing;
   }
 
@@ -165,18 +204,33 @@ export class Session implements AsyncDisposable {
     await this.close().catch(() => {});
   }
 
-  async #close(): Promise<void> {
-    // The lease expires by itself, and Docker kills a process ten seconds after SIGTERM. So do not wait long for a
-    // response.
-    const timeoutMs = Math.min(this.ttl * 1000, this.#abort.signal.aborted ? 2_000 : 5_000);
-    this.#end(this.#lost("quorate: the session is closed"));
+  /**
+   * Like `close`, but `revoke` revokes the lease. A later `close` waits for it, and sends nothing.
+   *
+   * @internal
+   */
+  closeWith<T>(revoke: () => Promise<T>): Promise<T> {
+    const closed = this.#close(revoke);
+    const ignore = (): void => {};
+    this.#closing ??= closed.then(ignore, ignore);
+    return closed;
+  }
+
+  async #close<T>(revoke: () => Promise<T>): Promise<T> {
+    this.#end("quorate: the session is closed");
+    try {
+      return await revoke();
+    } finally {
+      this.#unregister();
+      this.#closed.resolve();
+    }
+  }
+
+  async #revoke(timeoutMs: number): Promise<void> {
     try {
       await this.client.lease.revoke(this.lease, { timeoutMs });
     } catch (error) {
       if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
-    } finally {
-      this.#unregister();
-      this.#closed.resolve();
     }
   }
 
@@ -187,16 +241,14 @@ export class Session implements AsyncDisposable {
 
   #lose(cause: unknown): void {
     if (this.#closing === undefined) this.#unregister();
-    if (!this.#abort.signal.aborted) this.#end(this.#lost(undefined, cause));
+    this.#end(undefined, cause);
   }
 
-  #lost(message?: string, cause?: unknown): StoreError {
-    return new StoreError("SESSION_LOST", { details: { leaseId: this.lease }, message, cause });
-  }
-
-  #end(reason: StoreError): void {
-    if (this.#abort.signal.aborted) return;
-    this.#abort.abort(reason);
-    void this.#keepAlive.return();
+  #end(message: string | undefined, cause?: unknown): void {
+    if (this.ended.aborted) return;
+    this.#firstRenewal.cancel();
+    this.#unsubscribeClient?.();
+    this.ended.abort(() => new StoreError("SESSION_LOST", { details: { leaseId: this.lease }, message, cause }));
+    void this.#keepAlive?.return();
   }
 }

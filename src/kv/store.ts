@@ -508,7 +508,7 @@ export class Store {
   }
 }
 
-function endOf({ high }: Span): Uint8Array | undefined {
+export function endOf({ high }: Span): Uint8Array | undefined {
   return high === TOP ? undefined : fromByteString(high);
 }
 

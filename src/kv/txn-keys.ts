@@ -14,7 +14,7 @@ import { toByteString } from "../base/bytes.ts";
 import { ERRORS, StoreError } from "../base/errors.ts";
 import { isOneKey, type Span, spanOf } from "../protocol/range.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
-import type { KeyWalker, Store } from "./store.ts";
+import { endOf, type KeyWalker, type Store } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
 /** This many bytes count as one more key. Part of the counting rule: never change it. */
@@ -31,6 +31,12 @@ function readsContent(access: KeyAccess): boolean {
 }
 
 const rangeEndOf = (access: KeyAccess): Uint8Array | undefined => ("rangeEnd" in access ? access.rangeEnd : undefined);
+
+/** The B+ tree counts the current keys of a range in O(log n). Each waiter of a lock counts its queue like this. */
+export function isPlainCount(access: KeyAccess): boolean {
+  if (!("kind" in access) || access.kind !== "range" || access.countOnly !== true) return false;
+  return !isOneKey(access) && !readsContent(access) && (access.revision ?? 0) <= 0;
+}
 
 /** The compares and operations of both branches, at all depths. */
 export function accessesOf(txn: TxnRequest, into: KeyAccess[] = []): KeyAccess[] {
@@ -73,6 +79,13 @@ export class TxnKeys {
     const at = this.#revisionOf(access);
     const isRead = readsContent(access);
     const span = spanOf(access.key, rangeEndOf(access));
+    if (isPlainCount(access)) {
+      // The same number as below, without visiting the keys.
+      this.#counted += yield* keys.countLive(access.key, endOf(span), at, budget);
+      if (this.#counted > this.#limit) throw tooManyKeys(this.#limit);
+      if (budget.left <= 0) yield;
+      return;
+    }
     yield* this.walkerFor(access).walk(span, budget, (key) => {
       const record = keys.findLive(key, at);
       if (record < 0) return;
@@ -85,7 +98,7 @@ export class TxnKeys {
 
   /** Finds the keys of a compare or an operation. */
   walkerFor(access: KeyAccess): KeyWalker {
-    if (isOneKey({ rangeEnd: rangeEndOf(access) })) return this.#store;
+    if (isOneKey({ rangeEnd: rangeEndOf(access) }) || isPlainCount(access)) return this.#store;
     const at = this.#revisionOf(access);
     let live = this.#byRevision.get(at);
     if (live === undefined) {

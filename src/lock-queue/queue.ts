@@ -8,10 +8,10 @@
 
 import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
-import type { LeaseId, Revision } from "../base/ids.ts";
+import { type LeaseId, NO_LEASE, type Revision } from "../base/ids.ts";
 import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, RangeRequest, Request } from "../protocol/requests.ts";
-import type { OpResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
+import type { KeyAhead, OpResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import type { CallContext } from "./retry.ts";
 
 /** Retries an idempotent request until it gets a response or a non-retryable error, or until the call is cancelled. */
@@ -82,6 +82,10 @@ export function queueKeyOf(name: Uint8Array, kind: QueueKind, lease: LeaseId): Q
   return { kind, prefix, key: concatBytes([prefix, encodeUtf8(lease.toString(16))]), lease };
 }
 
+export function nameOf({ prefix }: QueueKey): Uint8Array {
+  return prefix.subarray(0, -1);
+}
+
 export function queueOf(prefix: Uint8Array): { readonly key: Uint8Array; readonly rangeEnd: Uint8Array } {
   const rangeEnd = prefix.slice();
   // The last byte is a slash, so it cannot overflow.
@@ -92,6 +96,12 @@ export function queueOf(prefix: Uint8Array): { readonly key: Uint8Array; readonl
 /** Reads the oldest key. Its lease holds the lock, or is the leader. */
 export function first(prefix: Uint8Array): RangeRequest {
   return { kind: "range", ...queueOf(prefix), limit: 1, sortOrder: "ascend", sortTarget: "create" };
+}
+
+/** Counts the keys of the queue, in O(log n). A key that is alone holds the lock, or is the leader. */
+export function countOf(prefix: Uint8Array): RangeRequest {
+  const { key, rangeEnd } = queueOf(prefix);
+  return { kind: "range", key, rangeEnd, countOnly: true };
 }
 
 export function firstOf(result: OpResult | undefined): KeyValue | undefined {
@@ -108,12 +118,21 @@ export function isNewLeader(sent: Pick<KeyValue, "key" | "modRevision"> | undefi
   return sent === undefined || sent.modRevision !== kv.modRevision || !equalBytes(sent.key, kv.key);
 }
 
+/** Whether a caller must not wait for the key `before`, which is ahead of it in the queue. */
+export type IsForeign = (queueKey: QueueKey, before: KeyAhead) => boolean;
+
+export const hasNoLease: IsForeign = (_, { lease }) => lease === NO_LEASE;
+
+export const hasOtherName: IsForeign = (queueKey, before) =>
+  hasNoLease(queueKey, before) || before.key.lastIndexOf(SLASH) >= queueKey.prefix.length;
+
 /**
  * Throws `INVALID_REQUEST` if `before` has no lease. Such a key is application data, not a lock or a candidate, and
  * waiting for its deletion would block forever.
  */
-export function requireLease({ kind, prefix }: QueueKey, before: KeyValue | undefined): void {
-  if (before?.lease !== 0n) return;
+export function requireLease(queueKey: QueueKey, before: KeyAhead | undefined): void {
+  if (before === undefined || !hasNoLease(queueKey, before)) return;
+  const { kind, prefix } = queueKey;
   const [name, key] = [prefix.subarray(0, -1), before.key].map(decodeUtf8);
   throw malformedRequest(
     `the queue of "${name}" is at "${name}/", and the key "${key}" is there too: use "${kind}s/${name}"`,
@@ -121,17 +140,17 @@ export function requireLease({ kind, prefix }: QueueKey, before: KeyValue | unde
 }
 
 /** Throws if a caller must not wait for the key `before`, which is ahead of it in the queue. */
-export type MayWaitFor = (queueKey: QueueKey, before: KeyValue | undefined) => void;
+export type MayWaitFor = (queueKey: QueueKey, before: KeyAhead | undefined) => void;
 
 /**
  * Like `requireLease`, but also throws `INVALID_REQUEST` if `before` belongs to a lock with a longer name, such as
  * `a/b` in the queue of `a`. The caller itself may hold that lock, and would then deadlock.
  */
-export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined): void {
+export function requireSameName(queueKey: QueueKey, before: KeyAhead | undefined): void {
   requireLease(queueKey, before);
   const { kind, prefix } = queueKey;
-  const end = before?.key.lastIndexOf(SLASH) ?? 0;
-  if (before === undefined || end < prefix.length) return;
+  if (before === undefined || !hasOtherName(queueKey, before)) return;
+  const end = before.key.lastIndexOf(SLASH);
   const [name, other] = [prefix.subarray(0, -1), before.key.subarray(0, end)].map(decodeUtf8);
   throw malformedRequest(
     `the ${kind} "${name}" would wait for "${other}", whose keys are in its queue: ` +
@@ -140,7 +159,9 @@ export function requireSameName(queueKey: QueueKey, before: KeyValue | undefined
 }
 
 /**
- * Waits until `key` is the oldest in the queue. `token` is its create revision. If the key is deleted, rejects with
+ * Waits until `key` is the oldest in the queue, with reads and watches only, as on etcd.
+ *
+ * `token` is its create revision. If the key is deleted, rejects with
  * `SESSION_LOST` if its lease is gone, and otherwise with `LOCK_RELEASED` or `ELECTION_NOT_LEADER`. Also throws the
  * error of `mayWaitFor`.
  */
@@ -151,7 +172,8 @@ export async function waitUntilFirst(
   deletion: WaitForDeletion,
   mayWaitFor: MayWaitFor,
 ): Promise<ResponseHeader> {
-  const { kind, prefix, key, lease } = queueKey;
+  const { prefix, key } = queueKey;
+  mayWaitFor(queueKey, (await sendWithRetries({ ...first(prefix), maxCreateRevision: token - 1 })).result.kvs[0]);
   const predecessor: RangeRequest = { ...first(prefix), sortOrder: "descend", maxCreateRevision: token - 1 };
   /** The newest revision at which `key` is known to exist. */
   let seen: number = token;
@@ -173,6 +195,11 @@ export async function waitUntilFirst(
     if (before === undefined) return mine.header;
     seen = mine.header.revision;
   }
+  return await throwKeyLost(queueKey, sendWithRetries);
+}
+
+/** Throws the error for a waiter whose key is deleted. It depends on whether the lease is gone too. */
+export async function throwKeyLost({ kind, lease }: QueueKey, sendWithRetries: RetryingSend): Promise<never> {
   const { result } = await sendWithRetries({ kind: "leaseTimeToLive", id: lease } as const);
   throw result.ttl === -1 ? sessionLost(kind, lease) : queueKeyLost(kind);
 }
@@ -190,6 +217,10 @@ export function sessionLost(kind: QueueKind, leaseId: LeaseId, cause?: unknown):
     details: { leaseId },
     cause,
   });
+}
+
+export function notHeld(kind: QueueKind): StoreError {
+  return new StoreError(kind === "lock" ? "LOCK_RELEASED" : "ELECTION_NOT_LEADER");
 }
 
 function queueKeyLost(kind: QueueKind): StoreError {

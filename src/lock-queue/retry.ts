@@ -2,7 +2,7 @@
  * The call context of a blocking call, such as acquiring a lock. It retries idempotent steps until they succeed, the
  * caller cancels, the call times out, or its session ends.
  */
-import { onceAborted, unlessAborted } from "../base/abort.ts";
+import { type Abortable, Cancellation, onceAborted, unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
@@ -28,7 +28,8 @@ export interface RetryPolicy {
 /** Declare it with `using`, so that its timer and its listeners are removed. */
 export class CallContext implements Disposable {
   readonly #policy: RetryPolicy;
-  readonly #abort = new AbortController();
+  /** Aborts when the context is cancelled. */
+  readonly cancellation: Cancellation = new Cancellation();
   readonly #unsubscribers: readonly (() => void)[];
   readonly #timer: Timer | undefined;
   /** The error that cancelled the context. */
@@ -40,7 +41,7 @@ export class CallContext implements Disposable {
    * If an owner signal aborts, the context is cancelled with its reason, or with `CANCELLED` if that reason is not a
    * `StoreError`.
    */
-  constructor(policy: RetryPolicy, { signal, timeoutMs }: WaitOptions, ...owners: (AbortSignal | undefined)[]) {
+  constructor(policy: RetryPolicy, { signal, timeoutMs }: WaitOptions, ...owners: (Abortable | undefined)[]) {
     this.#policy = policy;
     const cancel = (cause: unknown): void => this.end(new StoreError("CANCELLED", { cause }));
     this.#unsubscribers = [
@@ -56,7 +57,7 @@ export class CallContext implements Disposable {
 
   /** Aborts when the context is cancelled. */
   get signal(): AbortSignal {
-    return this.#abort.signal;
+    return this.cancellation.signal;
   }
 
   throwIfEnded(): void {
@@ -67,7 +68,7 @@ export class CallContext implements Disposable {
   end(error: StoreError): void {
     if (this.ended !== undefined) return;
     this.ended = error;
-    this.#abort.abort(error);
+    this.cancellation.abort(() => error);
   }
 
   /**
@@ -82,7 +83,12 @@ export class CallContext implements Disposable {
    * Retries an idempotent step until it succeeds or fails permanently. If any attempt may have been applied, the
    * outcome of the error is "unknown".
    */
-  async retry<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+  retry<T>(attempt: (call: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
+    return this.retryWithoutSignal(() => attempt({ signal: this.signal }));
+  }
+
+  /** Like `retry`, but an attempt in flight is not cancelled. That saves the cost of a signal, on both ends. */
+  async retryWithoutSignal<T>(attempt: () => Promise<T>): Promise<T> {
     const { clock, isRetryable, backoffMs, retryTimeoutMs = Infinity } = this.#policy;
     const giveUpAt = clock.now() + retryTimeoutMs;
     let isUncertain = false;
@@ -90,7 +96,7 @@ export class CallContext implements Disposable {
       if (this.ended !== undefined) throw asUnknown(this.ended, isUncertain);
       if (this.#isAbandoned && !isUncertain && !this.#hasSucceeded) throw new StoreError("CANCELLED");
       try {
-        const response = await attempt({ signal: this.signal });
+        const response = await attempt();
         this.#hasSucceeded = true;
         return response;
       } catch (error) {
@@ -115,14 +121,14 @@ export class CallContext implements Disposable {
 
   /** Rejects when the context is cancelled. The work behind the promise continues. */
   until<T>(promise: Promise<T>): Promise<T> {
-    return unlessAborted(promise, this.signal, () => this.ended);
+    return unlessAborted(promise, this.cancellation, () => this.ended);
   }
 
   /** Resolves early if the context is cancelled. */
   async pause(ms: number): Promise<void> {
     const over = deferred<void>();
     const timer = this.#policy.clock.after(ms, over.resolve);
-    const unsubscribe = onceAborted(this.signal, over.resolve);
+    const unsubscribe = onceAborted(this.cancellation, over.resolve);
     await over.promise;
     timer.cancel();
     unsubscribe();

@@ -8,7 +8,9 @@ import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, RangeRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
+import type { RangeResult } from "../protocol/responses.ts";
 import {
+  countOf,
   createdAt,
   first,
   firstOf,
@@ -20,8 +22,6 @@ import {
   type RetryingSend,
   requireLease,
   type Send,
-  type WaitForDeletion,
-  waitUntilFirst,
   withRetries,
 } from "./queue.ts";
 import type { CallContext, WaitOptions } from "./retry.ts";
@@ -68,8 +68,12 @@ export interface QueueCaller {
   readonly send: Send;
   /** Sends the request that deletes the key, even if the caller has lost its permission by then. Default: `send`. */
   readonly sendCleanup?: Send | undefined;
-  readonly deletion: WaitForDeletion;
-  /** Default: `requireLease`. */
+  /**
+   * Waits until the key with this create revision is first, and throws like `waitUntilFirst`. `entered` is the header
+   * of the last response, which confirmed the key.
+   */
+  readonly awaitTurn: (token: Revision, entered: ResponseHeader) => Promise<ResponseHeader>;
+  /** Checks the first key of the queue, if the caller has read it. Default: `requireLease`. */
   readonly mayWaitFor?: MayWaitFor | undefined;
   /**
    * Revokes the lease, which also deletes the key. Resolves with true if the lease is revoked. Absent if other callers
@@ -87,7 +91,7 @@ export interface Acquisition {
 }
 
 interface Entered extends Acquisition {
-  /** The first key of the queue. A new candidate has not read the queue yet. */
+  /** The first key of the queue. A new waiter has only counted the keys. */
   readonly oldest: KeyValue | undefined;
   readonly isFirst: boolean;
 }
@@ -137,7 +141,7 @@ export class Waiters {
     caller.context.throwIfEnded();
     // Entering has its own context: if the caller gives up, only the response shows whether there is a key to delete.
     const detached = caller.detached();
-    const entering = this.#enter(queueKey, value, withRetries(detached, caller.send), caller.hasCreated);
+    const entering = this.#enter(queueKey, value, waits, withRetries(detached, caller.send), caller.hasCreated);
     entering.catch(() => {}).finally(() => detached[Symbol.dispose]());
     let entered: Entered | undefined;
     try {
@@ -147,13 +151,7 @@ export class Waiters {
       if (isFirst) return entered;
       const { mayWaitFor = requireLease } = caller;
       mayWaitFor(queueKey, oldest);
-      if (waits) {
-        const sendWithRetries = withRetries(caller.context, caller.send);
-        return {
-          waiter,
-          header: await waitUntilFirst(queueKey, waiter.sharedKey.token, sendWithRetries, caller.deletion, mayWaitFor),
-        };
-      }
+      if (waits) return { waiter, header: await caller.awaitTurn(waiter.sharedKey.token, entered.header) };
       if (await caller.context.until(giveUp(waiter))) return undefined;
     } catch (error) {
       if (!StoreError.is(error)) throw error;
@@ -180,30 +178,27 @@ export class Waiters {
   #enter(
     queueKey: QueueKey,
     value: Uint8Array,
+    waits: boolean,
     sendWithRetries: RetryingSend,
     hasCreated: NonNullable<QueueCaller["hasCreated"]> = () => true,
   ): Promise<Entered> {
-    const { kind, prefix, key, lease } = queueKey;
+    const { prefix, key, lease } = queueKey;
     const put: RequestOp = { kind: "put", key, value, lease };
-    // As in etcd's concurrency package, a lock reads the oldest key in the same transaction, and a campaign reads it
-    // afterwards.
-    const readOldest = kind === "lock" ? [first(prefix)] : [];
     return this.#step(queueKey, async (state) => {
       for (;;) {
         const entered = await sendWithRetries<TxnRequest>({
           kind: "txn",
           compare: [createdAt(key, 0)],
-          success: [put, ...readOldest],
-          failure: [{ kind: "range", key }, ...readOldest],
+          // Finding the oldest key visits the whole queue, on every member. Counting the keys does not.
+          success: [put, waits ? countOf(prefix) : first(prefix)],
+          failure: [{ kind: "range", key }, first(prefix)],
         });
         const { succeeded, results } = entered.result;
         const found = succeeded ? undefined : firstOf(results[0]);
         let { header } = entered;
         const token = found?.createRevision ?? header.revision;
-        const oldest = firstOf(
-          found === undefined || kind === "lock" ? results[1] : (await sendWithRetries(first(prefix))).result,
-        );
-        const isFirst = oldest?.createRevision === token;
+        const oldest = firstOf(results[1]);
+        const isFirst = (results[1] as RangeResult).count === 1 || oldest?.createRevision === token;
         const known = state.sharedKey?.token === token ? state.sharedKey : undefined;
         // After a lost response, the key may be this caller's own. A different value shows that another process created
         // it.

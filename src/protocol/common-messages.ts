@@ -43,6 +43,7 @@ import type {
   Alarm,
   AutopilotStatus,
   AutopilotStep,
+  AwaitTurnResult,
   ChildEntry,
   LeaseDetails,
   PeerStats,
@@ -143,6 +144,8 @@ export const stats: Field<WireStats> = tuple<WireStats>({
   starts: optional(listOf(tuple<StartCommand>({ name: text, command: text }))),
   autopilot: optional(autopilotStatus),
 });
+
+export const turnState: Field<AwaitTurnResult["state"]> = oneOf({ waiting: 0, first: 1, deleted: 2 }, "state");
 
 export const leaseOrder: Field<LeaseOrder> = oneOf(LEASE_ORDER, "order");
 

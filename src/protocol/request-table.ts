@@ -20,6 +20,7 @@ import {
   sortOrder,
   sortTarget,
   stats,
+  turnState,
 } from "./common-messages.ts";
 import { readRequest, readResult } from "./fast-path.ts";
 import {
@@ -51,8 +52,8 @@ import {
   url,
 } from "./fields.ts";
 import type { PutRequest, Request, RequestOp, TxnRequest, UserOptions } from "./requests.ts";
-import { mayDelete, mayPut, mayRead, mayRunTxn, type Permissions } from "./required-permissions.ts";
-import type { OpResult, Result } from "./responses.ts";
+import { mayDelete, mayPut, mayRead, mayReadQueue, mayRunTxn, type Permissions } from "./required-permissions.ts";
+import type { KeyAhead, OpResult, Result } from "./responses.ts";
 
 /**
  * The data that a request changes. This decides whether the client retries if the response is lost.
@@ -268,7 +269,12 @@ const KINDS: Kinds = {
     adds: ADDED_BY_GRANT,
     requires: "login",
   },
-  leaseRevoke: { wire: [15, { ...id, ifEmpty: flag }], ...write, adds: 0, requires: usesLease },
+  leaseRevoke: {
+    wire: [15, { ...id, ifEmpty: flag, createRevision: optional(count) }],
+    ...write,
+    adds: 0,
+    requires: usesLease,
+  },
   leaseKeepAlive: { wire: [16, id], ...readOnly, requires: usesLease, ui: "edit" },
   leaseTimeToLive: {
     wire: [17, { ...id, keys: [2, flag] }],
@@ -319,6 +325,12 @@ const KINDS: Kinds = {
   proclaim: { wire: [43, { value: [2, bytes], leader: [1, optional(leaderKey)] }], ...queue },
   resign: { wire: [44, { leader: [1, optional(leaderKey)] }], ...queue },
   leader: { wire: [45, { name: [1, key] }], ...queue, changes: "nothing", ui: "read" },
+  awaitTurn: {
+    wire: [46, { name: key, lease, token: count, waitMs: count, serializable: flag }],
+    ...readOnly,
+    waits: true,
+    requires: { of: mayReadQueue },
+  },
 
   authenticate: {
     wire: [60, { name: [1, text], password: [2, text] }],
@@ -450,7 +462,7 @@ export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", 
   stats: [32, { members: listOf(stats) }],
   hashKv: [9, { ...atRevision, hash: [2, uint32], compactRevision: [3, integer], hashRevision: [4, integer] }],
   leaseGrant: [10, { ...atRevision, id: [2, lease, "ID"], ttl: [3, integer, "TTL"] }],
-  leaseRevoke: [11, atRevision],
+  leaseRevoke: [11, { ...atRevision, matched: optional(count) }],
   leaseKeepAlive: [12, { id: [2, lease, "ID"], ttl: [3, integer, "TTL"] }],
   leaseTimeToLive: [
     13,
@@ -467,6 +479,7 @@ export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", 
   proclaim: [43, {}],
   resign: [44, {}],
   leader: [45, { kv: [2, keyValue] }],
+  awaitTurn: [46, { revision, state: turnState, foreign: optional(tuple<KeyAhead>({ key, lease })) }],
   users: [60, atRevision],
   authStatus: [61, { enabled: [2, boolean], authRevision: [3, count, "authRevision"] }],
   authenticate: [62, { token: [2, text] }],

@@ -80,8 +80,21 @@ export interface Requests extends QueueRequests, AuthRequests {
     id: LeaseId;
     /** Revoke the lease only if no keys are attached to it. etcd does not support this. */
     ifEmpty?: boolean | undefined;
+    /** Report how many of the deleted keys have this create revision. etcd does not support this. */
+    createRevision?: number | undefined;
   };
   leaseKeepAlive: { id: LeaseId };
+  /** A long poll: responds when the key `<name>/<lease>` is first in its queue. etcd does not support this. */
+  awaitTurn: {
+    name: Uint8Array;
+    lease: LeaseId;
+    /** The key's create revision. */
+    token: number;
+    /** The member responds after this many milliseconds, even if the key is still waiting. */
+    waitMs: number;
+    /** Do not confirm with a linearizable read that the key still exists when the request arrives. */
+    serializable?: boolean | undefined;
+  };
   leaseTimeToLive: {
     id: LeaseId;
     /** Also return the attached keys. */
@@ -201,6 +214,7 @@ interface AuthRequests {
 }
 
 export type Request = OfKind<Requests>;
+export type AwaitTurnRequest = OfKind<Requests, "awaitTurn">;
 export type QueueRequest = OfKind<QueueRequests>;
 export type AuthRequest = OfKind<AuthRequests>;
 export type RequestOp = OfKind<Requests, "range" | "put" | "deleteRange" | "txn">;

@@ -2,7 +2,7 @@
  * The permissions that a request requires while authentication is enabled. A transaction requires the permissions for
  * both of its branches.
  */
-import { decodeUtf8, equalBytes } from "../base/bytes.ts";
+import { concatBytes, decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { isOneKey, prefixEnd, type Span, ZERO } from "./range.ts";
 import type { Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest } from "./requests.ts";
@@ -32,6 +32,12 @@ interface KeyRange {
 
 export const mayRead = ({ key, rangeEnd }: KeyRange, permissions: Permissions): boolean =>
   permissions.read(key, rangeEnd);
+
+/** The keys of a lock's queue start with `<name>/`. */
+export function mayReadQueue({ name }: { readonly name: Uint8Array }, permissions: Permissions): boolean {
+  const prefix = concatBytes([name, encodeUtf8("/")]);
+  return permissions.read(prefix, prefixEnd(prefix));
+}
 
 export function mayPut({ key, prevKv, lease = NO_LEASE }: PutRequest, permissions: Permissions): boolean {
   if (!permissions.write(key)) return false;

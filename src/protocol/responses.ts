@@ -38,6 +38,15 @@ interface Results {
   leaseRevoke: {
     /** The store's revision after the lease's keys were deleted. */
     revision: Revision;
+    /** The number of deleted keys with the request's `createRevision`. Absent if the request has none. */
+    matched?: number | undefined;
+  };
+  awaitTurn: {
+    /** The key had this state at this revision. */
+    revision: Revision;
+    state: "waiting" | "first" | "deleted";
+    /** A key ahead that has no lease, or belongs to a longer name. The caller must not wait for it. */
+    foreign?: KeyAhead | undefined;
   };
   leaseKeepAlive: {
     id: LeaseId;
@@ -123,6 +132,9 @@ interface Results {
 
 export type Result = OfKind<Results>;
 export type OpResult = OfKind<Results, "range" | "put" | "deleteRange" | "txn">;
+export type AwaitTurnResult = OfKind<Results, "awaitTurn">;
+/** A key that is ahead of a waiter in the queue of a lock. */
+export type KeyAhead = Pick<KeyValue, "key" | "lease">;
 export type QueueResult = OfKind<Results, "lock" | "unlock" | "campaign" | "proclaim" | "resign" | "leader">;
 export type RangeResult = OfKind<Results, "range">;
 export type ChildrenResult = OfKind<Results, "children">;

@@ -179,8 +179,10 @@ function* applyLeaseRevoke(
   if (command.ifEmpty === true && lease.keys !== undefined) return { kind: "leaseRevoke", revision: store.revision };
   const expired = command.term !== undefined;
   const keys = yield* sortInSlices([...(lease.keys ?? [])], (a, b) => store.keys.compare(a, b), budget);
+  let matched = 0;
   store.beginWrite();
   for (const key of keys) {
+    if (store.keys.createOf(key, store.keys.countOf(key) - 1) === command.createRevision) matched += 1;
     store.delete(key, expired);
     counts.deletes += 1;
     budget.left -= 1;
@@ -190,7 +192,8 @@ function* applyLeaseRevoke(
   counts.leasesRevoked += 1;
   if (expired) counts.leasesExpired += 1;
   store.endWrite();
-  return { kind: "leaseRevoke", revision: store.revision };
+  if (command.createRevision === undefined) return { kind: "leaseRevoke", revision: store.revision };
+  return { kind: "leaseRevoke", revision: store.revision, matched };
 }
 
 /** Returns the leases that still exist. */

@@ -66,6 +66,8 @@ interface Commands extends MembershipCommands, UsersCommands {
     term?: Term | undefined;
     /** Do nothing if keys are attached to the lease. */
     ifEmpty?: boolean | undefined;
+    /** Count the deleted keys with this create revision. Members read this field since peer version 4. */
+    createRevision?: number | undefined;
   };
   /** The remaining TTLs of leases. In an entry of another term, the command is a no-op. */
   leaseCheckpoint: {
@@ -158,7 +160,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   memberPromote: [103, { id: member }],
   memberPublish: [104, { id: member, name: text, clientUrls: listOf(text) }],
   leaseGrant: [105, { id: lease, ttl: integer }],
-  leaseRevoke: [106, { id: lease, term: optional(term), ifEmpty: flag }],
+  leaseRevoke: [106, { id: lease, term: optional(term), ifEmpty: flag, createRevision: optional(count) }],
   leaseCheckpoint: [
     107,
     { term, checkpoints: listOf(tuple<{ id: LeaseId; remainingTtl: number }>({ id: lease, remainingTtl: integer })) },

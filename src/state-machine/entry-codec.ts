@@ -19,6 +19,7 @@ import { get32, put32 } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import type { Slab } from "../base/slab.ts";
+import { isPlainCount } from "../kv/txn-keys.ts";
 import { encodeMessage } from "../protocol/codec.ts";
 import { ANONYMOUS, SYSTEM_USER } from "../protocol/identity.ts";
 import { MsgpackReader, UnknownError } from "../protocol/msgpack.ts";
@@ -57,7 +58,7 @@ export function canBatch(
   if (bytes >= UNBATCHED_BYTES_MIN) return false;
   switch (command.kind) {
     case "range":
-      return command.rangeEnd === undefined;
+      return command.rangeEnd === undefined || isPlainCount(command);
     case "put":
       return command.ignoreValue !== true;
     case "leaseGrant":

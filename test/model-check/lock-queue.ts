@@ -1,24 +1,30 @@
 /**
  * Model checking of locks: mutual exclusion, and every waiter eventually acquires the lock. Programs wait for a lock,
- * hold it, give up, lose responses, and exit. They run the real client lock or the real lock service, against a real
- * state machine.
+ * hold it, give up, lose responses, and exit. They run the real client locks or the real lock service, against a real
+ * state machine. Each client has a member of its own for its notices: a real lock service, whose reads and watches
+ * may be stale.
  */
 import { onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
-import { clusterId, leaseId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
+import { clusterId, leaseId, logIndex, memberId, revision, term } from "../../src/base/ids.ts";
 import { Leases } from "../../src/client/lease.ts";
 import { Namespace } from "../../src/client/namespace.ts";
 import { OpenSessions } from "../../src/client/open-sessions.ts";
 import { Watch } from "../../src/client/watch.ts";
+import { ClientCallContext } from "../../src/concurrency/call-context.ts";
+import { claim } from "../../src/concurrency/claim.ts";
+import { Election } from "../../src/concurrency/election.ts";
+import { LockHandle } from "../../src/concurrency/lock.ts";
 import { Mutex } from "../../src/concurrency/mutex.ts";
 import { Session } from "../../src/concurrency/session.ts";
+import type { Clock } from "../../src/platform/clock.ts";
 import type { Channel } from "../../src/protocol/channel.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
 import { ruleOf } from "../../src/protocol/request-table.ts";
 import type { Compare, RangeRequest, Request } from "../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../src/protocol/responses.ts";
-import type { WatchCreate, WireWatchResponse } from "../../src/protocol/watch.ts";
+import type { WatchCreate, WireEvent, WireWatchResponse } from "../../src/protocol/watch.ts";
 import { LockService } from "../../src/server/services/locks.ts";
 import type { Command } from "../../src/state-machine/command.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
@@ -53,7 +59,16 @@ interface Queue {
   readonly keys: readonly Key[];
   /** Leases that live. */
   readonly leases: readonly number[];
-  readonly deletions: readonly { readonly key: string; readonly revision: number }[];
+  readonly changes: readonly Change[];
+  readonly revision: number;
+}
+
+/** A key was created or deleted. */
+interface Change {
+  readonly key: string;
+  readonly revision: number;
+  /** 0 for a deletion. */
+  readonly lease: number;
 }
 
 interface FromStore {
@@ -63,17 +78,18 @@ interface FromStore {
 
 class LiveStore implements Live<Request, FromStore> {
   readonly #member = new Member();
-  #leases: readonly number[];
   #kvs: readonly KeyValue[] = [];
-  #deletions: Queue["deletions"] = [];
+  #changes: Queue["changes"] = [];
 
   constructor(leases: readonly number[], isTaken: boolean) {
-    this.#leases = [...new Set(leases)];
-    for (const id of this.#leases) this.#grant(id);
+    for (const id of new Set(leases)) this.#grant(id);
     if (!isTaken) return;
-    this.#leases = [...this.#leases, OTHER];
     this.#grant(OTHER);
     this.take({ kind: "put", key: encodeUtf8(keyOf(OTHER)), value: encodeUtf8("other"), lease: leaseId(OTHER) });
+  }
+
+  get #leases(): readonly number[] {
+    return this.#member.machine.lessor.list().map(Number);
   }
 
   #grant(id: number): void {
@@ -84,23 +100,37 @@ class LiveStore implements Live<Request, FromStore> {
     let answer: NamedResponse["answer"];
     try {
       const result = this.#ask(request);
-      answer = { header: headerOf(this.#member.machine.revision), result };
+      // A read at an older revision stands for a stale member.
+      const at = (request.kind === "range" ? request.revision : undefined) ?? this.#member.machine.revision;
+      answer = {
+        header: headerOf(at),
+        result: result.kind === "range" ? { ...result, revision: revision(at) } : result,
+      };
     } catch (error) {
       if (!StoreError.is(error)) throw error;
       answer = error;
     }
     const before = this.#kvs;
     this.#kvs = (this.#member.ask(ALL) as RangeResult).kvs;
-    const gone = before.filter(({ createRevision }) => !this.#kvs.some((kv) => kv.createRevision === createRevision));
+    const without = (all: readonly KeyValue[], some: readonly KeyValue[]): readonly KeyValue[] =>
+      all.filter(({ createRevision }) => !some.some((kv) => kv.createRevision === createRevision));
     const at = this.#member.machine.revision;
-    this.#deletions = [...this.#deletions, ...gone.map(({ key }) => ({ key: decodeUtf8(key), revision: at }))];
+    this.#changes = [
+      ...this.#changes,
+      ...without(before, this.#kvs).map(({ key }) => ({ key: decodeUtf8(key), revision: at, lease: 0 })),
+      ...without(this.#kvs, before).map(({ key, lease }) => ({
+        key: decodeUtf8(key),
+        revision: at,
+        lease: Number(lease),
+      })),
+    ];
     const name = answer instanceof StoreError ? answer.code : print(answer);
     return { answer: { name, answer }, queue: this.queue };
   }
 
   get queue(): Queue {
     const keys = this.#kvs.map(({ lease, createRevision }) => ({ lease: Number(lease), created: createRevision }));
-    return { keys, leases: this.#leases, deletions: this.#deletions };
+    return { keys, leases: this.#leases, changes: this.#changes, revision: this.#member.machine.revision };
   }
 
   #ask(request: Request): Result {
@@ -109,9 +139,9 @@ class LiveStore implements Live<Request, FromStore> {
       return { kind: "leaseTimeToLive", id: request.id, ttl, grantedTtl: Math.max(ttl, 0), keys: [] };
     }
     if (request.kind === "leaseRevoke") {
-      this.#member.apply({ kind: "leaseRevoke", id: request.id });
-      this.#leases = this.#leases.filter((id) => id !== Number(request.id));
-      return { kind: "leaseRevoke", revision: this.#member.machine.revision };
+      const { outcome } = this.#member.apply(request);
+      if (!outcome.ok) throw outcome.error;
+      return outcome.result;
     }
     const result = this.#member.ask(request);
     // The keys are decoded lazily.
@@ -119,12 +149,14 @@ class LiveStore implements Live<Request, FromStore> {
   }
 
   state(): string {
-    return `${this.#member.machine.revision} ${print([this.#kvs, this.#leases, this.#deletions])}`;
+    return `${this.#member.machine.revision} ${print([this.#kvs, this.#leases, this.#changes])}`;
   }
 }
 
 /** The programs' leases start at 1. This is the lease of the initial holder. */
 const OTHER = 9;
+/** Each new lease of a claim is this much higher than the one before. */
+const LEASE_STEP = 16;
 const TTL = 1_000;
 const keyOf = (lease: number): string => `q/${lease}`;
 const ALL: RangeRequest = {
@@ -138,7 +170,7 @@ const headerOf = (at: number): Response["header"] => ({
 // -- a program ---------------------------------------------------------------------------------------------------------
 
 type ToProgram =
-  | { readonly kind: "lock" | "tryLock" | "giveUp" | "unlock" | "pass" | "oversleep" }
+  | { readonly kind: "lock" | "tryLock" | "giveUp" | "unlock" | "pass" | "oversleep" | "pause" }
   | { readonly kind: "answer"; readonly at: number; readonly answer: NamedResponse }
   | { readonly kind: "tell"; readonly at: number; readonly response: Partial<WireWatchResponse> }
   | { readonly kind: "applied"; readonly asked: NamedRequest; readonly answer: NamedResponse };
@@ -148,8 +180,12 @@ interface View {
   /** The requests in flight. */
   readonly calls: readonly { readonly id: number; readonly asked: NamedRequest; readonly writes: boolean }[];
   readonly sent: number;
-  readonly watches: readonly { readonly key: string; readonly from: number }[];
-  /** The fencing token, from acquiring the lock until unlocking begins. Otherwise 0. */
+  readonly watches: readonly Watched[];
+  /** The lease that the program uses now. */
+  readonly lease: number;
+  /** The program still needs the lease, and less than a TTL has passed since it was granted. */
+  readonly isLeaseSafe: boolean;
+  /** The fencing token, from acquiring the lock until unlocking has aborted the signal. Otherwise 0. */
   readonly token: number;
   /** What the program waits for. */
   readonly waitsFor: "lock" | "unlock" | undefined;
@@ -163,10 +199,24 @@ interface View {
   readonly hasLimit: boolean;
 }
 
+interface Watched {
+  /** Undefined if the whole queue is watched. */
+  readonly key: string | undefined;
+  readonly from: number;
+}
+
+/** The changes that a watch reports next. A watch of one key waits only for its deletion. */
+function nextChanges({ changes }: Queue, { key, from }: Watched): readonly Change[] {
+  const matching = changes.filter(
+    (one) => one.revision >= from && (key === undefined || (one.key === key && one.lease === 0)),
+  );
+  return matching.filter((one) => one.revision === matching[0]!.revision);
+}
+
 const DEAD = -1;
 const DEAD_VIEW: View = {
   ...{ calls: [], sent: 0, watches: [], token: 0, waitsFor: undefined, outcome: undefined, isAlive: false },
-  hasLimit: false,
+  ...{ hasLimit: false, lease: 0, isLeaseSafe: false },
 };
 
 interface Call {
@@ -177,9 +227,8 @@ interface Call {
   readonly reject: (error: StoreError) => void;
 }
 
-interface Watching {
-  readonly key: Uint8Array;
-  readonly from: number;
+interface Watching extends Watched {
+  from: number;
   readonly tell: (response: WireWatchResponse) => void;
 }
 
@@ -189,6 +238,10 @@ interface Lock {
   take(how: "lock" | "tryLock", signal: AbortSignal): Promise<number | undefined>;
   unlock(): Promise<unknown>;
   readonly isAlive: boolean;
+  /** Only if the code grants its own leases. */
+  readonly own?: { readonly lease: number; readonly grantedAt: number };
+  /** The signal has not aborted yet. Default: it aborts before `unlock` returns. */
+  readonly isSignalling?: boolean;
   /** A request was applied although its response was lost. */
   applied?(request: Request, answer: NamedResponse["answer"]): void;
   /** Everything that decides what happens next while the program waits for nothing. */
@@ -199,13 +252,23 @@ interface Lock {
 const MAX_BACKOFF_MS = 1_000;
 
 class LiveProgram implements Live<ToProgram, View> {
-  readonly #clock = new VirtualClock();
+  readonly #timers = new VirtualClock();
+  /** A pause advances the clock, but the timers have not fired yet. */
+  #pausedMs = 0;
+  readonly #clock: Clock = {
+    now: () => this.#timers.now() + this.#pausedMs,
+    wallNow: () => this.#timers.wallNow(),
+    after: (ms, callback) => this.#timers.after(ms, callback),
+    every: (ms, callback) => this.#timers.every(ms, callback),
+    defer: (callback) => this.#timers.defer(callback),
+  };
   readonly #lease: number;
   #lock!: Lock;
   #calls: Call[] = [];
   #watches: Watching[] = [];
   #sent = 0;
   #token = 0;
+  #lastToken = 0;
   #waitsFor: View["waitsFor"];
   #told: View["outcome"];
   #abort = new AbortController();
@@ -216,15 +279,17 @@ class LiveProgram implements Live<ToProgram, View> {
     this.#lease = lease;
   }
 
-  async open(kind: Options["kind"], number: number): Promise<this> {
-    this.#lock = kind === "mutex" ? await this.#mutex(number) : this.#service();
+  async open(kind: Code, number: number): Promise<this> {
+    if (kind === "service") this.#lock = this.#service();
+    else if (kind === "claim" || kind === "etcd claim") this.#lock = this.#claim(kind === "etcd claim");
+    else this.#lock = await this.#contender(kind, number);
     return this;
   }
 
   async take(input: ToProgram): Promise<View> {
     this.#take(input);
     do await new Promise(setImmediate);
-    while ((this.#clock.nextTime() ?? Infinity) <= this.#clock.now() + MAX_BACKOFF_MS && this.#clock.runNext());
+    while ((this.#timers.nextTime() ?? Infinity) <= this.#timers.now() + MAX_BACKOFF_MS && this.#timers.runNext());
     const isIdle = this.#calls.length === 0 && this.#watches.length === 0 && this.#waitsFor === undefined;
     this.#inputs = isIdle ? [] : [...this.#inputs, nameOf(input)];
     if (isIdle) this.#sent = 0;
@@ -232,12 +297,22 @@ class LiveProgram implements Live<ToProgram, View> {
   }
 
   get view(): View {
+    const { own, isAlive, isSignalling } = this.#lock;
+    const isNeeded = this.#waitsFor !== undefined || this.#token > 0;
     return {
+      lease: own?.lease ?? this.#lease,
+      isLeaseSafe: own === undefined ? isAlive : isNeeded && this.#clock.now() < own.grantedAt + TTL * 1_000,
       calls: this.#calls.map(({ id, asked, writes }) => ({ id, asked, writes })),
-      watches: this.#watches.map(({ key, from }) => ({ key: decodeUtf8(key), from })),
-      ...{ sent: this.#sent, token: this.#token, waitsFor: this.#waitsFor, outcome: this.#told },
-      isAlive: this.#lock.isAlive,
-      hasLimit: (this.#clock.nextTime() ?? Infinity) < this.#clock.now() + TTL * 500,
+      watches: this.#watches.map(({ key, from }) => ({ key, from })),
+      ...{
+        sent: this.#sent,
+        token: isSignalling === true ? this.#lastToken : this.#token,
+        waitsFor: this.#waitsFor,
+        outcome: this.#told,
+      },
+      isAlive,
+      // The timers of a session are later.
+      hasLimit: (this.#timers.nextTime() ?? Infinity) < this.#timers.now() + TTL * 250,
     };
   }
 
@@ -260,12 +335,15 @@ class LiveProgram implements Live<ToProgram, View> {
         this.#wait("unlock", this.#lock.unlock());
         break;
       case "pass":
-        this.#clock.runNext();
+        this.#timers.runNext();
+        break;
+      case "pause":
+        this.#pausedMs += TTL * 1_000;
         break;
       case "oversleep": {
-        const until = this.#clock.now() + TTL * 1_000;
-        while ((this.#clock.nextTime() ?? Infinity) <= until) this.#clock.runNext();
-        this.#clock.advanceTo(until);
+        const until = this.#timers.now() + TTL * 1_000;
+        while ((this.#timers.nextTime() ?? Infinity) <= until) this.#timers.runNext();
+        this.#timers.advanceTo(until);
         break;
       }
       case "answer": {
@@ -275,9 +353,12 @@ class LiveProgram implements Live<ToProgram, View> {
         else call!.resolve(answer);
         break;
       }
-      case "tell":
-        this.#watches[input.at]!.tell(watchResponse(input.response));
+      case "tell": {
+        const watching = this.#watches[input.at]!;
+        if (watching.key === undefined) watching.from = (input.response.header?.revision ?? 0) + 1;
+        watching.tell(watchResponse(input.response));
         break;
+      }
       case "applied":
         this.#lock.applied?.(input.asked.request, input.answer.answer);
     }
@@ -289,7 +370,7 @@ class LiveProgram implements Live<ToProgram, View> {
     done.then(
       (token) => {
         this.#waitsFor = undefined;
-        if (what === "lock") this.#token = Number(token ?? 0);
+        if (what === "lock") this.#token = this.#lastToken = Number(token ?? 0);
       },
       (error) => {
         this.#waitsFor = undefined;
@@ -320,8 +401,8 @@ class LiveProgram implements Live<ToProgram, View> {
     });
 
   /** Returns a function that ends the watch. */
-  #watch({ key, startRevision = 0 }: WatchCreate, tell: Watching["tell"]): () => void {
-    const watching = { key, from: startRevision, tell };
+  #watch({ key, rangeEnd, startRevision = 0 }: WatchCreate, tell: Watching["tell"]): () => void {
+    const watching = { key: rangeEnd === undefined ? decodeUtf8(key) : undefined, from: startRevision, tell };
     this.#watches.push(watching);
     tell(watchResponse({ created: true }));
     return () => {
@@ -329,9 +410,19 @@ class LiveProgram implements Live<ToProgram, View> {
     };
   }
 
-  async #mutex(number: number): Promise<Lock> {
+  /** On etcd, the client gets no notices, and a revoke does not report the keys. */
+  #client(isOnEtcd: boolean, bytes: (length: number) => Uint8Array, send = this.#ask): Namespace {
     const clock = this.#clock;
-    const random = { next: () => 0, bytes: (length: number) => new Uint8Array(length).fill(number) };
+    const random = { next: () => 0, bytes };
+    const member = this.#member();
+    const request = async <Q extends Request>(
+      one: Q,
+      call: { readonly signal?: AbortSignal | undefined },
+    ): Promise<Response<ResultOf<Q>>> => {
+      if (one.kind !== "awaitTurn") return send(one, call);
+      if (isOnEtcd) throw new StoreError("NOT_SUPPORTED_BY_ETCD");
+      return (await member.awaitTurn(one, { signal: call.signal, timeoutMs: 1e9, user: 0 })) as Response<ResultOf<Q>>;
+    };
     const channel: Pick<Channel, "watch"> = {
       watch: (receiver) => {
         let close = (): void => {};
@@ -349,10 +440,13 @@ class LiveProgram implements Live<ToProgram, View> {
     const leases = new Leases({
       clock,
       // The first renewal opens the session. Later ones get no response.
-      send: async () => (renewals++ === 0 ? (renewed as never) : new Promise<never>(() => {})),
+      send: async (one, call) => {
+        if (one.kind !== "leaseKeepAlive") return send(one, call);
+        return renewals++ === 0 && send === this.#ask ? (renewed as never) : new Promise<never>(() => {});
+      },
       pause: () => new Promise(() => {}),
     });
-    const client = new Namespace(
+    return new Namespace(
       {
         host: {
           clock,
@@ -364,32 +458,75 @@ class LiveProgram implements Live<ToProgram, View> {
           prefix: EMPTY,
           closed: new AbortController().signal,
           sessions: new OpenSessions(clock),
-          isFallingBack: () => false,
+          isFallingBack: () => isOnEtcd,
         },
-        request: this.#ask,
+        request,
         watch: (key, options, prefix) =>
           new Watch({ ...host, prefix, findAnother: async () => false, ended: () => {} }, key, options),
         leases: () => leases,
       },
       "",
     );
-    const session = await Session.open(client, { lease: id });
-    const mutex = new Mutex(session, "q");
+  }
+
+  async #contender(kind: "mutex" | "etcd mutex" | "election", number: number): Promise<Lock> {
+    const client = this.#client(kind === "etcd mutex", (length) => new Uint8Array(length).fill(number));
+    const session = await Session.open(client, { lease: leaseId(this.#lease) });
+    const lock = kind === "election" ? new Election(session, "q") : new Mutex(session, "q");
     return {
       take: async (how, signal) => {
-        await mutex[how]({ signal });
-        return mutex.fencingToken;
+        await (lock instanceof Mutex ? lock[how]({ signal }) : lock.campaign(`${number}`, { signal }));
+        return lock.fencingToken;
       },
-      unlock: () => mutex.unlock(),
+      unlock: () => (lock instanceof Mutex ? lock.unlock() : lock.resign()),
       get isAlive() {
         return !session.signal.aborted;
       },
-      state: () => print(mutex, ["session", "client", "header"]),
+      state: () => `${print(lock, ["session", "client", "header"])} ${client.host.sessions.locks.isOnEtcd}`,
     };
   }
 
-  #service(): Lock {
-    const queues = new LockService({
+  /** The lock of `withLock` and `withLeadership`. */
+  #claim(isOnEtcd: boolean): Lock {
+    const own = { lease: this.#lease - LEASE_STEP, grantedAt: 0 };
+    let chosenAt = 0;
+    const nextLease = (): Uint8Array => {
+      own.lease += LEASE_STEP;
+      own.grantedAt = chosenAt = this.#clock.now();
+      // The lowest bit is not part of the id.
+      return Uint8Array.of(0, 0, 0, 0, 0, 0, 0, 2 * own.lease);
+    };
+    const client = this.#client(isOnEtcd, nextLease, async (request, call) => {
+      if (request.kind !== "txn" || request.success[0]?.kind !== "put") return this.#ask(request, call);
+      own.grantedAt = this.#clock.now();
+      const response = await this.#ask(request, call);
+      const { result }: Response = response;
+      if (result.kind === "txn" && !result.succeeded) own.grantedAt = chosenAt;
+      return response;
+    });
+    let handle: LockHandle | undefined;
+    const isHeld = (): boolean => this.#token === 0 || handle?.isLost === false;
+    return {
+      take: async (_, signal) => {
+        using context = new ClientCallContext(client, { signal });
+        const held = await claim(client, context, { kind: "lock", names: [encodeUtf8("q")], value: EMPTY, ttl: TTL });
+        handle = new LockHandle(held!, undefined);
+        return handle.fencingToken;
+      },
+      unlock: () => handle!.release(),
+      own,
+      get isAlive() {
+        return isHeld();
+      },
+      get isSignalling() {
+        return handle?.signal.aborted === false;
+      },
+      state: () => `${own.lease} ${client.host.sessions.locks.isOnEtcd}`,
+    };
+  }
+
+  #member(): LockService {
+    return new LockService({
       clock: this.#clock,
       requestTimeoutMs: 5_000,
       isOwn: () => true,
@@ -407,6 +544,10 @@ class LiveProgram implements Live<ToProgram, View> {
         };
       },
     });
+  }
+
+  #service(): Lock {
+    const queues = this.#member();
     const call = { timeoutMs: 1e9, user: 0 };
     const lock = { kind: "lock", name: encodeUtf8("q"), lease: leaseId(this.#lease) } as const;
     const unlock = { kind: "unlock", key: encodeUtf8(keyOf(this.#lease)) } as const;
@@ -449,14 +590,20 @@ function nameOf(input: ToProgram): string {
   if (input.kind === "answer") return `${input.at}${input.answer.name}`;
   if (input.kind === "applied") return `applied${input.answer.name}`;
   if (input.kind !== "tell") return input.kind;
-  return `tell${input.at}${input.response.header?.revision ?? input.response.compactRevision}`;
+  return `tell${input.at}${print(input.response)}`;
 }
 
 // -- the search --------------------------------------------------------------------------------------------------------
 
+/**
+ * The code that a program runs. "claim" is `withLock` and `withLeadership`. "service" is the member's lock service.
+ * With "etcd", the program waits by etcd's protocol: with reads, and a watch of the key before its own.
+ */
+export type Code = "mutex" | "election" | "claim" | "service" | "etcd mutex" | "etcd claim";
+
 export interface Options {
-  /** The code that the programs run: a client's lock, or the lock service. */
-  readonly kind: "mutex" | "service";
+  /** The code of all programs, or of each one. */
+  readonly kind: Code | readonly Code[];
   /** The lease of each program, from 1 on. Programs may share one. */
   readonly leases: readonly number[];
   /** Another client holds the lock at first, and may release it at any time. */
@@ -464,7 +611,7 @@ export interface Options {
   readonly budget: Budget;
 }
 
-/** How often each event may happen, in all programs together. */
+/** How often each event may happen, in all programs together. At most 3. */
 export interface Budget {
   /** A program begins to wait for the lock. */
   readonly lock: number;
@@ -482,6 +629,10 @@ export interface Budget {
   readonly kill?: number;
   /** The history is compacted before a watch has reported a deletion. */
   readonly compact?: number;
+  /** Like `oversleep`, but the program's next events come before its timers. */
+  readonly pause?: number;
+  /** A member serves a serializable read before it has applied the latest revision. */
+  readonly stale?: number;
 }
 
 const DESCRIPTIONS: Readonly<Record<keyof Budget, string>> = {
@@ -494,12 +645,27 @@ const DESCRIPTIONS: Readonly<Record<keyof Budget, string>> = {
   oversleep: "is partitioned until its session expires",
   kill: "is killed",
   compact: "learns that the history is compacted",
+  pause: "is paused for a whole TTL",
+  stale: "reads from a stale member",
 };
 
-const KINDS = ["lock", "tryLock", "giveUp", "lose", "delay", "pass", "oversleep", "kill", "compact"] as const;
-const [LOCK, TRY_LOCK, GIVE_UP, LOSE, DELAY, PASS, OVERSLEEP, KILL, COMPACT] = KINDS.keys() as unknown as number[];
+const KINDS = [
+  "lock",
+  "tryLock",
+  "giveUp",
+  "lose",
+  "delay",
+  "pass",
+  "oversleep",
+  "kill",
+  "compact",
+  "pause",
+  "stale",
+] as const;
+const [LOCK, TRY_LOCK, GIVE_UP, LOSE, DELAY, PASS, OVERSLEEP, KILL, COMPACT, PAUSE, STALE] =
+  KINDS.keys() as unknown as number[];
 /** The events without a budget. */
-const [UNLOCK, ASK, TELL, ARRIVE, EXPIRE] = [9, 10, 11, 12, 13] as const;
+const [UNLOCK, ASK, TELL, ARRIVE, EXPIRE] = [11, 12, 13, 14, 15] as const;
 
 /** A delayed response, or a write that its program no longer waits for. */
 type Packet =
@@ -513,6 +679,7 @@ const NAMES = ["A", "B", "C"];
 export class LockQueueModel implements Model {
   readonly start: World;
   readonly #o: Options;
+  readonly #codes: readonly Code[];
   readonly #packets = new Numbered<Packet>();
   readonly #store: Part<Request, FromStore>;
   readonly #queues: Queue[];
@@ -524,16 +691,19 @@ export class LockQueueModel implements Model {
     const { kind, leases, isTaken = false } = options;
     this.#o = options;
     this.#end = PROGRAMS + leases.length;
-    this.#store = new Part(() => new LiveStore(leases, isTaken));
-    this.#queues = [new LiveStore(leases, isTaken).queue];
-    this.#programs = leases.map((lease, i) => new Part(() => new LiveProgram(lease).open(kind, i)));
-    this.#views = leases.map(() => [{ ...DEAD_VIEW, isAlive: true }]);
+    const codes = typeof kind === "string" ? leases.map(() => kind) : kind;
+    this.#codes = codes;
+    const granted = leases.filter((_, i) => !isClaim(codes[i]!));
+    this.#store = new Part(() => new LiveStore(granted, isTaken));
+    this.#queues = [new LiveStore(granted, isTaken).queue];
+    this.#programs = leases.map((lease, i) => new Part(() => new LiveProgram(lease).open(codes[i]!, i)));
+    this.#views = leases.map((lease, i) => [{ ...DEAD_VIEW, isAlive: true, lease, isLeaseSafe: !isClaim(codes[i]!) }]);
     this.start = [0, 0, 0, ...leases.map(() => 0)];
   }
 
   events(world: World): number[] {
-    const { leases, isTaken, kind } = this.#o;
-    const { leases: live, deletions } = this.#queues[world[STORE]!]!;
+    const { leases, isTaken } = this.#o;
+    const queue = this.#queues[world[STORE]!]!;
     const programs = this.#all(world);
     const late = new Set<number>();
     const events: number[] = [];
@@ -542,8 +712,9 @@ export class LockQueueModel implements Model {
       if ("id" in packet) late.add(packet.program * 64 + packet.id);
       events.push(eventOf(ARRIVE, 0, i - this.#end));
     }
-    for (const [i, { calls, watches, waitsFor, token, isAlive, hasLimit }] of programs.entries()) {
+    for (const [i, { calls, watches, waitsFor, token, isAlive, isLeaseSafe, hasLimit }] of programs.entries()) {
       if (world[PROGRAMS + i] === DEAD) continue;
+      const kind = this.#codes[i]!;
       const may = (event: number, argument = 0): void => {
         if (event >= KINDS.length || this.#has(world, event)) events.push(eventOf(event, i, argument));
       };
@@ -553,25 +724,31 @@ export class LockQueueModel implements Model {
         may(LOCK!);
         if (kind === "mutex") may(TRY_LOCK!);
       }
-      if (token > 0 && others.every((other) => other.waitsFor === undefined && other.token === 0)) may(UNLOCK);
+      if (
+        token > 0 &&
+        waitsFor === undefined &&
+        others.every((other) => other.waitsFor === undefined && other.token === 0)
+      )
+        may(UNLOCK);
       if (waitsFor === "lock") may(GIVE_UP!);
-      for (const [at, { id, writes }] of calls.entries()) {
+      for (const [at, { id, asked, writes }] of calls.entries()) {
         if (late.has(i * 64 + id)) continue;
         may(ASK, at);
         may(DELAY!, at);
         if (writes) may(LOSE!, at);
+        if (asked.request.kind === "range" && asked.request.serializable === true) may(STALE!, at);
       }
-      for (const [at, { key, from }] of watches.entries()) {
-        if (!deletions.some((gone) => gone.key === key && gone.revision >= from)) continue;
+      for (const [at, watched] of watches.entries()) {
+        if (nextChanges(queue, watched).length === 0) continue;
         may(TELL, at);
         may(COMPACT!, at);
       }
       if (hasLimit) may(PASS!);
-      if (isAlive && kind === "mutex") may(OVERSLEEP!);
+      if (isLeaseSafe && kind !== "service") for (const event of [OVERSLEEP!, PAUSE!]) may(event);
       may(KILL!);
     }
-    for (const lease of live) {
-      const isUsed = programs.some(({ isAlive }, i) => isAlive && leases[i] === lease);
+    for (const lease of queue.leases) {
+      const isUsed = programs.some((program) => program.isLeaseSafe && program.lease === lease);
       if (!isUsed && (lease !== OTHER || isTaken)) events.push(eventOf(EXPIRE, 0, lease));
     }
     return events;
@@ -584,7 +761,7 @@ export class LockQueueModel implements Model {
   #after(before: World, event: number): number[] {
     const [kind, i, argument] = partsOf(event);
     const world = [...before];
-    if (kind < KINDS.length) world[USED]! += 1 << (3 * kind);
+    if (kind < KINDS.length) world[USED]! += 1 << (2 * kind);
     const view = this.#view(world, i);
     switch (kind) {
       case ASK:
@@ -596,6 +773,12 @@ export class LockQueueModel implements Model {
         this.#send(world, `${i} ${id} ${answer.name}`, { program: i, id, answer });
         break;
       }
+      case STALE: {
+        const at = Math.max(1, this.#queues[world[STORE]!]!.revision - 1);
+        const request = { ...(view.calls[argument]!.asked.request as RangeRequest), revision: at };
+        this.#toProgram(world, i, { kind: "answer", at: argument, answer: this.#toStore(world, asked(request)) });
+        break;
+      }
       case LOSE:
         this.#toProgram(world, i, { kind: "answer", at: argument, answer: LOST });
         break;
@@ -604,10 +787,12 @@ export class LockQueueModel implements Model {
         break;
       case TELL:
       case COMPACT: {
-        const { key, from } = view.watches[argument]!;
-        const { deletions } = this.#queues[world[STORE]!]!;
-        const at = deletions.find((gone) => gone.key === key && gone.revision >= from)!.revision;
-        const response = kind === TELL ? deletionOf(key, at) : { canceled: true, compactRevision: at };
+        const changes = nextChanges(this.#queues[world[STORE]!]!, view.watches[argument]!);
+        const at = changes[0]!.revision;
+        const response =
+          kind === TELL
+            ? { header: headerOf(at), events: changes.map(watchEventOf) }
+            : { canceled: true, compactRevision: at };
         this.#toProgram(world, i, { kind: "tell", at: argument, response });
         break;
       }
@@ -628,7 +813,11 @@ export class LockQueueModel implements Model {
 
   /** Whether the event has budget left. */
   #has(world: World, kind: number): boolean {
-    return ((world[USED]! >> (3 * kind)) & 7) < (this.#o.budget[KINDS[kind]!] ?? 0);
+    return this.#used(world, kind) < (this.#o.budget[KINDS[kind]!] ?? 0);
+  }
+
+  #used(world: World, kind: number): number {
+    return (world[USED]! >> (2 * kind)) & 3;
   }
 
   #view(world: World, i: number): View {
@@ -676,11 +865,14 @@ export class LockQueueModel implements Model {
       if (token < world[HIGHEST]!)
         throw new Error(`lock-token: ${NAMES[i]} gets the token ${token} after ${world[HIGHEST]}`);
       world[HIGHEST] = token;
+      if (!out.isAlive) throw new Error(`lock-holder: ${NAMES[i]} acquires the lock with an expired session`);
     }
     const { leases } = this.#o;
+    // The outcome of a claim is about the caller's function. After a fault, its key may stay until its lease expires.
+    if (isClaim(this.#codes[i]!) && [LOSE!, PASS!, OVERSLEEP!].some((fault) => this.#used(world, fault) > 0)) return;
     // Another call of the lease may still clean up.
     const isAlone = out.calls.length === 0 && leases.every((lease, j) => j === i || lease !== leases[i]);
-    const isLeft = this.#queues[world[STORE]!]!.keys.some(({ lease }) => lease === leases[i]);
+    const isLeft = this.#queues[world[STORE]!]!.keys.some(({ lease }) => lease === out.lease);
     if (before.waitsFor === "lock" && waitsFor === undefined && told === "rejected" && isAlone && isLeft && out.isAlive)
       throw new Error(`lock-outcome: ${NAMES[i]} gets the outcome "rejected", but its key is in the queue`);
   }
@@ -719,33 +911,33 @@ export class LockQueueModel implements Model {
     world.splice(place, 1);
     const answer = this.#toStore(world, packet.asked);
     // A member applies its own writes, also those that it no longer waits for.
-    if (this.#o.kind === "service" && world[PROGRAMS + program] !== DEAD)
+    if (this.#codes[program] === "service" && world[PROGRAMS + program] !== DEAD)
       this.#toProgram(world, program, { kind: "applied", asked: packet.asked, answer });
   }
 
   #checkInvariants(world: World): void {
-    const { leases } = this.#o;
-    const { keys, deletions } = this.#queues[world[STORE]!]!;
+    const queue = this.#queues[world[STORE]!]!;
+    const { keys } = queue;
     const [first] = keys;
     const programs = this.#all(world);
-    for (const [i, { token, isAlive }] of programs.entries()) {
-      if (token > 0 && isAlive && (first?.created !== token || first.lease !== leases[i]))
+    for (const [i, { token, isAlive, lease }] of programs.entries()) {
+      if (token > 0 && isAlive && (first?.created !== token || first.lease !== lease))
         throw new Error(`lock-holder: ${NAMES[i]} has the lock, and its key is not the first one`);
     }
     // Does anything still happen by itself?
     for (const { calls, watches } of programs) {
       if (calls.length > 0) return;
-      if (watches.some(({ key, from }) => deletions.some((gone) => gone.key === key && gone.revision >= from))) return;
+      if (watches.some((watched) => nextChanges(queue, watched).length > 0)) return;
     }
     for (const { lease, created } of keys) {
-      const users = programs.filter(({ isAlive }, i) => isAlive && leases[i] === lease);
+      const users = programs.filter((program) => program.isLeaseSafe && program.lease === lease);
       // The lease will expire soon. So will that of a program that does not know whether it has the lock.
       if (users.length === 0 || users.some(({ outcome: told }) => told === "unknown")) return;
       if (users.every(({ token, waitsFor }) => token !== created && waitsFor === undefined))
         throw new Error(`lock-free: nobody needs the key of lease ${lease}, and it stays in the queue`);
     }
-    for (const [i, { waitsFor }] of programs.entries()) {
-      if (waitsFor === "unlock" || (waitsFor === "lock" && (first === undefined || first.lease === leases[i])))
+    for (const [i, { waitsFor, lease }] of programs.entries()) {
+      if (waitsFor === "unlock" || (waitsFor === "lock" && (first === undefined || first.lease === lease)))
         throw new Error(`lock-free: ${NAMES[i]} waits forever`);
     }
   }
@@ -762,7 +954,7 @@ export class LockQueueModel implements Model {
       case LOSE:
         return `${name} gets no response: ${show(calls[argument]!.asked.request)}`;
       case TELL:
-        return `${name} learns that ${watches[argument]!.key} is gone`;
+        return `${name} learns of a change of ${watches[argument]!.key ?? "the queue"}`;
       case EXPIRE:
         return `lease ${argument} ends`;
       case ARRIVE: {
@@ -778,6 +970,7 @@ export class LockQueueModel implements Model {
   }
 }
 
+const isClaim = (code: Code): boolean => code === "claim" || code === "etcd claim";
 const LOST: NamedResponse = { name: "lost", answer: new StoreError("TIMEOUT", { outcome: "unknown" }) };
 const eventOf = (kind: number, program: number, argument: number): number => argument * 64 + program * 16 + kind;
 const partsOf = (event: number): [kind: number, program: number, argument: number] => [
@@ -786,12 +979,11 @@ const partsOf = (event: number): [kind: number, program: number, argument: numbe
   event >> 6,
 ];
 
-function deletionOf(key: string, at: number): Partial<WireWatchResponse> {
-  const kv = { key: encodeUtf8(key), createRevision: revision(0), modRevision: revision(at), version: 0 };
-  return {
-    header: headerOf(at),
-    events: [{ type: "delete", kv: { ...kv, value: new Uint8Array(), lease: NO_LEASE } }],
-  };
+function watchEventOf({ key, revision: at, lease }: Change): WireEvent {
+  const version = lease === 0 ? 0 : 1;
+  const revisions = { createRevision: revision(version * at), modRevision: revision(at) };
+  const kv = { key: encodeUtf8(key), ...revisions, version, value: EMPTY, lease: leaseId(lease) };
+  return { type: lease === 0 ? "delete" : "put", kv };
 }
 
 /** Describes a request in words. */

@@ -90,6 +90,7 @@ const LOCKS: Probe = {
     "lock-queue/shared-lease",
     "lock-queue/try",
     "lock-queue/two-members",
+    "lock-queue/etcd",
   ],
 };
 const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
@@ -946,7 +947,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-leaves-unsure",
     what: "a client that cancels does not check again whether its key is in the queue",
-    edits: [{ in: "CallContext.retry", find: "this.#isAbandoned && !isUncertain", replace: "this.#isAbandoned" }],
+    edits: [
+      { in: "CallContext.retryWithoutSignal", find: "this.#isAbandoned && !isUncertain", replace: "this.#isAbandoned" },
+    ],
     probe: LOCKS,
   },
   {

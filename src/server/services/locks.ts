@@ -4,37 +4,50 @@
  *
  * Each caller has a key in the queue, attached to its lease. A call that is cancelled or fails deletes its key, unless
  * another call with the same lease is waiting too.
+ *
+ * quorate's own clients enter the queue themselves, and only ask for a notice when it is their turn: `awaitTurn`.
  */
 import { EMPTY, toByteString } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
-import { type LeaseId, NO_LEASE, type Revision } from "../../base/ids.ts";
+import { type LeaseId, NO_LEASE, type Revision, revision } from "../../base/ids.ts";
 import {
   type AwaitedKey,
   createdAt,
   first,
+  hasNoLease,
+  hasOtherName,
   isNewLeader,
   prefixOf,
   type QueueKey,
   type QueueKind,
   queueKeyOf,
   queueOf,
+  type RetryingSend,
+  requireLease,
+  type Send,
+  throwKeyLost,
+  waitUntilFirst,
+  withRetries,
 } from "../../lock-queue/queue.ts";
 import { CallContext, type WaitOptions } from "../../lock-queue/retry.ts";
+import { QueueViews } from "../../lock-queue/views.ts";
 import { CLEANUP_TIMEOUT_MS, Waiters } from "../../lock-queue/waiters.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions, ServedWatch, WatchSender, WatchStreamOptions } from "../../protocol/channel.ts";
 import { type Identity, SYSTEM_USER } from "../../protocol/identity.ts";
-import type { KeyValue, ResponseHeader } from "../../protocol/key-value.ts";
+import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-value.ts";
 import type {
+  AwaitTurnRequest,
   CampaignRequest,
   LeaderKey,
   LockRequest,
   QueueRequest,
+  RangeRequest,
   Request,
   RequestOp,
   TxnRequest,
 } from "../../protocol/requests.ts";
-import type { QueueResult, Response, ResultOf, TxnResult } from "../../protocol/responses.ts";
+import type { AwaitTurnResult, QueueResult, Response, ResultOf, TxnResult } from "../../protocol/responses.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Envelope } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
@@ -61,6 +74,11 @@ interface QueueCallOptions extends CallOptions {
   readonly user: Identity;
 }
 
+/** The options of a call that the dispatcher has authorized. */
+interface AuthorizedCallOptions extends QueueCallOptions {
+  readonly user: number;
+}
+
 export interface QueueServiceResponse {
   readonly header: ResponseHeader;
   readonly result: QueueResult;
@@ -69,6 +87,7 @@ export interface QueueServiceResponse {
 export class LockService implements ReplicaObserver {
   readonly #o: LockServiceOptions;
   readonly #waiters = new Waiters();
+  readonly #views: QueueViews;
   /** The waiting calls and observers. */
   readonly #waiting = new Set<CallContext>();
   /** The cleanups of finished calls. */
@@ -84,14 +103,45 @@ export class LockService implements ReplicaObserver {
 
   constructor(options: LockServiceOptions) {
     this.#o = options;
+    this.#views = new QueueViews({
+      clock: options.clock,
+      read: async (request, user) => (await this.#call(request, this.#attempt(user))).result,
+      watch: (sender, user) => options.watch(sender, {}, user),
+    });
   }
 
-  get handlers(): Pick<Handlers, QueueRequest["kind"]> {
+  get handlers(): Pick<Handlers, QueueRequest["kind"] | "awaitTurn"> {
     const handle = async (request: QueueRequest, call: Call): Promise<Response> => this.handle(request, call);
-    return { lock: handle, unlock: handle, campaign: handle, proclaim: handle, resign: handle, leader: handle };
+    const queue = { lock: handle, unlock: handle, campaign: handle, proclaim: handle, resign: handle, leader: handle };
+    return { ...queue, awaitTurn: (request, call) => this.awaitTurn(request, call) };
   }
 
-  async handle(request: QueueRequest, options: QueueCallOptions): Promise<QueueServiceResponse> {
+  /** Responds when the caller's key is first in its queue, or after `waitMs`. */
+  async awaitTurn(request: AwaitTurnRequest, options: AuthorizedCallOptions): Promise<Response<AwaitTurnResult>> {
+    const { name, lease, serializable } = request;
+    const { user, signal, timeoutMs } = options;
+    const queueKey = queueKeyOf(name, "lock", lease);
+    const token = revision(request.token);
+    const own: RangeRequest = { kind: "range", key: queueKey.key, keysOnly: true };
+    let read = await this.#call({ ...own, serializable }, options);
+    // After a failover, this member may not have applied the key yet.
+    if (serializable === true && read.header.revision < token) read = await this.#call(own, options);
+    const { header, result } = read;
+    if (result.kvs[0]?.createRevision !== token) {
+      return { header, result: { kind: "awaitTurn", revision: header.revision, state: "deleted" } };
+    }
+    if (this.#isStopped) throw stopped();
+    const waitMs = Math.min(request.waitMs, timeoutMs);
+    const turn = await this.#views.wait({ queueKey, token, user, isForeign: hasOtherName, waitMs, signal });
+    // The view may be behind the read. The key existed at both revisions, unless the view says otherwise.
+    const at = revision(Math.max(turn.revision, header.revision));
+    return {
+      header: new Header(header.clusterId, header.memberId, at, header.raftTerm),
+      result: { ...turn, revision: at },
+    };
+  }
+
+  async handle(request: QueueRequest, options: AuthorizedCallOptions): Promise<QueueServiceResponse> {
     switch (request.kind) {
       case "lock": {
         const { queueKey, token, header } = await this.#acquire(request, EMPTY, "lock", options);
@@ -180,12 +230,14 @@ export class LockService implements ReplicaObserver {
   /** Cancels all waiting calls. They can still delete their keys. */
   end(error: StoreError): void {
     for (const context of [...this.#waiting]) context.end(error);
+    this.#views.end(error);
   }
 
   /** Call this when no more writes are possible. */
   stop(): void {
     this.#isStopped = true;
     for (const context of [...this.#waiting, ...this.#detached]) context.end(stopped());
+    this.#views.end(stopped());
   }
 
   /** Enters the queue, and waits for the lock or the leadership. */
@@ -193,7 +245,7 @@ export class LockService implements ReplicaObserver {
     { name, lease: givenLease = NO_LEASE }: LockRequest | CampaignRequest,
     value: Uint8Array,
     kind: QueueKind,
-    options: QueueCallOptions,
+    options: AuthorizedCallOptions,
   ): Promise<{ readonly queueKey: QueueKey; readonly token: Revision; readonly header: ResponseHeader }> {
     prefixOf(name, kind);
     const { user } = options;
@@ -221,7 +273,7 @@ export class LockService implements ReplicaObserver {
           }
         },
         sendCleanup: (request, call) => this.#call(request, this.#attempt(SYSTEM_USER, call)),
-        deletion: (awaited) => this.#waitForChange(awaited, context, user, true),
+        awaitTurn: (token) => this.#waitUntilFirst(queueKey, token, context, user),
         entered: () => enterTimer.cancel(),
         revoke: givenLease === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
       });
@@ -231,6 +283,32 @@ export class LockService implements ReplicaObserver {
     } finally {
       enterTimer.cancel();
     }
+  }
+
+  async #waitUntilFirst(
+    queueKey: QueueKey,
+    token: Revision,
+    context: CallContext,
+    user: number,
+  ): Promise<ResponseHeader> {
+    const send: Send = (request, call) => this.#call(request, this.#attempt(user, call));
+    const sendWithRetries: RetryingSend = withRetries(context, send);
+    try {
+      for (;;) {
+        const { state, foreign } = await context.retry(({ signal }) =>
+          this.#views.wait({ queueKey, token, user, isForeign: hasNoLease, signal }),
+        );
+        requireLease(queueKey, foreign);
+        if (state !== "waiting") break;
+      }
+    } catch (error) {
+      if (!StoreError.is(error, "TOO_MANY_KEYS")) throw error;
+      const deletion = (awaited: readonly AwaitedKey[]) => this.#waitForChange(awaited, context, user, true);
+      return await waitUntilFirst(queueKey, token, sendWithRetries, deletion, requireLease);
+    }
+    // The view may be stale, and etcd's clients do not check their lease's deadline. So confirm the key.
+    const { header, result } = await sendWithRetries<RangeRequest>({ kind: "range", key: queueKey.key });
+    return result.kvs[0]?.createRevision === token ? header : await throwKeyLost(queueKey, sendWithRetries);
   }
 
   async #grant(user: Identity): Promise<LeaseId> {

@@ -31,21 +31,22 @@ async function values(observed: AsyncIterator<{ readonly kv: { text(): string } 
 }
 
 describe("the election's keys and transactions are etcd's", () => {
-  test("for campaign, wait, proclaim, resign and leader", async () => {
+  test("for campaign, proclaim, resign and leader, except that a waiter counts the queue and gets a notice", async () => {
     const { client, asked } = await member();
     const a = await candidate(client);
     const b = await candidate(client);
     const others = () => asked().filter((request) => request.kind !== "range" || request.key[0] !== 0x78);
     const before = others().length;
+    const queue = { kind: "range", key: prefix, rangeEnd: prefixEnd(prefix) };
+    const oldest = { ...queue, limit: 1, sortOrder: "ascend", sortTarget: "create" };
     const stand = ({ election, session }: typeof a, value: string) => ({
       kind: "txn",
       compare: [{ key: election.key, result: "equal", target: "create", createRevision: 0 }],
-      success: [{ kind: "put", key: election.key, value: encodeUtf8(value), lease: session.lease }],
-      failure: [{ kind: "range", key: election.key }],
-    });
-    const predecessor = (maxCreateRevision: number) => ({
-      ...{ kind: "range", key: prefix, rangeEnd: prefixEnd(prefix), limit: 1 },
-      ...{ sortOrder: "descend", sortTarget: "create", maxCreateRevision },
+      success: [
+        { kind: "put", key: election.key, value: encodeUtf8(value), lease: session.lease },
+        { ...queue, countOnly: true },
+      ],
+      failure: [{ kind: "range", key: election.key }, oldest],
     });
     const guarded = (op: object) => ({
       kind: "txn",
@@ -56,24 +57,17 @@ describe("the election's keys and transactions are etcd's", () => {
     await a.election.campaign("a");
     await a.election.proclaim("a2");
     const waiting = b.election.campaign("b");
-    while (others().length < before + 6) await client.get("x");
+    while (others().length < before + 4) await client.get("x");
     expect((await a.election.leader()).kv.text()).toBe("a2");
     await a.election.resign();
     await waiting;
     expect(others().slice(before)).toEqual([
       stand(a, "a"),
-      predecessor(1),
-      { kind: "range", key: a.election.key },
       guarded({ kind: "put", key: a.election.key, value: encodeUtf8("a2"), lease: a.session.lease }),
       stand(b, "b"),
-      predecessor(3),
-      {
-        ...{ kind: "range", key: prefix, rangeEnd: prefixEnd(prefix), limit: 1 },
-        ...{ sortOrder: "ascend", sortTarget: "create" },
-      },
+      expect.objectContaining({ kind: "awaitTurn", name: encodeUtf8("boss"), lease: b.session.lease, token: 4 }),
+      oldest,
       guarded({ kind: "deleteRange", key: a.election.key }),
-      predecessor(3),
-      { kind: "range", key: b.election.key },
     ]);
     const { kvs } = await client.get("boss/", { prefix: true });
     expect(kvs.map((kv) => [kv.keyText(), kv.text(), kv.createRevision])).toEqual([

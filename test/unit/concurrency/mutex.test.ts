@@ -38,16 +38,17 @@ describe("the lock's keys and transactions are etcd's", () => {
     expect(new Mutex(one, Uint8Array.of(0xff, 0)).key.subarray(0, 3)).toEqual(Uint8Array.of(0xff, 0, 0x2f));
   });
 
-  test("for lock, wait, recheck and unlock", async () => {
+  test("for lock and unlock, except that a waiter counts the queue and gets a notice", async () => {
     const { client, asked } = await member();
     const a = await contender(client);
     const b = await contender(client);
     const before = asked().length;
     await a.mutex.lock();
+    const count = { kind: "range", key: prefix, rangeEnd: prefixEnd(prefix), countOnly: true };
     const acquire = ({ key, session }: { key: Uint8Array; session: Session }) => ({
       kind: "txn",
       compare: [{ key, result: "equal", target: "create", createRevision: 0 }],
-      success: [{ kind: "put", key, value: encodeUtf8(client.host.holder), lease: session.lease }, getOwner],
+      success: [{ kind: "put", key, value: encodeUtf8(client.host.holder), lease: session.lease }, count],
       failure: [{ kind: "range", key }, getOwner],
     });
     expect(asked().slice(before)).toEqual([acquire({ key: a.mutex.key, session: a.session })]);
@@ -62,16 +63,10 @@ describe("the lock's keys and transactions are etcd's", () => {
       success: [{ kind: "deleteRange", key: a.mutex.key }],
       failure: [],
     };
-    const predecessor = {
-      ...{ kind: "range", key: prefix, rangeEnd: prefixEnd(prefix), limit: 1 },
-      ...{ sortOrder: "descend", sortTarget: "create", maxCreateRevision: 2 },
-    };
     expect(others().slice(before + 1)).toEqual([
       acquire({ key: b.mutex.key, session: b.session }),
-      predecessor,
+      expect.objectContaining({ kind: "awaitTurn", name: encodeUtf8("jobs"), lease: b.session.lease, token: 3 }),
       release,
-      predecessor,
-      { kind: "range", key: b.mutex.key },
     ]);
     const { kvs } = await client.get("jobs/", { prefix: true });
     expect(kvs.map((kv) => [kv.keyText(), kv.text(), kv.lease])).toEqual([

@@ -111,7 +111,7 @@ async function giveUpEntering(client: Client, queueKey: QueueKey, hasCreated: bo
     context,
     hasCreated: () => hasCreated,
     detached: (tidying = {}) => new CallContext(retryPolicy, tidying),
-    deletion: () => new Promise(() => {}),
+    awaitTurn: () => new Promise(() => {}),
     send: async (request, call) => {
       const answer = await client.request(request, call);
       attempts += 1;

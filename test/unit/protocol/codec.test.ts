@@ -143,6 +143,8 @@ const REQUESTS: Readonly<Record<string, Request>> = {
   "proclaim of nobody": { kind: "proclaim", value },
   resign: { kind: "resign", leader: LEADER },
   leader: { kind: "leader", name: key },
+  awaitTurn: { kind: "awaitTurn", name: key, lease: leaseId(0x694dn), token: 5, waitMs: 3_000, serializable: true },
+  "leaseRevoke that counts keys": { kind: "leaseRevoke", id: leaseId(0x694dn), createRevision: 5 },
 };
 
 const kv: KeyValue = { key, createRevision: revision(2), modRevision: revision(6), version: 4, value, lease: NO_LEASE };
@@ -209,6 +211,14 @@ const RESULTS: Readonly<Record<string, Result>> = {
   proclaim: { kind: "proclaim" },
   resign: { kind: "resign" },
   leader: { kind: "leader", kv: leased },
+  awaitTurn: { kind: "awaitTurn", revision: revision(8), state: "first" },
+  "awaitTurn behind a foreign key": {
+    kind: "awaitTurn",
+    revision: revision(8),
+    state: "waiting",
+    foreign: { key, lease: leaseId(0n) },
+  },
+  "leaseRevoke that counts keys": { kind: "leaseRevoke", revision: revision(8), matched: 1 },
 };
 
 const SAMPLE_ERRORS: Readonly<Record<string, StoreError>> = {
