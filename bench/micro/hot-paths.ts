@@ -62,6 +62,7 @@ function memoryState(): StateStore {
     checksum: (bytes) => crc32(bytes),
     dropRevision: (main, sub) => void revisions.delete(slotOf(main, sub)),
     delete: (key) => void records.delete(name(key)),
+    replace: (key, _, value) => void (value === undefined ? records.delete(name(key)) : records.set(name(key), value)),
   };
 }
 

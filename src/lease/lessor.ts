@@ -21,8 +21,10 @@ export interface LeaseRecord {
 }
 
 export interface LeaseRecords {
-  write(record: LeaseRecord): void;
-  delete(id: LeaseId): void;
+  /** `isNew`: there is no record with this id yet. */
+  write(record: LeaseRecord, isNew: boolean): void;
+  /** `record` has the values that were last written. */
+  delete(record: LeaseRecord): void;
 }
 
 /** Called while a log entry is applied. An observer must not change the lessor. */
@@ -87,7 +89,7 @@ export class Lessor {
     const effective = Math.max(1, ttl);
     const lease = new Lease(id, effective, effective, owner);
     this.#leases.set(id, lease);
-    this.#write(lease);
+    this.#write(lease, true);
     this.observer?.granted(lease);
     return lease;
   }
@@ -98,7 +100,7 @@ export class Lessor {
     for (const key of lease.keys ?? []) this.#leaseOf.delete(key);
     lease.keys = undefined;
     this.#leases.delete(id);
-    this.#records.delete(id);
+    this.#records.delete(lease);
     this.observer?.revoked(lease);
   }
 
@@ -131,7 +133,7 @@ export class Lessor {
     const remaining = remainingTtl <= 0 ? lease.grantedTtl : Math.min(remainingTtl, lease.grantedTtl);
     if (remaining !== lease.remainingTtl) {
       lease.remainingTtl = remaining;
-      this.#write(lease);
+      this.#write(lease, false);
     }
     return true;
   }
@@ -142,8 +144,8 @@ export class Lessor {
     return lease;
   }
 
-  #write({ id, grantedTtl, remainingTtl, owner }: Lease): void {
-    this.#records.write({ id, grantedTtl, remainingTtl, owner });
+  #write({ id, grantedTtl, remainingTtl, owner }: Lease, isNew: boolean): void {
+    this.#records.write({ id, grantedTtl, remainingTtl, owner }, isNew);
   }
 }
 

@@ -402,7 +402,7 @@ function operationOf(
       form = RESULT_FORM.rejected;
       bytes = new Uint8Array(encodeError(error));
     }
-  } else if (outcome.result.kind === "put" && outcome.result.prevKv === undefined && !isTruncated) {
+  } else if (isBarePut(outcome.result) && !isTruncated) {
     // All members must cache the same result. If this member has truncated the result, `prevKv` may be missing only
     // here. The other members then do not cache the result, because it is too large.
     form = RESULT_FORM.put;
@@ -422,6 +422,11 @@ function operationOf(
     older: undefined,
     newer: undefined,
   };
+}
+
+/** Whether the result is that of a put, and has nothing but the revision. */
+function isBarePut(result: Result): boolean {
+  return result.kind === "put" && result.prevKv === undefined && result.ttl === undefined;
 }
 
 function cachedResultOf({ form, revision: at, bytes }: CachedOperation): Result {

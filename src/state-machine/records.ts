@@ -303,18 +303,23 @@ export class StateRecords implements RecordStore {
 export function leaseKey(id: LeaseId): Uint8Array {
   const key = new Uint8Array(9);
   key[0] = KEY_SPACE.lease;
-  viewOf(key).setBigInt64(1, id);
+  put32(key, 1, Number(id >> 32n));
+  put32(key, 5, Number(BigInt.asUintN(32, id)));
   return key;
 }
 
-/** version: 1 byte | granted TTL in seconds: 8 bytes | remaining TTL in seconds: 8 bytes | owner: 8 bytes */
+/**
+ * version: 1 byte | granted TTL in seconds: 8 bytes | remaining TTL in seconds: 8 bytes | owner: 8 bytes
+ *
+ * `StateLeases.delete` relies on this being the only format on disk.
+ */
 export function encodeLease({ grantedTtl, remainingTtl, owner }: Omit<LeaseRecord, "id">): Uint8Array {
-  const writer = new ByteWriter(new Uint8Array(25));
-  writer.u8(LEASE_FORMAT);
-  writer.counter(grantedTtl);
-  writer.counter(remainingTtl);
-  writer.counter(owner);
-  return writer.finish();
+  const bytes = new Uint8Array(25);
+  bytes[0] = LEASE_FORMAT;
+  writeCounter(bytes, 1, grantedTtl);
+  writeCounter(bytes, 9, remainingTtl);
+  writeCounter(bytes, 17, owner);
+  return bytes;
 }
 
 export function decodeLease(key: Uint8Array, bytes: Uint8Array): LeaseRecord {
@@ -336,19 +341,20 @@ export class StateLeases implements LeaseRecords {
     this.#hash = hash;
   }
 
-  write(record: LeaseRecord): void {
+  write(record: LeaseRecord, isNew: boolean): void {
     const key = leaseKey(record.id);
     const bytes = encodeLease(record);
     this.#hash.bytes(key);
     this.#hash.bytes(bytes);
-    this.#store.write(key, bytes);
+    if (isNew) this.#store.replace(key, undefined, bytes);
+    else this.#store.write(key, bytes);
   }
 
-  delete(id: LeaseId): void {
-    const key = leaseKey(id);
+  delete(record: LeaseRecord): void {
+    const key = leaseKey(record.id);
     this.#hash.bytes(key);
     this.#hash.word(0);
-    this.#store.delete(key);
+    this.#store.replace(key, encodeLease(record), undefined);
   }
 }
 

@@ -13,6 +13,11 @@ export interface StateStore {
   /** `read` sees the record at once, and the next flush makes it durable. The arrays must not change afterwards. */
   write(key: Uint8Array, value: Uint8Array): void;
   delete(key: Uint8Array): void;
+  /**
+   * A cheaper `write` or `delete`, for a caller that knows the record's current value. Undefined means "no record".
+   * `current` must match byte for byte, or the next start reports a corrupt state.
+   */
+  replace(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void;
   // Most records are revisions, so these have methods of their own. The key of such a record consists of
   // `KEY_SPACE.revision`, `main` and `sub`.
   /** Like `read`, but `HEADROOM` bytes come before the value. The bytes belong to the store: do not change them. */

@@ -72,6 +72,8 @@ interface WriteBatch {
   readonly block: RevisionList;
   /** All other records, by the byte strings of their keys. */
   readonly named: Map<string, Uint8Array>;
+  /** For some of `named`: the record that earlier flushes have left, so that this flush need not read it. Not sealed. */
+  readonly replaced: Map<string, Uint8Array>;
   /** Revisions that an earlier flush wrote, and that are removed now. */
   readonly drops: Drops;
 }
@@ -84,7 +86,12 @@ interface Drops {
 }
 
 function emptyBatch(): WriteBatch {
-  return { block: new RevisionList(), named: new Map(), drops: { mains: [], subs: [], sizes: [] } };
+  return {
+    block: new RevisionList(),
+    named: new Map(),
+    replaced: new Map(),
+    drops: { mains: [], subs: [], sizes: [] },
+  };
 }
 
 /** The changes that a flush makes in memory once it is durable. */
@@ -351,6 +358,20 @@ export class StateBackend {
     this.#put(key, ABSENT);
   }
 
+  /**
+   * Like `write` or `delete`, with the record's current value. Undefined means "no record". A record that is created
+   * and deleted between two flushes never reaches the database.
+   */
+  replace(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void {
+    const name = toByteString(key);
+    const { named, replaced } = this.#buffer;
+    if (!named.has(name)) replaced.set(name, current === undefined ? ABSENT : withHeadroom(current));
+    this.#put(key, value === undefined ? ABSENT : withHeadroom(value), name);
+    if (value !== undefined || replaced.get(name) !== ABSENT) return;
+    named.delete(name);
+    replaced.delete(name);
+  }
+
   checksum(bytes: Uint8Array): number {
     return this.#checksum(bytes);
   }
@@ -550,10 +571,9 @@ export class StateBackend {
     return this.#closed;
   }
 
-  #put(key: Uint8Array, record: Uint8Array): void {
+  #put(key: Uint8Array, record: Uint8Array, name: string = toByteString(key)): void {
     if (!(key[0]! < META_KEY[0]!) || key[0] === REVISION_SPACE)
       fail("state", `no record may have the key ${key.join(".")}`);
-    const name = toByteString(key);
     const { named } = this.#buffer;
     this.#newBytes += sizeOf(name, record) - sizeOf(name, named.get(name));
     named.set(name, record);
@@ -695,7 +715,7 @@ export class StateBackend {
 
   /** Builds the write batch of a flush, without the metadata record. */
   async #buildBatch(
-    { block, named, drops }: WriteBatch,
+    { block, named, replaced, drops }: WriteBatch,
     tally: KeyspaceChecksum,
     writer: DatabaseWriter,
   ): Promise<FlushEffects> {
@@ -777,7 +797,7 @@ export class StateBackend {
       if (endsSlice(RECORD_COST_BYTES)) await writer.yieldToEventLoop();
     }
     for (const [name, record] of named) {
-      grown += this.#replace(fromByteString(name), record, tally, writer);
+      grown += this.#replace(fromByteString(name), replaced.get(name), record, tally, writer);
       if (endsSlice(RECORD_COST_BYTES + record.length)) await writer.yieldToEventLoop();
     }
     return { grown, freed, added: packer.blocks, gone };
@@ -874,11 +894,18 @@ export class StateBackend {
   }
 
   /** Writes or deletes a record, and updates the key space checksums. Returns by how many bytes the records grow. */
-  #replace(key: Uint8Array, record: Uint8Array, tally: KeyspaceChecksum, writer: DatabaseWriter): number {
-    const old = this.#database.getSync(key);
+  #replace(
+    key: Uint8Array,
+    known: Uint8Array | undefined,
+    record: Uint8Array,
+    tally: KeyspaceChecksum,
+    writer: DatabaseWriter,
+  ): number {
+    const old = known ?? this.#database.getSync(key);
     let grown = 0;
-    if (old !== undefined) {
-      if (openRecord(key, old, this.#checksum) === undefined) throw corruptRecord(statePath(this.generation), key);
+    if (old !== undefined && old !== ABSENT) {
+      if (old === known) sealInPlace(key, old, this.#checksum);
+      else if (openRecord(key, old, this.#checksum) === undefined) throw corruptRecord(statePath(this.generation), key);
       tally.subtract(key, old);
       grown -= key.length + old.length;
     }

@@ -716,6 +716,160 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "is lost whole" },
   },
   {
+    id: "ttl-old-lease-stays",
+    what: "a put with a ttl leaves the key's old lease",
+    edits: [{ in: "CommandLeases.grant", find: "isDedicated(before, prefix)", replace: "false" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/put-leases.test.ts",
+      name: "revokes the key's old lease only if",
+    },
+  },
+  {
+    id: "ttl-foreign-lease",
+    what: "a put with a ttl revokes a lease that the application granted",
+    edits: [{ in: "CommandLeases.grant", find: "isDedicated(before, prefix)", replace: "before !== NO_LEASE" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/put-leases.test.ts",
+      name: "revokes the key's old lease only if",
+    },
+  },
+  {
+    id: "ttl-shared-lease",
+    what: "a put with a ttl revokes a lease that has other keys",
+    edits: [{ in: "CommandLeases.revokeReplaced", find: " || lease.keys !== undefined", replace: "" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/put-leases.test.ts",
+      name: "has the effect of separate grants",
+    },
+  },
+  {
+    id: "ttl-id-reused",
+    what: "a key's dedicated leases take turns with the same ids",
+    edits: [{ in: "CommandLeases.#freeId", find: " + this.#context.store.revision", replace: "" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/put-leases.test.ts",
+      name: "has the effect of separate grants",
+    },
+  },
+  {
+    id: "ttl-id-taken",
+    what: "a dedicated lease takes an id that a later put has chosen",
+    edits: [
+      {
+        in: "CommandLeases.#freeId",
+        find: "!this.#isTaken(id)",
+        replace: "this.#context.lessor.lookup(id) === undefined",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/state-machine/put-leases.test.ts", name: "takes no id that exists" },
+  },
+  {
+    id: "ttl-named-twice",
+    what: "two puts of a transaction may grant the same id",
+    edits: [{ in: "CommandLeases.check", find: "else if (this.#isTaken(id))", replace: "else if (false)" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/put-leases.test.ts",
+      name: "a rejected command grants nothing",
+    },
+  },
+  {
+    id: "ttl-no-owner",
+    what: "the lease of a put has no owner",
+    edits: [{ in: "CommandLeases.grant", find: ", this.#caller.user", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/put-leases.test.ts", name: "belongs to the caller" },
+  },
+  {
+    id: "ttl-retry-result",
+    what: "the retry of a put does not learn the granted TTL",
+    edits: [{ in: "isBarePut", find: " && result.ttl === undefined", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/put-leases.test.ts", name: "belongs to the caller" },
+  },
+  {
+    id: "ttl-quota",
+    what: "the quota does not count the lease of a put",
+    edits: [{ in: "addedByPut", find: "ttl === undefined ? 0 : ADDED_BY_GRANT", replace: "0" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/put-leases.test.ts", name: "the quota counts the lease" },
+  },
+  {
+    id: "ttl-minimum",
+    what: "the TTL of a put is not raised to the minimum",
+    edits: [{ in: "kvHandlers", find: "tooShort.length === 0", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "learns the granted TTL" },
+  },
+  {
+    id: "ttl-older-member",
+    what: "a put with a ttl reaches the log of an older member",
+    edits: [{ in: "PeerVersions.require", find: "this.allSupport(version);", replace: "true;" }],
+    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "falls back while a member is older" },
+  },
+  {
+    id: "ttl-etcd-ignores",
+    what: "the client sends a ttl to etcd, which ignores it",
+    edits: [{ in: "EtcdChannel.#dispatch", find: "hasTtlPut(request)", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "only the branch that runs" },
+  },
+  {
+    id: "ttl-unused-stays",
+    what: "the fallback leaves the leases of the other branch",
+    edits: [{ in: "TtlWrites.#grantFirst", find: "[...unused].map(revoke)", replace: "[]" }],
+    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "only the branch that runs" },
+  },
+  {
+    id: "ttl-unknown-revoked",
+    what: "the fallback revokes the lease of a put that may have been applied",
+    edits: [{ in: "TtlWrites.#grantFirst", find: "unused.clear()", replace: "void 0" }],
+    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "an abort at any moment" },
+  },
+  {
+    id: "ttl-group-revokes",
+    what: "a keep-alive overtakes a revoke in a group",
+    edits: [{ in: "revokedLeases", find: "search(at + 4, end);", replace: "" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/replica/pending-revokes.test.ts",
+      name: "the revokes in a group are found",
+    },
+  },
+  {
+    id: "ttl-group-older",
+    what: "revokes are batched although a member is older",
+    edits: [
+      {
+        in: "Replica.#driverHost",
+        find: "this.peerVersions.allSupport(BATCHED_REVOKES_VERSION) === true",
+        replace: "true",
+      },
+    ],
+    probe: {
+      kind: "rule",
+      file: "test/unit/client/ttl-writes.test.ts",
+      name: "entries of their own while a member is older",
+    },
+  },
+  {
+    id: "ttl-group-large",
+    what: "the revoke of a large lease is batched",
+    edits: [{ in: "Replica.#driverHost", find: "> QUICK_REVOKE_KEYS", replace: "> Infinity" }],
+    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "a lease with many keys" },
+  },
+  {
+    id: "ttl-replace-known",
+    what: "a flush trusts a record's value that was never flushed",
+    edits: [{ in: "StateBackend.replace", find: "!named.has(name)", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "replace has the effect" },
+  },
+  {
+    id: "ttl-key-without-lease",
+    what: "a put with a ttl grants a lease, but does not attach its key",
+    edits: [{ in: "runPut", find: ", granted?.id)", replace: ")" }],
+    probe: sim(2, { seconds: 12, workload: "ttl", faults: [] }),
+  },
+  {
     id: "g-registrations-share",
     what: "two clients register in one entry, and get one id",
     edits: [{ in: "canBatch", find: "default:\n      return false;", replace: "default:\n      return true;" }],

@@ -76,6 +76,12 @@ export class MemoryState implements StateStore {
     this.records.delete(nameOf(key));
   }
 
+  replace(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void {
+    if (this.read(key)?.join() !== current?.join()) throw new Error(`record ${key.join(".")} has another value`);
+    if (value === undefined) this.delete(key);
+    else this.write(key, value);
+  }
+
   copy(): MemoryState {
     return new MemoryState(this.records);
   }

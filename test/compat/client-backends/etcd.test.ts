@@ -59,6 +59,22 @@ it("putting a key with a ttl again deletes no other key", async ({ endpoints }) 
   expect(await plain.getText("cart")).toBe("x");
 });
 
+it("a transaction with a ttl in each branch leaves only the lease of the branch that ran", async ({ endpoints }) => {
+  const plain = await client({ endpoints });
+  const { leases: before } = await plain.lease.list();
+  await plain
+    .txn()
+    .if(compare.version("code", ">", 0))
+    .then(op.put("code", "again", { ttl: 100 }))
+    .else(op.put("code", "first", { ttl: 200 }))
+    .commit();
+  const { lease } = (await plain.get("code")).kvs[0]!;
+  expect((await plain.lease.timeToLive(lease)).grantedTtl).toBe(200);
+  await expect
+    .poll(async () => (await plain.lease.list()).leases.filter((id) => !before.includes(id)))
+    .toEqual([lease]);
+});
+
 it("options that contradict each other are BAD_CONFIG", async ({ endpoints: [endpoint = ""] }) => {
   const foreign = connect({ endpoints: [`ws://${endpoint}`], protocol: "etcd" });
   expect(await failure(foreign)).toMatchObject({ code: "BAD_CONFIG" });

@@ -118,6 +118,13 @@ test("a rolling upgrade and downgrade under load causes no client error and lose
       // The member has caught up once it serves a linearizable read.
       await using client = await connect({ ...options, ...ROOT, endpoints: [clientUrl] });
       await client.get("count/0", { timeoutMs: 60_000 });
+      // While a member is older, a put with a TTL falls back to a separate grant: on a member of either build.
+      const oldest = members.at(-1)!;
+      for (const url of main === MAIN && name !== oldest.name ? [clientUrl, oldest.clientUrl] : []) {
+        await using mixed = await connect({ ...options, ...ROOT, endpoints: [url], preferLeader: false });
+        await mixed.put("login", url, { ttl: 600, timeoutMs: 60_000 });
+        expect((await mixed.lease.timeToLive((await mixed.get("login")).kvs[0]!.lease)).grantedTtl).toBe(600);
+      }
       if (stop.signal.aborted) break;
     }
   }

@@ -78,6 +78,7 @@ export const LOADS: Readonly<Record<string, (context: WorkloadContext) => Promis
   "lock-service": (context) => contenders(context, "lock", true),
   "election-service": (context) => contenders(context, "election", true),
   permissions,
+  ttl: (context) => leases(context, true),
 };
 
 /** The checks of these workloads read the store's whole history. So members must not compact it by themselves. */
@@ -96,9 +97,9 @@ export async function eventually(clock: Clock, holds: () => boolean, limitMs: nu
   return true;
 }
 
-async function leases(context: WorkloadContext): Promise<Load> {
+async function leases(context: WorkloadContext, byPut = false): Promise<Load> {
   const { clock, clients, note, onCall } = context;
-  const workload = new LeaseWorkload({ clock, random: context.random("leases"), clients, note, onCall });
+  const workload = new LeaseWorkload({ clock, random: context.random("leases"), clients, note, onCall, byPut });
   return {
     workload,
     check: async () => {

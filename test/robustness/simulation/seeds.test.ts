@@ -88,6 +88,13 @@ describe("leases under faults keep their guarantees", () => {
     });
   });
 
+  test.each([
+    { seed: 29, seconds: 20 },
+    { seed: 30, seconds: 12, faults: [] },
+  ])("keys of puts with a ttl expire on time, and leave no lease (seed $seed)", async (options) => {
+    await holds({ ...options, nodes: 3, workload: "ttl" });
+  });
+
   test("without faults each expires within a second of its deadline", async () => {
     const report = await holds({ seed: 28, nodes: 3, seconds: 20, workload: "leases", faults: [] });
     expect(report.operations.unknown).toBe(0);

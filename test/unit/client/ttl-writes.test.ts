@@ -174,6 +174,53 @@ describe("with separate grants", () => {
 });
 
 describe("in one command", () => {
+  const ROUND_TRIP_MS = 200;
+  const indexOf = async (stage: Stage, client: Client): Promise<number> =>
+    (await stage.settle(client.status(SimulatedCluster.clientUrl(stage.cluster.leader!)))).raftIndex;
+
+  test("takes one request, one commit and one round trip between the members", async () => {
+    const stage = await Stage.open(515);
+    const client = await simulatedClient(stage.world, "near", [SimulatedCluster.clientUrl(stage.cluster.leader!)]);
+    onTestFinished(() => client.close());
+    await stage.settle(client.put("a", "", { ttl: 100 }));
+    stage.cluster.setLinkFaults({ delayMs: ROUND_TRIP_MS / 2 });
+    const asked = recordRequests();
+    const inTxn = client.txn().then(op.put("a", "", { ttl: 100 }), op.put("b", "", { ttl: 100 }));
+    for (const write of [() => client.put("a", "", { ttl: 100 }), () => inTxn.commit()]) {
+      const [index, requests] = [await indexOf(stage, client), asked().length];
+      const startedAt = stage.world.clock.now();
+      const endedAt = await stage.settle(write().then((): number => stage.world.clock.now()));
+      expect([asked().length - requests, Math.round((endedAt - startedAt) / ROUND_TRIP_MS)]).toEqual([1, 1]);
+      expect(await indexOf(stage, client)).toBe(index + 1);
+    }
+  });
+
+  test.each([
+    ["share entries", "this release", true],
+    ["have entries of their own while a member is older", "an older member", false],
+  ] as const)("the revokes of leases that expire together %s", async (_, backend, areBatched) => {
+    const { stage, client } = await open(backend);
+    await stage.settle(Promise.all(Array.from({ length: 100 }, (_, i) => client.put(`a/${i}`, "", { ttl: 3 }))));
+    const index = await indexOf(stage, client);
+    await stage.world.runFor(4_000);
+    expect(await stage.settle(leasesOf(client))).toEqual([]);
+    const entries = (await indexOf(stage, client)) - index;
+    if (areBatched) expect(entries).toBeLessThan(5);
+    else expect(entries).toBe(100);
+  });
+
+  test("the revoke of a lease with many keys has an entry of its own", async () => {
+    const { stage, client } = await open("this release");
+    const grant = async (): Promise<void> => {
+      const { id } = await client.lease.grant(3);
+      await Promise.all(Array.from({ length: 9 }, (_, i) => client.put(`${id}/${i}`, "", { lease: id })));
+    };
+    await stage.settle(Promise.all(Array.from({ length: 10 }, grant)));
+    const index = await indexOf(stage, client);
+    await stage.world.runFor(4_000);
+    expect(await indexOf(stage, client)).toBe(index + 10);
+  });
+
   test("lets the key expire after its last put, and leaves no lease behind", async () => {
     const stage = await Stage.open(511);
     const { client } = await stage.client();

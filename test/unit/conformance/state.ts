@@ -108,6 +108,34 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await database.close();
     }
 
+    test("replace has the effect of write and delete, also while a flush is in flight", async () => {
+      const random = prng(seed);
+      const values = new Map([[1, "first"]]);
+      const bytesOf = (value: string | undefined) => (value === undefined ? undefined : text(value));
+      let flushing: Promise<void> | undefined;
+      for (let index = 6; index < 30; index++) {
+        for (let step = 0; step < 8; step++) {
+          const id = Math.floor(random() * 4);
+          const value = random() < 0.5 ? undefined : `${index}.${step}`;
+          if (random() < 0.8) state.replace(lease(id), bytesOf(values.get(id)), bytesOf(value));
+          else if (value === undefined) state.delete(lease(id));
+          else state.write(lease(id), text(value));
+          if (value === undefined) values.delete(id);
+          else values.set(id, value);
+          expect(state.read(lease(id))?.join()).toBe(bytesOf(value)?.join());
+        }
+        await flushing;
+        flushing = state.flush(at(index, 1));
+      }
+      await flushing;
+      const { recordBytes } = state;
+      await reopen();
+      // The scan also verifies the checksums of the key spaces.
+      const found = await scan(state);
+      for (let id = 0; id < 4; id++) expect(found.get(toHex(lease(id)))).toBe(values.get(id));
+      expect(state.recordBytes).toBe(recordBytes);
+    });
+
     test("starts with its initial state", async () => {
       expect([state.appliedIndex, state.appliedTerm, state.generation]).toEqual([5, 1, 1]);
       expect(await scan(state)).toEqual(

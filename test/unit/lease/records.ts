@@ -11,7 +11,7 @@ export class MapRecords implements LeaseRecords {
     this.byId.set(record.id, record);
   }
 
-  delete(id: LeaseId): void {
+  delete({ id }: LeaseRecord): void {
     this.byId.delete(id);
   }
 }

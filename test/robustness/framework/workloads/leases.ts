@@ -2,6 +2,7 @@ import { decodeUtf8 } from "../../../../src/base/bytes.ts";
 import { formatId, type LeaseId } from "../../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
+import { compare, op } from "../../../../src/client/txn.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
 import type { LeaseLife } from "../checkers/leases.ts";
 import type { RunRecord } from "../checkers/run-record.ts";
@@ -17,6 +18,8 @@ interface LeaseWorkloadOptions {
   readonly onCall?: (call: CallRecord) => void;
   /** The TTLs in seconds. Default 2 to 6. */
   readonly ttl?: { readonly min: number; readonly max: number };
+  /** Each key gets its lease from a put with a `ttl`, and further such puts take the place of keep-alives. */
+  readonly byPut?: boolean;
 }
 
 export type CallRecord = Omit<Extract<RunRecord, { type: "call" }>, "type">;
@@ -48,7 +51,7 @@ export class LeaseWorkload extends Workload {
     const { random } = this.#o;
     for (let n = 0; !this.isStopping; n++) {
       await sleep(this.#o.clock, random() * 500);
-      if (!this.isStopping) await this.#life(client, `${prefix}/${n}`);
+      if (!this.isStopping) await (this.#o.byPut ? this.#lifeByPut : this.#life).call(this, client, `${prefix}/${n}`);
     }
   }
 
@@ -96,6 +99,41 @@ export class LeaseWorkload extends Workload {
     // The key is deleted with its lease. So once either was gone, no read may show either of them again.
     if (!this.isStopping) for (let i = 0; i < 4; i++) await this.#look(client, id, life);
     note("lease done", life.id);
+  }
+
+  async #lifeByPut(client: Client, key: string): Promise<void> {
+    const { clock, random, note } = this.#o;
+    const { min, max } = this.#o.ttl ?? { min: 2, max: 6 };
+    const ttl = randomInt(random, min, max);
+    const life: LeaseLife = { id: key, key, renewals: [], attachedAt: undefined, revoked: false, seen: [] };
+    const call = { timeoutMs: CALL_MS };
+    const put = (): Promise<unknown> =>
+      random() < 0.5
+        ? client.put(key, "", { ...call, ttl })
+        : client
+            .txn(call)
+            .if(compare.version(key, ">", 1))
+            .then(op.put(key, "then", { ttl }))
+            .else(op.put(key, "else", { ttl }))
+            .commit();
+    const look = async (): Promise<void> => {
+      const read = await this.#call("get", () => client.get(key, call));
+      if (read !== undefined) life.seen.push({ kind: "key", at: clock.now(), present: read.count > 0 });
+    };
+    for (let puts = randomInt(random, 1, 12); puts > 0 && !this.isStopping && !this.#hasEnded(life); puts--) {
+      const sentAt = clock.now();
+      // A failed put may be applied at any later time, so further reads would prove nothing.
+      if ((await this.#call("put with a ttl", put)) === undefined) return;
+      if (life.renewals.push({ sentAt, ttlMs: ttl * 1000 }) === 1) this.lives.push(life);
+      life.attachedAt ??= clock.now();
+      note("put with a ttl", `${key} ${ttl} s, sent ${sentAt.toFixed(1)}`);
+      await sleep(clock, random() * 900 * ttl);
+      await look();
+    }
+    while (!this.isStopping && !this.#hasEnded(life)) {
+      await sleep(clock, 100 + random() * 300);
+      await look();
+    }
   }
 
   #hasEnded({ seen }: LeaseLife): boolean {
