@@ -1,11 +1,11 @@
 /**
- * The process of key-memory.ts. Arguments: the URL of a build's library, a data directory, and the number of keys. It
- * measures at half of the keys and at all of them, so that caches of a fixed size cancel out.
+ * The process of key-memory.ts. It starts a member, writes keys, and prints the bytes that it uses then. Arguments: the
+ * URL of a build's library, a data directory, the number of the first key, and the number after the last.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { keyOf } from "../support/keys.ts";
 
-const [library, dir, count] = process.argv.slice(2) as [string, string, string];
+const [library, dir, from, to] = process.argv.slice(2) as [string, string, string, string];
 const { Node, op } = (await import(library)) as typeof import("../../src/index.ts");
 
 const KEYS_PER_TXN = 100;
@@ -13,7 +13,6 @@ const FILL_CALLS = 20;
 /** The member flushes its state in this time. */
 const REST_MS = 2_000;
 const VALUE = new Uint8Array(256);
-const half = Number(count) / 2;
 
 async function usedBytes(): Promise<number> {
   await delay(REST_MS);
@@ -26,7 +25,6 @@ async function usedBytes(): Promise<number> {
   return heapUsed + arrayBuffers;
 }
 
-/** Starts the member, writes the keys from `first` to `end`, and measures. */
 async function run(first: number, end: number): Promise<number> {
   await using node = await Node.open({ dir, quotaBackendBytes: -1 });
   const client = node.client();
@@ -44,11 +42,4 @@ async function run(first: number, end: number): Promise<number> {
   return await usedBytes();
 }
 
-const before = { written: await run(0, half), restarted: await run(0, 0) };
-const after = { written: await run(half, 2 * half), restarted: await run(0, 0) };
-console.log(
-  JSON.stringify({
-    written: (after.written - before.written) / half,
-    restarted: (after.restarted - before.restarted) / half,
-  }),
-);
+console.log(await run(Number(from), Number(to)));

@@ -26,13 +26,19 @@ export const keyMemory: Benchmark = {
   run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const keys = Math.max(...sizes.keys);
+    const half = Math.ceil(keys / 2);
     for (const { name, library } of buildsOf(comparison)) {
-      const args = ["--expose-gc", ...RUN_TS, MEMBER, library!, join(scratch.dir, `key-memory-${name}`), String(keys)];
-      const found = JSON.parse(execFileSync(process.execPath, args, { encoding: "utf8" })) as Record<string, number>;
-      for (const [when, of] of Object.entries(KEY_MEMORY_CASES)) {
-        comparison.add("key-memory", of, name, { bytesPerKey: found[when]! });
+      const member = ["--expose-gc", ...RUN_TS, MEMBER, library!, join(scratch.dir, `key-memory-${name}`)];
+      const bytesAfter = (from: number, to: number): number =>
+        Number(execFileSync(process.execPath, [...member, String(from), String(to)], { encoding: "utf8" }));
+      // The difference between half of the keys and all of them leaves out the caches of a fixed size.
+      const before = { written: bytesAfter(0, half), restarted: bytesAfter(0, 0) };
+      const after = { written: bytesAfter(half, 2 * half), restarted: bytesAfter(0, 0) };
+      const perKey = (when: keyof typeof KEY_MEMORY_CASES): number => (after[when] - before[when]) / half;
+      for (const when of ["written", "restarted"] as const) {
+        comparison.add("key-memory", KEY_MEMORY_CASES[when], name, { bytesPerKey: perKey(when) });
       }
-      progress?.done(keys / KEYS_PER_SECOND, `${name}: ${formatNumber(found.written!)} bytes for each key`);
+      progress?.done(keys / KEYS_PER_SECOND, `${name}: ${formatNumber(perKey("written"))} bytes for each key`);
     }
     scratch.empty();
   },
