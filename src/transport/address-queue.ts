@@ -1,3 +1,8 @@
+import type { KnownAddresses } from "./known-addresses.ts";
+
+/** A known address with at most this many connections loses one only if no other address has any. */
+const RESERVED_PER_ADDRESS = 8;
+
 /**
  * The eviction queue for connections: in order of arrival, grouped by remote address. The victim is the oldest
  * connection of the address that has the most. So a flood from one machine does not evict the connections of others.
@@ -5,6 +10,11 @@
 export class AddressQueue<T> {
   readonly #addresses = new Map<T, string>();
   readonly #byAddress = new Map<string, Set<T>>();
+  readonly #known: KnownAddresses | undefined;
+
+  constructor(known?: KnownAddresses) {
+    this.#known = known;
+  }
 
   get size(): number {
     return this.#addresses.size;
@@ -30,18 +40,20 @@ export class AddressQueue<T> {
   /** The item to close next. Undefined if the queue is empty. */
   get victim(): T | undefined {
     let most: ReadonlySet<T> = new Set();
-    for (const items of this.#byAddress.values()) if (items.size > most.size) most = items;
-    return most.values().next().value;
+    for (const [address, items] of this.#byAddress) {
+      if (items.size > most.size && (items.size > RESERVED_PER_ADDRESS || !this.#known?.has(address))) most = items;
+    }
+    return (most.size > 0 ? most : this.#addresses).keys().next().value;
   }
 }
 
 /**
  * The host in "host:port", as the limits count it. For IPv6 that is the /64 prefix, because one machine can use all of its
- * addresses. IPv4 addresses that are mapped or translated to IPv6 stay apart.
+ * addresses. IPv4 addresses that are mapped or translated to IPv6 stay apart, and a mapped one counts as its IPv4 address.
  */
 export function hostOf(remote: string): string {
   const ipv6 = /^\[(?!::|64:ff9b:)([\da-f:]+)/.exec(remote)?.[1];
-  if (ipv6 === undefined) return remote.replace(/:\d+$/, "");
+  if (ipv6 === undefined) return remote.replace(/:\d+$/, "").replace(/^\[::ffff:([\d.]+)\]$/, "$1");
   const zeros = ":0".repeat(Math.max(0, 8 - ipv6.split(":").filter(Boolean).length));
   return ipv6.replace("::", `${zeros}:`).split(":", 4).join(":");
 }

@@ -6,8 +6,9 @@
  * - Above the limit, the connection that holds most is closed. So clients that do not read cannot lock others out.
  * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit.
  * - Requests in flight outlive their connection, so closing it frees nothing. Each address gets only a part of that
- *   sixteenth for them.
+ *   sixteenth for them. An address that has authenticated before may send a few requests even if it is exhausted.
  */
+import { KNOWN_ADDRESSES_MAX, KnownAddresses } from "./known-addresses.ts";
 
 export const CLIENT_MEMORY_BYTES: number = 1 << 30;
 
@@ -63,16 +64,20 @@ interface Pools {
   /** Connections that have never authenticated. Their limit applies only while authentication is enabled. */
   readonly unauthenticated: Pool;
   readonly origins: Map<string, Origin>;
+  readonly known: KnownAddresses;
   readonly isAuthEnabled: () => boolean;
   readBytes: number;
 }
 
 export class MemoryBudget {
+  /** The addresses from which a connection has authenticated. */
+  readonly known: KnownAddresses = new KnownAddresses();
   readonly #pools: Pools;
 
   constructor(limitBytes: number = CLIENT_MEMORY_BYTES, isAuthEnabled: () => boolean = () => false) {
     const unauthenticated = new Pool(limitBytes * UNAUTHENTICATED_SHARE);
-    this.#pools = { all: new Pool(limitBytes), unauthenticated, origins: new Map(), isAuthEnabled, readBytes: 0 };
+    const all = new Pool(limitBytes);
+    this.#pools = { all, unauthenticated, origins: new Map(), known: this.known, isAuthEnabled, readBytes: 0 };
   }
 
   /** The bytes that all connections and all reads in progress hold. */
@@ -143,7 +148,8 @@ export class MemoryAccount {
   authenticate(): void {
     if (this.#hasAuthenticated || this.#isClosed) return;
     this.#hasAuthenticated = true;
-    const { unauthenticated } = this.#pools;
+    const { unauthenticated, known } = this.#pools;
+    known.add(this.#origin!.address);
     unauthenticated.open.delete(this);
     unauthenticated.openBytes -= this.bytes;
     this.#leaveOrigin();
@@ -159,12 +165,13 @@ export class MemoryAccount {
 
   /** Whether to accept a request, or the response to a read, of this size. */
   hasCapacity(bytes: number): boolean {
-    const { all, unauthenticated, readBytes } = this.#pools;
+    const { all, unauthenticated, known, readBytes } = this.#pools;
     if (this.#isClosed || !all.admits(this.bytes, bytes, readBytes)) return false;
     if (!this.isUnauthenticated) return true;
-    return (
-      this.#origin!.heldBytes < unauthenticated.limit * ADDRESS_SHARE && unauthenticated.admits(this.bytes, bytes, 0)
-    );
+    const { address, heldBytes } = this.#origin!;
+    // All these reserves together are as large as the limit.
+    if (heldBytes + bytes <= unauthenticated.limit / KNOWN_ADDRESSES_MAX && known.has(address)) return true;
+    return heldBytes < unauthenticated.limit * ADDRESS_SHARE && unauthenticated.admits(this.bytes, bytes, 0);
   }
 
   /** Charges memory that is freed when the connection closes. A negative number releases it earlier. */

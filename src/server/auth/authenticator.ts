@@ -15,6 +15,7 @@ import type { Request } from "../../protocol/requests.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { User } from "../../state-machine/auth-records.ts";
 import { hostOf } from "../../transport/address-queue.ts";
+import { KnownAddresses } from "../../transport/known-addresses.ts";
 
 export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly replica: Replica;
@@ -46,7 +47,7 @@ const DUMMY_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT
 const UNAUTHENTICATED_READS_MAX = 256;
 /**
  * Authentication over sockets may fill three quarters of the password hashing queue. The rest is reserved for changes
- * to users.
+ * to users, and for `RESERVED_HASHES`.
  */
 const HASHES_SHARE = 0.75;
 const HASHES_MAX = HASHES_SHARE * MAX_PENDING_HASHES;
@@ -55,6 +56,10 @@ const HASHES_MAX = HASHES_SHARE * MAX_PENDING_HASHES;
  * others.
  */
 const HASHES_PER_ADDRESS_MAX = 16;
+/** From this many password checks on, an address gets only one. Otherwise three addresses could take them all. */
+const CROWDED_HASHES = 32;
+/** An address from which a login has succeeded may exceed both limits for all addresses, up to this many more checks. */
+const RESERVED_HASHES = 8;
 /** The most logins that wait for the same password check. They all continue in one turn of the event loop. */
 const LOGINS_PER_HASH_MAX = 1_024;
 
@@ -74,6 +79,8 @@ export class Authenticator {
   readonly #verifying = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
   /** The address of each password check in `#verifying` that came over a socket. */
   readonly #addresses = new Map<string, string>();
+  /** The addresses from which a login has succeeded. */
+  readonly #known = new KnownAddresses();
   /**
    * Tokens that have just failed JWT verification. A frame may have many requests, and a signature is slow to verify.
    */
@@ -221,6 +228,7 @@ export class Authenticator {
     const { users } = replica.machine;
     const now = users.userByNumber(user.number);
     if (!users.isEnabled || now?.passwordNumber !== user.passwordNumber) throw authFailed();
+    if (remote !== undefined) this.#known.add(hostOf(remote));
     const { authTokenTtlMs = Infinity, clock } = this.#o;
     const expiresAt = Math.min(NEVER, Math.ceil(clock.wallNow() + authTokenTtlMs));
     return signToken({ ...user, expiresAt }, this.#signer);
@@ -257,7 +265,8 @@ export class Authenticator {
 
   #requireFreeHash(address: string): void {
     const same = [...this.#addresses.values()].filter((each) => each === address).length;
-    if (this.#addresses.size >= HASHES_MAX || same >= HASHES_PER_ADDRESS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    const allMax = this.#known.has(address) ? HASHES_MAX + RESERVED_HASHES : same > 0 ? CROWDED_HASHES : HASHES_MAX;
+    if (this.#addresses.size >= allMax || same >= HASHES_PER_ADDRESS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
   }
 
   get #signer(): Parameters<typeof signToken>[1] {

@@ -18,7 +18,8 @@ export class CiphertextStream extends Duplex {
     super({ readableHighWaterMark: 1 });
     this.plain = plain;
     plain.on("data", (chunk: Buffer) => {
-      if (this.push(chunk)) return;
+      // An earlier listener may have rejected this chunk.
+      if (plain.destroyed || this.push(chunk)) return;
       this.isFull = true;
       plain.pause();
     });

@@ -20,6 +20,7 @@ import { pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
+import { KnownAddresses } from "../known-addresses.ts";
 import type { CiphertextStream } from "./ciphertext.ts";
 import { lookup } from "./lookup.ts";
 
@@ -29,6 +30,13 @@ const clock = new NodeClock();
 const HANDSHAKE_MS = 10_000;
 /** The most bytes from the other side in a handshake. Its whole chain of certificates is verified in one turn. */
 const TLS_HANDSHAKE_BYTES_MAX = 32 << 10;
+/**
+ * Node.js cannot limit the length of a chain, and verifies untrusted ones too. So the bytes of a handshake above this size
+ * come from one budget for all callers, which is enough for one handshake of `TLS_HANDSHAKE_BYTES_MAX`.
+ */
+const SHORT_HANDSHAKE_BYTES = 8 << 10;
+/** How long a failed handshake keeps its part of that budget after its socket has closed. */
+const LONG_HANDSHAKE_PENALTY_MS = 5_000;
 const PEM = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g;
 const PEM_START = /-----BEGIN CERTIFICATE-----/g;
 /** The extended key usage "server authentication". The certificates of members have it, and those of clients do not. */
@@ -159,6 +167,10 @@ export class TlsAcceptor {
    * Handshakes in progress, keyed by both addresses, because Node.js does not expose the plain socket of a TLS socket.
    */
   readonly #waiting = new Map<string, TlsHandshake>();
+  /** The addresses from which a trusted certificate has come. They need no budget for long handshakes. */
+  readonly #known = new KnownAddresses();
+  /** The handshakes that hold a part of that budget. */
+  readonly #long = new Set<TlsHandshake>();
   #used: LoadedCertificates;
 
   constructor({ credentials, requiresClientCert }: TlsRules, forMembers: boolean, handshakeMs: number, http2: boolean) {
@@ -176,19 +188,27 @@ export class TlsAcceptor {
       rejectUnauthorized: false,
     });
     this.#server.on("secureConnection", (socket) => {
-      const opened = this.#take(socket);
+      const handshake = this.#take(socket);
       socket.allowHalfOpen = true;
-      if (opened === undefined) socket.destroy();
-      else opened(socket, this.#rejectionOf(socket));
+      if (handshake === undefined) {
+        socket.destroy();
+        return;
+      }
+      const rejection = this.#rejectionOf(socket);
+      if (rejection === undefined) {
+        this.#long.delete(handshake);
+        this.#known.add(handshake.host);
+      }
+      handshake.opened(socket, rejection);
     });
-    this.#server.on("tlsClientError", (error, socket) => this.#take(socket)?.(undefined, reasonOf(error)));
+    this.#server.on("tlsClientError", (error, socket) => this.#take(socket)?.opened(undefined, reasonOf(error)));
   }
 
   /**
    * `opened` gets the encrypted socket, and a reason if the socket must be rejected. If the handshake failed, it gets
-   * only the reason. Without `stream`, TLS reads `plain` itself.
+   * only the reason. Without `stream`, TLS reads `plain` itself. `host` is the caller's address, from `hostOf`.
    */
-  open(plain: Socket, stream: CiphertextStream | undefined, opened: OnOpened): void {
+  open(plain: Socket, host: string, stream: CiphertextStream | undefined, opened: OnOpened): void {
     const loaded = this.#credentials.current;
     if (loaded !== this.#used) {
       this.#used = loaded;
@@ -204,15 +224,16 @@ export class TlsAcceptor {
     // Node's own timeout restarts with each byte, and does not close the socket.
     const timer = pauseAwareTimeout(clock, this.#handshakeMs, () => fail("the TLS handshake timed out"));
     const fail = (reason: string): void => {
-      this.#take(plain)?.(undefined, reason);
+      this.#take(plain)?.opened(undefined, reason);
       plain.destroy();
     };
-    const handshake = { plain, opened, timer };
+    const handshake: TlsHandshake = { plain, host, opened, timer, bytes: 0, closedAt: Infinity };
     this.#waiting.set(addresses, handshake);
     // A quorate client that does not trust the certificate just closes the socket. The listener's own "close" handler
     // forgets the socket, so this handler must run first.
     plain.prependOnceListener("close", () => {
       timer.cancel();
+      handshake.closedAt = clock.now();
       if (this.#waiting.get(addresses) !== handshake) return;
       this.#waiting.delete(addresses);
       opened(undefined, "the other side aborted the TLS handshake: it may not trust this certificate");
@@ -223,14 +244,15 @@ export class TlsAcceptor {
       this.#server.emit("connection", plain);
       return;
     }
-    let bytes = 0;
     const count = ({ length }: Buffer): void => {
-      bytes += length;
       if (this.#waiting.get(addresses) !== handshake) plain.off("data", count);
-      else if (bytes > TLS_HANDSHAKE_BYTES_MAX)
-        fail(`the TLS handshake has more than ${TLS_HANDSHAKE_BYTES_MAX} bytes`);
+      else {
+        const reason = this.#charge(handshake, length);
+        if (reason !== undefined) fail(reason);
+      }
     };
-    plain.on("data", count);
+    // Before TLS gets the bytes, because the last piece of a chain starts all the work.
+    plain.prependListener("data", count);
     plain.once("end", () => {
       if (this.#waiting.get(addresses) === handshake) plain.destroy();
     });
@@ -243,13 +265,31 @@ export class TlsAcceptor {
     server.emit("connection", stream);
   }
 
-  #take(socket: Socket): OnOpened | undefined {
+  /** Counts received bytes. Returns a reason if the handshake may not have them. */
+  #charge(handshake: TlsHandshake, bytes: number): string | undefined {
+    const total = handshake.bytes + bytes;
+    if (total > TLS_HANDSHAKE_BYTES_MAX) return `the TLS handshake has more than ${TLS_HANDSHAKE_BYTES_MAX} bytes`;
+    if (total > SHORT_HANDSHAKE_BYTES && this.#requiresClientCert && !this.#known.has(handshake.host)) {
+      let free = TLS_HANDSHAKE_BYTES_MAX - total;
+      const now = clock.now();
+      for (const other of this.#long) {
+        if (now - other.closedAt >= LONG_HANDSHAKE_PENALTY_MS) this.#long.delete(other);
+        else if (other !== handshake) free -= other.bytes - SHORT_HANDSHAKE_BYTES;
+      }
+      if (free < 0) return `too many TLS handshakes have more than ${SHORT_HANDSHAKE_BYTES} bytes`;
+      this.#long.add(handshake);
+    }
+    handshake.bytes = total;
+    return undefined;
+  }
+
+  #take(socket: Socket): TlsHandshake | undefined {
     const addresses = addressesOf(socket);
     if (addresses === undefined) return undefined;
     const handshake = this.#waiting.get(addresses);
     handshake?.timer.cancel();
     this.#waiting.delete(addresses);
-    return handshake?.opened;
+    return handshake;
   }
 
   #rejectionOf(socket: TLSSocket): string | undefined {
@@ -268,8 +308,13 @@ type OnOpened = (socket: TLSSocket | undefined, rejection: string | undefined) =
 
 interface TlsHandshake {
   readonly plain: Socket;
+  readonly host: string;
   readonly opened: OnOpened;
   readonly timer: Timer;
+  /** The bytes that TLS has got. */
+  bytes: number;
+  /** When the socket closed. Infinity while it is open. */
+  closedAt: number;
 }
 
 const UNTRUSTED_CA = "the certificate is not signed by a trusted CA";

@@ -29,6 +29,7 @@ import {
 } from "../address.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
 import { type HttpExchange, type HttpResponse, sendResponse, textResponse } from "../http-exchange.ts";
+import { KnownAddresses } from "../known-addresses.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
   BACKLOG_BYTES_MAX,
@@ -133,6 +134,11 @@ export class WebSocketNetwork implements Network {
   readonly #backlogBytes: number;
   readonly #tls: Tls | undefined;
   readonly #rejections: RejectionLog;
+  /**
+   * The addresses of members: those that this network has dialled, and those that have passed the peer handshake. A member
+   * dials every peer to which it has no connection, so this needs no DNS lookups of its own.
+   */
+  readonly #members = new KnownAddresses();
 
   constructor({ backlogBytes = BACKLOG_BYTES_MAX, tls, log = silent }: WebSocketNetworkOptions = {}) {
     this.#backlogBytes = backlogBytes;
@@ -144,7 +150,8 @@ export class WebSocketNetwork implements Network {
     const address = parseListenAddress(options.url);
     const acceptor = address.secure ? this.#tls?.acceptor(options.isForPeers === true, options.http2) : undefined;
     if (address.secure && acceptor === undefined) throw noCertificate(options.url);
-    const listener = new WebSocketListener(address, options, this.#backlogBytes, acceptor, this.#rejections);
+    const members = options.isForPeers === true ? this.#members : undefined;
+    const listener = new WebSocketListener(address, options, this.#backlogBytes, acceptor, this.#rejections, members);
     await listener.open();
     return listener;
   }
@@ -152,14 +159,20 @@ export class WebSocketNetwork implements Network {
   async dial(url: string, { maxFrameBytes, timeoutMs, signal }: DialOptions): Promise<Connection> {
     const { host, port, secure, path } = parseAddress(url);
     const target = formatAddress(host, port, secure) + path;
+    // `connectReading` cannot be used with TLS, where Node.js must decrypt the bytes first.
+    const connect = secure ? this.#tls?.connect : connectReading;
+    const connectAndRecord = (to: TcpNetConnectOpts): Socket => {
+      const socket: Socket = connect!(to);
+      // Do not wait for a response, which a flood of the other member may prevent.
+      return socket.once("connect", () => this.#members.add(hostOf(remoteOf(socket))));
+    };
     const options = {
       perMessageDeflate: false,
       maxPayload: maxFrameBytes,
       followRedirects: false,
       generateMask: zeroMask,
       closeTimeout: CLOSE_MS,
-      // `connectReading` cannot be used with TLS, where Node.js must decrypt the bytes first.
-      createConnection: (secure ? this.#tls?.connect : connectReading) as typeof createConnection,
+      createConnection: (connect && connectAndRecord) as typeof createConnection,
     };
     return new Promise((resolve, reject) => {
       const socket = new WebSocket(target, options);
@@ -387,7 +400,7 @@ class WebSocketListener implements Listener {
   readonly #budget: MemoryBudget;
   readonly #accounts = new Map<object, MemoryAccount>();
   /** Sockets that have not authenticated, while authentication is enabled. */
-  readonly #unauthenticated = new AddressQueue<Duplex>();
+  readonly #unauthenticated: AddressQueue<Duplex>;
   readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex));
   /** For HTTP/2 connections that are rejected, but may still send a request to get the reason. */
   readonly #rejectedThrottle = new ReadThrottle(clock, () => false);
@@ -415,7 +428,9 @@ class WebSocketListener implements Listener {
    */
   readonly #untrusted = new Map<Duplex, number>();
   /** The same sockets, if there is a `maxUntrusted`. */
-  readonly #untrustedByAddress = new AddressQueue<Duplex>();
+  readonly #untrustedByAddress: AddressQueue<Duplex>;
+  /** The addresses of members. Undefined on the client port. */
+  readonly #members: KnownAddresses | undefined;
   /** Sockets that arrived when the listener was at capacity. */
   readonly #surplus = new Set<Duplex>();
   #ticker: Timer | undefined;
@@ -428,6 +443,7 @@ class WebSocketListener implements Listener {
     backlogBytes: number,
     acceptor: TlsAcceptor | undefined,
     rejections: RejectionLog,
+    members: KnownAddresses | undefined,
   ) {
     this.#address = address;
     this.#options = options;
@@ -435,6 +451,9 @@ class WebSocketListener implements Listener {
     this.#acceptor = acceptor;
     this.#rejections = rejections;
     this.#budget = options.budget ?? new MemoryBudget(Infinity);
+    this.#members = members;
+    this.#unauthenticated = new AddressQueue(members ?? this.#budget.known);
+    this.#untrustedByAddress = new AddressQueue(members);
     const upgrader = {
       noServer: true,
       clientTracking: false,
@@ -679,7 +698,7 @@ class WebSocketListener implements Listener {
       this.#tlsThrottle.add(plain, hostOf(remote), stream);
       plain.once("close", () => this.#tlsThrottle.delete(plain));
     }
-    acceptor.open(plain, stream, (socket, rejection) => {
+    acceptor.open(plain, hostOf(remote), stream, (socket, rejection) => {
       if (socket !== undefined) {
         this.#secured.set(plain, socket);
         if (stream !== undefined) this.#ciphertexts.set(socket, stream);
@@ -823,6 +842,7 @@ class WebSocketListener implements Listener {
     };
     socket.on("data", count);
     connection.trust = () => {
+      this.#members?.add(hostOf(connection.remote));
       this.#deleteUntrusted(socket);
       socket.off("data", count);
     };

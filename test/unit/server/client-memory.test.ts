@@ -240,6 +240,7 @@ test("the addresses of one IPv6 /64 count as one", () => {
   expect(count("[2001:db8::1]", "[2001:db8:0:1::1]", "[2001::1:2:3:4:5]", "[2001::2:2:3:4:5]")).toBe(4);
   const ipv4 = ["192.0.2.1", "192.0.2.2", "[::ffff:192.0.2.3]", "[::ffff:192.0.2.4]"];
   expect(count(...ipv4, "[64:ff9b::c000:205]", "[64:ff9b::c000:206]", "[::1]")).toBe(7);
+  expect(count("192.0.2.1", "[::ffff:192.0.2.1]")).toBe(1);
 });
 
 /** A WebSocket connection, and the TCP socket of its client. */

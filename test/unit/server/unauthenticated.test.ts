@@ -118,6 +118,32 @@ test("all addresses together get 48 password checks, and an administrator can st
   expect([await story.settle(added), await story.settle(login(PASSWORD, 48))]).toEqual(["done", "done"]);
 });
 
+test("from 32 password checks on, an address gets only one", async () => {
+  const { story, send } = await withUsers(1);
+  const login = (password: string, host: number): Promise<string> =>
+    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
+  const flood = Array.from({ length: 48 }, (_, i) => login(`wrong ${i}`, i >> 4));
+  expect(await story.settle(login(PASSWORD, 3))).toBe("done");
+  expect(await story.settle(Promise.all(flood))).toEqual([
+    ...Array(33).fill("UNAUTHENTICATED"),
+    ...Array(15).fill("TOO_MANY_REQUESTS"),
+  ]);
+});
+
+test("8 more password checks are reserved for addresses that have logged in before", async () => {
+  const { story, send } = await withUsers(1);
+  const login = (password: string, host: number): Promise<string> =>
+    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
+  expect(await story.settle(login(PASSWORD, 100))).toBe("done");
+  expect(await story.settle(login("wrong", 101))).toBe("UNAUTHENTICATED");
+  const flood = Array.from({ length: 48 }, (_, i) => login(`wrong ${i}`, i));
+  const logins = [login(PASSWORD, 101), login(PASSWORD, 100)];
+  const guesses = Array.from({ length: 9 }, (_, i) => login(`guess ${i}`, 100));
+  expect(await story.settle(Promise.all(logins))).toEqual(["TOO_MANY_REQUESTS", "done"]);
+  expect(await story.settle(Promise.all(guesses))).toEqual([...Array(8).fill("UNAUTHENTICATED"), "TOO_MANY_REQUESTS"]);
+  await story.settle(Promise.all(flood));
+});
+
 test("at most 1,024 logins wait for one password check", async () => {
   const { story, send } = await withUsers(1);
   const login = (): Promise<string> => send({ kind: "authenticate", name: "root", password: PASSWORD }, "10.0.0.1:1");

@@ -9,6 +9,7 @@ import { createServer, type Socket, connect as tcpConnect } from "node:net";
 import { type TLSSocket, connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Logger, silent } from "../../../src/platform/log.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection, Listener, ListenOptions } from "../../../src/transport/network.ts";
@@ -18,6 +19,7 @@ import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { CertificateFolder, EXPIRED_DAYS, secureNetwork } from "../../support/certificates.ts";
 import { failure } from "../../support/failure.ts";
 import { listen } from "../../support/listen.ts";
+import { HAS_LOOPBACK_RANGE } from "../../support/loopback.ts";
 import { networkSuite } from "../conformance/network.ts";
 
 let certs: CertificateFolder;
@@ -273,6 +275,39 @@ describe("handshakes that never complete", () => {
     await handshake(36 << 10);
     expect(logs).toEqual(["warn rejected a connection: the TLS handshake has more than 32768 bytes"]);
   });
+
+  test.runIf(HAS_LOOPBACK_RANGE)(
+    "share one budget for their bytes above 8 KiB, which a failed one keeps for 5 s",
+    async () => {
+      const { port, logs } = await serve(certs.member);
+      /** Returns whether the caller got a response. Copies of the CA's certificate make the chain long. */
+      const isServed = async ({ client }: CertificateFolder, kib: number, localAddress: string): Promise<boolean> => {
+        const { pem } = context(client);
+        const cert = pem.cert + pem.ca!.repeat(Math.ceil((kib << 10) / new X509Certificate(pem.ca!).raw.length));
+        const plain = tcpConnect({ port, host: "127.0.0.1", localAddress });
+        const socket = tlsConnect({ socket: plain, ...pem, cert, rejectUnauthorized: false });
+        socket.on("error", () => {}).resume();
+        socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        await new Promise((resolve) => socket.once("close", resolve));
+        return socket.bytesRead > 0;
+      };
+      const now = vi.spyOn(NodeClock.prototype, "now").mockReturnValue(0);
+      onTestFinished(() => now.mockRestore());
+      // A trusted chain returns its part at once.
+      expect([await isServed(certs, 22, "127.0.0.2"), await isServed(certs, 22, "127.0.0.3")]).toEqual([true, true]);
+      await isServed(foreign, 22, "127.0.0.4");
+      await isServed(foreign, 22, "127.0.0.5");
+      expect(logs).toEqual([
+        "warn rejected a connection: the certificate is not signed by a trusted CA",
+        "warn rejected a connection: too many TLS handshakes have more than 8192 bytes",
+      ]);
+      expect(await isServed(certs, 22, "127.0.0.6")).toBe(false);
+      // A short chain, and an address from which a trusted certificate has come, need no budget.
+      expect([await isServed(certs, 4, "127.0.0.7"), await isServed(certs, 22, "127.0.0.2")]).toEqual([true, true]);
+      now.mockReturnValue(5_000);
+      expect(await isServed(certs, 22, "127.0.0.6")).toBe(true);
+    },
+  );
 
   test("are evicted for other clients, which may retry", async () => {
     const { listener, port } = await serve(certs.member, { reservedFds: Number.MAX_SAFE_INTEGER });
