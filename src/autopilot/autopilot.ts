@@ -74,6 +74,8 @@ export interface ReplicaState extends NodeStatus {
   readonly voterUrls: readonly string[];
   readonly peerUrl: string | undefined;
   readonly clientUrl: string | undefined;
+  /** See `ServerOptions.localSecret`. */
+  readonly localUrl?: string | undefined;
 }
 
 export interface AutopilotReplicaOptions extends Omit<ServerOptions, "bootstrap"> {
@@ -661,6 +663,7 @@ export class Autopilot {
         voterUrls: usable.flatMap((voter) => this.#urlsOf(voter)),
         peerUrl: this.#peerUrl,
         clientUrl: running?.clientUrl,
+        localUrl: running?.localUrl,
         autopilot: verdict?.status ?? this.state.autopilot,
       },
       hasNewServer,

@@ -99,12 +99,12 @@ export class Links {
     return {
       dial: (url, options) => network.dial(url, options),
       listen: async (options) => {
-        if (options.isForPeers !== true) return network.listen(options);
+        if (options.isForPeers !== true || this.#listener === undefined) return network.listen(options);
         this.#toMember = options.onConnection;
         const close = async (): Promise<void> => {
           this.#toMember = undefined;
         };
-        return { url: this.#listener!.url, close };
+        return { url: this.#listener.url, close };
       },
     };
   }

@@ -87,7 +87,8 @@ export class Node implements AsyncDisposable {
    * and with `join` it joins a running one. Close the member when you are done, or the process does not exit.
    *
    * With `autopilot`, it returns as soon as the replica listens, and opens its data afterwards. Errors from then on,
-   * such as `WAL_CORRUPT`, resolve `closed`.
+   * such as `WAL_CORRUPT`, resolve `closed`. If another process has the `dir`, this one is a spare, and takes over when
+   * the directory is free.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.

@@ -6,19 +6,25 @@ import { processName } from "../platform/node/process-name.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
-import { peerClientDialer } from "../transport/peer-client.ts";
-import type { NodeOptions } from "./options.ts";
+import { type PeerDial, peerClientDialer } from "../transport/peer-client.ts";
+import type { MemberOptions } from "./member.ts";
+import { readReplicaFile, replicaFileOf } from "./replica-file.ts";
 import { openMemberTls } from "./tls.ts";
 
 /** Opens no connection yet. Throws `BAD_CONFIG`. */
 export async function openRouter(
-  { secret, tls, reroute: instead = {} }: Pick<NodeOptions, "secret" | "tls" | "reroute">,
+  { dir, listenPeerUrl, peers, secret, tls, reroute: instead = {} }: MemberOptions,
   outlivesMember: boolean,
 ): Promise<Router> {
   const { clock, random, hmac } = nodeWorld({ dir: "." });
   // The member logs the problems of the same files.
   const secured = tls === undefined ? undefined : await openMemberTls(tls, silent);
   const network = reroute(new WebSocketNetwork({ tls: secured?.tls }), instead);
-  const dial = peerClientDialer({ network, clock, random, hmac, secret });
+  // Without a peer port, the only voter is the process that has the directory. Each such process has its own secret.
+  const file = dir === undefined || (listenPeerUrl ?? peers) !== undefined ? undefined : replicaFileOf(dir);
+  const dial: PeerDial = (url, options) => {
+    const current = file === undefined ? secret : readReplicaFile(file)?.secret;
+    return peerClientDialer({ network, clock, random, hmac, secret: current })(url, options);
+  };
   return new Router({ clock, random, dial, outlivesMember, listener: diagnostics, holder: processName() });
 }

@@ -88,6 +88,12 @@ export interface ServerOptions extends ReplicaOptions {
    * @internal
    */
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
+  /**
+   * For a member without a peer port: it serves the other processes of its directory on a loopback port, if they know
+   * this secret.
+   * @internal
+   */
+  readonly localSecret?: string | undefined;
 }
 
 /** All options except `name` and `bootstrap`. */
@@ -114,6 +120,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   autoCompactionIntervalMs: aboveZero,
   quotaBackendBytes: integer,
   startCommands: recordOf(text),
+  localSecret: text,
 };
 
 const OWN_DEFAULTS = {

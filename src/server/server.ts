@@ -410,6 +410,11 @@ export class Server implements Service {
     return this.#replica.peerUrl;
   }
 
+  /** See `localSecret`. */
+  get localUrl(): string | undefined {
+    return this.#listeners.peerClients.localUrl;
+  }
+
   get incarnation(): number {
     return this.#replica.incarnation;
   }

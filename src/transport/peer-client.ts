@@ -11,7 +11,8 @@ import { silent } from "../platform/log.ts";
 import { type ClientChannel, connectChannel } from "./client-channel.ts";
 import { FROM_CLIENT, FrameWriter } from "./client-wire.ts";
 import { Handshake, type HandshakeOptions } from "./handshake.ts";
-import type { Network } from "./network.ts";
+import type { Connection, Network } from "./network.ts";
+import { PeerMesh, type PeerMeshOptions } from "./peers.ts";
 
 export interface PeerClientOptions extends Pick<HandshakeOptions, "clock" | "random" | "hmac"> {
   readonly network: Network;
@@ -38,11 +39,28 @@ const FRAME_BYTES_MAX = 1 << 30;
 const NO_MEMBER = { id: memberId(1), clusterId: clusterId(1n), incarnation: 0 };
 /** A client notices a silent voter after two seconds, which leaves a call time to fail over. */
 const KEEP_ALIVE = { keepAliveTimeMs: 500, keepAliveTimeoutMs: 1_500 };
+const WITHOUT_MEMBER = { self: NO_MEMBER, hello: () => new Uint8Array(0), onHello: async () => {} };
+
+/** A port with the handshake and the limits of a peer port, and without peers. */
+export function clientsOnlyMesh(
+  options: PeerClientOptions & Pick<PeerMeshOptions, "log" | "maxFrameBytes">,
+  listenUrl: string,
+  onClient: (connection: Connection) => void,
+): PeerMesh {
+  const ignore = (): void => {};
+  const events = { onMessage: ignore, onUp: ignore, onDown: ignore, onRoundTrip: ignore, onStream: ignore, onClient };
+  return new PeerMesh({ ...options, ...WITHOUT_MEMBER, ...events, listenUrl, allowedOrigins: [] });
+}
 
 export function peerClientDialer({ network, clock, random, hmac, secret }: PeerClientOptions): PeerDial {
   const common = {
-    ...{ self: NO_MEMBER, clock, random, hmac, secret, maxFrameBytes: FRAME_BYTES_MAX },
-    ...{ hello: () => new Uint8Array(0), onHello: async () => {}, admit: () => undefined },
+    ...WITHOUT_MEMBER,
+    clock,
+    random,
+    hmac,
+    secret,
+    maxFrameBytes: FRAME_BYTES_MAX,
+    admit: () => undefined,
   };
   const dial: PeerDial = async (url, { timeoutMs, signal, user }) => {
     const connection = await network.dial(url, { maxFrameBytes: FRAME_BYTES_MAX, timeoutMs, signal });

@@ -1525,6 +1525,6 @@ export const MUTANTS: readonly Mutant[] = [
     id: "route-no-budget",
     what: "clients on the peer port have no memory budget",
     edits: [{ in: "PeerClients.accept", find: "connection.useBudget?.(budget);", replace: "" }],
-    probe: { kind: "rule", file: "test/integration/peer-clients.test.ts", name: "counts against" },
+    probe: { kind: "rule", file: "test/unit/server/peer-clients.test.ts", name: "counts against" },
   },
 ];

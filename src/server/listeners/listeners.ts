@@ -40,6 +40,7 @@ export class Listeners {
 
   async open(): Promise<void> {
     const { network, listenClientUrl: url, advertiseClientUrl, allowedOrigins = [], maxMessageBytes } = this.#o;
+    if (this.#o.localSecret !== undefined) await this.peerClients.open();
     if (url === undefined) return;
     const service = this.#service;
     const page = new UiEndpoint(service, this.#o);
@@ -60,7 +61,6 @@ export class Listeners {
   }
 
   async close(): Promise<void> {
-    this.peerClients.close();
-    await this.#listener?.close();
+    await Promise.all([this.peerClients.close(), this.#listener?.close()]);
   }
 }

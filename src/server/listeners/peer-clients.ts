@@ -5,11 +5,13 @@
 import { ANONYMOUS, SYSTEM_USER } from "../../protocol/identity.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Connection } from "../../transport/network.ts";
+import { clientsOnlyMesh, type PeerClientOptions } from "../../transport/peer-client.ts";
+import type { PeerMesh } from "../../transport/peers.ts";
+import type { ServerOptions } from "../options.ts";
 import type { Service } from "../service.ts";
 import { ClientSessions } from "./websocket.ts";
 
-export interface PeerClientsOptions {
-  readonly secret?: string | undefined;
+export interface PeerClientsOptions extends PeerClientOptions, Pick<ServerOptions, "localSecret"> {
   readonly maxMessageBytes: number;
   readonly budget: MemoryBudget;
 }
@@ -21,15 +23,26 @@ export class PeerClients {
   readonly #o: PeerClientsOptions;
   /** Created for the first client. */
   #sessions: ClientSessions | undefined;
+  #localPort: PeerMesh | undefined;
+  /** The address of the port for `localSecret`. */
+  localUrl: string | undefined;
 
   constructor(service: Service, options: PeerClientsOptions) {
     this.#service = service;
     this.#o = options;
   }
 
+  /** Opens the port for `localSecret`. */
+  async open(): Promise<void> {
+    const { localSecret: secret, maxMessageBytes } = this.#o;
+    const options = { ...this.#o, log: this.#service.log, secret, maxFrameBytes: maxMessageBytes };
+    this.#localPort = clientsOnlyMesh(options, "ws://127.0.0.1:0", (connection) => this.accept(connection));
+    this.localUrl = await this.#localPort.listen();
+  }
+
   accept(connection: Connection): void {
     const service = this.#service;
-    const { secret, maxMessageBytes, budget } = this.#o;
+    const { localSecret, secret = localSecret, maxMessageBytes, budget } = this.#o;
     // A peer can read and change all data anyway. But on a loopback port, the handshake may have proved nothing.
     const identity = secret !== undefined || connection.hasCertificate === true ? SYSTEM_USER : ANONYMOUS;
     if (!service.isRunning || !this.#isVoter) connection.close(NOT_A_VOTER);
@@ -49,8 +62,9 @@ export class PeerClients {
     if (sessions !== undefined && !this.#isVoter) this.#service.clock.defer(() => sessions.disconnect(NOT_A_VOTER));
   }
 
-  close(): void {
+  async close(): Promise<void> {
     this.#sessions?.close();
+    await this.#localPort?.close();
   }
 
   get #isVoter(): boolean {

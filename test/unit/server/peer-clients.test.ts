@@ -1,10 +1,10 @@
 /** The client of a learner, which calls the voters on their peer port, over real sockets. */
 import { expect, onTestFinished, test, vi } from "vitest";
-import { acquireLock, type NodeOptions } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
-import { CertificateFolder } from "../support/certificates.ts";
-import { openNode } from "../support/node.ts";
-import { enableUsers } from "../support/users.ts";
+import { acquireLock, type NodeOptions } from "../../../src/index.ts";
+import { freeBlock } from "../../../src/platform/node/ports.ts";
+import { CertificateFolder } from "../../support/certificates.ts";
+import { openNode } from "../../support/node.ts";
+import { enableUsers } from "../../support/users.ts";
 
 async function voterAndLearner(scheme: "ws" | "wss", options: NodeOptions) {
   const voter = await openNode({ ...options, name: "voter", listenPeerUrl: `${scheme}://127.0.0.1:0` });

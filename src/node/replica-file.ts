@@ -1,0 +1,106 @@
+/**
+ * The file `lock/replica`. The process that has a data directory writes it. Other processes with the same directory
+ * read it, and so find the voters (standby.ts). It is small and rarely changes, so all I/O is synchronous: no write may
+ * still be in flight when the next process takes the lock.
+ */
+import { readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+import type { ReplicaState } from "../autopilot/autopilot.ts";
+import { withoutLock } from "../autopilot/directory.ts";
+import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { toHex } from "../base/bytes.ts";
+import { messageOf } from "../base/errors.ts";
+import type { Timer } from "../platform/clock.ts";
+import type { Disk } from "../platform/disk.ts";
+import { LOCK } from "../platform/node/directory-lock.ts";
+import type { World } from "../platform/world.ts";
+
+export interface ReplicaRecord extends Pick<ReplicaState, "clusterId" | "leader" | "members" | "reason" | "voterUrls"> {
+  readonly pid: number;
+  /** The secret for `voterUrls`, if the replica has no peer port. */
+  readonly secret?: string | undefined;
+}
+
+const FORMAT = 1;
+/** On Windows, a file cannot be replaced while another process reads it. */
+const RETRY_MS = 100;
+
+export function replicaFileOf(dir: string): string {
+  return join(resolve(dir), LOCK, "replica");
+}
+
+/** `writtenAt` is Unix time in milliseconds. Undefined if the file is missing, corrupt or of another format. */
+export function readReplicaFile(path: string): (ReplicaRecord & { readonly writtenAt: number }) | undefined {
+  try {
+    const { format, ...record } = JSON.parse(readFileSync(path, "utf8"), (_, value) =>
+      typeof value?.bigint === "string" ? BigInt(value.bigint) : value,
+    );
+    return format === FORMAT ? { ...record, writtenAt: statSync(path).mtimeMs } : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Writes the file while this process has the lock of the directory. */
+export class ReplicaFileWriter {
+  /** Start the replica with this disk. */
+  readonly disk: Disk;
+  /** The `localSecret` of a replica without a peer port. Only a user who can read the data directory gets it. */
+  readonly secret: string | undefined;
+  readonly #path: string;
+  readonly #world: World;
+  #isLocked = false;
+  #text = "";
+  #retry: Timer | undefined;
+
+  constructor(dir: string, world: World, hasPeerPort: boolean) {
+    this.#path = replicaFileOf(dir);
+    this.#world = world;
+    this.secret = hasPeerPort ? undefined : toHex(world.random.bytes(32));
+    const lock: Disk["lock"] = async () => {
+      const held = await world.disk.lock();
+      this.#isLocked = true;
+      this.#set({ clusterId: undefined, leader: undefined, members: [], reason: "starting", voterUrls: [] });
+      return {
+        close: () => {
+          this.#isLocked = false;
+          this.#retry?.cancel();
+          return held.close();
+        },
+      };
+    };
+    this.disk = { ...withoutLock(world.disk), lock };
+  }
+
+  follow(replica: LocalReplica): void {
+    const update = (): void => {
+      const { role, clusterId, leader, members, reason, voterUrls, localUrl, peerUrl = localUrl } = replica.state;
+      const own = role === "voter" && replica.server !== undefined && peerUrl !== undefined ? [peerUrl] : [];
+      this.#set({ clusterId, leader, members, reason, voterUrls: [...own, ...voterUrls], secret: this.secret });
+    };
+    replica.onChange(update);
+    update();
+  }
+
+  #set(record: Omit<ReplicaRecord, "pid">): void {
+    const text = JSON.stringify({ format: FORMAT, pid: process.pid, ...record }, (_, value) =>
+      typeof value === "bigint" ? { bigint: String(value) } : value,
+    );
+    if (text === this.#text) return;
+    this.#text = text;
+    this.#write();
+  }
+
+  #write(): void {
+    if (!this.#isLocked) return;
+    const { clock, log } = this.#world;
+    this.#retry?.cancel();
+    try {
+      writeFileSync(`${this.#path}.new`, this.#text, { mode: 0o600 });
+      renameSync(`${this.#path}.new`, this.#path);
+    } catch (error) {
+      log.debug({ error: messageOf(error) }, "could not tell the other processes where the voters are");
+      this.#retry = clock.after(RETRY_MS, () => this.#write());
+    }
+  }
+}

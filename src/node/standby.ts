@@ -1,0 +1,206 @@
+/**
+ * Several processes with one data directory, as under pm2 or `node:cluster`. One runs the replica. Each of the others is
+ * a standby: a spare that listens nowhere, and takes over when the directory is free (docs/internals/decisions/0048).
+ */
+import { type CloseOptions, NOT_READY, type ReplicaState } from "../autopilot/autopilot.ts";
+import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { deferred } from "../base/deferred.ts";
+import { badConfig, messageOf, StoreError } from "../base/errors.ts";
+import { memberId } from "../base/ids.ts";
+import type { Timer } from "../platform/clock.ts";
+import type { Logger } from "../platform/log.ts";
+import { NodeClock } from "../platform/node/clock.ts";
+import { NodeRandom } from "../platform/node/random.ts";
+import { randomId } from "../replica/bootstrap.ts";
+import { readReplicaFile, replicaFileOf } from "./replica-file.ts";
+
+export interface StandbyOptions {
+  readonly dir: string;
+  readonly name: string;
+  readonly log: Logger;
+  /** Cancels only the first attempt. */
+  readonly signal?: AbortSignal | undefined;
+  /** Opens the replica, or throws `DATA_DIR_IN_USE`. */
+  readonly open: (signal: AbortSignal | undefined) => Promise<LocalReplica>;
+}
+
+type Holder = ReturnType<typeof readReplicaFile>;
+
+/** How often a standby reads the file, and tries the lock while a takeover is likely. */
+const POLL_MS = 100;
+/** A takeover is likely for this long after a change of the holder. A killed process may have the port for as long. */
+const TAKEOVER_MS = 10_000;
+/**
+ * The lock is also tried this often while the holder seems alive, because a pid may be reused, or belong to another
+ * container. An attempt is expensive.
+ */
+const RECHECK_MS = 2_000;
+const WARN_AFTER_MS = 5_000;
+const NO_HOLDER = "another process has the data directory, and does not say where the voters are";
+
+/** Opens the replica, or a standby if another process has the directory. Throws the other errors of `open`. */
+export async function openOrStandBy(options: StandbyOptions): Promise<LocalReplica> {
+  try {
+    return await options.open(options.signal);
+  } catch (error) {
+    if (!StoreError.is(error, "DATA_DIR_IN_USE")) throw error;
+    return new Standby(options);
+  }
+}
+
+class Standby implements LocalReplica {
+  readonly stopped: Promise<StoreError | undefined>;
+  readonly #o: StandbyOptions;
+  readonly #path: string;
+  readonly #clock = new NodeClock();
+  readonly #listeners = new Set<() => void>();
+  readonly #stopped = deferred<StoreError | undefined>();
+  #state: ReplicaState;
+  /** Set after the takeover. */
+  #replica: LocalReplica | undefined;
+  #timer: Timer | undefined;
+  #attempt: Promise<void> | undefined;
+  #triedAt: number;
+  /** The last version of the file, and when this process first saw it in that state. */
+  #seen = { version: "", at: 0 };
+  #portBusySince: number | undefined;
+  #hasWarned = false;
+  #isClosing = false;
+
+  constructor(options: StandbyOptions) {
+    this.#o = options;
+    this.#path = replicaFileOf(options.dir);
+    this.stopped = this.#stopped.promise;
+    this.#triedAt = this.#clock.now();
+    this.#state = {
+      ...{ name: options.name, id: memberId(randomId(new NodeRandom())), role: "waiting", isReady: false },
+      ...{ reason: NO_HOLDER, clusterId: undefined, leader: undefined, members: [], voterUrls: [] },
+      ...{ peerUrl: undefined, clientUrl: undefined, autopilot: undefined },
+    };
+    options.log.info({ dir: options.dir }, "another process has the data directory: this one is a spare");
+    this.#read();
+    this.#timer = this.#clock.every(POLL_MS, () => this.#poll());
+  }
+
+  get state(): ReplicaState {
+    return this.#replica?.state ?? this.#state;
+  }
+
+  get server(): LocalReplica["server"] {
+    return this.#replica?.server;
+  }
+
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  async bootstrap(): Promise<void> {
+    if (this.#replica === undefined)
+      throw badConfig("cannot bootstrap a cluster: another process has the data directory");
+    await this.#replica.bootstrap();
+  }
+
+  async close(options: CloseOptions): Promise<void> {
+    this.#isClosing = true;
+    this.#timer?.cancel();
+    await this.#attempt;
+    if (this.#replica === undefined) this.#stop(undefined);
+    else await this.#replica.close(options);
+    await this.stopped;
+  }
+
+  #poll(): void {
+    const holder = this.#read();
+    if (this.#attempt !== undefined) return;
+    const now = this.#clock.now();
+    const isDue = now - this.#triedAt >= RECHECK_MS;
+    if (!isDue && (isStaying(holder) || now - this.#seen.at >= TAKEOVER_MS)) return;
+    this.#attempt = this.#takeOver().finally(() => {
+      this.#attempt = undefined;
+      this.#triedAt = this.#clock.now();
+    });
+  }
+
+  #read(): Holder {
+    const holder = readReplicaFile(this.#path);
+    const now = this.#clock.now();
+    const isRunning = holder !== undefined && isAlive(holder.pid);
+    const version = `${holder?.writtenAt} ${isRunning}`;
+    const isNew = version !== this.#seen.version;
+    if (isNew) this.#seen = { version, at: now };
+    // The file of a dead process may name a cluster that no longer exists. But if the lock stays taken, and nobody
+    // replaces the file, then its writer is alive in another container.
+    const isValid = isRunning || this.#triedAt - this.#seen.at >= RECHECK_MS;
+    if (holder !== undefined && isValid) {
+      if (isNew || !isRunning) this.#follow(holder);
+    } else if (!this.#hasWarned && now - this.#seen.at >= WARN_AFTER_MS) {
+      this.#hasWarned = true;
+      this.#o.log.warn({ reason: NO_HOLDER }, NOT_READY);
+    }
+    return holder;
+  }
+
+  #follow(holder: NonNullable<Holder>): void {
+    const { clusterId, leader, members, voterUrls } = holder;
+    // A holder that closes or starts is no outage: calls use the other voters, or wait for the next holder.
+    const isChanging = holder.reason === "closing" || holder.reason === "starting";
+    const reason = isChanging && (this.#state.isReady || leader !== undefined) ? undefined : holder.reason;
+    const role = (clusterId ?? this.#state.clusterId) === undefined ? "waiting" : "spare";
+    this.#state = { ...this.#state, role, isReady: reason === undefined, reason, leader, voterUrls };
+    if (clusterId !== undefined) this.#state = { ...this.#state, clusterId, members };
+    this.#notify();
+  }
+
+  async #takeOver(): Promise<void> {
+    const { open, log } = this.#o;
+    let replica: LocalReplica;
+    try {
+      replica = await open(undefined);
+    } catch (cause) {
+      if (StoreError.is(cause, "DATA_DIR_IN_USE")) {
+        this.#portBusySince = undefined;
+        return;
+      }
+      this.#portBusySince ??= this.#clock.now();
+      const mayRetry = StoreError.is(cause, "ADDRESS_IN_USE") && this.#clock.now() - this.#portBusySince < TAKEOVER_MS;
+      if (mayRetry) log.debug({ error: messageOf(cause) }, "the port is still in use");
+      if (mayRetry || this.#isClosing) return;
+      const error = StoreError.is(cause) ? cause : new StoreError("INTERNAL", { message: messageOf(cause), cause });
+      log.error({ code: error.code, error: error.message }, "the member is stopping");
+      this.#stop(error);
+      return;
+    }
+    log.info({ dir: this.#o.dir }, "the data directory is free: this process takes over");
+    this.#timer?.cancel();
+    this.#replica = replica;
+    replica.onChange(() => this.#notify());
+    void replica.stopped.then(this.#stopped.resolve);
+    this.#notify();
+  }
+
+  #stop(error: StoreError | undefined): void {
+    this.#timer?.cancel();
+    this.#state = { ...this.#state, isReady: false, reason: error?.message ?? "closed", leader: undefined };
+    this.#notify();
+    this.#stopped.resolve(error);
+  }
+
+  #notify(): void {
+    for (const listener of [...this.#listeners]) listener();
+  }
+}
+
+/** Whether another live process has written the file, and is not closing. */
+function isStaying(holder: Holder): boolean {
+  return holder !== undefined && holder.pid !== process.pid && holder.reason !== "closing" && isAlive(holder.pid);
+}
+
+function isAlive(pid: number): boolean {
+  try {
+    // Signal 0 only checks that the process exists.
+    return pid > 0 && process.kill(pid, 0);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "EPERM";
+  }
+}

@@ -1,0 +1,127 @@
+/** Several processes with one data directory, one name and one port, as a process manager starts them. */
+import cluster, { type Worker } from "node:cluster";
+import { once } from "node:events";
+import { statSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { RUN_TS } from "../../scripts/run-ts-flags.ts";
+import { Node, type NodeOptions } from "../../src/index.ts";
+import { silent } from "../../src/platform/log.ts";
+import { freeBlock } from "../../src/platform/node/ports.ts";
+import { isWindows } from "../../src/platform/node/windows.ts";
+import { temporaryDir } from "../support/directory.ts";
+import type { WorkerReport } from "../support/directory-worker.ts";
+
+const WAIT = { timeout: 60_000, interval: 50 };
+
+async function open(options: NodeOptions): Promise<Node> {
+  const node = await Node.open({ autopilot: { closeTimeoutMs: 0 }, log: silent, ...options });
+  onTestFinished(() => node.close({ transferLeadership: false }));
+  return node;
+}
+
+async function startWorker(options: NodeOptions): Promise<Worker> {
+  const exec = fileURLToPath(new URL("../support/directory-worker.ts", import.meta.url));
+  cluster.setupPrimary({ exec, execArgv: [...RUN_TS], args: [JSON.stringify({ autopilot: true, ...options })] });
+  const worker = cluster.fork();
+  const exited = once(worker, "exit");
+  onTestFinished(async () => {
+    worker.process.kill("SIGKILL");
+    await exited;
+  });
+  expect(await Promise.race([once(worker, "message"), exited])).toContain("started");
+  return worker;
+}
+
+async function reportOf(worker: Worker): Promise<WorkerReport> {
+  expect(worker.isConnected()).toBe(true);
+  worker.send("report");
+  return (await once(worker, "message"))[0];
+}
+
+/** Waits until exactly one worker votes, and all of them have written and watched some more. Returns the voter. */
+async function theVoter(workers: readonly Worker[]): Promise<Worker> {
+  const before = await Promise.all(workers.map(reportOf));
+  return vi.waitFor(async () => {
+    const reports = await Promise.all(workers.map(reportOf));
+    expect(reports.map(({ role }) => role).sort()).toEqual([...workers.slice(1).map(() => "spare"), "voter"]);
+    for (const [i, { watched, holdsLock }] of reports.entries()) {
+      expect(watched).toBeGreaterThan(before[i]!.writes + 2);
+      expect(holdsLock).toBe(true);
+    }
+    return workers[reports.findIndex(({ role }) => role === "voter")]!;
+  }, WAIT);
+}
+
+/** Kills the voter, then stops the next one gracefully. The last worker is the voter after that. */
+async function loseTwoVoters(options: NodeOptions): Promise<Worker> {
+  let workers = await Promise.all([1, 2, 3].map(() => startWorker(options)));
+  // Windows has no SIGTERM.
+  for (const signal of ["SIGKILL", isWindows ? "SIGKILL" : "SIGTERM"] as const) {
+    const voter = await theVoter(workers);
+    voter.process.kill(signal);
+    expect((await once(voter, "exit"))[0]).toBe(signal === "SIGTERM" ? 0 : null);
+    workers = workers.filter((worker) => worker !== voter);
+  }
+  return theVoter(workers);
+}
+
+describe("workers of node:cluster keep their locks, watches and writes when the one with the directory exits", () => {
+  test("on a laptop, without a port or another replica", async () => {
+    await loseTwoVoters({ dir: temporaryDir() });
+  });
+
+  test("as one of three replicas", async () => {
+    const port = await freeBlock(3);
+    const peers = ["a", "b", "c"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+    const common = { peers, secret: "the cluster secret" };
+    const [b] = await Promise.all(["b", "c"].map((name) => open({ ...common, name })));
+    const last = await loseTwoVoters({ ...common, name: "a", dir: temporaryDir() });
+    expect((await reportOf(last)).peerUrl).toBe(peers[0]!.peerUrl);
+    expect(b!.members.map(({ name }) => name).sort()).toEqual(["a", "b", "c"]);
+  });
+});
+
+describe("a node whose directory is in use", () => {
+  test("is a ready spare that listens nowhere, and closes without a takeover", async () => {
+    const dir = temporaryDir();
+    const first = await open({ dir });
+    const second = await open({ dir });
+    await second.ready();
+    expect(second).toMatchObject({ role: "spare", peerUrl: undefined, leader: first.id });
+    await second.client().put("a", "1");
+    await expect(second.bootstrap()).rejects.toMatchObject({ code: "BAD_CONFIG" });
+    // The file has the secret.
+    if (!isWindows) expect(statSync(join(dir, "lock/replica")).mode & 0o077).toBe(0);
+    await second.close();
+    expect(await second.closed).toBeUndefined();
+    expect(await first.client().getText("a")).toBe("1");
+  });
+
+  test("says why it waits for a member without the autopilot, and takes over its data", async () => {
+    const dir = temporaryDir();
+    const first = await open({ dir, autopilot: false });
+    await first.client().put("a", "1");
+    const second = await open({ dir });
+    expect(second.status).toMatchObject({ role: "waiting", reason: expect.stringContaining("another process") });
+    const reading = second.client().getText("a", { timeoutMs: WAIT.timeout });
+    await first.close();
+    expect(await reading).toBe("1");
+  });
+
+  test("waits until the port is free too", async () => {
+    const [dir, port] = [temporaryDir(), await freeBlock(1)];
+    const first = await open({ dir });
+    await first.ready();
+    const debug = vi.fn();
+    const second = await open({ dir, listenPeerUrl: `ws://127.0.0.1:${port}`, log: { ...silent, debug } });
+    const blocker = createServer().listen(port, "127.0.0.1");
+    await once(blocker, "listening");
+    await first.close();
+    await vi.waitFor(() => expect(debug).toHaveBeenCalledWith(expect.anything(), "the port is still in use"), WAIT);
+    blocker.close();
+    await vi.waitFor(() => expect(second.role).toBe("voter"), WAIT);
+  });
+});
