@@ -1,10 +1,10 @@
 /** Assembles a replica with the autopilot on Node.js. */
-import { resolve } from "node:path";
 import { Autopilot } from "../autopilot/autopilot.ts";
 import type { LocalReplica } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
+import { absolutePath } from "../platform/node/files.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import type { Random } from "../platform/random.ts";
 import { parseListenAddress } from "../transport/address.ts";
@@ -22,7 +22,7 @@ export function openAutopilot(
   const name = given.name ?? defaultName(given, new NodeRandom());
   if (given.dir === undefined) return startReplica({ ...given, name }, autopilot, hooks);
   // The application may change its working directory before the takeover.
-  const options = { ...given, name, dir: resolve(given.dir) };
+  const options = { ...given, name, dir: absolutePath(given.dir) };
   const { log, signal } = hooks;
   return openOrStandBy({
     ...options,

@@ -3,8 +3,6 @@
  * read it, and so find the voters (standby.ts). It is small and rarely changes, so all I/O is synchronous: no write may
  * still be in flight when the next process takes the lock.
  */
-import { readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
-import { join, resolve } from "node:path";
 import type { ReplicaState } from "../autopilot/autopilot.ts";
 import { withoutLock } from "../autopilot/directory.ts";
 import type { LocalReplica } from "../autopilot/local-replica.ts";
@@ -13,6 +11,7 @@ import { messageOf } from "../base/errors.ts";
 import type { Timer } from "../platform/clock.ts";
 import type { Disk } from "../platform/disk.ts";
 import { LOCK } from "../platform/node/directory-lock.ts";
+import { absolutePath, readText, replaceText } from "../platform/node/files.ts";
 import type { World } from "../platform/world.ts";
 
 export interface ReplicaRecord extends Pick<ReplicaState, "clusterId" | "leader" | "members" | "reason" | "voterUrls"> {
@@ -26,16 +25,17 @@ const FORMAT = 1;
 const RETRY_MS = 100;
 
 export function replicaFileOf(dir: string): string {
-  return join(resolve(dir), LOCK, "replica");
+  return absolutePath(dir, LOCK, "replica");
 }
 
-/** `writtenAt` is Unix time in milliseconds. Undefined if the file is missing, corrupt or of another format. */
-export function readReplicaFile(path: string): (ReplicaRecord & { readonly writtenAt: number }) | undefined {
+/** Undefined if the file is missing, corrupt or of another format. */
+export function readReplicaFile(path: string): (ReplicaRecord & { readonly text: string }) | undefined {
   try {
-    const { format, ...record } = JSON.parse(readFileSync(path, "utf8"), (_, value) =>
+    const text = readText(path);
+    const { format, ...record } = JSON.parse(text, (_, value) =>
       typeof value?.bigint === "string" ? BigInt(value.bigint) : value,
     );
-    return format === FORMAT ? { ...record, writtenAt: statSync(path).mtimeMs } : undefined;
+    return format === FORMAT ? { ...record, text } : undefined;
   } catch {
     return undefined;
   }
@@ -96,8 +96,7 @@ export class ReplicaFileWriter {
     const { clock, log } = this.#world;
     this.#retry?.cancel();
     try {
-      writeFileSync(`${this.#path}.new`, this.#text, { mode: 0o600 });
-      renameSync(`${this.#path}.new`, this.#path);
+      replaceText(this.#path, this.#text);
     } catch (error) {
       log.debug({ error: messageOf(error) }, "could not tell the other processes where the voters are");
       this.#retry = clock.after(RETRY_MS, () => this.#write());

@@ -126,7 +126,7 @@ class Standby implements LocalReplica {
     const holder = readReplicaFile(this.#path);
     const now = this.#clock.now();
     const isRunning = holder !== undefined && isAlive(holder.pid);
-    const version = `${holder?.writtenAt} ${isRunning}`;
+    const version = `${holder?.text} ${isRunning}`;
     const isNew = version !== this.#seen.version;
     if (isNew) this.#seen = { version, at: now };
     // The file of a dead process may name a cluster that no longer exists. But if the lock stays taken, and nobody

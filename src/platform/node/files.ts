@@ -1,6 +1,6 @@
 /** Single files outside data directories, such as snapshots. Also the helpers for fsync and for reading text files. */
 
-import { createReadStream, fsync, readFileSync } from "node:fs";
+import { createReadStream, fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { open, rename, rm, stat } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { promisify } from "node:util";
@@ -117,4 +117,14 @@ function fileError(error: unknown, what: string, path: string): unknown {
     message: `quorate: ${what} ${path} failed: ${message}`,
     details: { path },
   });
+}
+
+/** Replaces a small file that only its owner may read. Readers see the old text or the new one. It does not fsync. */
+export function replaceText(file: string, text: string): void {
+  writeFileSync(`${file}.new`, text, { mode: 0o600 });
+  renameSync(`${file}.new`, file);
+}
+
+export function absolutePath(...parts: readonly string[]): string {
+  return resolve(...parts);
 }

@@ -7,11 +7,12 @@ import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Connection } from "../../transport/network.ts";
 import { clientsOnlyMesh, type PeerClientOptions } from "../../transport/peer-client.ts";
 import type { PeerMesh } from "../../transport/peers.ts";
-import type { ServerOptions } from "../options.ts";
 import type { Service } from "../service.ts";
 import { ClientSessions } from "./websocket.ts";
 
-export interface PeerClientsOptions extends PeerClientOptions, Pick<ServerOptions, "localSecret"> {
+export interface PeerClientsOptions extends PeerClientOptions {
+  /** See `ServerOptions`. */
+  readonly localSecret?: string | undefined;
   readonly maxMessageBytes: number;
   readonly budget: MemoryBudget;
 }
