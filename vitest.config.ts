@@ -24,7 +24,7 @@ const LONG = [
   "test/e2e/browser/*.test.ts",
 ];
 const LONG_ALONE = [
-  "test/{repo/docs-code,repo/contributing,e2e/examples}.test.ts",
+  "test/{repo/docs-code,repo/contributing,e2e/examples,e2e/schedulers}.test.ts",
   "test/compat/etcd-clients/*.test.ts",
   "test/compat/differential/{differential,users}.test.ts",
   "test/regression/{fake-timers,replica-divergence,restart}.test.ts",

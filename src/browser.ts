@@ -90,11 +90,22 @@ export {
   type LeadershipOptions,
   type LockHandle,
   type LockOptions,
+  type SharedLockHandle,
+  tryAcquireLock,
   withLeadership,
   withLock,
 } from "./concurrency/lock.ts";
+export type { LockNames, OwnerCondition } from "./concurrency/lock-names.ts";
 export { Mutex } from "./concurrency/mutex.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
+export {
+  acquireReadLock,
+  acquireSemaphore,
+  tryAcquireReadLock,
+  tryAcquireSemaphore,
+  withReadLock,
+  withSemaphore,
+} from "./concurrency/shared-lock.ts";
 export { type Isolation, type Stm, type StmOptions, type StmResponse, stm } from "./concurrency/stm.ts";
 export type { MemberStats, Sample, Stats, Trends } from "./health/stats.ts";
 export type { Logger } from "./platform/log.ts";

@@ -10,6 +10,8 @@ export const EXIT = {
   badFeature: 4,
   interrupted: 5,
   io: 6,
+  /** `lock --try` found the lock busy. This is EX_TEMPFAIL of sysexits.h, which few commands use themselves. */
+  busy: 75,
   badArguments: 128,
   /** The reader of stdout has closed the pipe. SIGPIPE kills etcdctl in this case, and a shell reports this code. */
   brokenPipe: 141,

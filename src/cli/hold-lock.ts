@@ -7,8 +7,10 @@ import { decodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { Election, observeElection } from "../concurrency/election.ts";
+import { claimLock } from "../concurrency/lock.ts";
 import { Mutex } from "../concurrency/mutex.ts";
 import { Session } from "../concurrency/session.ts";
+import { READERS } from "../lock-queue/sharing.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import { CommandError, EXIT, fail, SilentExit } from "./exit.ts";
 import { type CallLimits, type Globals, print, requireReachable, withClient } from "./globals.ts";
@@ -22,29 +24,93 @@ const ELECTION_TTL = 60;
 const WARNING_TTL_FRACTION = 0.2;
 const MAX_WARNING_MS = 5_000;
 
-export async function holdLock(globals: Globals, name: string, words: readonly string[], ttl: number): Promise<void> {
-  if (name === "") fail("badArguments", "a lock needs a name");
+export interface LockFlags {
+  readonly ttl: number;
+  readonly try?: boolean;
+  readonly read?: boolean;
+  readonly permits?: number;
+  readonly and?: readonly string[];
+}
+
+/** A lock that this process holds. */
+interface HeldLock {
+  readonly session: Session;
+  /** The key of the first name. */
+  readonly key: Uint8Array;
+  /** For `ETCD_LOCK_REV`. It increases from one holder to the next, so shared holders have none. */
+  readonly revision: number | undefined;
+  readonly lost: AbortSignal;
+  readonly release: () => Promise<unknown>;
+}
+
+const EXPIRED = "session expired";
+
+export async function holdLock(
+  globals: Globals,
+  name: string,
+  words: readonly string[],
+  flags: LockFlags,
+): Promise<void> {
+  const { ttl, and = [] } = flags;
+  if ([name, ...and].includes("")) fail("badArguments", "a lock needs a name");
   if (words[0] === "") fail("badArguments", "the command to run is empty");
-  await withSession(globals, ttl, "session expired", async (client, session, { signal, timeoutMs }) => {
-    const mutex = new Mutex(session, name);
-    await awaitAcquired(client, session, name, mutex.lock({ signal }), (holder) => `${holder} holds the lock`);
-    const lost = mutex.signal;
-    try {
-      if (words.length > 0) await runLocked(mutex, words, lost);
-      else {
-        // Do not print the value: etcdctl prints an empty line there, because its locks have no value.
-        const request = { kind: "range", key: mutex.key, keysOnly: true } as const;
-        await printHeldKey(globals, client, request, "lock lost on init", timeoutMs);
-        await untilAborted(signal, lost);
-      }
-    } catch (error) {
-      // Throw this error, not a later one from the unlock. Closing the session releases the lock anyway.
-      if (!lost.aborted) await mutex.unlock().catch(() => {});
-      throw error;
-    }
-    lost.throwIfAborted();
-    await mutex.unlock();
+  if (flags.read && flags.permits !== undefined) fail("badArguments", "use either --read or --permits");
+  const permits = flags.read ? READERS : flags.permits;
+  const waits = flags.try !== true;
+
+  if (waits && permits === undefined && and.length === 0) {
+    // Without the flags that etcdctl lacks, behave like etcdctl: fail if the session expires during the wait.
+    return await withSession(globals, ttl, EXPIRED, async (client, session, call) => {
+      const mutex = new Mutex(session, name);
+      await awaitAcquired(
+        client,
+        session,
+        name,
+        mutex.lock({ signal: call.signal }),
+        (holder) => `${holder} holds the lock`,
+      );
+      const { key, header, signal: lost } = mutex;
+      const lock = { session, key, revision: header?.revision, lost, release: () => mutex.unlock() };
+      await useLock(globals, client, lock, words, call);
+    });
+  }
+  await withClient(globals, async (client, call) => {
+    await requireReachable(client, call);
+    const claimed = await claimLock(client, [name, ...and], { permits, waits }, { ttl, signal: call.signal });
+    // Print nothing, because cron would mail the line.
+    if (claimed === undefined) throw new SilentExit(EXIT.busy);
+    const { session, queueKeys } = claimed;
+    const lost = claimed.ended.signal;
+    await using _ = session;
+    const revision = permits === undefined ? claimed.revision : undefined;
+    const lock = { session, key: queueKeys[0]!.key, revision, lost, release: () => claimed.release() };
+    await useLock(globals, client, lock, words, call).catch((error: unknown) => throwExpired(error, EXPIRED));
   });
+}
+
+/** Runs the command, or waits for Ctrl-C if there is none. Then releases the lock. */
+async function useLock(
+  globals: Globals,
+  client: Client,
+  lock: HeldLock,
+  words: readonly string[],
+  { signal, timeoutMs }: CallLimits,
+): Promise<void> {
+  const { key, lost } = lock;
+  try {
+    if (words.length > 0) await runLocked(lock, words);
+    else {
+      // Do not print the value: etcdctl prints an empty line there, because its locks have no value.
+      await printHeldKey(globals, client, { kind: "range", key, keysOnly: true }, "lock lost on init", timeoutMs);
+      await untilAborted(signal, lost);
+    }
+  } catch (error) {
+    // Throw this error, not a later one from the release. Closing the session releases the lock anyway.
+    if (!lost.aborted) await lock.release().catch(() => {});
+    throw error;
+  }
+  lost.throwIfAborted();
+  await lock.release();
 }
 
 export async function campaign(globals: Globals, name: string, proposal: string): Promise<void> {
@@ -94,13 +160,12 @@ async function withSession(
 ): Promise<void> {
   await withClient(globals, async (client, call) => {
     await using session = await Session.open(client, { ttl, ...call });
-    try {
-      await use(client, session, call);
-    } catch (error) {
-      if (StoreError.is(error, "SESSION_LOST")) throw new CommandError("error", expired);
-      throw error;
-    }
+    await use(client, session, call).catch((error: unknown) => throwExpired(error, expired));
   });
+}
+
+function throwExpired(error: unknown, message: string): never {
+  throw StoreError.is(error, "SESSION_LOST") ? new CommandError("error", message) : error;
 }
 
 /**
@@ -152,12 +217,11 @@ function untilAborted(...signals: readonly AbortSignal[]): Promise<void> {
 }
 
 /** Returns only after all processes of the command have exited, so the lock is then safe to release. */
-async function runLocked(mutex: Mutex, words: readonly string[], lost: AbortSignal): Promise<void> {
-  const { session } = mutex;
+async function runLocked({ session, key, revision, lost }: HeldLock, words: readonly string[]): Promise<void> {
   const { clock } = session.client.host;
   const env = {
-    ETCD_LOCK_KEY: decodeUtf8(mutex.key),
-    ETCD_LOCK_REV: String(mutex.header?.revision),
+    ETCD_LOCK_KEY: decodeUtf8(key),
+    ETCD_LOCK_REV: String(revision ?? ""),
   };
   const hold = {
     remainingMs: () => session.deadline - clock.now(),

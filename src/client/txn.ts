@@ -181,11 +181,11 @@ export class Txn<
 
   /**
    * Sets the conditions. If all of them hold, the operations of `then` run, otherwise those of `else`. Without
-   * conditions `then` runs.
+   * conditions `then` runs. An array counts as its elements, as from `isOwner()` of a lock with several names.
    */
-  if(...compares: readonly Compare[]): Txn<S, F, true> {
+  if(...compares: readonly (Compare | readonly Compare[])[]): Txn<S, F, true> {
     if (this.#parts.compares !== undefined) throw malformedRequest("a txn can have only one if");
-    return new Txn(this.#commit, { ...this.#parts, compares });
+    return new Txn(this.#commit, { ...this.#parts, compares: compares.flat() });
   }
 
   /** Sets the operations that run if all conditions hold. */

@@ -6,10 +6,14 @@ import { check, type Fields, func, object, type Schema, textOrBytes } from "../b
 import { bytesOf, CALL } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { createdAt, type QueueKind } from "../lock-queue/queue.ts";
+import { queueValueOf } from "../lock-queue/sharing.ts";
 import type { Compare } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, isRetryable, type WaitOptions } from "./call-context.ts";
 import { type Claim, claim } from "./claim.ts";
+import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
+import { awaitPermit, type LockMode } from "./queue-view.ts";
 import { type Session, ttlSchema } from "./session.ts";
+import { awaitTurn } from "./turn.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
@@ -42,8 +46,11 @@ export function throwAfterJob(error: unknown): never {
   throw forCaller(error, "unknown");
 }
 
-/** A handle to a held lock or leadership, with its own session. */
-export class LockHandle implements AsyncDisposable {
+/**
+ * A handle to a read lock or to a permit of a semaphore, with its own session. It has no fencing token, because several
+ * holders are valid at a time. `Condition` is the result of `isOwner()`: an array if the lock has an array of names.
+ */
+export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
   /**
    * Aborts when you must stop the work that needs the lock or the leadership:
    * - When the session ends, and when `release` starts. That is before another process can take over.
@@ -57,8 +64,12 @@ export class LockHandle implements AsyncDisposable {
   get signal(): AbortSignal {
     return this.#stopWork.signal;
   }
-  /** The fencing token. Each holder has a higher token than all earlier holders. */
-  readonly fencingToken: Revision;
+  /**
+   * The create revision of the keys.
+   *
+   * @internal
+   */
+  readonly token: Revision;
   /** @internal */
   readonly session: Session;
   /**
@@ -68,15 +79,17 @@ export class LockHandle implements AsyncDisposable {
    */
   isReleased: boolean = false;
   readonly #claim: Claim;
+  readonly #hasNameArray: boolean;
   readonly #stopWork = new Cancellation();
   #isGivenUp = false;
   #isLost = false;
 
   /** @internal */
-  constructor(held: Claim, signal: AbortSignal | undefined) {
+  constructor(held: Claim, signal: AbortSignal | undefined, hasNameArray = false) {
     this.#claim = held;
+    this.#hasNameArray = hasNameArray;
     this.session = held.session;
-    this.fencingToken = held.token;
+    this.token = held.token;
     // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would leak a record for each lock.
     const unsubscribe = onceAborted(signal, () => this.#stopWork.abort(() => signal?.reason));
     onceAborted(held.ended, () => {
@@ -97,9 +110,12 @@ export class LockHandle implements AsyncDisposable {
 
   /**
    * Returns a condition for `txn().if()`. It is false once another process may have taken over, so it fences off late
-   * writes.
+   * writes. For an array of names, returns one condition for each name.
    */
-  readonly isOwner = (): Compare => createdAt(this.#claim.queueKeys[0]!.key, this.fencingToken);
+  readonly isOwner = (): Condition => {
+    const conditions = this.#claim.queueKeys.map(({ key }) => createdAt(key, this.token));
+    return (this.#hasNameArray ? conditions : conditions[0]) as Condition;
+  };
 
   /**
    * Throws `SESSION_LOST` if the lock or the leadership may be lost. It also throws after `release`. It checks the
@@ -140,6 +156,12 @@ export class LockHandle implements AsyncDisposable {
   }
 }
 
+/** A handle to an exclusive lock or a leadership, with its own session. */
+export class LockHandle<Condition = Compare> extends SharedLockHandle<Condition> {
+  /** The fencing token. Each holder has a higher token than all earlier holders of the same name. */
+  readonly fencingToken: Revision = this.token;
+}
+
 const released = (): StoreError =>
   new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" });
 
@@ -165,9 +187,32 @@ export function acquireLockWithin(
   return acquire(client, context, options, "lock", bytesOf(name, "name of a lock"), encodeUtf8(client.host.holder));
 }
 
+/** Validates the arguments, and acquires a lock of any mode. Returns `undefined` if a caller that does not wait finds it busy. */
+export async function claimLock(
+  client: ClientView,
+  name: LockNames,
+  mode: LockMode,
+  options: LockOptions,
+): Promise<Claim | undefined> {
+  check(clientSchema, client, "client");
+  check(LOCK_OPTIONS, options);
+  const { permits, waits } = mode;
+  using context = new ClientCallContext(client, waitOf(options));
+  return await claim(client, context, {
+    kind: "lock",
+    names: namesOf(name),
+    value: queueValueOf(client.host.holder, permits),
+    ttl: options.ttl ?? TTL,
+    wait: permits === undefined && waits ? awaitTurn : (turn) => awaitPermit(turn, mode),
+  });
+}
+
 /**
  * Acquires a distributed lock with its own session, and returns a handle to it. Waits while another session holds the
  * lock. See `Mutex` for more about locks.
+ *
+ * `name` may be an array of up to 64 names. The caller enters all their queues in one transaction, so such calls cannot
+ * deadlock each other. The lock is also the write lock for the readers of `acquireReadLock`.
  *
  * The lock is not reentrant. If its holder acquires the same name again, it deadlocks, because that call cannot be
  * distinguished from another task of the same process.
@@ -180,15 +225,30 @@ export function acquireLockWithin(
  * await using lock = await acquireLock(client, "jobs/nightly");
  * await client.txn().if(lock.isOwner()).then(op.put("report", "...")).commit();
  */
-export async function acquireLock(
+export async function acquireLock<N extends LockNames>(
   client: ClientView,
-  name: string | Uint8Array,
+  name: N,
   options: LockOptions = {},
-): Promise<LockHandle> {
-  check(clientSchema, client, "client");
-  check(LOCK_OPTIONS, options);
-  using context = new ClientCallContext(client, waitOf(options));
-  return await acquireLockWithin(client, name, context, options);
+): Promise<LockHandle<OwnerCondition<N>>> {
+  const held = await claimLock(client, name, { permits: undefined, waits: true }, options);
+  return new LockHandle(held!, options.signal, Array.isArray(name));
+}
+
+/**
+ * Like `acquireLock`, but returns `undefined` instead of waiting if the lock is busy. With several names, it acquires
+ * all of them or none.
+ *
+ * @example
+ * await using lock = await tryAcquireLock(client, "jobs/nightly");
+ * if (lock !== undefined) await runNightlyJob(lock.signal);
+ */
+export async function tryAcquireLock<N extends LockNames>(
+  client: ClientView,
+  name: N,
+  options: LockOptions = {},
+): Promise<LockHandle<OwnerCondition<N>> | undefined> {
+  const held = await claimLock(client, name, { permits: undefined, waits: false }, options);
+  return held && new LockHandle(held, options.signal, Array.isArray(name));
 }
 
 /**
@@ -203,15 +263,23 @@ export async function acquireLock(
  *   await client.txn().if(isOwner()).then(op.put("report", "...")).commit();
  * });
  */
-export async function withLock<T>(
+export async function withLock<T, N extends LockNames = string | Uint8Array>(
   client: ClientView,
-  name: string | Uint8Array,
-  fn: (lock: LockHandle) => Promise<T> | T,
+  name: N,
+  fn: (lock: LockHandle<OwnerCondition<N>>) => Promise<T> | T,
   options: LockOptions = {},
 ): Promise<T> {
   check(clientSchema, client, "client");
   check(func(), fn, "the lock callback");
-  await using lock = await acquireLock(client, name, options);
+  return await runHolding(await acquireLock(client, name, options), fn);
+}
+
+/** Runs `fn`, and releases the lock. Throws `SESSION_LOST` if the lock was lost before that. */
+export async function runHolding<H extends SharedLockHandle<unknown>, T>(
+  handle: H,
+  fn: (lock: H) => Promise<T> | T,
+): Promise<T> {
+  await using lock = handle;
   lock.session.hasJob = true;
   const result = await fn(lock);
   // `fn` may have released the lock itself.

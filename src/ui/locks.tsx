@@ -2,6 +2,7 @@
 import { useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
+import { countHolders, permitsOf, READERS } from "../lock-queue/sharing.ts";
 import { useRevisionSamples } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
@@ -31,6 +32,10 @@ interface Queue {
   readonly fencingToken: number;
   /** The revision at which the holder acquired the lock, unless that history is compacted. */
   readonly since: number | undefined;
+  /** The number of holders that the oldest key allows. `undefined` if it is exclusive. */
+  readonly permits: number | undefined;
+  /** So many of the first `contenders` hold the lock. */
+  readonly holders: number;
   readonly contenders: readonly QueuedSession[];
   readonly count: number;
 }
@@ -88,10 +93,16 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
       const contenders = kvs.filter(({ key, lease }) => toAddress(key).endsWith(suffix(lease)));
       if (contenders.length === 0) return undefined;
       const fencingToken = contenders[0]!.createRevision;
-      const same = isEtcd ? { since: undefined } : known.find((queue) => queue.fencingToken === fencingToken);
+      const permits = permitsOf(contenders[0]!.value);
+      const holders = countHolders(contenders.map(({ value }) => ({ permits: permitsOf(value) })));
+      // Shared holders have no common start.
+      const same =
+        isEtcd || permits !== undefined
+          ? { since: undefined }
+          : known.find((queue) => queue.fencingToken === fencingToken);
       const since = same === undefined ? await heldSince(client, name, fencingToken, signal) : same.since;
       return {
-        ...{ name, count, fencingToken, since },
+        ...{ name, count, fencingToken, since, permits, holders },
         contenders: contenders.map(({ key, value, lease }) => {
           const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
           return {
@@ -133,20 +144,28 @@ export function Locks() {
             <h2>Locks and elections</h2>
           </div>
           <div class="card">
-            {response?.queues.map(({ name, fencingToken, since, contenders, count }) => (
+            {response?.queues.map(({ name, fencingToken, since, permits, holders, contenders, count }) => (
               <div class="queue" key={toAddress(name)}>
                 <h3>
                   <span class="key">{keyName(name.subarray(0, -1))}</span>{" "}
                   <span class="muted">
-                    {since !== undefined && `since ${timeOf(samples, since)}, `}fencing token{" "}
-                    {formatCount(fencingToken)}
+                    {since !== undefined && `since ${timeOf(samples, since)}, `}
+                    {permits === undefined
+                      ? `fencing token ${formatCount(fencingToken)}`
+                      : permits === READERS
+                        ? "read lock"
+                        : `semaphore, ${pluralize(permits, "permit")}`}
                   </span>
                 </h3>
                 <ol>
                   {contenders.map((contender, i) => (
-                    <li key={contender.label} class={i === 0 ? "holder" : ""}>
-                      <span class="position" role="img" aria-label={i === 0 ? "holder" : `waiter ${i}`}>
-                        {i === 0 ? "●" : i}
+                    <li key={i} class={i < holders ? "holder" : ""}>
+                      <span
+                        class="position"
+                        role="img"
+                        aria-label={i < holders ? "holder" : `waiter ${i - holders + 1}`}
+                      >
+                        {i < holders ? "●" : i - holders + 1}
                       </span>
                       <span class="key">{contender.label}</span>
                       <TimeLeft {...contender} />
@@ -154,7 +173,12 @@ export function Locks() {
                   ))}
                 </ol>
                 {count > contenders.length && (
-                  <p class="muted small">and {pluralize(count - contenders.length, "more waiter")}</p>
+                  <p class="muted small">
+                    and{" "}
+                    {holders === MAX_WAITERS
+                      ? pluralize(count - contenders.length, "more holder or waiter", "more holders or waiters")
+                      : pluralize(count - contenders.length, "more waiter")}
+                  </p>
                 )}
               </div>
             ))}

@@ -9,6 +9,7 @@ import type { Options as LockOptions } from "./lock-queue.ts";
 import { open } from "./open.ts";
 import { RAFT_CASES } from "./raft-cases.ts";
 import type { Model } from "./search.ts";
+import type { Options as SharedOptions } from "./shared-locks.ts";
 
 export interface Case {
   /** The component under test, then the scenario: "client-sessions/forget". */
@@ -19,7 +20,7 @@ export interface Case {
   readonly model: () => Model | Promise<Model>;
   /**
    * The number of distinct worlds (global states) in the complete case. A test fails if there are fewer. Undefined if
-   * the case is too large to complete.
+   * the case is too large for the tests.
    */
   readonly worlds: number | undefined;
   /** Takes minutes, so only `npm run test:all` runs it. */
@@ -39,6 +40,11 @@ const leases = (budget: LeasesBudget) => async (): Promise<Model> => {
 const lockQueue = (options: LockOptions) => async (): Promise<Model> => {
   const { LockQueueModel } = await open<typeof import("./lock-queue.ts")>("lock-queue.ts");
   return new LockQueueModel(options);
+};
+
+const sharedLocks = (options: SharedOptions) => async (): Promise<Model> => {
+  const { SharedLocksModel } = await open<typeof import("./shared-locks.ts")>("shared-locks.ts");
+  return new SharedLocksModel(options);
 };
 
 const firstStart = (options: FirstStartOptions) => async (): Promise<Model> => {
@@ -234,6 +240,60 @@ export const CASES: readonly Case[] = [
     }),
     worlds: 169_800,
     long: true,
+  },
+  {
+    name: "shared-locks/semaphore",
+    what: "three clients want a semaphore with two permits",
+    model: sharedLocks({ clients: [["2:a"], ["2:a"], ["2:a"]], budget: {} }),
+    worlds: 1_343,
+  },
+  {
+    name: "shared-locks/faults",
+    what: "two clients want a single permit. One cancels, a lease is revoked, and the history is compacted",
+    model: sharedLocks({ clients: [["1:a"], ["1:a"]], budget: { giveUp: 1, revoke: 1, compact: 1 } }),
+    worlds: 1_100,
+  },
+  {
+    name: "shared-locks/one-client",
+    what: "a client has a reader that waits and one that tries, and another client writes",
+    model: sharedLocks({ clients: [["read:a", "try read:a"], ["write:a"]], budget: {} }),
+    worlds: 4_030,
+  },
+  {
+    name: "shared-locks/disagree",
+    what: "two clients disagree about the permits, and a third wants all of them",
+    model: sharedLocks({ clients: [["2:a"], ["3:a"], ["write:a"]], budget: {} }),
+    worlds: 702,
+  },
+  {
+    name: "shared-locks/read-write",
+    what: "two readers and a writer, which waits as on etcd",
+    model: sharedLocks({ clients: [["read:a"], ["read:a"], ["write:a"]], isEtcd: true, budget: {} }),
+    worlds: 1_280,
+  },
+  {
+    name: "shared-locks/several-names",
+    what: "three clients each want two of three names, in a cycle. One of them reads, and one cancels",
+    model: sharedLocks({ clients: [["write:ab"], ["write:bc"], ["read:ca"]], budget: { giveUp: 1 } }),
+    worlds: 1_881,
+  },
+  {
+    name: "shared-locks/semaphore-revoke",
+    what: "three clients want a semaphore with two permits, and a lease is revoked",
+    model: sharedLocks({ clients: [["2:a"], ["2:a"], ["2:a"]], budget: { revoke: 1 } }),
+    worlds: undefined,
+  },
+  {
+    name: "shared-locks/read-write-revoke",
+    what: "two readers and a writer, which waits as on etcd. A lease is revoked",
+    model: sharedLocks({ clients: [["read:a"], ["read:a"], ["write:a"]], isEtcd: true, budget: { revoke: 1 } }),
+    worlds: undefined,
+  },
+  {
+    name: "shared-locks/several-names-revoke",
+    what: "three clients each want two of three names, in a cycle. One of them reads, and a lease is revoked",
+    model: sharedLocks({ clients: [["write:ab"], ["write:bc"], ["read:ca"]], budget: { revoke: 1 } }),
+    worlds: undefined,
   },
   {
     name: "first-start/lose",

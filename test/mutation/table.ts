@@ -93,6 +93,14 @@ const LOCKS: Probe = {
     "lock-queue/etcd",
   ],
 };
+const shared = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
+  ...{ id, what, edits },
+  probe: { kind: "small", cases: [`shared-locks/${name}`] },
+});
+const sharedTest = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
+  ...{ id, what, edits },
+  probe: { kind: "rule", file: "test/unit/concurrency/shared-lock.test.ts", name },
+});
 const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
 const ONCE: Probe = {
   kind: "small",
@@ -1526,5 +1534,136 @@ export const MUTANTS: readonly Mutant[] = [
     what: "clients on the peer port have no memory budget",
     edits: [{ in: "PeerClients.accept", find: "connection.useBudget?.(budget);", replace: "" }],
     probe: { kind: "rule", file: "test/unit/server/peer-clients.test.ts", name: "counts against" },
+  },
+  shared("semaphore", "shared-one-more", "a semaphore admits one holder too many", {
+    in: "countHolders",
+    find: "count >= (shared ?? 1)",
+    replace: "count > (shared ?? 0)",
+  }),
+  shared("semaphore", "shared-one-less", "a semaphore leaves a permit unused", {
+    in: "countHolders",
+    find: "count >= (shared ?? 1)",
+    replace: "count + 1 >= (shared ?? 1)",
+  }),
+  shared("read-write", "shared-overtake", "a reader overtakes a writer that waits", {
+    in: "countHolders",
+    find: "permits !== shared ||",
+    replace: "",
+  }),
+  shared("disagree", "shared-mixed", "holders with different numbers of permits hold together", {
+    in: "countHolders",
+    find: "permits !== shared",
+    replace: "permits === undefined",
+  }),
+  shared("faults", "shared-no-confirm", "a waiter whose lease is revoked becomes a holder", {
+    in: "awaitPermit",
+    find: "result.kvs[0]?.createRevision !== token",
+    replace: "false",
+  }),
+  shared("faults", "shared-miss-deletion", "a waiter does not notice that its key is deleted", {
+    in: "QueueView.#update",
+    find: 'this.#wake(waiter, "deleted")',
+    replace: "void 0",
+  }),
+  shared("one-client", "shared-try-waits", "a caller that only tries waits", {
+    in: "QueueView.#update",
+    find: "!waiter.waits",
+    replace: "false",
+  }),
+  shared("faults", "shared-compacted", "a compaction fails the waiters", {
+    in: "QueueView.#watch",
+    find: '!StoreError.is(error, "COMPACTED")',
+    replace: "true",
+  }),
+  sharedTest(
+    "arrives while the queue is being read",
+    "shared-view-behind",
+    "a copy of the queue that is behind takes a new key for deleted",
+    {
+      in: "QueueView.#update",
+      find: "waiter === undefined || waiter.token > this.#revision",
+      replace: "waiter === undefined",
+    },
+  ),
+  shared("faults", "shared-view-leak", "the last waiter leaves its watch open", {
+    in: "QueueView.remove",
+    find: 'this.#context.end(new StoreError("CANCELLED"));',
+    replace: "",
+  }),
+  shared("several-names", "names-first-only", "a caller waits only for the first of its names", {
+    in: "Claim.acquire",
+    find: "if (count === 1) continue;",
+    replace: "if (count === 1 || i > 0) continue;",
+  }),
+  sharedTest(
+    "rejects a caller that disagrees",
+    "shared-no-agreement",
+    "callers may disagree about the number of permits",
+    {
+      in: "requireSamePermits",
+      find: "held === permits",
+      replace: "true",
+    },
+  ),
+  sharedTest("although its watch stalls", "shared-no-refresh", "a waiter relies on a stalled watch", {
+    in: "QueueView.#watch",
+    find: "{ timeoutMs: REFRESH_MS }",
+    replace: "{}",
+  }),
+  sharedTest(
+    "does not wait for application data",
+    "shared-foreign-key",
+    "a shared caller waits for a key that is no lock",
+    {
+      in: "QueueView.#update",
+      find: "requireSameName(waiter.queueKey, oldest?.kv)",
+      replace: 'this.#wake(waiter, "holds")',
+    },
+  ),
+  sharedTest("lost if any of its keys is deleted", "names-owner-first", "isOwner() checks only the first name", {
+    in: "SharedLockHandle.isOwner",
+    find: "? conditions :",
+    replace: "? conditions.slice(0, 1) :",
+  }),
+  sharedTest("rejects a name inside another", "names-nested", "one lock may have the names a and a/b", {
+    in: "namesOf",
+    find: "[inner, other] of unique",
+    replace: "[inner, other] of []",
+  }),
+  {
+    id: "sim-semaphore",
+    what: "a semaphore ignores its limit",
+    edits: [
+      {
+        in: "countHolders",
+        find: "count >= (shared ?? 1)",
+        replace: "shared === undefined",
+      },
+    ],
+    probe: sim(3, { seconds: 10, workload: "semaphore", faults: [] }),
+  },
+  {
+    id: "sim-read-write",
+    what: "writers are marked as readers",
+    edits: [
+      {
+        in: "queueValueOf",
+        find: "return encodeUtf8(holder);",
+        replace: 'return encodeUtf8("[read] " + holder);',
+      },
+    ],
+    probe: sim(3, { seconds: 10, workload: "read-write-lock", faults: [] }),
+  },
+  {
+    id: "sim-multi-lock",
+    what: "a lock acquires only its first name",
+    edits: [
+      {
+        in: "namesOf",
+        find: "return [...unique.values()];",
+        replace: "return all.slice(0, 1);",
+      },
+    ],
+    probe: sim(3, { seconds: 10, workload: "multi-lock", faults: [] }),
   },
 ];

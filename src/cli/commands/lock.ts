@@ -1,6 +1,9 @@
 /** `quorate lock`: holds a distributed lock until Ctrl-C, or while a command runs. */
 import { fail } from "../exit.ts";
 import { afterDashes, type QuorateCommand, wholeNumber } from "../globals.ts";
+import type { LockFlags } from "../hold-lock.ts";
+
+const append = (name: string, names: readonly string[] = []): readonly string[] => [...names, name];
 
 export function registerLock(program: QuorateCommand): void {
   program
@@ -9,15 +12,20 @@ export function registerLock(program: QuorateCommand): void {
     .argument("<name>", "name of the lock")
     .argument("[command...]", "command to run while the lock is held; write -- before it if it has flags")
     .option("--ttl <seconds>", "session TTL: seconds until a crashed holder's lock is released", wholeNumber(1), 10)
+    .option("--try", "exit with 75 instead of waiting if the lock is busy")
+    .option("--read", "hold a read lock, together with other readers")
+    .option("--permits <n>", "hold one of the n permits of a semaphore", wholeNumber(1))
+    .option("--and <name>", "acquire this name too, without deadlock (repeatable)", append)
     .examples(
       "$ quorate lock jobs/nightly",
       "$ quorate lock jobs/nightly -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'",
       "  without a command, prints the lock's key; with one, exits with its exit code",
+      "$ quorate lock --permits 3 limits/exports -- ./export.sh",
     )
-    .run(async (globals, name: string, words: readonly string[], options: { readonly ttl: number }) => {
+    .run(async (globals, name: string, words: readonly string[], options: LockFlags) => {
       // With an unset variable, `quorate lock $NAME -- command` has no name. Do not mistake the command for the name.
       if (1 + words.length === afterDashes().length) fail("badArguments", "a lock needs a name before --");
       const { holdLock } = await import("../hold-lock.ts");
-      await holdLock(globals, name, words, options.ttl);
+      await holdLock(globals, name, words, options);
     });
 }

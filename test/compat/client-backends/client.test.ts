@@ -16,9 +16,15 @@ import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { Election, observeElection } from "../../../src/concurrency/election.ts";
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import { acquireLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import {
+  acquireReadLock,
+  acquireSemaphore,
+  tryAcquireSemaphore,
+  withReadLock,
+} from "../../../src/concurrency/shared-lock.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
 import { failure } from "../../support/failure.ts";
 import { BACKENDS, type Store } from "./backends.ts";
@@ -477,6 +483,38 @@ describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
       await vi.waitFor(() => expect(confirmations()).toBeGreaterThan(1), 60_000);
       request.mockRestore();
       expect(await read()).toBe(first);
+    });
+
+    it("a semaphore admits N holders, and rejects another N", async () => {
+      const name = `${at}semaphore`;
+      await using _first = await acquireSemaphore(client, name, 2);
+      const second = await acquireSemaphore(client, name, 2);
+      expect(await tryAcquireSemaphore(client, name, 2)).toBeUndefined();
+      expect((await failure(acquireSemaphore(client, name, 3))).message).toContain("a semaphore with 2 permits");
+      const third = acquireSemaphore(client, name, 2);
+      while ((await client.get(`${name}/`, { prefix: true })).count < 3);
+      expect(await second.release()).toBe(true);
+      expect(await (await third).release()).toBe(true);
+    });
+
+    it("readers share a lock, and take turns with a writer that has several names", async () => {
+      const [a, b] = [`${at}a`, `${at}b`];
+      const reader = await acquireReadLock(client, b);
+      expect(await withReadLock(client, b, () => tryAcquireLock(client, [a, b]))).toBeUndefined();
+      const writer = withLock(client, [a, b], async ({ isOwner }) => {
+        expect(reader.signal.aborted).toBe(true);
+        await client
+          .txn()
+          .if(isOwner())
+          .then(op.put(`${at}data`, "written"))
+          .commit();
+      });
+      while ((await client.get(`${b}/`, { prefix: true })).count < 2);
+      const read = withReadLock(client, a, () => client.getText(`${at}data`));
+      await reader.release();
+      await writer;
+      expect(await read).toBe("written");
+      expect((await client.get(at, { prefix: true })).count).toBe(1);
     });
 
     it("a holder notices that its key is deleted", async () => {

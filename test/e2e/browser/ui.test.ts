@@ -8,7 +8,7 @@ import axe from "axe-core";
 import type { BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { acquireLock, type Client, connect, type Node, op } from "../../../src/index.ts";
+import { acquireLock, acquireSemaphore, type Client, connect, type Node, op } from "../../../src/index.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
@@ -162,6 +162,19 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       await page.getByRole("img", { name: "holder" }).waitFor();
       await page.getByRole("img", { name: "waiter 1" }).waitFor();
       await page.getByText(/^since (about|before) \d\d:\d\d, fencing token/).waitFor();
+    });
+
+    test("shows all holders of a semaphore", async () => {
+      const over = new AbortController();
+      onTestFinished(() => over.abort());
+      await using _first = await acquireSemaphore(client, "exports", 2);
+      await using _second = await acquireSemaphore(client, "exports", 2);
+      acquireSemaphore(client, "exports", 2, { signal: over.signal }).catch(() => {});
+      const page = await open(cluster.members[0]!, "locks");
+      const queue = page.locator(".queue", { hasText: "semaphore, 2 permits" });
+      await queue.getByRole("img", { name: "waiter 1" }).waitFor();
+      expect(await queue.getByRole("img", { name: "holder" }).count()).toBe(2);
+      over.abort();
     });
 
     test("searches keys by substring, with small responses", async () => {

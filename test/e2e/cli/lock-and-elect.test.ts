@@ -6,8 +6,10 @@ import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Election } from "../../../src/concurrency/election.ts";
+import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { acquireReadLock, acquireSemaphore } from "../../../src/concurrency/shared-lock.ts";
 import { MAIN, type Running, start, temporaryDir } from "../../support/cli.ts";
 import { listen } from "../../support/listen.ts";
 import { openNode } from "../../support/node.ts";
@@ -48,6 +50,43 @@ describe("quorate lock", () => {
     }
     expect((await client.get("jobs/", { prefix: true })).count).toBe(0);
     expect((await client.lease.list()).leases).toEqual([]);
+  });
+
+  test("--permits shares a semaphore, and --try exits with 75 if it is full", async () => {
+    const { client, run } = await member();
+    await using _ = await acquireSemaphore(client, "jobs", 2);
+    const second = run("lock", "--permits", "2", "jobs");
+    await second.until(({ stdout }) => stdout.endsWith("\n\n"));
+    expect(await run("lock", "--try", "--permits", "2", "jobs", "echo", "ran").ended).toEqual({
+      code: 75,
+      stdout: "",
+      stderr: "",
+    });
+    const other = await run("lock", "--permits", "3", "jobs", "true").ended;
+    expect(other.stderr).toContain("a semaphore with 2 permits");
+    expect(other.code).toBe(1);
+    second.kill("SIGTERM");
+    expect(await second.ended).toMatchObject({ code: 0, stderr: "" });
+    expect((await client.get("jobs/", { prefix: true })).count).toBe(1);
+  });
+
+  test("--read joins other readers, and gives its command no fencing token", async () => {
+    const { client, run } = await member();
+    await using _ = await acquireReadLock(client, "jobs");
+    const ran = await run("lock", "--read", "jobs", "--", process.execPath, "-e", SHOW).ended;
+    expect(ran).toMatchObject({ code: 0, stdout: expect.stringMatching(/^jobs\/[0-9a-f]+ \n$/) });
+    expect(await run("lock", "--read", "--permits", "2", "jobs").ended).toMatchObject({ code: 128 });
+  });
+
+  test("--and waits for all names", async () => {
+    const { client, run } = await member();
+    const held = await acquireLock(client, "c");
+    const all = run("lock", "a", "--and", "b", "--and", "c", "--", process.execPath, "-e", SHOW);
+    while ((await client.get("", { prefix: true })).count < 4);
+    expect(all.stdout).toBe("");
+    await held.release();
+    expect(await all.ended).toMatchObject({ code: 0, stdout: expect.stringMatching(/^a\/[0-9a-f]+ 4\n$/) });
+    expect((await client.get("", { prefix: true })).count).toBe(0);
   });
 
   test("runs a command while it holds the lock, and exits with its code", async () => {

@@ -15,11 +15,13 @@ import { checkLeases } from "./checkers/leases.ts";
 import { checkObservations } from "./checkers/observations.ts";
 import { checkPermissions } from "./checkers/permissions.ts";
 import type { RunRecord } from "./checkers/run-record.ts";
+import { checkSharedLocks, mostHolders } from "./checkers/shared-locks.ts";
 import { ConfigWorkload } from "./workloads/config.ts";
 import { type ContenderOptions, ContenderWorkload, committedWrites } from "./workloads/contenders.ts";
 import { ExactlyOnceWorkload, ONCE_PREFIX, onceEffect } from "./workloads/exactly-once.ts";
 import { type CallRecord, LeaseWorkload } from "./workloads/leases.ts";
 import { PermissionsWorkload, RBAC_USERS } from "./workloads/permissions.ts";
+import { type SharedKind, SharedLockWorkload } from "./workloads/shared-locks.ts";
 import { changesOf, type Workload } from "./workloads/workload.ts";
 
 /** One verdict for each guarantee. */
@@ -79,11 +81,15 @@ export const LOADS: Readonly<Record<string, (context: WorkloadContext) => Promis
   "election-service": (context) => contenders(context, "election", true),
   permissions,
   ttl: (context) => leases(context, true),
+  semaphore: (context) => sharedLocks(context, "semaphore"),
+  "read-write-lock": (context) => sharedLocks(context, "read-write-lock"),
+  "multi-lock": (context) => sharedLocks(context, "multi-lock"),
 };
 
 /** The checks of these workloads read the store's whole history. So members must not compact it by themselves. */
 export const NEEDS_FULL_HISTORY: ReadonlySet<string> = new Set([
   ...["watches", "exactly-once", "lock", "election", "lock-service", "election-service", "permissions"],
+  ...["semaphore", "read-write-lock", "multi-lock"],
 ]);
 
 /** Turns an error of a check into a violation, because members must serve the check's requests. */
@@ -178,14 +184,7 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
     workload,
     resume: async () => {
       workload.thaw();
-      const before = [...workload.turns];
-      const left = (): string[] =>
-        workload.turns.flatMap((turns, i) => (turns === before[i] ? [`contender ${i}`] : []));
-      return {
-        "progress resumes": (await eventually(clock, () => left().length === 0, PROGRESS_MS))
-          ? OK
-          : violation(`nothing acquired within ${PROGRESS_MS} ms after the faults ended: ${left().join(", ")}`),
-      };
+      return await everyContenderAcquires(clock, workload.turns);
     },
     check: async () => {
       const { tenures, effects: writes, pauses, observed, proclaimed } = workload;
@@ -218,6 +217,45 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
         unguardedOverlaps: unguardedOverlaps(tenures),
       };
     },
+  };
+}
+
+/** `counts` says how often each contender has acquired the lock, and keeps changing. */
+async function everyContenderAcquires(clock: Clock, counts: readonly number[]): Promise<Verdicts> {
+  const before = [...counts];
+  const left = (): string[] => counts.flatMap((turns, i) => (turns === before[i] ? [`contender ${i}`] : []));
+  return {
+    "progress resumes": (await eventually(clock, () => left().length === 0, PROGRESS_MS))
+      ? OK
+      : violation(`nothing acquired within ${PROGRESS_MS} ms after the faults ended: ${left().join(", ")}`),
+  };
+}
+
+async function sharedLocks(context: WorkloadContext, kind: SharedKind): Promise<Load> {
+  const { clock, clients, note } = context;
+  const workload = new SharedLockWorkload({ kind, clock, random: context.random(kind), clients, note });
+  const { holds, writes } = workload;
+  let stopPauses = (): void => {};
+  return {
+    workload,
+    start: () => {
+      stopPauses = pauseClients(context);
+    },
+    resume: () => {
+      stopPauses();
+      return everyContenderAcquires(clock, workload.turns);
+    },
+    check: async () => {
+      const verdicts = checkSharedLocks({ holds, writes, committed: await committedWrites(clients[0]!, kind) });
+      // If the leader's clock runs fast, a lease may expire early. Then only `isOwner()` protects the writes.
+      const { "holders respect the permits, in FIFO order": _, ...guarded } = verdicts;
+      return context.faults().includes("fast clock") ? guarded : verdicts;
+    },
+    metrics: () => ({
+      acquisitions: holds.length,
+      mostHolders: mostHolders(holds),
+      fenced: writes.filter(({ outcome }) => outcome === "fenced").length,
+    }),
   };
 }
 

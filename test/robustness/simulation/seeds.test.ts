@@ -210,6 +210,17 @@ describe("locks, elections and configs under faults keep their guarantees", () =
     },
   );
 
+  test.each(["semaphore", "read-write-lock", "multi-lock"])(
+    "%s: holders overlap only as far as the permits allow, and all contenders make progress",
+    async (workload) => {
+      const { verdicts, metrics } = await holds({ seed: 71, seconds: 8, workload, faults: ["kill", "partition"] });
+      expect(verdicts).toHaveProperty(["guarded writes respect the permits"]);
+      expect(verdicts).toHaveProperty(["holders respect the permits, in FIFO order"]);
+      expect(verdicts).toHaveProperty(["progress resumes"]);
+      expect(metrics.mostHolders).toBeGreaterThan(1);
+    },
+  );
+
   test("config: every watcher ends on the newest value, despite compactions", async () => {
     for (const seed of SEEDS.config) {
       const { verdicts, metrics } = await holds({ seed, seconds: 15, workload: "config" });

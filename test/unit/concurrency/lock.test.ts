@@ -128,10 +128,10 @@ describe("withLock", () => {
   });
 });
 
-test.each([
+test.each<[string, typeof withLeadership]>([
   ["lead", withLeadership],
   ["withLock", withLock],
-] as const)("%s returns the job's result if only the release response was lost", async (_, primitive) => {
+])("%s returns the job's result if only the release response was lost", async (_, primitive) => {
   const stage = await Stage.open(466);
   const { client, host } = await stage.client();
   const { network } = stage.world;

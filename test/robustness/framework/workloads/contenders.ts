@@ -44,15 +44,12 @@ const WORK_MS = 200;
 const STOP_MS = 8_000;
 
 /** Each fenced write of a holder (`FencedWrite`) overwrites this key. So the key's history shows their order. */
-function effectKey(kind: ContenderOptions["kind"]): string {
+export function effectKey(kind: string): string {
   return `effect/${kind}`;
 }
 
 /** Reads the committed fenced writes, in the order of their revisions. */
-export async function committedWrites(
-  client: Client,
-  kind: ContenderOptions["kind"],
-): Promise<readonly CommittedWrite[]> {
+export async function committedWrites(client: Client, kind: string): Promise<readonly CommittedWrite[]> {
   const landed: CommittedWrite[] = [];
   let revision: number | undefined;
   for (;;) {

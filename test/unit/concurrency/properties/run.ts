@@ -7,6 +7,7 @@ import { testSeed } from "../../../support/seed.ts";
 import { Holders } from "./holders.ts";
 import { busyLoop, leaveIterator } from "./loops.ts";
 import { type Machine, OWN_ERROR, Scene, TTL } from "./scene.ts";
+import { SharedHolders } from "./shared-holders.ts";
 import { type FaultStep, PROGRAMS, STM_KEYS, type Step } from "./steps.ts";
 import { runStm, runWideStm, stmKey } from "./stm.ts";
 
@@ -55,7 +56,7 @@ async function runProgram(steps: readonly Step[], seed: number): Promise<void> {
 }
 
 async function start(scene: Scene, steps: readonly Step[]): Promise<void> {
-  const holders = new Holders(scene);
+  const holders = { exclusive: new Holders(scene), shared: new SharedHolders(scene) };
   let at = 0;
   const calls = steps.map(async (step, id) => {
     const machine = scene.machines[step.machine]!;
@@ -69,7 +70,13 @@ async function start(scene: Scene, steps: readonly Step[]): Promise<void> {
   await Promise.all(calls);
 }
 
-async function run(scene: Scene, holders: Holders, machine: Machine, step: Step, id: number) {
+async function run(
+  scene: Scene,
+  holders: { readonly exclusive: Holders; readonly shared: SharedHolders },
+  machine: Machine,
+  step: Step,
+  id: number,
+) {
   const { operator } = scene;
   switch (step.kind) {
     case "stm":
@@ -88,11 +95,13 @@ async function run(scene: Scene, holders: Holders, machine: Machine, step: Step,
     case "compact":
       return operator.compact(scene.revision);
     case "hold":
-      return holders.hold(machine, step);
+      return holders.exclusive.hold(machine, step);
+    case "share":
+      return holders.shared.hold(machine, step);
     case "initializeOnce":
-      return holders.initializeOnce(machine, step);
+      return holders.exclusive.initializeOnce(machine, step);
     case "present":
-      return holders.present(machine, step, id);
+      return holders.exclusive.present(machine, step, id);
     case "delete": {
       const [oldest] = (await operator.get(step.prefix, { prefix: true, sort: { by: "create" }, limit: 1 })).kvs;
       if (oldest === undefined) return;

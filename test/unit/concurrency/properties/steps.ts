@@ -26,6 +26,17 @@ export interface HoldStep {
   readonly limit: Limit;
 }
 
+export interface ShareStep {
+  readonly kind: "share";
+  readonly names: readonly string[];
+  /** Infinity for a reader, and undefined for an exclusive holder. */
+  readonly permits: number | undefined;
+  readonly tries: boolean;
+  readonly holdMs: number;
+  readonly throws: boolean;
+  readonly limit: Limit;
+}
+
 export interface OnceStep {
   readonly kind: "initializeOnce";
   readonly runMs: number;
@@ -69,6 +80,7 @@ export type Action =
   | { readonly kind: "write"; readonly times: number }
   | { readonly kind: "compact" }
   | HoldStep
+  | ShareStep
   | OnceStep
   | PresentStep
   /** An operator deletes the oldest key below a prefix, or revokes its lease. */
@@ -109,6 +121,20 @@ const hold: fc.Arbitrary<Action> = fc.record({
   throws: seldom,
   limit,
 });
+const share = (names: readonly string[], ...permits: ShareStep["permits"][]): fc.Arbitrary<Action> =>
+  fc.record({
+    kind: kind("share"),
+    names: fc.shuffledSubarray([...names], { minLength: 1 }),
+    permits: fc.constantFrom(...permits),
+    tries: seldom,
+    holdMs: time,
+    throws: seldom,
+    limit,
+  });
+/** Some callers disagree about the permits. */
+const permit = share(["lock/a"], 2, 2, 2, 2, 2, 2, 3, undefined);
+const readOrWrite = share(["lock/a"], Infinity, Infinity, undefined);
+const several = share(["lock/a", "lock/b", "lock/c"], undefined, undefined, undefined, Infinity);
 const once: fc.Arbitrary<Action> = fc.record({ kind: kind("initializeOnce"), runMs: time, throws: seldom, limit });
 const present: fc.Arbitrary<Action> = fc.record({
   kind: kind("present"),
@@ -145,6 +171,11 @@ function programs(afterMs: fc.Arbitrary<number>, ...actions: fc.Arbitrary<Action
 export const PROGRAMS = {
   stm: programs(short, stm, stm, stm, stm, stm, stm, write, write, write, wide, compact, fault),
   locks: programs(time, hold, hold, hold, deletion("lock/"), compact, fault),
+  "shared locks": fc.oneof(
+    ...[permit, readOrWrite, several].map((one) =>
+      programs(short, one, one, one, one, one, deletion("lock/"), compact, fault),
+    ),
+  ),
   initializeOnce: programs(time, once, once, once, once, deletion("once/"), fault),
   present: programs(time, present, present, deletion("services/"), compact, fault),
   iterators: programs(time, leave, leave, busy, busy, hold, fault),
