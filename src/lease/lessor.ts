@@ -222,8 +222,8 @@ export class LessorLoader {
 }
 
 function release(lease: Lease, key: number): void {
-  lease.keys!.delete(key);
-  if (lease.keys!.size === 0) lease.keys = undefined;
+  if (lease.keys!.size === 1) lease.keys = undefined;
+  else lease.keys!.delete(key);
 }
 
 function notFound(id: LeaseId): StoreError {

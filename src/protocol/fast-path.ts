@@ -202,13 +202,19 @@ export function writeRequest(request: { readonly kind: string }): Uint8Array | u
 // throw the error. Only flags such as `prevKv` count as absent if their value is falsy.
 
 function writePut({ key, value, lease, prevKv, ignoreValue, ignoreLease, ttl }: PutRequest): Uint8Array | undefined {
-  if (lease !== undefined || ttl !== undefined || prevKv || ignoreValue || ignoreLease) return undefined;
+  if (lease !== undefined || prevKv || ignoreValue || ignoreLease) return undefined;
   if (!isBytes(key) || !isBytes(value)) return undefined;
-  writer.begin(2 + 2 * HEAD_BYTES + key.length + value.length);
-  writer.token(TOKEN.array | 3);
+  if (ttl !== undefined && !(Number.isSafeInteger(ttl) && ttl > 0)) return undefined;
+  writer.begin(6 + 3 * HEAD_BYTES + key.length + value.length);
+  writer.token(TOKEN.array | (ttl === undefined ? 3 : 8));
   writer.token(PUT);
   writer.bytes(key);
   writer.bytes(value);
+  if (ttl !== undefined) {
+    // The lease and the three flags.
+    for (let i = 0; i < 4; i++) writer.token(TOKEN.nil);
+    writer.counter(ttl);
+  }
   return writer.end();
 }
 

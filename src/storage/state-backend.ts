@@ -16,10 +16,11 @@
  * overwritten, so they can be stored more cheaply.
  */
 import { fail } from "../base/assert.ts";
-import { equalBytes, fromByteString, get32, LARGE_VALUE, toByteString } from "../base/bytes.ts";
+import { equalBytes, get32, LARGE_VALUE, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { bytesOf, LargeRecord, type RevisionRecord, releaseEntries } from "../base/large-record.ts";
+import { Slab } from "../base/slab.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseSnapshot, DatabaseWriter, Disk } from "../platform/disk.ts";
 import { type Block, Blocks, forEachSlot, isInValueLog, LARGE_RECORD, Packer, recordIn, Unpacker } from "./blocks.ts";
@@ -160,6 +161,7 @@ export class StateBackend {
    * values.
    */
   #prefetched = new Map<RecordName, RevisionRecord>();
+  readonly #slab = new Slab();
   #meta: StateMeta;
   #buffer: WriteBatch = emptyBatch();
   /** Bytes written to the buffer since the last flush began. */
@@ -365,11 +367,24 @@ export class StateBackend {
   replace(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void {
     const name = toByteString(key);
     const { named, replaced } = this.#buffer;
-    if (!named.has(name)) replaced.set(name, current === undefined ? ABSENT : withHeadroom(current));
-    this.#put(key, value === undefined ? ABSENT : withHeadroom(value), name);
-    if (value !== undefined || replaced.get(name) !== ABSENT) return;
-    named.delete(name);
-    replaced.delete(name);
+    const buffered = named.get(name);
+    if (buffered === undefined) replaced.set(name, this.#shortLived(current));
+    else if (value === undefined && replaced.get(name) === ABSENT) {
+      named.delete(name);
+      replaced.delete(name);
+      this.#newBytes -= sizeOf(name, buffered);
+      this.bufferedBytes -= name.length + buffered.length + WRITE_OVERHEAD_BYTES;
+      return;
+    }
+    this.#put(key, this.#shortLived(value), name);
+  }
+
+  /** A record with headroom, which must not outlive its flush. A small array of its own is slow to pass to LevelDB. */
+  #shortLived(value: Uint8Array | undefined): Uint8Array {
+    if (value === undefined) return ABSENT;
+    const record = this.#slab.allocate(RECORD_CRC_BYTES + value.length);
+    record.set(value, RECORD_CRC_BYTES);
+    return record;
   }
 
   checksum(bytes: Uint8Array): number {
@@ -683,7 +698,7 @@ export class StateBackend {
   }
 
   async #flush(writes: WriteBatch, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
-    const { block, named } = writes;
+    const { block, named, replaced } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
     const writer = this.#database.writer();
     let effects: FlushEffects;
@@ -705,7 +720,13 @@ export class StateBackend {
     // The log may be compacted from now on, but the cache and the history keep these records.
     releaseEntries(block.records);
     // Update the cache only now: LevelDB must have the new records before the cache may evict them.
-    this.#cache.addFlushed(named, block);
+    // The caller of `replace` knows its records, so only those that are cached already need an update.
+    const cached = new Map<string, Uint8Array>();
+    for (const [name, record] of named) {
+      if (!replaced.has(name)) cached.set(name, record);
+      else if (this.#cache.get(name) !== undefined) cached.set(name, record === ABSENT ? ABSENT : record.slice());
+    }
+    this.#cache.addFlushed(cached, block);
     this.#opened = undefined;
     const pinned = this.#pinned;
     this.#pinned = undefined;
@@ -797,7 +818,9 @@ export class StateBackend {
       if (endsSlice(RECORD_COST_BYTES)) await writer.yieldToEventLoop();
     }
     for (const [name, record] of named) {
-      grown += this.#replace(fromByteString(name), replaced.get(name), record, tally, writer);
+      const key = this.#slab.allocate(name.length);
+      for (let i = 0; i < name.length; i++) key[i] = name.charCodeAt(i);
+      grown += this.#replace(key, replaced.get(name), record, tally, writer);
       if (endsSlice(RECORD_COST_BYTES + record.length)) await writer.yieldToEventLoop();
     }
     return { grown, freed, added: packer.blocks, gone };

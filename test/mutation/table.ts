@@ -868,7 +868,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-replace-known",
     what: "a flush trusts a record's value that was never flushed",
-    edits: [{ in: "StateBackend.replace", find: "!named.has(name)", replace: "true" }],
+    edits: [{ in: "StateBackend.replace", find: "buffered === undefined", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "replace has the effect" },
   },
   {
@@ -1342,8 +1342,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "encodeLease",
-        find: "writer.counter(grantedTtl);\n  writer.counter(remainingTtl);",
-        replace: "writer.counter(remainingTtl);\n  writer.counter(grantedTtl);",
+        find: "writeCounter(bytes, 1, grantedTtl);\n  writeCounter(bytes, 9, remainingTtl);",
+        replace: "writeCounter(bytes, 1, remainingTtl);\n  writeCounter(bytes, 9, grantedTtl);",
       },
     ],
     probe: { kind: "rule", file: "test/unit/state-machine/records.test.ts", name: "golden bytes" },

@@ -122,7 +122,8 @@ export function stateSuite(name: string, create: DiskFactory): void {
           else state.write(lease(id), text(value));
           if (value === undefined) values.delete(id);
           else values.set(id, value);
-          expect(state.read(lease(id))?.join()).toBe(bytesOf(value)?.join());
+          const other = Math.floor(random() * 4);
+          expect(state.read(lease(other))?.join()).toBe(bytesOf(values.get(other))?.join());
         }
         await flushing;
         flushing = state.flush(at(index, 1));

@@ -92,6 +92,7 @@ test("an encoded request is not overwritten by later ones", () => {
 test(`requests encode to the same bytes as with the tables, or fall back to them (seed ${seed})`, () => {
   const plain = fc.oneof(
     fc.tuple(bytes, bytes).map(([key, value]): Request => ({ kind: "put", key, value })),
+    fc.tuple(bytes, bytes, counter).map(([key, value, ttl]): Request => ({ kind: "put", key, value, ttl: ttl || 1 })),
     bytes.map((key): Request => ({ kind: "range", key })),
     fc.tuple(bytes, bytes).map(([key, rangeEnd]): Request => ({ kind: "range", key, rangeEnd })),
     bytes.map((key): Request => ({ kind: "range", key, serializable: true })),
