@@ -1,0 +1,22 @@
+# In the root of the repository: docker build -f examples/web-service/Dockerfile -t web-service .
+FROM node:22-bookworm-slim AS build
+WORKDIR /quorate
+COPY package.json package-lock.json ./
+RUN npm ci --ignore-scripts
+COPY . .
+RUN npm run build && npm pack --ignore-scripts
+
+# Your own image starts here, and installs quorate from the registry.
+FROM node:22-bookworm-slim
+ENV NODE_ENV=production MALLOC_ARENA_MAX=2
+WORKDIR /app
+COPY --from=build /quorate/quorate-*.tgz ./
+# hadolint ignore=DL3016
+RUN echo '{ "type": "module" }' > package.json && npm install ./quorate-*.tgz && install -d -o node -g node /data /shared
+COPY examples/web-service/*.js ./
+USER 1000
+ENV DATA_DIR=/data PEER_URL=ws://0.0.0.0:7401
+EXPOSE 8080 7401
+HEALTHCHECK --interval=5s CMD ["node", "-e", "fetch('http://127.0.0.1:8080/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"]
+# Node.js is PID 1, so it gets SIGTERM.
+CMD ["node", "server.js"]

@@ -1,0 +1,21 @@
+# QUORATE_SECRET=$(openssl rand -hex 32) docker compose -f examples/web-service/compose.yaml up
+# Add replicas with `--scale web=8`. Remove them one at a time, so that each voter can hand its vote to a spare.
+# `down` discards the volumes of all voters, and so the data. Use `down --volumes`, which also deletes the cluster's id.
+services:
+  web:
+    image: web-service
+    build: { context: ../.., dockerfile: examples/web-service/Dockerfile }
+    deploy: { replicas: 3 }
+    restart: unless-stopped
+    stop_grace_period: 30s
+    environment:
+      QUORATE_SECRET: ${QUORATE_SECRET:?set it to a random string}
+      # Docker resolves the name of a service to all its containers.
+      DISCOVERY: dns:web
+      BOOTSTRAP_FILE: /shared/cluster-id
+    # Each replica gets a free port: `docker compose ps` lists them.
+    ports: ["127.0.0.1::8080"]
+    volumes: [/data, "shared:/shared"]
+
+volumes:
+  shared:

@@ -1,0 +1,118 @@
+/**
+ * A web service whose replicas are their own cluster. It has feature flags, a singleton cron job and a lock for each user.
+ * `node examples/web-service/server.js` runs one replica. compose.yaml and kubernetes.yaml run the same file many times.
+ */
+import { createServer } from "node:http";
+import { json } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { ConfigWatcher, Node, op, StoreError, withLeadership, withLock } from "quorate";
+import { inFile, inKubernetes } from "./bootstrap.js";
+
+const { env } = process;
+const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
+
+// The set-up of quorate. Without these variables, the replica is a cluster of one.
+const bootstrap = env.BOOTSTRAP_FILE ? inFile(env.BOOTSTRAP_FILE) : env.BOOTSTRAP_CONFIGMAP && inKubernetes(env.BOOTSTRAP_CONFIGMAP);
+const node = await Node.open({
+  dir: env.DATA_DIR ?? "data",
+  listenPeerUrl: env.PEER_URL,
+  secret: env.QUORATE_SECRET,
+  autopilot: { discovery: env.DISCOVERY, bootstrap },
+  thread: true,
+});
+const client = node.client();
+// The end of the set-up.
+
+node.onChange(({ role, isReady, reason }) => log("status", { role, isReady, reason }));
+const stop = new AbortController();
+
+// Feature flags. With `serializable`, a voter that restarts without a quorum starts from the flags on its own disk.
+let flags;
+async function openFlags() {
+  const options = { prefix: true, serializable: true, signal: stop.signal };
+  while (flags === undefined && !stop.signal.aborted) {
+    flags = await ConfigWatcher.open(client, "flags/", (value) => value === true, options).catch(() => sleep(200));
+  }
+}
+
+// A cron job that runs on one replica at a time.
+async function runCron() {
+  const job = async ({ isOwner, signal, token }) => {
+    log("cron started", { token });
+    try {
+      while (!signal.aborted) {
+        // Fencing: the transaction writes nothing if another replica has taken over.
+        await client.txn().if(isOwner()).then(op.put("reports/latest", node.name)).commit();
+        await sleep(1_000, undefined, { signal }).catch(() => {});
+      }
+    } finally {
+      log("cron stopped", { token });
+    }
+  };
+  await withLeadership(client, "cron", job, { signal: stop.signal }).catch((error) => {
+    if (!stop.signal.aborted) throw error;
+  });
+}
+
+// A lock for each user: one deposit at a time, whichever replica gets the request.
+function deposit(user) {
+  const work = async ({ isOwner, token }) => {
+    log("deposit started", { user, token });
+    try {
+      const balance = Number((await client.getText(`balances/${user}`)) ?? 0) + 1;
+      const write = op.put(`balances/${user}`, String(balance));
+      const { succeeded } = await client.txn().if(isOwner()).then(write).commit();
+      if (!succeeded) throw new Error("the lock was lost");
+      return { balance };
+    } finally {
+      log("deposit stopped", { user, token });
+    }
+  };
+  return withLock(client, `locks/${user}`, work, { timeoutMs: 10_000 });
+}
+
+/** Returns the status code and the body. */
+async function respond(request) {
+  const [, resource, name] = /^\/(\w+)(?:\/([\w-]+))?$/.exec(request.url) ?? [];
+  switch (`${request.method} /${resource}${name === undefined ? "" : "/:name"}`) {
+    case "GET /healthz":
+      return [200, {}];
+    case "GET /readyz": {
+      const { role, isReady, reason } = node.status;
+      const status = { name: node.name, role, isLeader: node.leader === node.id, reason };
+      return [isReady && flags !== undefined ? 200 : 503, status];
+    }
+    case "GET /flags":
+      return flags === undefined ? [503, {}] : [200, Object.fromEntries(flags.current)];
+    case "PUT /flags/:name":
+      await client.put(`flags/${name}`, JSON.stringify((await json(request)) === true));
+      return [200, {}];
+    case "GET /balances/:name":
+      return [200, { balance: Number((await client.getText(`balances/${name}`)) ?? 0) }];
+    case "POST /balances/:name":
+      return [200, await deposit(name)];
+    default:
+      return [404, {}];
+  }
+}
+
+const server = createServer(async (request, response) => {
+  const [status, body] = await respond(request).catch((error) => [
+    StoreError.is(error) ? 503 : 500,
+    { error: error.message, outcome: error.outcome },
+  ]);
+  response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
+});
+server.listen(Number(env.PORT ?? 8080), env.HOST, () => log("listening", { port: server.address().port }));
+void openFlags();
+void runCron();
+
+// First finish the requests in flight. Then `close()` releases the locks, and hands this replica's vote to a spare.
+for (const signal of ["SIGINT", "SIGTERM"]) {
+  process.once(signal, () => {
+    stop.abort();
+    server.close(() => void node.close());
+  });
+}
+// After a fatal error, such as a full disk, exit and let the platform restart the replica.
+void node.closed.then((error) => process.exit(error === undefined ? 0 : 1));
