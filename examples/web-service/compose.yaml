@@ -12,7 +12,7 @@ services:
       QUORATE_SECRET: ${QUORATE_SECRET:?set it to a random string}
       # Docker resolves the name of a service to all its containers.
       DISCOVERY: dns:web
-      BOOTSTRAP_FILE: /shared/cluster-id
+      ID_FILE: /shared/cluster-id
     # Each replica gets a free port: `docker compose ps` lists them.
     ports: ["127.0.0.1::8080"]
     volumes: [/data, "shared:/shared"]

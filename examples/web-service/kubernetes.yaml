@@ -111,7 +111,7 @@ spec:
             - { name: peer, containerPort: 7401 }
           env:
             - { name: DISCOVERY, value: "dns:web-peers" }
-            - { name: BOOTSTRAP_CONFIGMAP, value: web-cluster }
+            - { name: ID_CONFIGMAP, value: web-cluster }
             - { name: DATA_DIR, value: /data/quorate }
             - name: QUORATE_SECRET
               valueFrom:

@@ -12,7 +12,7 @@ const { env } = process;
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
 
 // The set-up of quorate. Without these variables, the replica is a cluster of one.
-const bootstrap = env.BOOTSTRAP_FILE ? inFile(env.BOOTSTRAP_FILE) : env.BOOTSTRAP_CONFIGMAP && inKubernetes(env.BOOTSTRAP_CONFIGMAP);
+const bootstrap = env.ID_FILE ? inFile(env.ID_FILE) : env.ID_CONFIGMAP && inKubernetes(env.ID_CONFIGMAP);
 const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
   listenPeerUrl: env.PEER_URL,
@@ -37,8 +37,8 @@ async function openFlags() {
 
 // A cron job that runs on one replica at a time.
 async function runCron() {
-  const job = async ({ isOwner, signal, token }) => {
-    log("cron started", { token });
+  const job = async ({ isOwner, signal, fencingToken }) => {
+    log("cron started", { fencingToken });
     try {
       while (!signal.aborted) {
         // Fencing: the transaction writes nothing if another replica has taken over.
@@ -46,7 +46,7 @@ async function runCron() {
         await sleep(1_000, undefined, { signal }).catch(() => {});
       }
     } finally {
-      log("cron stopped", { token });
+      log("cron stopped", { fencingToken });
     }
   };
   await withLeadership(client, "cron", job, { signal: stop.signal }).catch((error) => {
@@ -56,8 +56,8 @@ async function runCron() {
 
 // A lock for each user: one deposit at a time, whichever replica gets the request.
 function deposit(user) {
-  const work = async ({ isOwner, token }) => {
-    log("deposit started", { user, token });
+  const work = async ({ isOwner, fencingToken }) => {
+    log("deposit started", { user, fencingToken });
     try {
       const balance = Number((await client.getText(`balances/${user}`)) ?? 0) + 1;
       const write = op.put(`balances/${user}`, String(balance));
@@ -65,7 +65,7 @@ function deposit(user) {
       if (!succeeded) throw new Error("the lock was lost");
       return { balance };
     } finally {
-      log("deposit stopped", { user, token });
+      log("deposit stopped", { user, fencingToken });
     }
   };
   return withLock(client, `locks/${user}`, work, { timeoutMs: 10_000 });

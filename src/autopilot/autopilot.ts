@@ -14,6 +14,7 @@ import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, type MemberId, memberId, NO_CLUSTER } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
+import type { RoutedMember } from "../client/router.ts";
 import { OwnedClock } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
@@ -28,7 +29,7 @@ import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { lostQuorum } from "../server/services/quorum-loss.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
-import { isSameAddress } from "../transport/address.ts";
+import { formatAddress, isSameAddress, parseAddress, parseListenAddress } from "../transport/address.ts";
 import { mayVote, type Policy, type Shutdown } from "./decide.ts";
 import { finishRetiring, readCluster, retireData, withoutLock, writeCluster } from "./directory.ts";
 import { Executor } from "./executor.ts";
@@ -82,6 +83,37 @@ export interface AutopilotReplicaOptions extends Omit<ServerOptions, "bootstrap"
   readonly peers?: readonly StaticMember[] | undefined;
   readonly clusterToken?: string | undefined;
   readonly autopilot: AutopilotSettings;
+  /**
+   * Set if members must run in another thread. Called before the first member opens. The replica then closes its peer
+   * port, and continues through the returned function. It keeps the lock of the data directory.
+   */
+  readonly prepareSuccessor?: (() => Promise<TakeOver>) | undefined;
+  /** Set in that thread. */
+  readonly handover?: Handover | undefined;
+}
+
+/** What a replica takes along to another thread, as plain data (docs/internals/decisions/0049). */
+export interface Handover {
+  readonly state: ReplicaState;
+  /** With the real port. */
+  readonly listenPeerUrl: string | undefined;
+  readonly cluster: ClusterIdentity | undefined;
+  readonly addresses: ReadonlyMap<MemberId, string>;
+  /** How this process has created the member. A disk in memory cannot move, so the member is created again there. */
+  readonly created: Extract<Task, { readonly kind: "create" }> | undefined;
+  readonly isForming: boolean;
+  readonly hasSettled: boolean;
+}
+
+export type TakeOver = (handover: Handover) => Promise<Successor>;
+
+/** The same replica, in another thread. */
+export interface Successor {
+  readonly state: ReplicaState;
+  readonly server: RoutedMember | undefined;
+  readonly stopped: Promise<StoreError | undefined>;
+  onChange(listener: () => void): () => void;
+  close(options: CloseOptions): Promise<void>;
 }
 
 export interface CloseOptions {
@@ -126,7 +158,7 @@ export class Autopilot {
   readonly stopped: Promise<StoreError | undefined>;
   state: ReplicaState;
   /** The member that calls of this process should use. Undefined if they should use `state.voterUrls`. */
-  server: Server | undefined;
+  server: RoutedMember | undefined;
 
   readonly #world: ReplicaWorld;
   readonly #clock: OwnedClock;
@@ -174,6 +206,11 @@ export class Autopilot {
   #warned: string | undefined;
   /** The addresses that members have reported. They may be newer than the recorded ones. */
   #addresses: ReadonlyMap<MemberId, string> = new Map();
+  readonly #prepareSuccessor: AutopilotReplicaOptions["prepareSuccessor"];
+  #listenPeerUrl: string | undefined;
+  #created: Handover["created"];
+  #isHandingOver = false;
+  #successor: Successor | undefined;
 
   /**
    * Resolves as soon as the replica listens. Throws `BAD_CONFIG`, `DATA_DIR_IN_USE` or `ADDRESS_IN_USE`, and then
@@ -184,6 +221,7 @@ export class Autopilot {
     let lock: DiskLock | undefined;
     try {
       lock = await world.disk.lock();
+      if (options.handover !== undefined) await autopilot.#takeOver(options.handover);
       await autopilot.#open();
     } catch (error) {
       await autopilot.#release(lock);
@@ -194,7 +232,8 @@ export class Autopilot {
   }
 
   private constructor(world: ReplicaWorld, given: AutopilotReplicaOptions, metrics: Metrics) {
-    const { peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot: settings, ...options } = given;
+    const { peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot: settings, ...more } = given;
+    const { prepareSuccessor, handover, ...options } = more;
     check(AUTOPILOT_OPTIONS, settings, "autopilot", "BAD_CONFIG");
     checkedOptions({ ...options, bootstrap: { kind: "alone" } });
     if (options.secret === "") throw badConfig("the cluster secret is empty");
@@ -210,6 +249,8 @@ export class Autopilot {
     this.#options = options;
     this.#settings = settings;
     this.#metrics = metrics;
+    this.#prepareSuccessor = prepareSuccessor;
+    this.#listenPeerUrl = handover?.listenPeerUrl ?? options.listenPeerUrl;
     this.stopped = this.#stopped.promise;
     this.#list =
       names === undefined || settings.bootstrap !== undefined
@@ -267,7 +308,7 @@ export class Autopilot {
     if (objection !== undefined) throw badConfig(`cannot bootstrap a cluster: ${objection}`);
     if (this.#nextTask === undefined || this.#closing !== undefined) throw new StoreError("STOPPED");
     this.#found(stored ?? this.#candidate);
-    await this.#until(() => this.#member !== undefined, "unknown");
+    await this.#until(() => this.#member !== undefined || this.#isHandingOver, "unknown");
   }
 
   /** A voter first waits until a spare has taken over, for at most `closeTimeoutMs`. Idempotent. */
@@ -277,8 +318,17 @@ export class Autopilot {
       this.#closing = { ...options, deadline: this.#clock.now() + closeTimeoutMs };
       this.#clock.after(closeTimeoutMs, this.#wake);
       this.#update();
+      void this.#successor?.close(options);
     }
     await this.stopped;
+  }
+
+  /** Stops without waiting for a spare: because the process exits, or with a fatal error. */
+  stopNow(error?: StoreError): void {
+    this.#closing = { transferLeadership: false, deadline: this.#clock.now() };
+    if (error !== undefined && this.#member !== undefined) this.#member.server.fail(error);
+    else if (error !== undefined) this.#fail(error);
+    this.#update();
   }
 
   /** For the simulator: stops like a killed process. */
@@ -291,16 +341,19 @@ export class Autopilot {
 
   async #open(): Promise<void> {
     const { disk } = this.#world;
-    const { listenPeerUrl, advertisePeerUrl, allowedOrigins = [] } = this.#options;
+    const { advertisePeerUrl, allowedOrigins = [] } = this.#options;
+    const listenPeerUrl = this.#listenPeerUrl;
     await finishRetiring(disk);
-    this.#cluster = await readCluster(disk);
+    this.#cluster ??= await readCluster(disk);
     this.#hasData = (await probeDataDir(disk)) === "present";
-    this.#hasId = !this.#hasData;
+    this.#hasId = !this.#hasData || this.#created !== undefined;
     if (listenPeerUrl === undefined) {
       if (this.#hasData || this.#cluster === undefined) return;
       throw badConfig("the data directory belongs to a spare of a cluster, which needs a peer address (listenPeerUrl)");
     }
     const listening = await this.#links.listen(listenPeerUrl, allowedOrigins);
+    const { host, secure } = parseListenAddress(listenPeerUrl);
+    this.#listenPeerUrl = formatAddress(host, parseAddress(listening).port, secure);
     const peerUrl = (this.#peerUrl = advertisePeerUrl ?? listening);
     const { discovery = [] } = this.#settings;
     if (typeof discovery === "function") {
@@ -316,7 +369,8 @@ export class Autopilot {
       const message = `quorate: ${messageOf(cause)}`;
       this.#fail(StoreError.is(cause) ? cause : new StoreError("INTERNAL", { outcome: "unknown", cause, message }));
     }
-    if (this.#isOver) return;
+    // It was killed.
+    if (this.#isOver && !this.#isHandingOver) return;
     await this.#release(lock);
     this.server = undefined;
     this.#setState(
@@ -345,7 +399,9 @@ export class Autopilot {
         if (task.kind === "adopt") await writeCluster(disk, task.cluster);
         else await createMember(this.#world, task.initial, task.id);
         if (task.kind === "adopt") continue;
+        this.#created = task;
       }
+      if (this.#prepareSuccessor !== undefined) return await this.#handOver(this.#prepareSuccessor);
       await this.#runMember();
       if (!this.#isRemoved || this.#isOver) return;
       log.info({ id: formatId(this.#id) }, "this member was removed: moving its data aside");
@@ -354,6 +410,42 @@ export class Autopilot {
       this.#hasData = false;
       this.#isRemoved = false;
     }
+  }
+
+  /** Resolves when the successor has stopped. Until then, this object only reports the successor's state. */
+  async #handOver(prepare: () => Promise<TakeOver>): Promise<void> {
+    this.#isHandingOver = true;
+    this.#update();
+    // The links stay open while the thread loads its code, so the leader sees that this replica is alive.
+    const takeOver = await prepare();
+    this.#isOver = true;
+    await this.#links.close();
+    const successor = await takeOver({
+      ...{ state: this.state, listenPeerUrl: this.#listenPeerUrl, cluster: this.#cluster, addresses: this.#addresses },
+      ...{ created: this.#created, isForming: this.#formingSince !== undefined, hasSettled: this.#hasSettled },
+    });
+    this.#successor = successor;
+    const follow = (): void => {
+      this.state = successor.state;
+      this.server = successor.server;
+      for (const listener of [...this.#listeners]) listener();
+    };
+    successor.onChange(follow);
+    follow();
+    if (this.#closing !== undefined) void successor.close(this.#closing);
+    this.#failure = await successor.stopped;
+  }
+
+  async #takeOver({ state, cluster, addresses, created, isForming, hasSettled }: Handover): Promise<void> {
+    this.state = state;
+    this.#id = state.id;
+    this.#cluster = cluster;
+    this.#addresses = addresses;
+    this.#created = created;
+    this.#formingSince = isForming ? this.#clock.now() : undefined;
+    this.#hasSettled = hasSettled;
+    if (created === undefined || (await probeDataDir(this.#world.disk)) === "present") return;
+    await createMember(this.#world, created.initial, created.id);
   }
 
   /** Resolves when the member has stopped. */

@@ -161,6 +161,7 @@ export class Links {
   }
 
   async close(): Promise<void> {
+    if (this.#isClosed) return;
     this.setTargets(new Set());
     this.#isClosed = true;
     this.#heartbeat.cancel();

@@ -1,16 +1,10 @@
 /** The replica in this process, as a node and its clients see it. */
-import type { StoreError } from "../base/errors.ts";
-import type { RoutedMember, Router } from "../client/router.ts";
-import type { CloseOptions, ReplicaState } from "./autopilot.ts";
+import type { Router } from "../client/router.ts";
+import type { CloseOptions, Successor } from "./autopilot.ts";
 
 /** `Autopilot` implements this. The replica may run in another thread, so only plain data crosses it. */
-export interface LocalReplica {
-  readonly state: ReplicaState;
-  readonly server: RoutedMember | undefined;
-  readonly stopped: Promise<StoreError | undefined>;
-  onChange(listener: () => void): () => void;
+export interface LocalReplica extends Successor {
   bootstrap(): Promise<void>;
-  close(options: CloseOptions): Promise<void>;
 }
 
 /** Makes the clients of the router follow the role of a replica with the autopilot, until it stops. */

@@ -1,9 +1,11 @@
 /** Assembles a replica with the autopilot on Node.js. */
-import { Autopilot } from "../autopilot/autopilot.ts";
+import { Autopilot, type Handover, type TakeOver } from "../autopilot/autopilot.ts";
+import { withoutLock } from "../autopilot/directory.ts";
 import type { LocalReplica } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
+import { NodeDisk } from "../platform/node/disk.ts";
 import { absolutePath } from "../platform/node/files.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import type { Random } from "../platform/random.ts";
@@ -13,11 +15,18 @@ import { assemble, type MemberHooks, type MemberOptions } from "./member.ts";
 import { ReplicaFileWriter } from "./replica-file.ts";
 import { openOrStandBy } from "./standby.ts";
 
+interface ReplicaHooks extends MemberHooks {
+  /** With `thread`: starts the worker, in which the replica will continue with these options. */
+  readonly startThread?: ((options: MemberOptions) => Promise<TakeOver>) | undefined;
+  /** Set in that worker. */
+  readonly handover?: Handover | undefined;
+}
+
 /** Throws the errors of `Node.open`. If another process has the directory, this one waits for it as a spare. */
 export function openAutopilot(
   given: MemberOptions,
   autopilot: AutopilotOptions,
-  hooks: MemberHooks,
+  hooks: ReplicaHooks,
 ): Promise<LocalReplica> {
   const name = given.name ?? defaultName(given, new NodeRandom());
   if (given.dir === undefined) return startReplica({ ...given, name }, autopilot, hooks);
@@ -32,10 +41,10 @@ export function openAutopilot(
   });
 }
 
-async function startReplica(
+export async function startReplica(
   options: MemberOptions,
   { discovery, ...settings }: AutopilotOptions,
-  { log, signal }: MemberHooks,
+  { log, signal, startThread, handover }: ReplicaHooks,
 ): Promise<Autopilot> {
   const { peers, clusterToken, join, skipWaitForPeers } = options;
   if (join !== undefined) throw badConfig("the autopilot joins by itself: use autopilot.discovery instead of join");
@@ -45,8 +54,13 @@ async function startReplica(
   if (signal?.aborted === true) throw cancelled();
   const { world: base, serverOptions, newMetrics } = await assemble(options, log);
   const hasPeerPort = (serverOptions.listenPeerUrl ?? peers) !== undefined;
-  const file = options.dir === undefined ? undefined : new ReplicaFileWriter(options.dir, base, hasPeerPort);
-  const world = { ...base, disk: file?.disk ?? base.disk };
+  // After a handover, the application's thread still holds the lock, and writes the file.
+  const hasFile = options.dir !== undefined && handover === undefined;
+  const file = hasFile ? new ReplicaFileWriter(options.dir, base, hasPeerPort) : undefined;
+  if (handover !== undefined && base.disk instanceof NodeDisk) await base.disk.borrowLock();
+  const world = { ...base, disk: handover === undefined ? (file?.disk ?? base.disk) : withoutLock(base.disk) };
+  const localSecret = file?.secret ?? options.localSecret;
+  const prepareSuccessor = startThread && (() => startThread({ ...options, localSecret }));
   const autopilot = {
     ...settings,
     discovery: typeof discovery === "string" ? () => discoverByDns(discovery) : discovery,
@@ -55,7 +69,7 @@ async function startReplica(
   try {
     const replica = await Autopilot.start(
       world,
-      { ...serverOptions, peers, clusterToken, autopilot, localSecret: file?.secret },
+      { ...serverOptions, peers, clusterToken, autopilot, localSecret, prepareSuccessor, handover },
       metrics,
     );
     file?.follow(replica);

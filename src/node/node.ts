@@ -103,12 +103,16 @@ export class Node implements AsyncDisposable {
         autopilot = false,
         ...rest
       } = copyOptions(options);
-      const open = thread === true ? (await import("./thread.ts")).openInThread : openMember;
+      const threads = thread === true ? await import("./thread.ts") : undefined;
       const router = await openRouter(rest, autopilot !== false);
-      const replica =
-        autopilot === false
-          ? fixedReplica(await open(rest, { log, signal }))
-          : await openAutopilot(rest, autopilot === true ? {} : autopilot, { log, signal });
+      let replica: LocalReplica;
+      if (autopilot === false) {
+        replica = fixedReplica(await (threads?.openInThread ?? openMember)(rest, { log, signal }));
+      } else {
+        const settings = autopilot === true ? {} : autopilot;
+        const startThread = await threads?.threadStarter(settings, log);
+        replica = await openAutopilot(rest, settings, { log, signal, startThread });
+      }
       return new Node(replica, router, autopilot !== false);
     } catch (error) {
       throw withOwnCommand(error);

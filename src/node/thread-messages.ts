@@ -1,11 +1,12 @@
 /** What the application's thread (thread.ts) and the member's thread (thread-worker.ts) exchange. */
+import type { CloseOptions, Handover, ReplicaState } from "../autopilot/autopilot.ts";
+import type { AutopilotOptions } from "../autopilot/options.ts";
 import type { Logger } from "../platform/log.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
 import type { LocalMember, MemberOptions } from "./member.ts";
 
 /** The worker's `workerData.quorateMember`. */
 export interface ThreadData {
-  readonly options: MemberOptions;
   /** The application's release of quorate. The worker of a bundled application may come from another installation. */
   readonly version: string;
   /** The application's `process.argv[1]`, from which messages derive how to run the command line. */
@@ -28,17 +29,41 @@ export interface MemberView {
   readonly members: ReturnType<LocalMember["members"]>;
 }
 
+/** The options of the autopilot that may be functions. They stay in the application's thread. */
+export const HOOKS = ["discovery", "bootstrap"] as const;
+export type Hook = (typeof HOOKS)[number];
+
+/** What the worker runs: a member, or with `autopilot` a whole replica, which may have several members in turn. */
+export interface Plan {
+  readonly options: MemberOptions;
+  readonly autopilot?: {
+    /** Without the functions, which `hooks` names. */
+    readonly settings: AutopilotOptions;
+    readonly hooks: readonly Hook[];
+    readonly handover: Handover;
+  };
+}
+
+/** `member` numbers the members of the worker. */
 export type ToWorker =
-  | readonly ["channel", ToListener]
-  /** Closes the member, or cancels its opening. */
-  | readonly ["close", Parameters<LocalMember["close"]>[0]];
+  | readonly ["open", Plan]
+  | readonly ["channel", member: number, ToListener]
+  | readonly ["result", call: number, value: unknown, PlainError | undefined]
+  | readonly ["close", CloseOptions]
+  /** Closes as fast as possible, or cancels the opening. */
+  | readonly ["stop"];
 
 export type FromWorker =
-  | readonly ["channel", FromListener]
-  | readonly ["view", MemberView]
-  | readonly ["opened", MemberFacts]
+  | readonly ["loaded"]
+  | readonly ["member", member: number, MemberFacts, MemberView]
+  | readonly ["view", member: number, MemberView]
+  | readonly ["channel", member: number, FromListener]
+  | readonly ["memberStopped", member: number, PlainError | undefined]
+  /** The first of these messages says that the plan is open. Only the autopilot has a state. */
+  | readonly ["state", ReplicaState | undefined, member: number | undefined]
+  | readonly ["hook", call: number, Hook, argument: string | undefined]
   | readonly ["log", keyof Logger, fields: object, message: string]
-  /** The last message: the database is closed. The error stopped the member, or prevented its opening. */
+  /** The last message: the databases are closed. The error stopped the worker, or prevented its opening. */
   | readonly ["stopped", PlainError | undefined];
 
 /**

@@ -1,16 +1,22 @@
 /** The entry point of the worker thread that runs a member (decision 49). The build makes it `dist/cjs/thread-worker.js`. */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
-import { badConfig } from "../base/errors.ts";
+import type { CloseOptions, ReplicaState } from "../autopilot/autopilot.ts";
+import { type Deferred, deferred } from "../base/deferred.ts";
+import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import { setImmediate } from "../platform/node/real-time.ts";
 import type { Server } from "../server/server.ts";
-import { PortListener, toPlainError } from "../transport/port-channel.ts";
+import { fromPlainError, type PlainError, PortListener, toPlainError } from "../transport/port-channel.ts";
+import { startReplica } from "./autopilot.ts";
 import { openMember } from "./member.ts";
 import {
   type FromWorker,
   forwardingLogger,
+  type Hook,
+  type MemberView,
   Outbox,
   PHASE,
+  type Plan,
   SLOT,
   type ThreadData,
   type ToWorker,
@@ -19,69 +25,178 @@ import {
 /** The application's thread imports this module for its location. So tools that trace imports deploy it too. */
 export const workerUrl: string = import.meta.url;
 
-async function run(port: MessagePort, { options, version, script, shared }: ThreadData): Promise<void> {
-  const outbox = new Outbox<FromWorker>((messages) => port.postMessage(messages));
-  if (Atomics.compareExchange(shared, SLOT.phase, PHASE.starting, PHASE.running) !== PHASE.starting) {
-    // The opening was cancelled, or the process is exiting.
-    outbox.send(["stopped", undefined]);
-    return;
-  }
-  const done = (): void => {
-    Atomics.store(shared, SLOT.phase, PHASE.done);
-    Atomics.notify(shared, SLOT.phase);
-  };
-  process.on("exit", done);
-  process.argv[1] = script;
-  const opening = new AbortController();
-  let server: Server | undefined;
-  let crash: unknown;
-  const listener = new PortListener(
-    (identity) => server!.channel(identity),
-    (message) => outbox.send(["channel", message]),
-  );
-  // Without this handler, Node.js would end the thread while LevelDB may be writing, which can abort the process.
-  process.on("uncaughtException", (error) => {
-    crash ??= error;
-    if (server === undefined) opening.abort();
-    else server.fail(error);
-  });
-  port.on("message", (messages: readonly ToWorker[]) => {
-    for (const message of messages) {
-      if (message[0] === "channel") listener.receive(message[1]);
-      else if (server === undefined) opening.abort();
-      else void server.close(message[1]);
-    }
-  });
+/** A member, or a replica with the autopilot. */
+interface Running {
+  readonly stopped: Promise<StoreError | undefined>;
+  close(options: CloseOptions): Promise<void>;
+  stopNow(error?: StoreError): void;
+}
 
-  let failure: unknown;
-  try {
-    if (version !== VERSION) {
-      throw badConfig(`thread: the bundle contains quorate ${version}, but ${VERSION} is installed beside it`);
-    }
-    const log = forwardingLogger((message) => outbox.send(message), shared);
-    const member = await openMember(options, { log, signal: opening.signal });
-    server = member;
-    // A change is sent before the response that caused it, so the caller sees the new view.
-    const sendView = (): void =>
-      outbox.send(["view", { clusterId: member.clusterId, leader: member.leader(), members: member.members() }]);
-    member.onLeader(sendView);
-    member.onMembers(sendView);
-    sendView();
-    const { id, name, clientUrl, peerUrl } = member;
-    outbox.send(["opened", { id, name, clientUrl, peerUrl }]);
-    failure = await member.stopped;
-  } catch (error) {
-    failure = crash ?? error;
-  }
-  done();
-  // The last responses and the ends of the watches are sent in this iteration of the event loop, and in the next one.
+const plain = (error: unknown): PlainError | undefined => (error === undefined ? undefined : toPlainError(error));
+
+/** A stopped member sends its last responses and ends its watches in this iteration of the event loop, and in the next. */
+async function lastMessages(): Promise<void> {
   for (let i = 0; i < 2; i++) await new Promise((resolve) => setImmediate(resolve));
-  outbox.send(["stopped", failure === undefined ? undefined : toPlainError(failure)]);
-  outbox.flush();
-  listener.close();
-  // Nothing terminates this thread. It ends when its event loop is empty.
-  port.close();
+}
+
+class MemberWorker {
+  readonly #port: MessagePort;
+  readonly #data: ThreadData;
+  readonly #outbox: Outbox<FromWorker>;
+  /** Undefined if the worker must stop before it has a plan. */
+  readonly #plan = deferred<Plan | undefined>();
+  readonly #opening = new AbortController();
+  readonly #numbers = new WeakMap<Server, number>();
+  readonly #listeners = new Map<number, PortListener>();
+  /** The autopilot waits only for the last call of each hook. */
+  readonly #calls = new Map<Hook, { readonly number: number; readonly result: Deferred<unknown> }>();
+  #last = 0;
+  #running: Running | undefined;
+  #crash: StoreError | undefined;
+
+  constructor(port: MessagePort, data: ThreadData) {
+    this.#port = port;
+    this.#data = data;
+    this.#outbox = new Outbox((messages) => port.postMessage(messages));
+  }
+
+  async run(): Promise<void> {
+    const { version, script, shared } = this.#data;
+    if (Atomics.compareExchange(shared, SLOT.phase, PHASE.starting, PHASE.running) !== PHASE.starting) {
+      // The opening was cancelled, or the process is exiting.
+      this.#outbox.send(["stopped", undefined]);
+      return;
+    }
+    const done = (): void => {
+      Atomics.store(shared, SLOT.phase, PHASE.done);
+      Atomics.notify(shared, SLOT.phase);
+    };
+    process.on("exit", done);
+    process.argv[1] = script;
+    // Without this handler, Node.js would end the thread while LevelDB may be writing, which can abort the process.
+    process.on("uncaughtException", (cause) => {
+      this.#crash ??= new StoreError("INTERNAL", {
+        outcome: "unknown",
+        cause,
+        message: `quorate: ${messageOf(cause)}`,
+      });
+      this.#stopNow();
+    });
+    this.#port.on("message", (messages: readonly ToWorker[]) => {
+      for (const message of messages) this.#receive(message);
+    });
+    let failure: unknown;
+    try {
+      if (version !== VERSION) {
+        throw badConfig(`thread: the bundle contains quorate ${version}, but ${VERSION} is installed beside it`);
+      }
+      this.#outbox.send(["loaded"]);
+      const plan = await this.#plan.promise;
+      if (plan !== undefined) this.#running = await this.#open(plan);
+      if (this.#opening.signal.aborted) this.#stopNow();
+      failure = await this.#running?.stopped;
+    } catch (error) {
+      failure = error;
+    }
+    done();
+    await lastMessages();
+    this.#outbox.send(["stopped", plain(this.#crash ?? failure)]);
+    this.#outbox.flush();
+    // Nothing terminates this thread. It ends when its event loop is empty.
+    this.#port.close();
+  }
+
+  async #open({ options, autopilot }: Plan): Promise<Running> {
+    const log = forwardingLogger((message) => this.#outbox.send(message), this.#data.shared);
+    if (autopilot === undefined) {
+      const server = await openMember(options, { log, signal: this.#opening.signal });
+      this.#sendState(undefined, server);
+      return {
+        stopped: server.stopped,
+        close: ({ transferLeadership = true }) => server.close({ transferLeadership }),
+        stopNow: (error) =>
+          error === undefined ? void server.close({ transferLeadership: false }) : server.fail(error),
+      };
+    }
+    const { settings, hooks, handover } = autopilot;
+    const forwarded = Object.fromEntries(hooks.map((name) => [name, (id?: string) => this.#callHook(name, id)]));
+    const replica = await startReplica(options, { ...settings, ...forwarded }, { log, handover });
+    const send = (): void => this.#sendState(replica.state, replica.server && replica.member);
+    replica.onChange(send);
+    send();
+    return replica;
+  }
+
+  #sendState(state: ReplicaState | undefined, server: Server | undefined): void {
+    this.#outbox.send(["state", state, server && (this.#numbers.get(server) ?? this.#serve(server))]);
+  }
+
+  /** Returns the member's number. */
+  #serve(server: Server): number {
+    const number = ++this.#last;
+    const listener = new PortListener(
+      (identity) => server.channel(identity),
+      (message) => this.#outbox.send(["channel", number, message]),
+    );
+    this.#numbers.set(server, number);
+    this.#listeners.set(number, listener);
+    const view = (): MemberView => ({
+      clusterId: server.clusterId,
+      leader: server.leader(),
+      members: server.members(),
+    });
+    // A change is sent before the response that caused it, so the caller sees the new view.
+    const sendView = (): void => this.#outbox.send(["view", number, view()]);
+    server.onLeader(sendView);
+    server.onMembers(sendView);
+    const { id, name, clientUrl, peerUrl } = server;
+    this.#outbox.send(["member", number, { id, name, clientUrl, peerUrl }, view()]);
+    void server.stopped.then(async (error) => {
+      await lastMessages();
+      this.#outbox.send(["memberStopped", number, plain(error)]);
+      this.#listeners.delete(number);
+      listener.close();
+    });
+    return number;
+  }
+
+  #callHook(name: Hook, argument: string | undefined): Promise<unknown> {
+    const call = { number: ++this.#last, result: deferred<unknown>() };
+    this.#calls.set(name, call);
+    this.#outbox.send(["hook", call.number, name, argument]);
+    return call.result.promise;
+  }
+
+  #receive(message: ToWorker): void {
+    switch (message[0]) {
+      case "channel":
+        this.#listeners.get(message[1])?.receive(message[2]);
+        break;
+      case "open":
+        this.#plan.resolve(message[1]);
+        break;
+      case "result": {
+        const [, number, value, error] = message;
+        const call = [...this.#calls.values()].find((each) => each.number === number);
+        if (error === undefined) call?.result.resolve(value);
+        else call?.result.reject(fromPlainError(error));
+        break;
+      }
+      case "close":
+        void this.#running?.close(message[1]);
+        break;
+      case "stop":
+        this.#stopNow();
+        break;
+    }
+  }
+
+  #stopNow(): void {
+    this.#plan.resolve(undefined);
+    this.#opening.abort();
+    this.#running?.stopNow(this.#crash);
+  }
 }
 
 const data = (workerData as { readonly quorateMember?: ThreadData } | null | undefined)?.quorateMember;
-if (data !== undefined && parentPort !== null) void run(parentPort, data);
+if (data !== undefined && parentPort !== null) void new MemberWorker(parentPort, data).run();

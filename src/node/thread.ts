@@ -5,20 +5,26 @@ import { createRequire as requireFrom } from "node:module";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
+import type { CloseOptions, ReplicaState, Successor, TakeOver } from "../autopilot/autopilot.ts";
+import type { AutopilotOptions } from "../autopilot/options.ts";
 import { onceAborted } from "../base/abort.ts";
-import { deferred } from "../base/deferred.ts";
+import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
+import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
-import { fromPlainError, PortChannels } from "../transport/port-channel.ts";
+import { fromPlainError, PortChannels, type ToListener, toPlainError } from "../transport/port-channel.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
 import {
   type FromWorker,
+  HOOKS,
+  type Hook,
   type MemberFacts,
   type MemberView,
   Outbox,
   PHASE,
+  type Plan,
   SLOT,
   type ThreadData,
   type ToWorker,
@@ -36,7 +42,7 @@ const running = new Set<MemberThread>();
  */
 function closeBeforeExit(): void {
   const deadline = now() + EXIT_WAIT_MS;
-  for (const thread of running) thread.closeNow();
+  for (const thread of running) thread.stopNow();
   for (const { shared } of running) Atomics.wait(shared, SLOT.phase, PHASE.running, Math.max(0, deadline - now()));
 }
 
@@ -78,18 +84,17 @@ function startWorker(file: string, quorateMember: ThreadData): Worker {
 }
 
 /** Opens a member in a new worker thread. Throws the errors of `Node.open`. */
-export async function openInThread(options: MemberOptions, hooks: MemberHooks): Promise<LocalMember> {
-  const { signal } = hooks;
+export async function openInThread(options: MemberOptions, { log, signal }: MemberHooks): Promise<LocalMember> {
   const file = await workerFile();
   const cancelled = (): StoreError => new StoreError("CANCELLED", { cause: signal?.reason });
   const isAborted = (): boolean => signal?.aborted === true;
   if (isAborted()) throw cancelled();
-  const thread = new MemberThread(file, options, hooks);
-  const unsubscribe = onceAborted(signal, () => thread.closeNow());
+  const thread = new MemberThread(file, log, {});
+  const unsubscribe = onceAborted(signal, () => thread.stopNow());
   try {
-    const facts = await thread.opened.promise;
-    if (!isAborted()) return thread.member(facts);
-    await thread.stopped.promise;
+    await thread.open({ options });
+    if (!isAborted()) return thread.server!;
+    await thread.stopped;
     throw cancelled();
   } catch (error) {
     throw isAborted() ? cancelled() : error;
@@ -98,32 +103,67 @@ export async function openInThread(options: MemberOptions, hooks: MemberHooks): 
   }
 }
 
-class MemberThread {
-  readonly shared: Int32Array = new Int32Array(new SharedArrayBuffer(8));
-  readonly opened = deferred<MemberFacts>();
-  readonly stopped = deferred<StoreError | undefined>();
-  readonly #hooks: MemberHooks;
-  readonly #outbox: Outbox<ToWorker>;
-  readonly #channels: PortChannels;
-  readonly #listeners = new Set<() => void>();
-  #view!: MemberView;
+/**
+ * For the autopilot. A spare needs no thread, so the worker starts only when the replica gets data.
+ * Throws `BAD_CONFIG` now if it could not start then.
+ */
+export async function threadStarter(
+  given: AutopilotOptions,
+  log: Logger,
+): Promise<(options: MemberOptions) => Promise<TakeOver>> {
+  const file = await workerFile();
+  const hooks = HOOKS.filter((name) => typeof given[name] === "function");
+  const settings = { ...given, ...Object.fromEntries(hooks.map((name) => [name, undefined])) };
+  return async (options) => {
+    const thread = new MemberThread(file, log, given);
+    await thread.loaded;
+    return async (handover) => {
+      await thread.open({ options, autopilot: { settings, hooks, handover } });
+      return thread;
+    };
+  };
+}
 
-  constructor(file: string, options: MemberOptions, hooks: MemberHooks) {
+/** Stands in for one member of the worker. */
+interface MemberProxy {
+  readonly member: LocalMember;
+  readonly channels: PortChannels;
+  readonly stopped: Deferred<StoreError | undefined>;
+  readonly listeners: Set<() => void>;
+  view: MemberView;
+}
+
+class MemberThread implements Successor {
+  readonly shared: Int32Array = new Int32Array(new SharedArrayBuffer(8));
+  readonly #loaded = deferred<void>();
+  readonly #opened = deferred<void>();
+  readonly #stopped = deferred<StoreError | undefined>();
+  readonly loaded: Promise<void> = this.#loaded.promise;
+  readonly stopped: Promise<StoreError | undefined> = this.#stopped.promise;
+  /** Only the autopilot has one. */
+  state!: ReplicaState;
+  server: LocalMember | undefined;
+  readonly #log: Logger;
+  readonly #hooks: Pick<AutopilotOptions, Hook>;
+  readonly #outbox: Outbox<ToWorker>;
+  readonly #members = new Map<number, MemberProxy>();
+  readonly #listeners = new Set<() => void>();
+
+  constructor(file: string, log: Logger, hooks: Pick<AutopilotOptions, Hook>) {
+    this.#log = log;
     this.#hooks = hooks;
-    const worker = startWorker(file, { options, version: VERSION, script: process.argv[1] ?? "", shared: this.shared });
+    const worker = startWorker(file, { version: VERSION, script: process.argv[1] ?? "", shared: this.shared });
     this.#outbox = new Outbox((messages) => {
       if (running.has(this)) worker.postMessage(messages);
     });
-    this.#channels = new PortChannels({
-      clock: new NodeClock(),
-      send: (message) => this.#outbox.send(["channel", message]),
-    });
+    // The caller awaits these one at a time, and a failure rejects both.
+    for (const { promise } of [this.#loaded, this.#opened]) promise.catch(() => {});
     if (running.add(this).size === 1) process.on("exit", closeBeforeExit);
     worker.on("message", (messages: readonly FromWorker[]) => {
       for (const message of messages) this.#receive(message);
     });
     // On Deno, an idle worker would keep the process alive.
-    void this.stopped.promise.then(() => worker.unref());
+    void this.stopped.then(() => worker.unref());
     let cause: unknown;
     worker.on("error", (error) => {
       cause = error;
@@ -133,54 +173,67 @@ class MemberThread {
       const why = cause === undefined ? `it exited with code ${code}` : messageOf(cause);
       const message = `quorate: the member's thread has crashed: ${why}`;
       this.#stop(new StoreError("INTERNAL", { outcome: "unknown", message, cause }));
-      hooks.log.error({ code: "INTERNAL", error: message }, "the member is stopping");
+      log.error({ code: "INTERNAL", error: message }, "the member is stopping");
     });
   }
 
-  member(facts: MemberFacts): LocalMember {
-    const view = (): MemberView => this.#view;
-    return {
-      ...facts,
-      get clusterId() {
-        return view().clusterId;
-      },
-      onLeader: (changed) => void this.#listeners.add(changed),
-      onMembers: (changed) => void this.#listeners.add(changed),
-      stopped: this.stopped.promise,
-      leader: () => this.#view.leader,
-      members: () => this.#view.members,
-      channel: (identity) => this.#channels.open(identity),
-      close: async (options) => {
-        this.#outbox.send(["close", options]);
-        await this.stopped.promise;
-      },
-    };
+  open(plan: Plan): Promise<void> {
+    this.#outbox.send(["open", plan]);
+    return this.#opened.promise;
+  }
+
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  async close({ transferLeadership, leave }: CloseOptions = {}): Promise<void> {
+    this.#outbox.send(["close", { transferLeadership, leave }]);
+    await this.stopped;
   }
 
   /** Closes the member or cancels its opening, without another iteration of this thread's event loop. */
-  closeNow(): void {
+  stopNow(): void {
     // A worker that has not started yet then opens nothing.
     Atomics.compareExchange(this.shared, SLOT.phase, PHASE.starting, PHASE.done);
-    this.#outbox.send(["close", { transferLeadership: false }]);
+    this.#outbox.send(["stop"]);
     this.#outbox.flush();
   }
 
   #receive(message: FromWorker): void {
     switch (message[0]) {
       case "channel":
-        this.#channels.receive(message[1]);
+        this.#members.get(message[1])?.channels.receive(message[2]);
         break;
-      case "view":
-        this.#view = message[1];
+      case "loaded":
+        this.#loaded.resolve();
+        break;
+      case "member":
+        this.#addMember(message[1], message[2], message[3]);
+        break;
+      case "view": {
+        const proxy = this.#members.get(message[1]);
+        if (proxy === undefined) break;
+        proxy.view = message[2];
+        for (const changed of proxy.listeners) changed();
+        break;
+      }
+      case "memberStopped":
+        this.#removeMember(message[1], message[2] && fromPlainError(message[2]));
+        break;
+      case "state":
+        this.state = message[1]!;
+        this.server = message[2] === undefined ? undefined : this.#members.get(message[2])?.member;
+        this.#opened.resolve();
         for (const changed of this.#listeners) changed();
         break;
-      case "opened":
-        this.opened.resolve(message[1]);
+      case "hook":
+        void this.#callHook(message[1], message[2], message[3]);
         break;
       case "log":
         Atomics.sub(this.shared, SLOT.unreadLogs, 1);
         // If the logger throws, the other messages of this batch must still be handled.
-        void Promise.resolve().then(() => this.#hooks.log[message[1]](message[2], message[3]));
+        void Promise.resolve().then(() => this.#log[message[1]](message[2], message[3]));
         break;
       case "stopped":
         this.#stop(message[1] && fromPlainError(message[1]));
@@ -188,12 +241,51 @@ class MemberThread {
     }
   }
 
+  #addMember(number: number, facts: MemberFacts, view: MemberView): void {
+    const send = (message: ToListener): void => this.#outbox.send(["channel", number, message]);
+    const channels = new PortChannels({ clock: new NodeClock(), send });
+    const stopped = deferred<StoreError | undefined>();
+    const listeners = new Set<() => void>();
+    const member: LocalMember = {
+      ...facts,
+      get clusterId() {
+        return proxy.view.clusterId;
+      },
+      stopped: stopped.promise,
+      leader: () => proxy.view.leader,
+      members: () => proxy.view.members,
+      onLeader: (changed) => void listeners.add(changed),
+      onMembers: (changed) => void listeners.add(changed),
+      channel: (identity) => channels.open(identity),
+      close: (options) => this.close(options),
+    };
+    const proxy: MemberProxy = { member, channels, stopped, listeners, view };
+    this.#members.set(number, proxy);
+  }
+
+  /** Only a `StoreError` stops a member that was open. */
+  #removeMember(number: number, error: Error | undefined): void {
+    const proxy = this.#members.get(number);
+    this.#members.delete(number);
+    proxy?.channels.stop();
+    proxy?.stopped.resolve(error as StoreError | undefined);
+  }
+
+  async #callHook(call: number, name: Hook, argument: string | undefined): Promise<void> {
+    const hook = this.#hooks[name] as (argument: string | undefined) => Promise<unknown>;
+    try {
+      // A result that cannot be cloned must not fail the whole batch of messages.
+      this.#outbox.send(["result", call, structuredClone(await hook(argument)), undefined]);
+    } catch (error) {
+      this.#outbox.send(["result", call, undefined, toPlainError(messageOf(error))]);
+    }
+  }
+
   #stop(error: Error | undefined): void {
     running.delete(this);
     if (running.size === 0) process.off("exit", closeBeforeExit);
-    this.#channels.stop();
-    // This has no effect on a member that was open. Only a `StoreError` stops such a member.
-    this.opened.reject(error);
-    this.stopped.resolve(error as StoreError | undefined);
+    for (const number of [...this.#members.keys()]) this.#removeMember(number, error);
+    for (const waiting of [this.#loaded, this.#opened]) waiting.reject(error ?? new StoreError("STOPPED"));
+    this.#stopped.resolve(error as StoreError | undefined);
   }
 }

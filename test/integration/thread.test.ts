@@ -1,8 +1,9 @@
 /** `thread: true`: a member in a worker thread. */
 import { spawnSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { once } from "node:events";
+import { readFileSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
 import { type FromWorker, forwardingLogger } from "../../src/node/thread-messages.ts";
 import { silent } from "../../src/platform/log.ts";
@@ -75,6 +76,59 @@ test.each(["before the worker runs", "while it waits for its peers"])("a signal 
   await openNode({ listenPeerUrl: options.listenPeerUrl });
 });
 
+test("with the autopilot, a spare starts its thread only when it gets a vote, and keeps its lock", async () => {
+  let threads = 0;
+  const count = (): void => void threads++;
+  process.on("worker", count);
+  onTestFinished(() => void process.off("worker", count));
+  let stored: string | undefined;
+  const urls: string[] = [];
+  let discoveries = 0;
+  const discovery = async (): Promise<string[]> => {
+    discoveries += 1;
+    return urls;
+  };
+  const bootstrap = async (id: string): Promise<string> => (stored ??= id);
+  const options = { thread: true, listenPeerUrl: "ws://127.0.0.1:0", log: silent };
+  const autopilot = { voters: 1, discovery, bootstrap, closeTimeoutMs: 60_000 };
+  const first = await openNode({ ...options, autopilot });
+  await first.ready();
+  urls.push(first.peerUrl!);
+  const dir = temporaryDir();
+  const spare = await openNode({ ...options, autopilot, dir });
+  await spare.ready();
+  const { name, peerUrl } = spare;
+  const lock = await acquireLock(spare.client(), "lock");
+  expect([spare.role, threads]).toEqual(["spare", 1]);
+
+  const before = discoveries;
+  await first.close();
+  await expect.poll(() => [spare.role, spare.isReady], { timeout: 60_000 }).toEqual(["voter", true]);
+  expect([spare.name, spare.peerUrl, threads]).toEqual([name, peerUrl, 2]);
+  expect((await spare.client().txn().if(lock.isOwner()).commit()).succeeded).toBe(true);
+  // The worker calls the application's functions.
+  await expect.poll(() => discoveries, { timeout: 60_000 }).toBeGreaterThan(before);
+  expect(await failure(Node.open({ dir }))).toMatchObject({ code: "DATA_DIR_IN_USE" });
+
+  rmSync(dir, { recursive: true });
+  expect(await spare.closed).toMatchObject({ code: "DISK_FAILED" });
+});
+
+test("with the autopilot, a replica closes while it moves to its thread", async () => {
+  const dir = temporaryDir();
+  const started = once(process, "worker");
+  const node = await Node.open({
+    dir,
+    thread: true,
+    autopilot: { bootstrap: "manual" },
+    listenPeerUrl: "ws://127.0.0.1:0",
+  });
+  await Promise.all([node.bootstrap(), started.then(() => node.close())]);
+  expect(await node.closed).toBeUndefined();
+  const again = await openNode({ dir, thread: true, autopilot: true, listenPeerUrl: node.peerUrl });
+  await again.client().put("key", "value");
+});
+
 test("drops log records while the application's thread does not read them, and says how many", () => {
   const sent: FromWorker[] = [];
   const shared = new Int32Array(2);
@@ -105,10 +159,11 @@ describe("the databases close before the thread ends", () => {
     ["close() and an empty event loop", 0],
     ["process.exit()", 3],
     ["an uncaught exception", 1],
+    ["process.exit() with the autopilot", 3],
   ])("after %s", async (how, code) => {
     const end = await ended(how);
     expect(end).toMatchObject({ code, openAtEnd: 0 });
-    await using node = await Node.open({ dir: end.dir });
+    await using node = await Node.open({ dir: end.dir, autopilot: how.endsWith("autopilot") });
     expect((await node.client().get("key")).kvs[0]?.modRevision).toBe(JSON.parse(end.stdout).revision);
   });
 
@@ -117,12 +172,17 @@ describe("the databases close before the thread ends", () => {
     expect(await ended("exit while it opens", `${port}`, `${port + 1}`)).toMatchObject({ code: 3, openAtEnd: 0 });
   });
 
-  test("after an uncaught exception in the worker, which `closed` reports", async () => {
-    const end = await ended("worker throws");
-    expect(end).toMatchObject({ code: 0, openAtEnd: 0, stderr: expect.stringContaining("is stopping: a bug") });
-    const message = "quorate: a bug in the worker";
-    expect(JSON.parse(end.stdout)).toEqual({ code: "INTERNAL", message, isRangeError: true, later: "STOPPED" });
-  });
+  test.each(["worker throws", "worker throws with the autopilot"])(
+    "after a crash, which `closed` reports: %s",
+    async (how) => {
+      const end = await ended(how);
+      expect(end).toMatchObject({ code: 0, openAtEnd: 0, stderr: expect.stringContaining("is stopping: a bug") });
+      const message = "quorate: a bug in the worker";
+      // The autopilot closes its clients when it fails.
+      const later = how.endsWith("autopilot") ? "CANCELLED" : "STOPPED";
+      expect(JSON.parse(end.stdout)).toEqual({ code: "INTERNAL", message, isRangeError: true, later });
+    },
+  );
 
   test("unless the worker ends abruptly, which `closed` reports too", async () => {
     const end = await ended("worker exits");

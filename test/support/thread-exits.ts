@@ -13,7 +13,7 @@ if (how === "exit while it opens") {
   await Node.open({ dir, thread: true, name: "a", peers, listenPeerUrl: peers[0]!.peerUrl, log });
 }
 
-const node = await Node.open({ dir, thread: true });
+const node = await Node.open({ dir, thread: true, autopilot: how?.endsWith("autopilot") });
 const client = node.client();
 const { header } = await client.put("key", "acknowledged");
 // The thread that exits by itself must be idle. In the other cases, writes are in flight.
@@ -30,7 +30,7 @@ if (how?.startsWith("worker")) {
   await node.close();
 } else {
   print({ revision: header.revision });
-  if (how === "process.exit()") process.exit(3);
+  if (how?.startsWith("process.exit()")) process.exit(3);
   if (how === "an uncaught exception") throw new Error("a bug in the application");
   // Nothing but the member keeps the event loop alive now.
   setTimeout(() => void node.close(), 10).unref();

@@ -62,13 +62,7 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
     throw inUse(OPEN_IN_THIS_PROCESS);
   }
   openHere.add(id);
-  const isInPlace = (): boolean => {
-    // Windows cannot move or delete a directory with an open lock file. Also, `stat` and `fstat` disagree about the
-    // device there in some releases of Node.js (libuv/libuv#4698).
-    if (isWindows) return true;
-    const found = fs.statSync(directory, { bigint: true, throwIfNoEntry: false });
-    return found?.ino === ino && found.dev === dev;
-  };
+  const isInPlace = (): boolean => isStillAt(directory, dev, ino);
   const path = join(directory, LOCK);
   const owner = join(path, OWNER);
   const held: DiskLock[] = [];
@@ -93,6 +87,21 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
     await close();
     throw error;
   }
+}
+
+/** Stands for the lock that another thread of this process holds for the caller. */
+export async function borrowLock(root: string): Promise<DirectoryLock> {
+  const directory = await realpath(root);
+  const { dev, ino } = await stat(directory, { bigint: true });
+  return { directory, isInPlace: () => isStillAt(directory, dev, ino), close: async () => {} };
+}
+
+function isStillAt(directory: string, dev: bigint, ino: bigint): boolean {
+  // Windows cannot move or delete a directory with an open lock file. Also, `stat` and `fstat` disagree about the
+  // device there in some releases of Node.js (libuv/libuv#4698).
+  if (isWindows) return true;
+  const found = fs.statSync(directory, { bigint: true, throwIfNoEntry: false });
+  return found?.ino === ino && found.dev === dev;
 }
 
 const OPEN_IN_THIS_PROCESS =

@@ -181,7 +181,7 @@ it.each([
 });
 
 it("has a worker thread that shares the package's chunks", () => {
-  expect(statSync(join(project, "node_modules/quorate/dist/cjs/thread-worker.js")).size).toBeLessThan(5_000);
+  expect(statSync(join(project, "node_modules/quorate/dist/cjs/thread-worker.js")).size).toBeLessThan(8_000);
   expect(bundledCode().match(/["`]last flush failed["`]/g)).toHaveLength(1);
 });
 
