@@ -861,6 +861,11 @@ export class LockQueueModel implements Model {
     const isAnswered = input.kind === "answer" && input.answer !== LOST;
     this.#gone(world, i, before, out, isAnswered ? before.calls[input.at]!.id : -1);
     const { token, waitsFor, outcome: told } = out;
+    // A waiter asks for its lease's TTL only if it believes that its key is deleted.
+    const isKeyLost = ({ calls }: View): boolean => calls.some(({ asked }) => asked.request.kind === "leaseTimeToLive");
+    const isOwn = this.#o.leases.every((lease, j) => j === i || lease !== this.#o.leases[i]);
+    if (isOwn && isKeyLost(out) && this.#queues[world[STORE]!]!.keys.some(({ lease }) => lease === out.lease))
+      throw new Error(`lock-place: ${NAMES[i]} gives up its place, and its key still exists`);
     if (token !== 0 && before.token === 0) {
       if (token < world[HIGHEST]!)
         throw new Error(`lock-token: ${NAMES[i]} gets the token ${token} after ${world[HIGHEST]}`);

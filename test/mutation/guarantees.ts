@@ -25,6 +25,7 @@ const RULES: Readonly<Record<string, string>> = {
   "lock-holder": "one client at a time holds the lock",
   "lock-token": "each holder of a lock has a higher token than all before",
   "lock-free": "nobody waits for a lock that nobody needs",
+  "lock-place": "a waiter keeps its place while its key exists",
   "lock-outcome": "a call that changed nothing leaves no key behind",
   "start-forgot": "a member that has lost its data does not take part",
   "start-lost": "a cluster is bootstrapped only once",

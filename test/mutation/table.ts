@@ -101,6 +101,8 @@ const sharedTest = (name: string, id: string, what: string, ...edits: Edit[]): M
   ...{ id, what, edits },
   probe: { kind: "rule", file: "test/unit/concurrency/shared-lock.test.ts", name },
 });
+const lockCase = (name: string): Probe => ({ kind: "small", cases: [`lock-queue/${name}`] });
+const handover = (name: string): Probe => ({ kind: "rule", file: "test/unit/concurrency/handover.test.ts", name });
 const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
 const ONCE: Probe = {
   kind: "small",
@@ -1119,6 +1121,153 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a client that waits for a lock misses the deletion of the key before its own",
     edits: [{ in: "waitUntilFirst", find: "from: header.revision + 1", replace: "from: header.revision + 2" }],
     probe: LOCKS,
+  },
+  {
+    id: "q-count-two",
+    what: "a key that is not alone in its queue holds the lock at once",
+    edits: [{ in: "Claim.acquire", find: "if (count === 1) continue", replace: "if (count <= 2) continue" }],
+    probe: lockCase("claim"),
+  },
+  {
+    id: "q-late-notice",
+    what: "a notice counts after the lease's deadline",
+    edits: [{ in: "Claim.acquire", find: "this.assertHeld();", replace: "" }],
+    probe: lockCase("late-grant"),
+  },
+  {
+    id: "q-deadline-from-retry",
+    what: "the TTL runs from the retry, although an earlier attempt granted the lease",
+    edits: [{ in: "QueueEntry.enter", find: "(succeeded ? sentAt : startedAt)", replace: "sentAt" }],
+    probe: lockCase("late-grant"),
+  },
+  {
+    id: "q-deadline-from-response",
+    what: "the TTL runs from the response to the grant",
+    edits: [
+      { in: "QueueEntry.enter", find: "(succeeded ? sentAt : startedAt)", replace: "clock.now()" },
+      {
+        in: "QueueEntry.enter",
+        find: "revision: header.revision, sentAt }",
+        replace: "revision: header.revision, sentAt: clock.now() }",
+      },
+    ],
+    probe: lockCase("late-grant"),
+  },
+  {
+    id: "q-revoke-overtakes",
+    what: "a caller that gives up does not wait for its write in flight",
+    edits: [{ in: "QueueEntry.#undo", find: "await this.#inFlight?.catch(() => {});", replace: "" }],
+    probe: lockCase("claim"),
+  },
+  {
+    id: "q-signal-after-release",
+    what: "the holder's signal aborts only after the release",
+    edits: [
+      { in: "LockHandle.#giveUp", find: "this.#stopWork.abort(released);", replace: "" },
+      { in: "LockHandle.constructor", find: "this.#stopWork.abort(() => held.ended.reason);", replace: "" },
+    ],
+    probe: lockCase("claim"),
+  },
+  {
+    id: "q-notice-second",
+    what: "the member notifies the second waiter",
+    edits: [
+      {
+        in: "QueueView.#turnOf",
+        find: "this.#oldest!.token === token",
+        replace: "this.#oldest!.newer === entry || this.#oldest === entry",
+      },
+    ],
+    probe: lockCase("mixed-three"),
+  },
+  {
+    id: "q-notice-missed",
+    what: "a view misses the revision after its read",
+    edits: [{ in: "QueueView.open", find: "startRevision: revision + 1", replace: "startRevision: revision + 2" }],
+    probe: lockCase("claim"),
+  },
+  {
+    id: "q-notice-stale-view",
+    what: "a view that has not seen a key yet reports it as deleted",
+    edits: [{ in: "QueueView.#turnOf", find: "this.#revision < token", replace: "this.#revision === 0" }],
+    probe: lockCase("stale"),
+  },
+  {
+    id: "q-notice-stale-read",
+    what: "a member that has not applied a key yet reports it as deleted",
+    edits: [{ in: "LockService.awaitTurn", find: "read.header.revision < token", replace: "false" }],
+    probe: lockCase("stale"),
+  },
+  {
+    id: "q-notice-too-early",
+    what: "a view notifies before it has applied the whole revision",
+    edits: [
+      {
+        in: "QueueView.#update",
+        find: "this.#revision = kv.modRevision;",
+        replace: "this.#revision = kv.modRevision;\nfor (const one of this.#waiters.keys()) this.#notify(one);",
+      },
+    ],
+    probe: handover("does not go to a waiter whose key is deleted together"),
+  },
+  {
+    id: "q-notice-other-key",
+    what: "a notice does not name the key's create revision",
+    edits: [
+      {
+        in: "LockService.awaitTurn",
+        find: "result.kvs[0]?.createRevision !== token",
+        replace: "result.kvs[0] === undefined",
+      },
+      { in: "QueueView.#turnOf", find: "entry?.token !== token", replace: "entry === undefined" },
+      { in: "QueueView.#turnOf", find: "this.#oldest!.token === token", replace: "this.#oldest === entry" },
+    ],
+    probe: handover("deleted and written again"),
+  },
+  {
+    id: "q-notice-confirms",
+    what: "an old notice counts as a confirmation of the key",
+    edits: [{ in: "poll", find: 'result.state === "first" && isRecent', replace: 'result.state === "first"' }],
+    probe: handover("is not used if the key was last confirmed long ago"),
+  },
+  {
+    id: "q-poll-stale",
+    what: "a poll does not confirm the key with a linearizable read",
+    edits: [
+      { in: "LockService.awaitTurn", find: "{ ...own, serializable }", replace: "{ ...own, serializable: true }" },
+    ],
+    probe: handover("from a partitioned member"),
+  },
+  {
+    id: "q-poll-permission",
+    what: "a poll needs no permission for the queue",
+    edits: [
+      { in: "mayReadQueue", find: "permissions.read(prefix, prefixEnd(prefix))", replace: "true" },
+      {
+        in: "LockService.awaitTurn",
+        find: "const { user, signal, timeoutMs } = options;",
+        replace: "options = { ...options, user: SYSTEM_USER };\nconst { user, signal, timeoutMs } = options;",
+      },
+    ],
+    probe: handover("requires permission to read the queue"),
+  },
+  {
+    id: "q-revoke-any-key",
+    what: "the revoke counts a key that was deleted and written again",
+    edits: [{ in: "applyLeaseRevoke", find: "=== command.createRevision) matched", replace: "> 0) matched" }],
+    probe: handover("this release.*the release reports a key that was deleted"),
+  },
+  {
+    id: "q-revoke-old-member",
+    what: "the new form of a revoke reaches an older member",
+    edits: [{ in: "leaseHandlers", find: "createRevision === undefined ? undefined", replace: "true ? undefined" }],
+    probe: handover("no revoke in the new form"),
+  },
+  {
+    id: "q-count-walks",
+    what: "counting a queue visits all its keys",
+    edits: [{ in: "isPlainCount", find: "access.countOnly !== true", replace: "true" }],
+    probe: handover("of withLock is served in order"),
   },
   {
     id: "f-does-not-listen",

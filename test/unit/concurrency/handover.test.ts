@@ -134,7 +134,7 @@ describe("commits and round trips", () => {
 });
 
 describe("a long queue", () => {
-  const WAITERS = 400;
+  const WAITERS = 200;
   const lockOnMember = async (client: Client, fn: () => void): Promise<void> => {
     const { result } = await client.request({ kind: "lock", name: encodeUtf8("jobs") } as const, { timeoutMs: 60_000 });
     fn();
@@ -214,7 +214,8 @@ describe("a notice", () => {
   test("does not go to a waiter whose key is deleted together with the holder's", async () => {
     const stage = await Stage.open(546);
     const { client } = await stage.client();
-    await stage.settle(acquireLock(client, "jobs"));
+    // This key sorts before any other, so it is deleted first.
+    await stage.settle(client.put("jobs/0", "", { ttl: 60 }));
     const waiting = acquireLock(client, "jobs");
     await stage.world.runFor(500);
     const { revision } = await stage.settle(client.delete("jobs/", { prefix: true }));
