@@ -28,6 +28,8 @@ import { type Confirmation, Ownership } from "./ownership.ts";
 import { closing, Session } from "./session.ts";
 import { awaitTurn, type Turn } from "./turn.ts";
 
+const UNDO_MS_MAX = 60_000;
+
 /**
  * Waits until a key may hold its lock. `count` is the number of keys in the queue when the key entered, including
  * itself. Resolves with the latest confirmation of the key, or with `undefined` to give up.
@@ -54,24 +56,37 @@ export async function claim(
   context: ClientCallContext,
   options: ClaimOptions,
 ): Promise<Claim | undefined> {
-  const { clock, random, sessions } = client.host;
+  const { clock, sessions } = client.host;
   for (;;) {
     if (sessions.isClosing) return await rejectYielding(clock, closing());
-    const lease = leaseId(viewOf(random.bytes(8)).getBigUint64(0) >> 1n || 1n);
-    const queueKeys = options.names.map((name) => queueKeyOf(name, options.kind, lease));
-    const entry = new QueueEntry(client, lease, queueKeys);
-    let made: Claim | undefined;
     try {
-      const { session, token, confirmation, counts } = await entry.enter(context, options);
-      made = new Claim(session, queueKeys, token);
-      if (await made.acquire(counts, confirmation, context, options.wait ?? awaitTurn)) return made;
-      await session[Symbol.asyncDispose]();
-      return undefined;
+      return await context.retryWithoutSignal(() => claimWithNewLease(client, context, options));
     } catch (error) {
-      await (made === undefined ? entry.undo() : made.session[Symbol.asyncDispose]());
       if (context.ended !== undefined) throw forCaller(context.ended);
       if (!isQueueKeyLost(error)) throw forCaller(error);
     }
+  }
+}
+
+/** On failure, revokes the lease. */
+async function claimWithNewLease(
+  client: ClientView,
+  context: ClientCallContext,
+  options: ClaimOptions,
+): Promise<Claim | undefined> {
+  const lease = leaseId(viewOf(client.host.random.bytes(8)).getBigUint64(0) >> 1n || 1n);
+  const queueKeys = options.names.map((name) => queueKeyOf(name, options.kind, lease));
+  const entry = new QueueEntry(client, lease, queueKeys, options);
+  let made: Claim | undefined;
+  try {
+    const { session, token, confirmation, counts } = await entry.enter(context);
+    made = new Claim(session, queueKeys, token);
+    if (await made.acquire(counts, confirmation, context, options.wait ?? awaitTurn)) return made;
+    await session[Symbol.asyncDispose]();
+    return undefined;
+  } catch (error) {
+    await (made === undefined ? entry.undo() : made.session[Symbol.asyncDispose]());
+    throw error;
   }
 }
 
@@ -88,42 +103,36 @@ class QueueEntry {
   readonly #client: ClientView;
   readonly #lease: LeaseId;
   readonly #queueKeys: readonly QueueKey[];
+  readonly #options: ClaimOptions;
   #inFlight: Promise<unknown> | undefined;
   /** An attempt was applied, or may have been. */
   #mayExist = false;
   #undoing: Promise<void> | undefined;
 
-  constructor(client: ClientView, lease: LeaseId, queueKeys: readonly QueueKey[]) {
+  constructor(client: ClientView, lease: LeaseId, queueKeys: readonly QueueKey[], options: ClaimOptions) {
     this.#client = client;
     this.#lease = lease;
     this.#queueKeys = queueKeys;
+    this.#options = options;
   }
 
-  async enter(context: ClientCallContext, { kind, value, ttl }: ClaimOptions): Promise<Entered> {
+  async enter(context: ClientCallContext): Promise<Entered> {
     const [client, lease, queueKeys] = [this.#client, this.#lease, this.#queueKeys];
+    const { kind, ttl } = this.#options;
     const { clock, sessions } = client.host;
-    const { key: firstKey } = queueKeys[0]!;
-    const counting = queueKeys.map(({ prefix }) => countOf(prefix));
-    const puts = queueKeys.map(({ key }, i): RequestOp => {
-      return i === 0 ? { kind: "put", key, value, lease, ttl } : { kind: "put", key, value, lease };
-    });
-    const request: TxnRequest = {
-      kind: "txn",
-      compare: [createdAt(firstKey, 0)],
-      success: [...puts, ...counting],
-      // An earlier attempt was applied, but its response was lost.
-      failure: [...queueKeys.map(({ key }): RequestOp => ({ kind: "range", key })), ...counting],
-    };
     const startedAt = clock.now();
     let sentAt = startedAt;
-    const attempt = (): Promise<Response<TxnResult>> => {
+    const attempt = (): Promise<Response<TxnResult> | StoreError> => {
+      if (this.#undoing !== undefined) throw closing();
       sentAt = clock.now();
-      return (this.#inFlight = this.#send(request));
+      return (this.#inFlight = this.#send());
     };
     // An embedded member that closes now must revoke this lease too.
     const unregister = sessions.add({ abort() {}, revoke: () => this.undo() });
     try {
-      const { header, result } = await context.until(context.retryWithoutSignal(attempt));
+      const response = await context.until(context.retryWithoutSignal(attempt));
+      if (!("result" in response)) throw response;
+      const { header, result } = response;
       const { succeeded, results } = result;
       let token = header.revision;
       if (!succeeded) {
@@ -149,16 +158,34 @@ class QueueEntry {
     }
   }
 
-  async #send(request: TxnRequest): Promise<Response<TxnResult>> {
+  /**
+   * Returns a rejection instead of throwing it, so that it is not retried with this lease. On etcd, the client has
+   * revoked the unused lease by then. That revoke may still be in flight, and would hit the lease of the retry.
+   */
+  async #send(): Promise<Response<TxnResult> | StoreError> {
     try {
       // Urgent, because the TTL already runs while the request waits in the client's queue.
-      const response = await this.#client.request(request, {}, "urgent");
+      const response = await this.#client.request(this.#request(), {}, "urgent");
       this.#mayExist = true;
       return response;
     } catch (error) {
-      this.#mayExist ||= !StoreError.is(error) || error.outcome !== "rejected";
+      if (StoreError.is(error) && error.outcome === "rejected") return error;
+      this.#mayExist = true;
       throw error;
     }
+  }
+
+  #request(): TxnRequest {
+    const [lease, queueKeys, { value, ttl }] = [this.#lease, this.#queueKeys, this.#options];
+    const counting = queueKeys.map(({ prefix }) => countOf(prefix));
+    const puts = queueKeys.map(({ key }, i): RequestOp => {
+      return i === 0 ? { kind: "put", key, value, lease, ttl } : { kind: "put", key, value, lease };
+    });
+    const success = [...puts, ...counting];
+    if (!this.#mayExist) return { kind: "txn", compare: [], success, failure: [] };
+    // An earlier attempt got no response. If it was applied, this one reads the keys.
+    const reads = queueKeys.map(({ key }): RequestOp => ({ kind: "range", key }));
+    return { kind: "txn", compare: [createdAt(queueKeys[0]!.key, 0)], success, failure: [...reads, ...counting] };
   }
 
   /** Revokes the lease, if it may exist. Never rejects: if no member responds, the lease expires by itself. */
@@ -171,7 +198,9 @@ class QueueEntry {
     const revoke = async (): Promise<void> => {
       // Otherwise the revoke could overtake the grant.
       await this.#inFlight?.catch(() => {});
-      if (this.#mayExist) await this.#client.lease.revoke(this.#lease, { timeoutMs: CLEANUP_TIMEOUT_MS });
+      // After an outage, the key would block the queue for a whole TTL. So the revoke goes on in the background.
+      const timeoutMs = Math.max(CLEANUP_TIMEOUT_MS, Math.min(this.#options.ttl * 1_000, UNDO_MS_MAX));
+      if (this.#mayExist) await this.#client.lease.revoke(this.#lease, { timeoutMs });
     };
     using timeout = new ClientCallContext(this.#client, { timeoutMs: CLEANUP_TIMEOUT_MS });
     await timeout.until(revoke()).catch(() => {});

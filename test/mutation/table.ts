@@ -1160,6 +1160,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: lockCase("claim"),
   },
   {
+    id: "q-lease-reused",
+    what: "a rejected write is retried with a lease whose revoke may be in flight",
+    edits: [{ in: "QueueEntry.#send", find: "return error;", replace: "throw error;" }],
+    probe: handover("this release.*is retried with another lease"),
+  },
+  {
     id: "q-signal-after-release",
     what: "the holder's signal aborts only after the release",
     edits: [

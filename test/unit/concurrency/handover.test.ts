@@ -361,6 +361,13 @@ describe.each(["this release", "an older member", "etcd's API"] as const)("with 
     await expectNothingLeft(client);
   });
 
+  scenario("a rejected first write is retried with another lease, which no late revoke can hit", async (client) => {
+    const request = vi.spyOn(client, "request").mockRejectedValueOnce(new StoreError("NO_LEADER"));
+    await withLock(client, "jobs", () => {});
+    const ops = request.mock.calls.flatMap(([one]) => (one.kind === "txn" ? one.success : []));
+    expect(new Set(ops.flatMap((op) => (op.kind === "put" ? [op.lease] : []))).size).toBe(2);
+  });
+
   scenario("an abort at any time leaves no key and no lease", async (client) => {
     const { clock } = client.host;
     for (let ms = 0; ms < 40; ms += 1.5) {
