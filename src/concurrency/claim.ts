@@ -22,7 +22,7 @@ import {
 } from "../lock-queue/queue.ts";
 import { CLEANUP_TIMEOUT_MS } from "../lock-queue/waiters.ts";
 import type { RequestOp, TxnRequest } from "../protocol/requests.ts";
-import type { PutResult, RangeResult, Response, TxnResult } from "../protocol/responses.ts";
+import type { PutResult, RangeResult } from "../protocol/responses.ts";
 import { ClientCallContext } from "./call-context.ts";
 import { type Confirmation, Ownership } from "./ownership.ts";
 import { closing, Session } from "./session.ts";
@@ -94,8 +94,15 @@ interface Entered {
   readonly session: Session;
   readonly token: Revision;
   readonly confirmation: Confirmation;
-  /** The number of keys in each queue. */
+  /** The number of keys in each queue. `Infinity` if it is only known that the key is not alone. */
   readonly counts: readonly number[];
+}
+
+interface Enqueued extends Pick<Entered, "token" | "counts"> {
+  /** The keys existed at this revision. */
+  readonly revision: number;
+  /** In seconds. The member may have raised the TTL. Undefined if an earlier attempt granted the lease. */
+  readonly grantedTtl: number | undefined;
 }
 
 /** The write that grants a lease and enters the queues. The client chooses the lease, because the keys contain its id. */
@@ -117,12 +124,12 @@ class QueueEntry {
   }
 
   async enter(context: ClientCallContext): Promise<Entered> {
-    const [client, lease, queueKeys] = [this.#client, this.#lease, this.#queueKeys];
+    const [client, lease] = [this.#client, this.#lease];
     const { kind, ttl } = this.#options;
     const { clock, sessions } = client.host;
     const startedAt = clock.now();
     let sentAt = startedAt;
-    const attempt = (): Promise<Response<TxnResult> | StoreError> => {
+    const attempt = (): Promise<Enqueued | StoreError> => {
       if (this.#undoing !== undefined) throw closing();
       sentAt = clock.now();
       return (this.#inFlight = this.#send());
@@ -130,25 +137,13 @@ class QueueEntry {
     // An embedded member that closes now must revoke this lease too.
     const unregister = sessions.add({ abort() {}, revoke: () => this.undo() });
     try {
-      const response = await context.until(context.retryWithoutSignal(attempt));
-      if (!("result" in response)) throw response;
-      const { header, result } = response;
-      const { succeeded, results } = result;
-      let token = header.revision;
-      if (!succeeded) {
-        const found = results.slice(0, queueKeys.length).map((one) => (one as RangeResult).kvs[0]);
-        token = found[0]!.createRevision;
-        if (found.some((kv) => kv?.lease !== lease || kv.createRevision !== token)) throw sessionLost(kind, lease);
-      }
-      // The member may have raised the TTL. If an earlier attempt granted the lease, the TTL runs from that attempt.
-      const granted = succeeded ? ((results[0] as PutResult).ttl ?? ttl) : ttl;
-      const deadline = (succeeded ? sentAt : startedAt) + granted * 1_000;
-      return {
-        session: Session.granted(client, { id: lease, ttl: granted, deadline }),
-        token,
-        confirmation: { revision: header.revision, sentAt },
-        counts: results.slice(queueKeys.length).map((one) => (one as RangeResult).count),
-      };
+      const enqueued = await context.until(context.retryWithoutSignal(attempt));
+      if (!("token" in enqueued)) throw enqueued;
+      const { token, revision, grantedTtl, counts } = enqueued;
+      // If an earlier attempt granted the lease, the TTL runs from that attempt.
+      const deadline = grantedTtl === undefined ? startedAt + ttl * 1_000 : sentAt + grantedTtl * 1_000;
+      const session = Session.granted(client, { id: lease, ttl: grantedTtl ?? ttl, deadline });
+      return { session, token, confirmation: { revision, sentAt }, counts };
     } catch (error) {
       // An earlier attempt has granted the lease, but the key is missing. Or the lease has expired on the way.
       const isLost = StoreError.is(error, "LEASE_EXISTS") || StoreError.is(error, "LEASE_NOT_FOUND");
@@ -162,12 +157,13 @@ class QueueEntry {
    * Returns a rejection instead of throwing it, so that it is not retried with this lease. On etcd, the client has
    * revoked the unused lease by then. That revoke may still be in flight, and would hit the lease of the retry.
    */
-  async #send(): Promise<Response<TxnResult> | StoreError> {
+  async #send(): Promise<Enqueued | StoreError> {
+    // A custom wait needs the number of keys.
+    const isPlain = !this.#mayExist && this.#queueKeys.length === 1 && this.#options.wait === undefined;
     try {
-      // Urgent, because the TTL already runs while the request waits in the client's queue.
-      const response = await this.#client.request(this.#request(), {}, "urgent");
+      const enqueued = await (isPlain && !this.#client.host.isFallingBack() ? this.#enqueue() : this.#transact());
       this.#mayExist = true;
-      return response;
+      return enqueued;
     } catch (error) {
       if (StoreError.is(error) && error.outcome === "rejected") return error;
       this.#mayExist = true;
@@ -175,17 +171,43 @@ class QueueEntry {
     }
   }
 
-  #request(): TxnRequest {
-    const [lease, queueKeys, { value, ttl }] = [this.#lease, this.#queueKeys, this.#options];
+  /** Costs the members much less CPU time than the transaction. */
+  async #enqueue(): Promise<Enqueued> {
+    const { names, value, ttl } = this.#options;
+    try {
+      const request = { kind: "enqueue", name: names[0]!, lease: this.#lease, ttl, value } as const;
+      const { revision, ttl: grantedTtl, isAlone } = (await this.#client.request(request)).result;
+      return { token: revision, revision, grantedTtl, counts: [isAlone ? 1 : Infinity] };
+    } catch (error) {
+      if (!isUnsupported(forCaller(error, "rejected"))) throw error;
+      this.#mayExist = !isUnsupported(error);
+      return await this.#transact();
+    }
+  }
+
+  async #transact(): Promise<Enqueued> {
+    const [lease, queueKeys, { kind, value, ttl }] = [this.#lease, this.#queueKeys, this.#options];
     const counting = queueKeys.map(({ prefix }) => countOf(prefix));
     const puts = queueKeys.map(({ key }, i): RequestOp => {
       return i === 0 ? { kind: "put", key, value, lease, ttl } : { kind: "put", key, value, lease };
     });
-    const success = [...puts, ...counting];
-    if (!this.#mayExist) return { kind: "txn", compare: [], success, failure: [] };
-    // An earlier attempt got no response. If it was applied, this one reads the keys.
-    const reads = queueKeys.map(({ key }): RequestOp => ({ kind: "range", key }));
-    return { kind: "txn", compare: [createdAt(queueKeys[0]!.key, 0)], success, failure: [...reads, ...counting] };
+    const request: TxnRequest = {
+      kind: "txn",
+      compare: [createdAt(queueKeys[0]!.key, 0)],
+      success: [...puts, ...counting],
+      // An earlier attempt was applied, but its response was lost.
+      failure: [...queueKeys.map(({ key }): RequestOp => ({ kind: "range", key })), ...counting],
+    };
+    // Urgent, because the TTL already runs while the request waits in the client's queue.
+    const { header, result } = await this.#client.request(request, {}, "urgent");
+    const { revision } = header;
+    const own = result.results.slice(0, queueKeys.length);
+    const counts = result.results.slice(queueKeys.length).map((one) => (one as RangeResult).count);
+    if (result.succeeded) return { token: revision, revision, grantedTtl: (own[0] as PutResult).ttl ?? ttl, counts };
+    const found = own.map((one) => (one as RangeResult).kvs[0]);
+    const token = found[0]!.createRevision;
+    if (found.some((kv) => kv?.lease !== lease || kv.createRevision !== token)) throw sessionLost(kind, lease);
+    return { token, revision, grantedTtl: undefined, counts };
   }
 
   /** Revokes the lease, if it may exist. Never rejects: if no member responds, the lease expires by itself. */

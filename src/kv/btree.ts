@@ -55,6 +55,8 @@ class Leaf extends Subtree {
   count = 0;
   /** The number of leading keys that are sorted. */
   ordered = 0;
+  /** A live key of this leaf, or 0. The queue of a busy lock is one live key among many deleted ones. */
+  oneLive = 0;
 
   constructor(shared: Uint8Array) {
     super();
@@ -89,6 +91,7 @@ class Leaf extends Subtree {
     if (this.live < this.count) moved = upper.keys.subarray(0, moved).filter((key) => records.isLive(key)).length;
     upper.changeLive(moved, this.liveSince);
     this.live -= moved;
+    this.oneLive = 0;
     this.count = cut;
     this.ordered = Math.min(this.ordered, cut);
     return upper;
@@ -161,10 +164,11 @@ export class BTree {
   /** Call this when a key of the tree is deleted (`delta` -1) or created again (1), at revision `main`. */
   changeLive(key: number, delta: 1 | -1, main: number): void {
     const name = this.#records.nameOf(key);
-    for (let node = this.#root; ; node = node.children[node.childOf(name)]!) {
-      node.changeLive(delta, main);
-      if (node instanceof Leaf) return;
-    }
+    let node = this.#root;
+    for (; !(node instanceof Leaf); node = node.children[node.childOf(name)]!) node.changeLive(delta, main);
+    node.changeLive(delta, main);
+    if (delta > 0) node.oneLive = key;
+    else if (node.oneLive === key) node.oneLive = 0;
   }
 
   remove(key: number): void {
@@ -201,6 +205,7 @@ export class BTree {
     node.changeLive(live, main);
     if (node instanceof Leaf) {
       this.#append(node, key, name);
+      if (live > 0) node.oneLive = key;
       return node.count < NODE_CAPACITY ? undefined : this.#splitLeaf(node);
     }
     const at = node.childOf(name);
@@ -288,6 +293,12 @@ export class BTree {
       return;
     }
     if (node instanceof Leaf) {
+      const { oneLive } = node;
+      if (node.live === 1 && oneLive !== 0 && scan.liveAt >= node.liveSince) {
+        const isAbove = low === undefined || this.#records.compareTo(oneLive, low) >= 0;
+        if (isAbove && (high === undefined || this.#records.compareTo(oneLive, high) < 0)) keys.push(oneLive);
+        return;
+      }
       this.#sort(node);
       const from = low === undefined ? 0 : this.#lowerBound(node, low);
       const to = high === undefined ? node.count : this.#lowerBound(node, high);

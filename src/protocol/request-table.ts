@@ -325,6 +325,13 @@ const KINDS: Kinds = {
   proclaim: { wire: [43, { value: [2, bytes], leader: [1, optional(leaderKey)] }], ...queue },
   resign: { wire: [44, { leader: [1, optional(leaderKey)] }], ...queue },
   leader: { wire: [45, { name: [1, key] }], ...queue, changes: "nothing", ui: "read" },
+  enqueue: {
+    wire: [47, { name: key, lease, ttl: integer, value: bytes }],
+    ...write,
+    // The member executes it as a put, and checks the quota and the permission to write for that.
+    adds: 0,
+    requires: { of: mayReadQueue },
+  },
   awaitTurn: {
     wire: [46, { name: key, lease, token: count, waitMs: count, serializable: flag }],
     ...readOnly,
@@ -479,6 +486,7 @@ export const RESULTS: Messages<Result> = new Messages<Result>("kind of result", 
   proclaim: [43, {}],
   resign: [44, {}],
   leader: [45, { kv: [2, keyValue] }],
+  enqueue: [47, { revision, ttl: integer, isAlone: boolean }],
   awaitTurn: [46, { revision, state: turnState, foreign: optional(tuple<KeyAhead>({ key, lease })) }],
   users: [60, atRevision],
   authStatus: [61, { enabled: [2, boolean], authRevision: [3, count, "authRevision"] }],

@@ -84,6 +84,8 @@ export interface Requests extends QueueRequests, AuthRequests {
     createRevision?: number | undefined;
   };
   leaseKeepAlive: { id: LeaseId };
+  /** Grants the lease, and puts the key `<name>/<lease>` on it, in one command. etcd does not support this. */
+  enqueue: { name: Uint8Array; lease: LeaseId /** In seconds. */; ttl: number; value: Uint8Array };
   /** A long poll: responds when the key `<name>/<lease>` is first in its queue. etcd does not support this. */
   awaitTurn: {
     name: Uint8Array;
@@ -214,6 +216,7 @@ interface AuthRequests {
 }
 
 export type Request = OfKind<Requests>;
+export type EnqueueRequest = OfKind<Requests, "enqueue">;
 export type AwaitTurnRequest = OfKind<Requests, "awaitTurn">;
 export type QueueRequest = OfKind<QueueRequests>;
 export type AuthRequest = OfKind<AuthRequests>;

@@ -41,6 +41,14 @@ interface Results {
     /** The number of deleted keys with the request's `createRevision`. Absent if the request has none. */
     matched?: number | undefined;
   };
+  enqueue: {
+    /** The key's create revision. */
+    revision: Revision;
+    /** The granted TTL in seconds. */
+    ttl: number;
+    /** True if the queue had no other key, at that revision or a later one. */
+    isAlone: boolean;
+  };
   awaitTurn: {
     /** The key had this state at this revision. */
     revision: Revision;
@@ -132,6 +140,7 @@ interface Results {
 
 export type Result = OfKind<Results>;
 export type OpResult = OfKind<Results, "range" | "put" | "deleteRange" | "txn">;
+export type EnqueueResult = OfKind<Results, "enqueue">;
 export type AwaitTurnResult = OfKind<Results, "awaitTurn">;
 /** A key that is ahead of a waiter in the queue of a lock. */
 export type KeyAhead = Pick<KeyValue, "key" | "lease">;

@@ -419,9 +419,14 @@ class LiveProgram implements Live<ToProgram, View> {
       one: Q,
       call: { readonly signal?: AbortSignal | undefined },
     ): Promise<Response<ResultOf<Q>>> => {
-      if (one.kind !== "awaitTurn") return send(one, call);
+      const sent: Request = one;
+      if (sent.kind !== "enqueue" && sent.kind !== "awaitTurn") return send(one, call);
       if (isOnEtcd) throw new StoreError("NOT_SUPPORTED_BY_ETCD");
-      return (await member.awaitTurn(one, { signal: call.signal, timeoutMs: 1e9, user: 0 })) as Response<ResultOf<Q>>;
+      const options = { signal: call.signal, timeoutMs: 1e9, user: 0 };
+      const response: Response = await (sent.kind === "enqueue"
+        ? member.enqueue(sent, options)
+        : member.awaitTurn(sent, options));
+      return response as Response<ResultOf<Q>>;
     };
     const channel: Pick<Channel, "watch"> = {
       watch: (receiver) => {

@@ -1125,7 +1125,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-count-two",
     what: "a key that is not alone in its queue holds the lock at once",
-    edits: [{ in: "Claim.acquire", find: "if (count === 1) continue", replace: "if (count <= 2) continue" }],
+    edits: [{ in: "LockService.enqueue", find: "queue?.count === 1", replace: "queue !== undefined" }],
     probe: lockCase("claim"),
   },
   {
@@ -1137,18 +1137,18 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-deadline-from-retry",
     what: "the TTL runs from the retry, although an earlier attempt granted the lease",
-    edits: [{ in: "QueueEntry.enter", find: "(succeeded ? sentAt : startedAt)", replace: "sentAt" }],
+    edits: [{ in: "QueueEntry.enter", find: "? startedAt + ttl", replace: "? sentAt + ttl" }],
     probe: lockCase("late-grant"),
   },
   {
     id: "q-deadline-from-response",
     what: "the TTL runs from the response to the grant",
     edits: [
-      { in: "QueueEntry.enter", find: "(succeeded ? sentAt : startedAt)", replace: "clock.now()" },
+      { in: "QueueEntry.enter", find: ": sentAt + grantedTtl", replace: ": clock.now() + grantedTtl" },
       {
         in: "QueueEntry.enter",
-        find: "revision: header.revision, sentAt }",
-        replace: "revision: header.revision, sentAt: clock.now() }",
+        find: "{ revision, sentAt }",
+        replace: "{ revision, sentAt: clock.now() }",
       },
     ],
     probe: lockCase("late-grant"),
@@ -1273,7 +1273,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "q-count-walks",
     what: "counting a queue visits all its keys",
     edits: [{ in: "isPlainCount", find: "access.countOnly !== true", replace: "true" }],
-    probe: handover("of withLock is served in order"),
+    probe: handover("of the lock service is served in order"),
   },
   {
     id: "f-does-not-listen",

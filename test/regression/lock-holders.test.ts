@@ -121,7 +121,7 @@ test("a short lock costs no watch and no read of its key, and leaves no listener
   await stage.settle(withLock(client, "m", () => {}, { signal }));
   await stage.world.runFor(10_000);
   expect(watch).not.toHaveBeenCalled();
-  expect(request.mock.calls.map(([{ kind }]) => kind)).toEqual(["txn", "leaseRevoke"]);
+  expect(request.mock.calls.map(([{ kind }]) => kind)).toEqual(["enqueue", "leaseRevoke"]);
   expect(getEventListeners(signal, "abort")).toEqual([]);
 });
 

@@ -5,10 +5,10 @@
  * Each caller has a key in the queue, attached to its lease. A call that is cancelled or fails deletes its key, unless
  * another call with the same lease is waiting too.
  *
- * quorate's own clients enter the queue themselves, and only ask for a notice when it is their turn: `awaitTurn`.
+ * quorate's own clients manage their key themselves. They use `enqueue` and `awaitTurn`, after which nothing is cleaned up.
  */
 import { EMPTY, toByteString } from "../../base/bytes.ts";
-import { StoreError } from "../../base/errors.ts";
+import { malformedRequest, StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../../base/ids.ts";
 import {
   type AwaitedKey,
@@ -39,6 +39,7 @@ import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-v
 import type {
   AwaitTurnRequest,
   CampaignRequest,
+  EnqueueRequest,
   LeaderKey,
   LockRequest,
   QueueRequest,
@@ -47,7 +48,14 @@ import type {
   RequestOp,
   TxnRequest,
 } from "../../protocol/requests.ts";
-import type { AwaitTurnResult, QueueResult, Response, ResultOf, TxnResult } from "../../protocol/responses.ts";
+import type {
+  AwaitTurnResult,
+  EnqueueResult,
+  QueueResult,
+  Response,
+  ResultOf,
+  TxnResult,
+} from "../../protocol/responses.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Envelope } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
@@ -110,10 +118,33 @@ export class LockService implements ReplicaObserver {
     });
   }
 
-  get handlers(): Pick<Handlers, QueueRequest["kind"] | "awaitTurn"> {
+  get handlers(): Pick<Handlers, QueueRequest["kind"] | "enqueue" | "awaitTurn"> {
     const handle = async (request: QueueRequest, call: Call): Promise<Response> => this.handle(request, call);
     const queue = { lock: handle, unlock: handle, campaign: handle, proclaim: handle, resign: handle, leader: handle };
-    return { ...queue, awaitTurn: (request, call) => this.awaitTurn(request, call) };
+    return {
+      ...queue,
+      enqueue: (request, call) => this.enqueue(request, call),
+      awaitTurn: (request, call) => this.awaitTurn(request, call),
+    };
+  }
+
+  /** Only a put enters the log. So the other members do not read the queue, as they would for a transaction. */
+  async enqueue(request: EnqueueRequest, options: AuthorizedCallOptions): Promise<Response<EnqueueResult>> {
+    const { name, lease, ttl, value } = request;
+    const { prefix, key } = queueKeyOf(name, "lock", lease);
+    if (lease === NO_LEASE) throw malformedRequest("the key of a lock needs a lease id");
+    const { header, result } = await this.#call(
+      { kind: "put", key, value, lease, ttl } as const,
+      options,
+      options.operation,
+    );
+    const { rangeEnd } = queueOf(prefix);
+    const read: RangeRequest = { kind: "range", key: prefix, rangeEnd, limit: 1, keysOnly: true, serializable: true };
+    // The put is applied, so the call must not fail any more. Without the read, the caller asks with `awaitTurn`.
+    const queue = (await this.#call(read, options).catch(() => undefined))?.result;
+    const isAlone =
+      queue?.count === 1 && queue.kvs[0]!.lease === lease && queue.kvs[0]!.createRevision === header.revision;
+    return { header, result: { kind: "enqueue", revision: header.revision, ttl: result.ttl ?? ttl, isAlone } };
   }
 
   /** Responds when the caller's key is first in its queue, or after `waitMs`. */
@@ -400,11 +431,12 @@ export class LockService implements ReplicaObserver {
     return this.#call({ kind: "txn", compare, success, failure: [] }, options);
   }
 
-  async #call<Q extends Request>(
+  #call<Q extends Request>(
     request: Q,
     { timeoutMs, signal, user }: QueueCallOptions,
+    operation?: CallOptions["operation"],
   ): Promise<Response<ResultOf<Q>>> {
-    return (await this.#o.call(request, { timeoutMs, signal }, user)) as Response<ResultOf<Q>>;
+    return this.#o.call(request, { timeoutMs, signal, operation }, user) as Promise<Response<ResultOf<Q>>>;
   }
 }
 

@@ -84,7 +84,7 @@ describe("commits and round trips", () => {
     const { commits, roundTrips } = await measure(() => primitive(client, "jobs", () => {}));
     expect(commits).toBe(2);
     expect(roundTrips).toBeLessThan(2.2);
-    expect(dispatch.mock.calls.map(([{ kind }]) => kind)).toEqual(["status", "txn", "leaseRevoke", "status"]);
+    expect(dispatch.mock.calls.map(([{ kind }]) => kind)).toEqual(["status", "enqueue", "leaseRevoke", "status"]);
   });
 
   test("a handover takes one of each, and the waiter reads nothing", async () => {
@@ -353,7 +353,9 @@ describe.each(["this release", "an older member", "etcd's API"] as const)("with 
   });
 
   scenario("a lost response of the first write leaves one key", async (client) => {
-    intercept(client, "txn", async (send) => {
+    // The client learns what the cluster supports.
+    await withLock(client, "jobs", () => {});
+    intercept(client, backend === "this release" ? "enqueue" : "txn", async (send) => {
       await send();
       throw new StoreError("TIMEOUT", { outcome: "unknown" });
     });
@@ -364,8 +366,8 @@ describe.each(["this release", "an older member", "etcd's API"] as const)("with 
   scenario("a rejected first write is retried with another lease, which no late revoke can hit", async (client) => {
     const request = vi.spyOn(client, "request").mockRejectedValueOnce(new StoreError("NO_LEADER"));
     await withLock(client, "jobs", () => {});
-    const ops = request.mock.calls.flatMap(([one]) => (one.kind === "txn" ? one.success : []));
-    expect(new Set(ops.flatMap((op) => (op.kind === "put" ? [op.lease] : []))).size).toBe(2);
+    const ops = request.mock.calls.flatMap(([one]): readonly Request[] => (one.kind === "txn" ? one.success : [one]));
+    expect(new Set(ops.flatMap((op) => (op.kind === "put" || op.kind === "enqueue" ? [op.lease] : []))).size).toBe(2);
   });
 
   scenario("an abort at any time leaves no key and no lease", async (client) => {

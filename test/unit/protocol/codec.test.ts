@@ -143,6 +143,7 @@ const REQUESTS: Readonly<Record<string, Request>> = {
   "proclaim of nobody": { kind: "proclaim", value },
   resign: { kind: "resign", leader: LEADER },
   leader: { kind: "leader", name: key },
+  enqueue: { kind: "enqueue", name: key, lease: leaseId(0x694dn), ttl: 10, value },
   awaitTurn: { kind: "awaitTurn", name: key, lease: leaseId(0x694dn), token: 5, waitMs: 3_000, serializable: true },
   "leaseRevoke that counts keys": { kind: "leaseRevoke", id: leaseId(0x694dn), createRevision: 5 },
 };
@@ -211,6 +212,7 @@ const RESULTS: Readonly<Record<string, Result>> = {
   proclaim: { kind: "proclaim" },
   resign: { kind: "resign" },
   leader: { kind: "leader", kv: leased },
+  enqueue: { kind: "enqueue", revision: revision(8), ttl: 10, isAlone: true },
   awaitTurn: { kind: "awaitTurn", revision: revision(8), state: "first" },
   "awaitTurn behind a foreign key": {
     kind: "awaitTurn",
