@@ -13,7 +13,6 @@ import { type Claim, claim } from "./claim.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
 import { awaitPermit, type LockMode } from "./queue-view.ts";
 import { type Session, ttlSchema } from "./session.ts";
-import { awaitTurn } from "./turn.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
@@ -203,7 +202,7 @@ export async function claimLock(
     names: namesOf(name),
     value: queueValueOf(client.host.holder, permits),
     ttl: options.ttl ?? TTL,
-    wait: permits === undefined && waits ? awaitTurn : (turn) => awaitPermit(turn, mode),
+    wait: permits === undefined && waits ? undefined : (turn) => awaitPermit(turn, mode),
   });
 }
 

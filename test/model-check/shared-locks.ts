@@ -12,6 +12,7 @@ import { OpenSessions } from "../../src/client/open-sessions.ts";
 import { Watch } from "../../src/client/watch.ts";
 import type { Claim } from "../../src/concurrency/claim.ts";
 import { claimLock } from "../../src/concurrency/lock.ts";
+import { queueKeyOf } from "../../src/lock-queue/queue.ts";
 import type { Channel } from "../../src/protocol/channel.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
 import type { Request } from "../../src/protocol/requests.ts";
@@ -98,6 +99,12 @@ class LiveStore implements Live<Request, { readonly reply: Reply; readonly view:
         if (matched === 0) throw new StoreError("LEASE_NOT_FOUND");
         this.#member.apply({ kind: "leaseRevoke", id: request.id });
         return { kind: "leaseRevoke", revision: this.#member.machine.revision, matched };
+      }
+      case "enqueue": {
+        const { name, lease, value, ttl } = request;
+        this.#member.ask({ kind: "put", key: queueKeyOf(name, "lock", lease).key, value, lease, ttl });
+        const isAlone = kvs.every((kv) => nameOf(kv) !== decodeUtf8(name));
+        return { kind: "enqueue", revision: this.#member.machine.revision, ttl, isAlone };
       }
       case "awaitTurn":
         return { kind: "awaitTurn", revision: revision(now), state: turnOf(kvs, request) };

@@ -259,7 +259,8 @@ export class Process implements SandboxHost {
 
   /** Whether quorate has sent these operations for a lock. Also notes the locks that they give up. */
   #isForLock(request: Request, ops: readonly KeyOp[]): boolean {
-    const entered = request.kind === "txn" ? ops.flatMap((op) => queueEnteredBy(op) ?? []) : [];
+    const entered =
+      request.kind === "txn" || request.kind === "enqueue" ? ops.flatMap((op) => queueEnteredBy(op) ?? []) : [];
     for (const queue of entered) this.#owner.queues.add(queue);
     if (entered.length === 0 && !ops.every(({ key }) => this.#isInQueue(toByteString(key)))) return false;
     const deleted = ops.filter(({ kind }) => kind === "deleteRange").map(({ key }) => toByteString(key));

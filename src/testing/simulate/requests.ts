@@ -1,5 +1,6 @@
 /** Says what a request does, in terms of keys and in words. */
 import { decodeUtf8, toByteString } from "../../base/bytes.ts";
+import { queueKeyOf } from "../../lock-queue/queue.ts";
 import { prefixEnd, type Span, spanOf } from "../../protocol/range.ts";
 import type { Request, RequestOp } from "../../protocol/requests.ts";
 import type { Result } from "../../protocol/responses.ts";
@@ -14,6 +15,10 @@ export function opsOf(request: Request): KeyOp[] {
       return [...request.success, ...request.failure].flatMap(opsOf);
     case "children":
       return [{ kind: "range", key: request.prefix, rangeEnd: prefixEnd(request.prefix) }];
+    case "enqueue": {
+      const { name, lease, value, ttl } = request;
+      return [{ kind: "put", key: queueKeyOf(name, "lock", lease).key, value, lease, ttl }];
+    }
     case "range":
     case "put":
     case "deleteRange":
