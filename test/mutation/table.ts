@@ -1169,8 +1169,8 @@ export const MUTANTS: readonly Mutant[] = [
     id: "q-signal-after-release",
     what: "the holder's signal aborts only after the release",
     edits: [
-      { in: "LockHandle.#giveUp", find: "this.#stopWork.abort(released);", replace: "" },
-      { in: "LockHandle.constructor", find: "this.#stopWork.abort(() => held.ended.reason);", replace: "" },
+      { in: "SharedLockHandle.#giveUp", find: "this.#stopWork.abort(released);", replace: "" },
+      { in: "SharedLockHandle.constructor", find: "this.#stopWork.abort(() => held.ended.reason);", replace: "" },
     ],
     probe: lockCase("claim"),
   },
