@@ -380,7 +380,7 @@ export function isReadOnlyTxn({ success, failure }: TxnRequest): boolean {
   return success.every(({ kind }) => kind === "range") && failure.every(({ kind }) => kind === "range");
 }
 
-function addedByPut({ key, value, ttl }: PutRequest): number {
+function addedByPut({ key, value, ttl }: Pick<PutRequest, "key" | "value" | "ttl">): number {
   return 256 + key.length + value.length + (ttl === undefined ? 0 : ADDED_BY_GRANT);
 }
 
