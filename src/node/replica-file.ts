@@ -21,6 +21,7 @@ export interface ReplicaRecord extends Pick<ReplicaState, "clusterId" | "leader"
 }
 
 const FORMAT = 1;
+const NO_REPLICA = { clusterId: undefined, leader: undefined, members: [], voterUrls: [] };
 /** On Windows, a file cannot be replaced while another process reads it. */
 const RETRY_MS = 100;
 
@@ -60,9 +61,11 @@ export class ReplicaFileWriter {
     const lock: Disk["lock"] = async () => {
       const held = await world.disk.lock();
       this.#isLocked = true;
-      this.#set({ clusterId: undefined, leader: undefined, members: [], reason: "starting", voterUrls: [] });
+      this.#set({ ...NO_REPLICA, reason: "starting" });
       return {
         close: () => {
+          // The replica may have failed, and its process may live on.
+          this.#set({ ...NO_REPLICA, reason: "closing" });
           this.#isLocked = false;
           this.#retry?.cancel();
           return held.close();

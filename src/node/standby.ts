@@ -10,6 +10,7 @@ import { memberId } from "../base/ids.ts";
 import type { Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
+import { NodeDisk } from "../platform/node/disk.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import { randomId } from "../replica/bootstrap.ts";
 import { readReplicaFile, replicaFileOf } from "./replica-file.ts";
@@ -30,11 +31,10 @@ type Holder = ReturnType<typeof readReplicaFile>;
 const POLL_MS = 100;
 /** A takeover is likely for this long after a change of the holder. A killed process may have the port for as long. */
 const TAKEOVER_MS = 10_000;
-/**
- * The lock is also tried this often while the holder seems alive, because a pid may be reused, or belong to another
- * container. An attempt is expensive.
- */
-const RECHECK_MS = 2_000;
+/** How often it tries the lock after that. */
+const RECHECK_MS = 1_000;
+/** How often it tries the lock while the holder seems alive: a pid may be reused, or belong to another container. */
+const RECHECK_ALIVE_MS = 3_000;
 const WARN_AFTER_MS = 5_000;
 const NO_HOLDER = "another process has the data directory, and does not say where the voters are";
 
@@ -62,8 +62,11 @@ class Standby implements LocalReplica {
   #attempt: Promise<void> | undefined;
   #triedAt: number;
   /** The last version of the file, and when this process first saw it in that state. */
-  #seen = { version: "", at: 0 };
-  #portBusySince: number | undefined;
+  #seen: { readonly text?: string | undefined; readonly isRunning?: boolean; readonly at: number } = { at: -Infinity };
+  /** The file was written by a process that has had the directory while this one ran. */
+  #isCurrent = false;
+  /** The first and the last attempt of a series in which the directory was free, and the port was not. */
+  #portBusy = { since: -Infinity, until: -Infinity };
   #hasWarned = false;
   #isClosing = false;
 
@@ -114,8 +117,8 @@ class Standby implements LocalReplica {
     const holder = this.#read();
     if (this.#attempt !== undefined) return;
     const now = this.#clock.now();
-    const isDue = now - this.#triedAt >= RECHECK_MS;
-    if (!isDue && (isStaying(holder) || now - this.#seen.at >= TAKEOVER_MS)) return;
+    const isLikely = now - this.#seen.at < TAKEOVER_MS;
+    if (now - this.#triedAt < (isStaying(holder) ? RECHECK_ALIVE_MS : isLikely ? 0 : RECHECK_MS)) return;
     this.#attempt = this.#takeOver().finally(() => {
       this.#attempt = undefined;
       this.#triedAt = this.#clock.now();
@@ -126,14 +129,15 @@ class Standby implements LocalReplica {
     const holder = readReplicaFile(this.#path);
     const now = this.#clock.now();
     const isRunning = holder !== undefined && isAlive(holder.pid);
-    const version = `${holder?.text} ${isRunning}`;
-    const isNew = version !== this.#seen.version;
-    if (isNew) this.#seen = { version, at: now };
-    // The file of a dead process may name a cluster that no longer exists. But if the lock stays taken, and nobody
-    // replaces the file, then its writer is alive in another container.
-    const isValid = isRunning || this.#triedAt - this.#seen.at >= RECHECK_MS;
-    if (holder !== undefined && isValid) {
-      if (isNew || !isRunning) this.#follow(holder);
+    const hasNewText = this.#seen.at > -Infinity && holder?.text !== this.#seen.text;
+    const isNew = hasNewText || isRunning !== this.#seen.isRunning;
+    if (isNew) this.#seen = { text: holder?.text, isRunning, at: now };
+    // A file that an earlier run has left may name a cluster that no longer exists. But if it changes, or the lock stays
+    // taken, then its writer is alive in another container.
+    const wasCurrent = this.#isCurrent;
+    this.#isCurrent ||= isRunning || hasNewText || this.#triedAt - this.#seen.at >= RECHECK_ALIVE_MS;
+    if (holder !== undefined && this.#isCurrent) {
+      if (isNew || !wasCurrent) this.#follow(holder);
     } else if (!this.#hasWarned && now - this.#seen.at >= WARN_AFTER_MS) {
       this.#hasWarned = true;
       this.#o.log.warn({ reason: NO_HOLDER }, NOT_READY);
@@ -153,17 +157,17 @@ class Standby implements LocalReplica {
   }
 
   async #takeOver(): Promise<void> {
-    const { open, log } = this.#o;
+    const { dir, open, log } = this.#o;
     let replica: LocalReplica;
     try {
+      // `open` would find out the same, but first loads certificates and repeats its warnings.
+      await (await new NodeDisk(dir).lock()).close();
       replica = await open(undefined);
     } catch (cause) {
-      if (StoreError.is(cause, "DATA_DIR_IN_USE")) {
-        this.#portBusySince = undefined;
-        return;
-      }
-      this.#portBusySince ??= this.#clock.now();
-      const mayRetry = StoreError.is(cause, "ADDRESS_IN_USE") && this.#clock.now() - this.#portBusySince < TAKEOVER_MS;
+      if (StoreError.is(cause, "DATA_DIR_IN_USE")) return;
+      const now = this.#clock.now();
+      this.#portBusy = { since: now - this.#portBusy.until < TAKEOVER_MS ? this.#portBusy.since : now, until: now };
+      const mayRetry = StoreError.is(cause, "ADDRESS_IN_USE") && now - this.#portBusy.since < TAKEOVER_MS;
       if (mayRetry) log.debug({ error: messageOf(cause) }, "the port is still in use");
       if (mayRetry || this.#isClosing) return;
       const error = StoreError.is(cause) ? cause : new StoreError("INTERNAL", { message: messageOf(cause), cause });
@@ -171,7 +175,7 @@ class Standby implements LocalReplica {
       this.#stop(error);
       return;
     }
-    log.info({ dir: this.#o.dir }, "the data directory is free: this process takes over");
+    log.info({ dir }, "the data directory is free: this process takes over");
     this.#timer?.cancel();
     this.#replica = replica;
     replica.onChange(() => this.#notify());

@@ -1,7 +1,7 @@
 /** Several processes with one data directory, one name and one port, as a process manager starts them. */
 import cluster, { type Worker } from "node:cluster";
 import { once } from "node:events";
-import { statSync } from "node:fs";
+import { statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -109,6 +109,18 @@ describe("a node whose directory is in use", () => {
     const reading = second.client().getText("a", { timeoutMs: WAIT.timeout });
     await first.close();
     expect(await reading).toBe("1");
+  });
+
+  test("ignores the cluster in a file that a dead process has left", async () => {
+    const dir = temporaryDir();
+    const first = await open({ dir, autopilot: false });
+    await first.client().put("a", "1");
+    const left = { format: 1, pid: 0, clusterId: { bigint: "7" }, members: [], voterUrls: ["ws://127.0.0.1:1"] };
+    writeFileSync(join(dir, "lock/replica"), JSON.stringify(left));
+    const second = await open({ dir });
+    expect(second.role).toBe("waiting");
+    await first.close();
+    expect(await second.client().getText("a", { timeoutMs: WAIT.timeout })).toBe("1");
   });
 
   test("waits until the port is free too", async () => {

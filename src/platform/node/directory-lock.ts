@@ -29,6 +29,7 @@ const LOCK_FILE = "LOCK";
 const OWNER = "owner";
 /** How often to try replacing a corrupt `lock/`. Other processes may try the same concurrently. */
 const ATTEMPTS = 5;
+const STATS_AT_ONCE = 64;
 
 /** With `multithreading`, all threads of this process get the same database. */
 type OpenLock = (directory: string, options: { readonly multithreading: boolean }) => Promise<DiskLock>;
@@ -140,8 +141,15 @@ async function holderOf(file: string, owner: string): Promise<number | undefined
   const found = await stat(file, { bigint: true }).catch(() => undefined);
   if (!(pid > 0) || found === undefined) return undefined;
   const descriptors = await readdir(`/proc/${pid}/fd`).catch(() => []);
-  const open = await Promise.all(
-    descriptors.map((name) => stat(`/proc/${pid}/fd/${name}`, { bigint: true }).catch(() => undefined)),
-  );
-  return open.some((other) => other?.ino === found.ino && other.dev === found.dev) ? pid : undefined;
+  // A busy server has thousands of sockets. It opened the lock file early, so that has a low number.
+  descriptors.sort((a, b) => Number(a) - Number(b));
+  for (let i = 0; i < descriptors.length; i += STATS_AT_ONCE) {
+    const open = await Promise.all(
+      descriptors
+        .slice(i, i + STATS_AT_ONCE)
+        .map((name) => stat(`/proc/${pid}/fd/${name}`, { bigint: true }).catch(() => undefined)),
+    );
+    if (open.some((other) => other?.ino === found.ino && other.dev === found.dev)) return pid;
+  }
+  return undefined;
 }
