@@ -117,9 +117,10 @@ class Standby implements LocalReplica {
     const holder = this.#read();
     if (this.#attempt !== undefined) return;
     const now = this.#clock.now();
-    const isLikely = now - this.#seen.at < TAKEOVER_MS;
-    if (now - this.#triedAt < (isStaying(holder) ? RECHECK_ALIVE_MS : isLikely ? 0 : RECHECK_MS)) return;
-    this.#attempt = this.#takeOver().finally(() => {
+    const stays = isStaying(holder);
+    const isLikely = !stays && now - this.#seen.at < TAKEOVER_MS;
+    if (!isLikely && now - this.#triedAt < (stays ? RECHECK_ALIVE_MS : RECHECK_MS)) return;
+    this.#attempt = this.#takeOver(isLikely).finally(() => {
       this.#attempt = undefined;
       this.#triedAt = this.#clock.now();
     });
@@ -156,12 +157,13 @@ class Standby implements LocalReplica {
     this.#notify();
   }
 
-  async #takeOver(): Promise<void> {
+  async #takeOver(isLikely: boolean): Promise<void> {
     const { dir, open, log } = this.#o;
     let replica: LocalReplica;
     try {
-      // `open` would find out the same, but first loads certificates and repeats its warnings.
-      await (await new NodeDisk(dir).lock()).close();
+      // `open` first loads certificates, and repeats its warnings. But during a takeover, this probe would only keep the
+      // other standbys from the lock.
+      if (!isLikely) await (await new NodeDisk(dir).lock()).close();
       replica = await open(undefined);
     } catch (cause) {
       if (StoreError.is(cause, "DATA_DIR_IN_USE")) return;
