@@ -9,6 +9,7 @@ import type { AutopilotStatus, AutopilotStep } from "../protocol/responses.ts";
 import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { MembershipCommand } from "../state-machine/command.ts";
 import {
   type Decision,
   decide,
@@ -208,20 +209,9 @@ export class Executor {
     const remove = "remove" in step ? step.remove : undefined;
     const { name } = step.kind === "add" ? step.spare : (promote ?? remove!);
     const fields = { action: kind, name, replaces: kind === "swap" ? remove?.name : undefined, reason };
-    const deadline = clock.now() + STEP_TIMEOUT_MS;
+    const { command, steps } = commandOf(step, members);
     try {
-      if (step.kind === "add") {
-        const { id, peerUrl } = step.spare;
-        const command = { kind: "memberAdd", id, name, peerUrls: [peerUrl], clientUrls: [], isLearner: true } as const;
-        await replica.changeMembers(command, [{ action: "addLearner", id }], deadline, SYSTEM_USER, term);
-      } else {
-        const voters = members.filter(({ isLearner }) => !isLearner).map(({ id }) => id);
-        const command = { kind: "memberReconfigure", voters, promote: promote?.id, remove: remove?.id } as const;
-        const steps: ConfChangeStep[] = [];
-        if (promote !== undefined) steps.push({ action: "addVoter", id: promote.id });
-        if (remove !== undefined) steps.push({ action: "remove", id: remove.id });
-        await replica.changeMembers(command, steps, deadline, SYSTEM_USER, term);
-      }
+      await replica.changeMembers(command, steps, clock.now() + STEP_TIMEOUT_MS, SYSTEM_USER, term);
     } catch (error) {
       log.info({ ...fields, error: messageOf(error) }, "an autopilot step has failed");
       throw error;
@@ -230,6 +220,27 @@ export class Executor {
     log.info(fields, "the autopilot has changed the membership");
     this.steps = [...this.steps, { time: Math.round(clock.wallNow()), ...fields }].slice(-STEPS_MAX);
   }
+}
+
+/** The log entry for a step that was decided for these members. */
+export function commandOf(
+  step: Step,
+  members: Observation["members"],
+): { readonly command: MembershipCommand; readonly steps: readonly ConfChangeStep[] } {
+  if (step.kind === "add") {
+    const { id, name, peerUrl } = step.spare;
+    return {
+      command: { kind: "memberAdd", id, name, peerUrls: [peerUrl], clientUrls: [], isLearner: true },
+      steps: [{ action: "addLearner", id }],
+    };
+  }
+  const voters = members.filter(({ isLearner }) => !isLearner).map(({ id }) => id);
+  const promote = "promote" in step ? step.promote.id : undefined;
+  const remove = "remove" in step ? step.remove.id : undefined;
+  const steps: ConfChangeStep[] = [];
+  if (promote !== undefined) steps.push({ action: "addVoter", id: promote });
+  if (remove !== undefined) steps.push({ action: "remove", id: remove });
+  return { command: { kind: "memberReconfigure", voters, promote, remove }, steps };
 }
 
 function verdictOf(

@@ -22,6 +22,7 @@ const SUPPORTED_FORMATS: Readonly<Record<string, readonly Format[]>> = {
     cluster: TEXT_ONLY,
     status: TEXT_ONLY,
     server: TEXT_ONLY,
+    bootstrap: TEXT_ONLY,
     "move-leader": TEXT_ONLY,
     check: TEXT_ONLY,
     diff: TEXT_ONLY,

@@ -5,6 +5,7 @@
 import { spawn } from "node:child_process";
 import { setTimeout as delay } from "node:timers/promises";
 import { isatty } from "node:tty";
+import type { NodeStatus } from "../autopilot/autopilot.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Node } from "../node/node.ts";
 import type { NodeOptions } from "../node/options.ts";
@@ -154,7 +155,9 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
     dir: run.node.dir ?? "",
   };
   if (run.launched) process.send?.({ event: "up", ...place } satisfies MemberUp);
-  else {
+  else if (run.node.autopilot !== undefined) {
+    reportRoles(node, run, () => ({ ...place, id: formatId(node.id), clientUrl: node.clientUrl ?? "" }));
+  } else {
     void reportProgress(node, (event) => {
       (run.json ? printJsonEvent : printTextEvent)({ ...event, ...place });
       if (event.event === "ready") notifySystemd();
@@ -168,6 +171,22 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
   }
   if (end.how.orphan === true) setTimeout(() => process.exit(1), ORPHAN_CLOSE_MS).unref();
   await node.close({ transferLeadership: end.how.transferLeadership });
+}
+
+/** With the autopilot, the role and the readiness may change at any time. A spare does not listen for clients. */
+function reportRoles(node: Node, { json, name }: MemberRun, details: () => MemberDetails): void {
+  const report = ({ role, isReady, reason }: NodeStatus): void => {
+    const place = details();
+    if (json) {
+      process.stdout.write(`${JSON.stringify({ event: isReady ? "ready" : "waiting", role, reason, ...place })}\n`);
+      return;
+    }
+    const clients = place.clientUrl === "" ? "" : `clients ${place.clientUrl}, `;
+    process.stderr.write(`${name} (${role}) ${isReady ? `ready: ${clients}peers ${place.peerUrl}` : reason}\n`);
+  };
+  report(node.status);
+  node.onChange(report);
+  node.ready().then(notifySystemd, () => {}); // The caller reports why the node has stopped.
 }
 
 /**

@@ -10,6 +10,7 @@ type Register = (program: QuorateCommand) => void;
 const COMMANDS: Readonly<Record<string, () => Promise<Register>>> = {
   cluster: async () => (await import("./commands/cluster.ts")).registerCluster,
   server: async () => (await import("./commands/server.ts")).registerServer,
+  bootstrap: async () => (await import("./commands/bootstrap.ts")).registerBootstrap,
   status: async () => (await import("./commands/status.ts")).registerStatus,
   put: async () => (await import("./commands/put.ts")).registerPut,
   get: async () => (await import("./commands/get.ts")).registerGet,

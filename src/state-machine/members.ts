@@ -11,14 +11,14 @@ import type { StateStore } from "./state-store.ts";
 const LEARNERS_MAX = 1;
 
 export class MemberStore {
-  readonly #store: StateStore;
+  readonly #store: Pick<StateStore, "write">;
   readonly #hash: StateHash;
   readonly #byId = new Map<MemberId, Member>();
   /** The ids of removed members. They may never be reused. */
   readonly removed: Set<MemberId> = new Set();
   #list: readonly Member[] | undefined;
 
-  constructor(store: StateStore, hash: StateHash) {
+  constructor(store: Pick<StateStore, "write">, hash: StateHash) {
     this.#store = store;
     this.#hash = hash;
   }

@@ -2,6 +2,8 @@
  * The model checking cases, by name. `npm test` runs those with a number of worlds, and `npm run test:model` any of
  * them.
  */
+import type { Options as MembershipOptions } from "./autopilot-membership.ts";
+import type { Options as StartupOptions } from "./autopilot-startup.ts";
 import type { Budget as ClientsBudget } from "./client-sessions.ts";
 import type { Options as FirstStartOptions } from "./first-start.ts";
 import type { Budget as LeasesBudget } from "./leases.ts";
@@ -51,6 +53,12 @@ const firstStart = (options: FirstStartOptions) => async (): Promise<Model> => {
   const { FirstStartModel } = await open<typeof import("./first-start.ts")>("first-start.ts");
   return new FirstStartModel(options).begin();
 };
+
+const startup = (options: StartupOptions) => async (): Promise<Model> =>
+  new (await import("./autopilot-startup.ts")).StartupModel(options);
+
+const membership = (options: MembershipOptions) => async (): Promise<Model> =>
+  new (await import("./autopilot-membership.ts")).MembershipModel(options);
 
 export const CASES: readonly Case[] = [
   ...RAFT_CASES,
@@ -350,6 +358,85 @@ export const CASES: readonly Case[] = [
       budget: { kill: 1, lose: 1, write: 1, remove: 1, add: 1 },
     }),
     worlds: 110_198,
+    long: true,
+  },
+  {
+    name: "autopilot/list",
+    what: "three listed replicas start. One restarts, one loses its disk",
+    model: startup({ authority: "list", replicas: 3, budget: { restart: 1, wipe: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/list-moves",
+    what: "the only voter of three listed replicas is swapped, and a disk is lost",
+    model: startup({ authority: "list", replicas: 3, voter: 2, budget: { move: 1, wipe: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/list-unlisted",
+    what: "two listed replicas and an unlisted one. The voter may be swapped, and two disks are lost",
+    model: startup({ authority: "list", replicas: 3, listed: 2, voter: 0, budget: { move: 1, wipe: 2 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/hook",
+    what: "two replicas call the hook. A response is lost, one restarts, the voter is swapped, and a disk is lost",
+    model: startup({ authority: "hook", replicas: 2, budget: { lose: 1, restart: 1, move: 1, wipe: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/swap",
+    what: "three voters and a spare. One is cut off, and a step is applied late",
+    model: membership({ voters: 3, spares: 1, budget: { cut: 1, park: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/replace",
+    what: "three voters. Two restart with empty disks, and a step is applied late",
+    model: membership({ voters: 3, spares: 0, budget: { wipe: 2, park: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/grow",
+    what: "one voter and two spares. One crashes, one gets SIGTERM, and one starts again",
+    model: membership({ voters: 1, spares: 2, budget: { crash: 1, sigterm: 1, start: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/shutdown",
+    what: "three voters and a spare all get SIGTERM, at any times",
+    model: membership({ voters: 3, spares: 1, budget: { sigterm: 4 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/surplus",
+    what: "four voters, where three are wanted. Two get SIGTERM, and a step is applied late",
+    model: membership({ voters: 4, spares: 0, budget: { sigterm: 2, park: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/deploy",
+    what: "a rolling deploy of three replicas, each after its successor has started",
+    model: membership({ voters: 3, spares: 0, fresh: 3, deploy: "surge", budget: {} }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/deploy-no-surge",
+    what: "a rolling deploy of three replicas, each before its successor starts",
+    model: membership({ voters: 3, spares: 0, fresh: 3, deploy: "no surge", budget: {} }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/deploy-two",
+    what: "a rolling deploy of two replicas, of which one votes",
+    model: membership({ voters: 1, spares: 1, fresh: 2, deploy: "surge", budget: {} }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/all",
+    what: "three voters and a spare. One crashes, one loses its disk, one gets SIGTERM, and one starts again",
+    model: membership({ voters: 3, spares: 1, budget: { crash: 1, wipe: 1, sigterm: 1, start: 1 } }),
+    worlds: 1,
     long: true,
   },
 ];

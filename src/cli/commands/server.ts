@@ -1,8 +1,9 @@
 /** `quorate server`: one member in the foreground. */
 import { type Command, InvalidArgumentError, Option } from "commander";
+import type { AutopilotOptions } from "../../autopilot/options.ts";
 import type { NodeOptions } from "../../node/options.ts";
 import { fail } from "../exit.ts";
-import { commaList, connectionOf, globalsOf, type QuorateCommand } from "../globals.ts";
+import { commaList, connectionOf, globalsOf, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
 import { addSettings, parseMemberList, settingsOf } from "../settings.ts";
 
 type Peers = NonNullable<NodeOptions["peers"]>;
@@ -25,6 +26,24 @@ function parseSingleUrl(text: string): string {
     throw new InvalidArgumentError("Give only one URL. To listen on all interfaces, use the host 0.0.0.0.");
   }
   return text;
+}
+
+const AUTOPILOT_FLAGS = {
+  voters: "voters",
+  discovery: "discovery",
+  manualBootstrap: "manual-bootstrap",
+  swapAfter: "swap-after",
+} as const;
+
+const parseDiscovery = (text: string): AutopilotOptions["discovery"] => (/^(dns|srv):/.test(text) ? text : commaList(text));
+
+function autopilotOf(options: Record<string, unknown>): AutopilotOptions | undefined {
+  if (options.autopilot !== true) {
+    const [, flag] = Object.entries(AUTOPILOT_FLAGS).find(([name]) => options[name] !== undefined) ?? [];
+    return flag === undefined ? undefined : fail("badArguments", `--${flag} needs --autopilot`);
+  }
+  const { voters, discovery, swapAfter } = options as AutopilotOptions & { readonly swapAfter?: number };
+  return { voters, discovery, swapAfterMs: swapAfter, bootstrap: options.manualBootstrap === true ? "manual" : undefined };
 }
 
 export function registerServer(program: QuorateCommand): void {
@@ -50,6 +69,11 @@ export function registerServer(program: QuorateCommand): void {
     .switch("peer-auto-tls", "use TLS between members, without verifying certificates; all members need this flag")
     .setting("initial-cluster", "<list>", "all members, as name=peer-url,...", parseMemberList)
     .setting("join", "<endpoints>", "join the running cluster at these endpoints, after `member add`", commaList)
+    .switch("autopilot", "let the replicas manage the membership: some vote, and the others are spares")
+    .setting("voters", "<n>", "with --autopilot: how many replicas vote (3)", wholeNumber(1))
+    .setting("discovery", "<source>", "with --autopilot: dns:HOST[:PORT], srv:NAME, or peer-url,...", parseDiscovery)
+    .switch("manual-bootstrap", "with --autopilot and a list: wait for the bootstrap command, and let any replica vote")
+    .setting("swap-after", "<duration>", "with --autopilot: when a silent voter is swapped (30s)", parseDuration)
     .setting("reroute", "<list>", "dial peers through a proxy or a tunnel, as peer-url=url,...", parseReroute)
     .option(
       "--skip-wait-for-peers",
@@ -74,10 +98,11 @@ export function registerServer(program: QuorateCommand): void {
       const named = options.name as string | undefined;
       const join = options.join as readonly string[] | undefined;
       const initial = options.initialCluster as Peers | undefined;
-      if (named === undefined && (cluster ?? join ?? initial) !== undefined) {
+      const autopilot = autopilotOf(options);
+      if (named === undefined && autopilot === undefined && (cluster ?? join ?? initial) !== undefined) {
         fail("badArguments", "--name is required");
       }
-      const name = named ?? "default";
+      const name = named ?? (autopilot === undefined ? "default" : (await import("node:os")).hostname());
       if (join !== undefined && initial !== undefined)
         fail("badArguments", "--join and --initial-cluster are mutually exclusive");
       const own = cluster?.members.find((member) => member.name === name);
@@ -151,6 +176,7 @@ export function registerServer(program: QuorateCommand): void {
           advertisePeerUrl,
           insecure,
           tls,
+          autopilot,
           ...(join === undefined
             ? { peers, clusterToken: cluster?.clusterToken ?? settings.clusterToken }
             : { join: { endpoints: join, username, password } }),

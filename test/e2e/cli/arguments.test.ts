@@ -32,7 +32,7 @@ const commands = leaves(await buildProgram());
 
 test("has exactly these commands", () => {
   expect(commands.map(([words]) => words)).toEqual([
-    ...["cluster", "server", "status", "put", "get", "tree", "del", "txn", "watch", "compaction"],
+    ...["cluster", "server", "bootstrap", "status", "put", "get", "tree", "del", "txn", "watch", "compaction"],
     ...["lease grant", "lease revoke", "lease timetolive", "lease list", "lease keep-alive"],
     ...["lock", "elect"],
     ...["member list", "member add", "member replace", "member remove", "member promote", "member update"],
@@ -76,7 +76,7 @@ const CHANGES = [
 test("the test below covers every command that changes a cluster and prints the response", () => {
   const others = commands.map(([words]) => words).filter((words) => !CHANGES.some((line) => line.startsWith(words)));
   expect(others).toEqual([
-    ...["cluster", "server", "status", "get", "tree", "watch", "lease timetolive", "lease list", "lock", "elect"],
+    ...["cluster", "server", "bootstrap", "status", "get", "tree", "watch", "lease timetolive", "lease list", "lock", "elect"],
     // A promotion needs a second running member. It prints its response as `member update` does.
     ...["member list", "member promote", "move-leader", "endpoint status", "endpoint hashkv", "endpoint health"],
     ...["doctor", "top", "ui", "snapshot save", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],
