@@ -22,6 +22,7 @@ import type { Member } from "../protocol/key-value.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 import { isJoint, isMember, isVoter } from "../raft/membership.ts";
 import { type InitialState, initialStateOf, joinState, randomId } from "../replica/bootstrap.ts";
+import { hasPort } from "../replica/membership.ts";
 import { createMember } from "../replica/opening.ts";
 import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../replica/options.ts";
 import { checkedOptions } from "../server/checked-options.ts";
@@ -355,6 +356,8 @@ export class Autopilot {
     const { host, secure } = parseListenAddress(listenPeerUrl);
     this.#listenPeerUrl = formatAddress(host, parseAddress(listening).port, secure);
     const peerUrl = (this.#peerUrl = advertisePeerUrl ?? listening);
+    // The leader could never add this replica, and would keep trying instead of adding another one.
+    if (!hasPort(peerUrl)) throw badConfig(`the peer address ${peerUrl} needs a port`);
     const { discovery = [] } = this.#settings;
     if (typeof discovery === "function") {
       this.#discovery = discoveryOf({ ...this.#world, clock: this.#clock, onChange: this.#wake }, discovery, peerUrl);
@@ -366,8 +369,7 @@ export class Autopilot {
     try {
       await this.#run();
     } catch (cause) {
-      const message = `quorate: ${messageOf(cause)}`;
-      this.#fail(StoreError.is(cause) ? cause : new StoreError("INTERNAL", { outcome: "unknown", cause, message }));
+      this.#fail(asStoreError(cause));
     }
     // It was killed.
     if (this.#isOver && !this.#isHandingOver) return;
@@ -498,8 +500,19 @@ export class Autopilot {
     });
   };
 
+  /** An error here stops the replica, never the embedding process. */
   #update(): void {
     if (this.#isOver) return;
+    try {
+      this.#derive();
+    } catch (cause) {
+      this.#fail(asStoreError(cause));
+      this.#start({ kind: "stop" });
+      void this.#member?.server.close({ transferLeadership: false });
+    }
+  }
+
+  #derive(): void {
     const reports = this.#links.reports;
     const machine = this.#member?.server.replica.machine;
     if (machine !== undefined && machine.clusterId !== NO_CLUSTER) {
@@ -824,6 +837,11 @@ function surveyOf(own: ClusterView | undefined, peers: readonly Report[]): Surve
     .filter((each) => each !== undefined)
     .sort((a, b) => b.term - a.term || rank(b) - rank(a));
   return { peers, view, verdict: view?.verdict };
+}
+
+function asStoreError(cause: unknown): StoreError {
+  if (StoreError.is(cause)) return cause;
+  return new StoreError("INTERNAL", { outcome: "unknown", cause, message: `quorate: ${messageOf(cause)}` });
 }
 
 function textOf(state: ReplicaState): string {

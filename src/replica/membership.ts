@@ -19,7 +19,7 @@ import type { PeerMesh } from "../transport/peers.ts";
 import { CONF_KEY, confOf } from "./loading.ts";
 
 /** As in etcd, an address must have a port. */
-const HAS_PORT = /^\w+:\/\/[^/]*:\d+(\/|$)/;
+export const hasPort = (url: string): boolean => /^\w+:\/\/[^/]*:\d+(\/|$)/.test(url);
 
 export interface MembershipOptions {
   readonly self: MemberId;
@@ -121,7 +121,7 @@ export class Membership {
 
 /** Throws `MEMBER_BAD_URLS`. A bad address would isolate a member from its cluster. */
 export function checkPeerUrls(urls: readonly string[]): void {
-  if (urls.length === 0 || !urls.every((url) => HAS_PORT.test(url))) throw new StoreError("MEMBER_BAD_URLS");
+  if (urls.length === 0 || !urls.every(hasPort)) throw new StoreError("MEMBER_BAD_URLS");
   try {
     for (const url of urls) parseReachableAddress(url);
   } catch (cause) {

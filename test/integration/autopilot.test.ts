@@ -1,6 +1,7 @@
 /** `Node.open({ autopilot })` with real sockets and directories. The simulator's tests have the other flows. */
+import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { Node, type NodeOptions, type Role } from "../../src/index.ts";
+import { Node, type NodeOptions, type Role, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { discoverByDns } from "../../src/transport/node/discovery.ts";
@@ -64,6 +65,23 @@ test("a closing voter hands its vote to a replica that DNS has led to it, and ne
   await expect(Node.open({ dir, autopilot: true })).rejects.toMatchObject({ code: "BAD_CONFIG" });
 });
 
+test("a backup that is restored on one replica becomes the cluster of the empty ones", async () => {
+  const backup = join(temporaryDir(), "backup");
+  const old = await open({ autopilot: true });
+  await old.client().put("a", "1");
+  await saveSnapshot(old.client(), backup);
+  const port = await freeBlock(2);
+  const peers = ["a", "b"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const dir = temporaryDir();
+  await restoreSnapshot({ file: backup, dir, name: "b" });
+  const [a] = await Promise.all([
+    open({ name: "a", peers, autopilot: true }),
+    open({ name: "b", dir, peers, autopilot: true }),
+  ]);
+  await a.ready();
+  expect(await a.client().getText("a")).toBe("1");
+});
+
 test("SRV records give the host and the port of each replica", async () => {
   const resolveSrv = async (name: string) => [{ name: `web-0.${name}`, port: 7401, priority: 0, weight: 0 }];
   expect(await discoverByDns("srv:web.internal", { resolveSrv })).toEqual(["web-0.web.internal:7401"]);
@@ -74,6 +92,7 @@ test.for<[NodeOptions, string]>([
   [{ autopilot: { discovery: "web.internal" } }, "autopilot.discovery must be"],
   [{ autopilot: { discovery: ["a"] } }, "needs a peer address"],
   [{ autopilot: { discovery: ["ws://0.0.0.0:1"] }, listenPeerUrl: "ws://127.0.0.1:0" }, "cannot advertise"],
+  [{ autopilot: true, listenPeerUrl: "ws://127.0.0.1:0", advertisePeerUrl: "ws://web" }, "needs a port"],
   [{ autopilot: true, join: { endpoints: "a:1" } }, "instead of join"],
   [{ autopilot: true, peers: [], listenPeerUrl: "ws://127.0.0.1:0" }, "at least one replica"],
 ])("rejects %j", async ([options, message]) => {

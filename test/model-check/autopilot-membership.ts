@@ -57,6 +57,8 @@ interface State {
   parked: Change | null;
   /** How many voters there must be, except for one that replaces itself. */
   floor: number;
+  /** All timeouts have passed since the last fault. */
+  isLate: boolean;
   budget: Budget;
 }
 
@@ -98,8 +100,8 @@ function observe(state: State, isLate: boolean): Observation {
   return { members, spares, recentlyReplaced: [] };
 }
 
-function lead(state: State, isLate: boolean): Decision {
-  const observation = observe(state, isLate);
+function lead(state: State): Decision {
+  const observation = observe(state, state.isLate);
   const decision = decide(POLICY, observation);
   if (releasesClosing(decision)) {
     for (const machine of state.machines) if (machine.run === "closing" && !machine.isCut) machine.run = "released";
@@ -125,7 +127,8 @@ function apply(state: State, change: Change): void {
     (_, value) => (typeof value?.id === "number" ? memberId(value.id) : value),
   );
   const store = new MemberStore({ write() {} }, new StateHash());
-  for (const member of observe(state, false).members) store.load({ kind: "member", member: { ...member, clientUrls: [] } });
+  for (const member of observe(state, false).members)
+    store.load({ kind: "member", member: { ...member, clientUrls: [] } });
   for (const id of state.removed) store.load({ kind: "removed", id: memberId(id) });
   const voters = votersOf(state).map(memberId);
   const learners = state.members.flatMap(({ id, isLearner }) => (isLearner ? [memberId(id)] : []));
@@ -154,13 +157,16 @@ function apply(state: State, change: Change): void {
 }
 
 /** The events that happen by themselves. */
-function ownActions(state: State, lateOnly: boolean): Action<State>[] {
+function ownActions(state: State): Action<State>[] {
   const actions: Action<State>[] = [];
   const isLive = hasQuorum(state);
   const { pending, parked, outgoing } = state;
   if (isLive && outgoing.length > 0) actions.push(["the joint configuration ends", (s) => s.outgoing.splice(0)]);
   else if (isLive) {
-    for (const [slot, change] of [["parked", parked], ["pending", pending]] as const) {
+    for (const [slot, change] of [
+      ["parked", parked],
+      ["pending", pending],
+    ] as const) {
       if (change === null) continue;
       const commit = (s: State): void => {
         s[slot] = null;
@@ -179,7 +185,8 @@ function ownActions(state: State, lateOnly: boolean): Action<State>[] {
     if (isCut) on("is connected again", (own) => Object.assign(own, { isCut: false }));
     else if (isRemoved) on("learns of its removal", (own) => Object.assign(own, { id: id + 1, data: "none" }));
     else if (isMember && data === "none" && run === "up") on("joins", (own) => Object.assign(own, { data: "empty" }));
-    else if (isMember && data === "empty" && isLive) on("catches up", (own) => Object.assign(own, { data: "complete" }));
+    else if (isMember && data === "empty" && isLive)
+      on("catches up", (own) => Object.assign(own, { data: "complete" }));
     if (run === "released" || (run === "closing" && (data === "none" || !isLive || isCut))) {
       on("exits", (own, s) => {
         own.run = "down";
@@ -187,10 +194,8 @@ function ownActions(state: State, lateOnly: boolean): Action<State>[] {
       });
     }
   });
-  if (isLive && outgoing.length === 0 && pending === null) {
-    actions.push(["the leader decides after a long time", (s) => lead(s, true)]);
-    if (!lateOnly) actions.push(["the leader decides", (s) => lead(s, false)]);
-  }
+  if (!state.isLate) actions.push(["all timeouts pass", (s) => Object.assign(s, { isLate: true })]);
+  if (isLive && outgoing.length === 0 && pending === null) actions.push(["the leader decides", lead]);
   return actions;
 }
 
@@ -200,6 +205,7 @@ function start(state: State, i: number, losesDisk: boolean): void {
   // A process without data draws a new id.
   if (machine.data === "none") machine.id += 1;
   machine.run = "up";
+  state.isLate = false;
   for (const member of state.members) if (member.id === machine.id) member.hasClosed = false;
 }
 
@@ -212,22 +218,25 @@ export class MembershipModel extends ActionModel<State> {
       const run = i < voters + spares ? "up" : "fresh";
       return { run, isCut: false, id: 100 * (i + 1), data: i < voters ? "complete" : "none" };
     });
-    const members = machines.slice(0, voters).map(({ id }, i) => ({ id, machine: i, isLearner: false, hasClosed: false }));
+    const members = machines
+      .slice(0, voters)
+      .map(({ id }, i) => ({ id, machine: i, isLearner: false, hasClosed: false }));
     const floor = Math.min(voters, TARGET);
-    super({ machines, members, outgoing: [], removed: [], pending: null, parked: null, floor, budget });
+    super({ machines, members, outgoing: [], removed: [], pending: null, parked: null, floor, isLate: false, budget });
     this.#o = options;
   }
 
   protected override actions(state: State): Action<State>[] {
     const { budget } = state;
-    const actions = [...ownActions(state, false), ...this.#deployActions(state)];
+    const actions = [...ownActions(state), ...this.#deployActions(state)];
     if (budget.park && state.pending !== null && state.parked === null) {
       const park = (s: State): unknown => Object.assign(spend(s, "park"), { parked: s.pending, pending: null });
       actions.push(["the step times out", park]);
     }
     state.machines.forEach((machine, i) => {
       const on = (event: keyof Budget, what: string, change: (own: Machine, s: State) => unknown): void => {
-        if (budget[event]) actions.push([`${nameOf(i)} ${what}`, (s) => change(spend(s, event).machines[i]!, s)]);
+        const fault = (s: State): unknown => change(Object.assign(spend(s, event), { isLate: false }).machines[i]!, s);
+        if (budget[event]) actions.push([`${nameOf(i)} ${what}`, fault]);
       };
       if (machine.run === "down") on("start", "starts", (_, s) => start(s, i, false));
       if (machine.data !== "none") on("wipe", "restarts with an empty disk", (_, s) => start(s, i, true));
@@ -287,7 +296,7 @@ export class MembershipModel extends ActionModel<State> {
       const now = JSON.stringify(state);
       if (now === before) break;
       before = now;
-      ownActions(state, true)[0]?.[1](state);
+      ownActions(state)[0]?.[1](state);
     }
     if (state.machines.some(({ run }) => run === "closing")) throw new Error("a closing replica waits for ever");
     if (!hasQuorum(state)) return;

@@ -18,7 +18,7 @@ export interface SimulatedReplica {
 
 export type ReplicaOptions = Partial<AutopilotReplicaOptions>;
 
-const SECRET = "the cluster secret";
+export const SECRET = "the cluster secret";
 export const peerUrlOf = (host: string): string => `ws://${host}:7401`;
 export const listOf = (names: readonly string[]): StaticMember[] =>
   names.map((name) => ({ name, peerUrl: peerUrlOf(name) }));

@@ -35,7 +35,8 @@ const AUTOPILOT_FLAGS = {
   swapAfter: "swap-after",
 } as const;
 
-const parseDiscovery = (text: string): AutopilotOptions["discovery"] => (/^(dns|srv):/.test(text) ? text : commaList(text));
+const parseDiscovery = (text: string): AutopilotOptions["discovery"] =>
+  /^(dns|srv):/.test(text) ? text : commaList(text);
 
 function autopilotOf(options: Record<string, unknown>): AutopilotOptions | undefined {
   if (options.autopilot !== true) {
@@ -43,7 +44,12 @@ function autopilotOf(options: Record<string, unknown>): AutopilotOptions | undef
     return flag === undefined ? undefined : fail("badArguments", `--${flag} needs --autopilot`);
   }
   const { voters, discovery, swapAfter } = options as AutopilotOptions & { readonly swapAfter?: number };
-  return { voters, discovery, swapAfterMs: swapAfter, bootstrap: options.manualBootstrap === true ? "manual" : undefined };
+  return {
+    voters,
+    discovery,
+    swapAfterMs: swapAfter,
+    bootstrap: options.manualBootstrap === true ? "manual" : undefined,
+  };
 }
 
 export function registerServer(program: QuorateCommand): void {

@@ -76,7 +76,19 @@ const CHANGES = [
 test("the test below covers every command that changes a cluster and prints the response", () => {
   const others = commands.map(([words]) => words).filter((words) => !CHANGES.some((line) => line.startsWith(words)));
   expect(others).toEqual([
-    ...["cluster", "server", "bootstrap", "status", "get", "tree", "watch", "lease timetolive", "lease list", "lock", "elect"],
+    ...[
+      "cluster",
+      "server",
+      "bootstrap",
+      "status",
+      "get",
+      "tree",
+      "watch",
+      "lease timetolive",
+      "lease list",
+      "lock",
+      "elect",
+    ],
     // A promotion needs a second running member. It prints its response as `member update` does.
     ...["member list", "member promote", "move-leader", "endpoint status", "endpoint hashkv", "endpoint health"],
     ...["doctor", "top", "ui", "snapshot save", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],

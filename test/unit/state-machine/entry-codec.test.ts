@@ -185,6 +185,12 @@ test("golden bytes of the commands", () => {
     memberRemove: { kind: "memberRemove", id: memberId(0xb2n) },
     memberUpdate: { kind: "memberUpdate", id: memberId(0xb2n), peerUrls: ["p"] },
     memberPromote: { kind: "memberPromote", id: memberId(0xb2n) },
+    memberReconfigure: {
+      kind: "memberReconfigure",
+      voters: [memberId(0xa1n)],
+      promote: memberId(0xb2n),
+      remove: memberId(0xa1n),
+    },
     memberPublish: { kind: "memberPublish", id: memberId(0xb2n), name: "n2", clientUrls: ["c"] },
   };
   const lines = Object.entries(commands).map(([name, one]) => [name, encodeEnvelope(envelopeOf(one, 7))]);

@@ -181,3 +181,14 @@ describe("a veto gives its reason and changes nothing", () => {
     expect(member.machine.revision).toBe(1);
   });
 });
+
+test("a swap promotes and removes at once, and changes nothing if a part of it is rejected", () => {
+  const member = cluster();
+  const swap = (voters: MemberId[], promote: MemberId, remove: MemberId): unknown =>
+    run(member, { kind: "memberReconfigure", voters, promote, remove });
+  run(member, add(C, { isLearner: true }));
+  expect(swap([A], C, B)).toBe("MEMBER_NOT_FOUND");
+  expect(swap([A, B], C, BIG)).toBe("MEMBER_NOT_FOUND");
+  expect(swap([A, B], A, B)).toBe("MEMBER_NOT_LEARNER");
+  expect(swap([A, B], C, B)).toMatchObject({ members: [listed(A), listed(C, { name: "" })] });
+});

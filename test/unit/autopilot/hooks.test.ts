@@ -1,0 +1,35 @@
+/** What the autopilot makes of the results of discovery and of the bootstrap hook. */
+import { expect, test } from "vitest";
+import { bootstrapHookOf, discoveryOf, type Polled, peerUrlOf } from "../../../src/autopilot/hooks.ts";
+import { clusterId } from "../../../src/base/ids.ts";
+import { SimulatedWorld } from "../../../src/testing/world.ts";
+
+async function called<A, T>(make: (world: Parameters<typeof discoveryOf>[0]) => Polled<A, T>, argument: A) {
+  const world = new SimulatedWorld({ seed: 1 });
+  const polled = make({ ...world.host("a").boot(), onChange() {} });
+  polled.refresh(argument, 0);
+  await world.runFor(1);
+  return polled;
+}
+
+test.for([
+  ["web", "wss://web:7401"],
+  ["web:1", "wss://web:1"],
+  ["ws://web:1", "ws://web:1"],
+  ["fd00::7", "wss://[fd00::7]:7401"],
+  ["[fd00::7]", "wss://[fd00::7]:7401"],
+  ["[fd00::7]:1", "wss://[fd00::7]:1"],
+] as const)("the address %s means %s", ([address, url]) => {
+  expect(peerUrlOf(address, "wss://self:7401")).toBe(url);
+});
+
+test("a replica dials 32 of the addresses that discovery returns", async () => {
+  const found = Array.from({ length: 33 }, (_, i) => `web-${i}`);
+  const { value } = await called((world) => discoveryOf(world, async () => found, "ws://self:1"), undefined);
+  expect(new Set(value).size).toBe(32);
+});
+
+test.for(["null", '""', '"OK"', '"0"', "7"])("the hook's result %s is a failure, and permits nothing", async (json) => {
+  const hook = await called((world) => bootstrapHookOf(world, async () => JSON.parse(json)), clusterId(7));
+  expect(hook).toMatchObject({ value: undefined, failure: "the result is not the stored id" });
+});
