@@ -168,7 +168,7 @@ describe("a semaphore", () => {
     const waiting = withSemaphore(client, "s", 1, () => "served", { timeoutMs: 20_000 });
     await stage.world.until(() => stalled.mock.calls.some(([, options]) => options?.prefix), 1_000);
     await stage.settle(holder.release());
-    expect(await stage.settle(waiting)).toBe("served");
+    expect(await stage.settle(waiting.catch(String))).toBe("served");
   });
 
   test("closing the client fails its waiters", async () => {
