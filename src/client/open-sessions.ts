@@ -27,6 +27,10 @@ export class OpenSessions {
     this.#clock = clock;
   }
 
+  get size(): number {
+    return this.#open.size;
+  }
+
   /** Returns a function that removes the session. */
   add(session: OpenSession): () => void {
     this.#open.add(session);

@@ -7,6 +7,7 @@ import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import type { Router } from "../client/router.ts";
+import { simulation } from "../client/simulated.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -96,6 +97,10 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
+      if (simulation.connector?.() !== undefined)
+        throw badConfig(
+          "Node.open() cannot run in simulate(): give the machine the option `member`, and use its `client`",
+        );
       const {
         log = warningsOnly(options.name ?? "default"),
         signal,

@@ -1,4 +1,4 @@
-import { type ErrorCode, isError, StoreError } from "../base/errors.ts";
+import { badConfig, type ErrorCode, isError, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId, revision as toRevision } from "../base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../base/prng.ts";
 import {
@@ -22,8 +22,8 @@ import type { Bootstrap } from "../replica/options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { connectChannel } from "../transport/client-channel.ts";
-import type { FaultControls, LinkFaults } from "./nemesis.ts";
-import { type CrashMode, type ProcessWorld, SimulatedWorld } from "./world.ts";
+import type { LinkFaults } from "./nemesis.ts";
+import { type CrashMode, type Host, type ProcessWorld, SimulatedWorld } from "./world.ts";
 
 /** Options of `SimulatedCluster`. */
 export interface ClusterOptions {
@@ -43,6 +43,7 @@ export interface ClusterOptions {
   /**
    * The source of the cluster's own random choices, such as which revision to compact. Default: derived from the
    * world's seed.
+   * @internal
    */
   readonly random?: RandomSource;
   /**
@@ -83,10 +84,10 @@ const APPLY_STEPS = 16;
 const CORRUPTION_ERRORS: readonly ErrorCode[] = ["WAL_CORRUPT", "STATE_CORRUPT", "DISK_FAILED"];
 
 /**
- * A whole cluster in a `SimulatedWorld`, with fault injection. Its methods start, kill, pause and partition members by
- * name.
+ * A whole cluster in a `SimulatedWorld`, for tests that go step by step. Its methods start, kill, pause and partition
+ * members by name, and throw `BAD_CONFIG` for a name that does not exist. To test an application, use `simulate`.
  */
-export class SimulatedCluster implements FaultControls {
+export class SimulatedCluster {
   readonly world: SimulatedWorld;
   /**
    * The failures of members that stopped with an error that no injected fault explains. One is enough to fail the run.
@@ -107,6 +108,7 @@ export class SimulatedCluster implements FaultControls {
   #pendingChanges = 0;
   #generations = 1;
   readonly #servers = new Map<string, Server>();
+  readonly #partitions: (readonly [from: string, to: string])[] = [];
   readonly #ids = new Map<string, string>();
   readonly #memberIds = new Map<string, MemberId>();
 
@@ -135,8 +137,7 @@ export class SimulatedCluster implements FaultControls {
   }
 
   /**
-   * Opens a client of all members, on a simulated host with this name. Use `world.host(name)` to pause or kill that
-   * host.
+   * Opens a client of all members, on a simulated host with this name. `pause`, `kill` and `partition` accept that name.
    */
   client(name: string): Promise<Client> {
     return simulatedClient(this.world, name, this.names.map(SimulatedCluster.clientUrl));
@@ -154,7 +155,7 @@ export class SimulatedCluster implements FaultControls {
 
   /** Starts a member. Does nothing if it is running or was removed. `ready()` waits until it is running. */
   start(name: string): void {
-    const host = this.world.host(name);
+    const host = this.#host(name);
     if (host.up || !this.#names.includes(name)) return;
     const booted = host.boot(this.#options.log);
     const boot = host.boots;
@@ -207,7 +208,7 @@ export class SimulatedCluster implements FaultControls {
 
   /** Kills a member. Its disk keeps all ("process"), none ("power loss") or a part ("torn write") of the unsynced data. */
   kill(name: string, mode: CrashMode): void {
-    const host = this.world.host(name);
+    const host = this.#host(name);
     if (!host.up) return;
     const server = this.#servers.get(name);
     this.#servers.delete(name);
@@ -279,13 +280,16 @@ export class SimulatedCluster implements FaultControls {
     );
   }
 
-  /** Creates a one-way network partition: drops all messages from one member to another. */
+  /** Creates a one-way network partition: drops all messages from one member or client to another. */
   partition(from: string, to: string): void {
+    this.#partitions.push([this.#host(from).name, this.#host(to).name]);
     this.world.network.cut(from, to);
   }
 
+  /** Heals all network partitions. */
   heal(): void {
     for (const from of this.names) for (const to of this.names) if (from !== to) this.world.network.heal(from, to);
+    for (const [from, to] of this.#partitions.splice(0)) this.world.network.heal(from, to);
   }
 
   /** Drops, duplicates, reorders or delays messages between all members. `undefined` removes all these link faults. */
@@ -303,11 +307,11 @@ export class SimulatedCluster implements FaultControls {
   }
 
   stallDisk(name: string, stalled: boolean): void {
-    this.world.host(name).disk.stall(stalled);
+    this.#host(name).disk.stall(stalled);
   }
 
   pause(name: string, paused: boolean): void {
-    const host = this.world.host(name);
+    const host = this.#host(name);
     if (paused) host.pause();
     else host.resume();
   }
@@ -324,7 +328,7 @@ export class SimulatedCluster implements FaultControls {
 
   fillDisk(name: string, full: boolean): void {
     this.#tolerate(name, ["DISK_FULL"]);
-    this.world.host(name).disk.fillUp(full ? randomInt(this.#random, 0, 2_000) : undefined);
+    this.#host(name).disk.fillUp(full ? randomInt(this.#random, 0, 2_000) : undefined);
   }
 
   /**
@@ -332,7 +336,7 @@ export class SimulatedCluster implements FaultControls {
    * clock.
    */
   setClock(name: string, rate: number, jumpMs: number): void {
-    const { drift } = this.world.host(name);
+    const { drift } = this.#host(name);
     drift.rate = rate;
     drift.jumpWall(jumpMs);
   }
@@ -358,7 +362,7 @@ export class SimulatedCluster implements FaultControls {
     this.#tolerate(name, CORRUPTION_ERRORS);
     this.kill(name, "process");
     // Flip several bits, because a single flip often hits data that is never read again.
-    const { disk } = this.world.host(name);
+    const { disk } = this.#host(name);
     const flips = Array.from({ length: randomInt(this.#random, 1, 16) }, () => disk.flipBit());
     const what = flips.find((flip) => flip !== undefined) ?? "nothing there";
     this.start(name);
@@ -497,6 +501,13 @@ export class SimulatedCluster implements FaultControls {
       () => false,
     );
     return Promise.race([succeeded, sleep(this.world.clock, 2 * ADMIN_CALL_MS).then(() => false)]);
+  }
+
+  /** A mistyped name must not be ignored, because the test would then inject no fault. */
+  #host(name: string): Host {
+    if (this.#names.includes(name) || this.world.hostNames.includes(name)) return this.world.host(name);
+    const known = [...new Set([...this.#names, ...this.world.hostNames])];
+    throw badConfig(`there is no machine "${name}". The machines are ${known.join(", ")}`);
   }
 
   #anyServer(): Server | undefined {

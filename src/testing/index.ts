@@ -1,6 +1,6 @@
 /// <reference types="node" preserve="true" />
 /**
- * Deterministic simulation of clusters with fault injection, and checkers for what an application did in them.
+ * Deterministic simulation with fault injection. Start with {@link simulate}, which tests your unmodified application.
  * quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in Node's types.
  *
  * @module quorate/testing
@@ -26,23 +26,9 @@ export {
 
 // --- Simulated clusters: docs/guide/testing.md ---
 
-export type { RandomSource } from "../base/prng.ts";
-export type { Clock, Timer } from "../platform/clock.ts";
 export { type ClusterOptions, SimulatedCluster } from "./cluster.ts";
-export type { VirtualClock } from "./virtual-clock.ts";
-export { type CrashMode, type Host, SimulatedWorld, type WorldOptions } from "./world.ts";
-
-// --- Faults: docs/guide/testing.md ---
-
-export {
-  type CustomFault,
-  FAULT_KINDS,
-  type FaultControls,
-  type FaultKind,
-  type LinkFaults,
-  Nemesis,
-  type NemesisOptions,
-} from "./nemesis.ts";
+export type { LinkFaults } from "./nemesis.ts";
+export { type CrashMode, SimulatedWorld, type WorldOptions } from "./world.ts";
 
 // --- Histories: docs/reference/history-format.md ---
 

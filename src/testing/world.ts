@@ -79,6 +79,7 @@ export class SimulatedWorld {
   readonly syncMs: readonly [number, number] | undefined;
   /** @internal */
   readonly memoryBytes: number | undefined;
+  /** @internal */
   readonly clock: VirtualClock = new VirtualClock();
   /** @internal */
   readonly trace: Trace;
@@ -105,6 +106,7 @@ export class SimulatedWorld {
   /**
    * Returns a random source that depends only on the seed and the label. So adding a label does not change any other
    * source.
+   * @internal
    */
   random(label: string): RandomSource {
     let mixed = this.seed >>> 0;
@@ -150,7 +152,15 @@ export class SimulatedWorld {
     });
   }
 
-  /** Returns the host with this name. The first call creates it. */
+  /** @internal */
+  get hostNames(): string[] {
+    return [...this.#hosts.keys()];
+  }
+
+  /**
+   * Returns the host with this name. The first call creates it.
+   * @internal
+   */
   host(name: string): Host {
     let host = this.#hosts.get(name);
     if (host === undefined) {
@@ -172,7 +182,10 @@ export class SimulatedWorld {
     return more!;
   }
 
-  /** Runs all events up to `time`. */
+  /**
+   * Runs all events up to `time`.
+   * @internal
+   */
   async runUntil(time: number): Promise<void> {
     await this.#run(() => (this.clock.nextTime() ?? Infinity) <= time);
     this.clock.advanceTo(time);
@@ -211,7 +224,10 @@ export class SimulatedWorld {
 /** What a crash does to the disk: "process" keeps everything, "power loss" loses unsynced data, and "torn write" keeps part of it. */
 export type CrashMode = "process" | "power loss" | "torn write";
 
-/** A simulated machine. Its disk and its clock outlive its processes. */
+/**
+ * A simulated machine. Its disk and its clock outlive its processes.
+ * @internal
+ */
 export class Host {
   readonly name: string;
   readonly #world: SimulatedWorld;

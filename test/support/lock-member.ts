@@ -7,7 +7,7 @@ import type { Client } from "../../src/client/client.ts";
 import type { Node } from "../../src/node/node.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import { Server } from "../../src/server/server.ts";
-import type { Host } from "../../src/testing/index.ts";
+import type { Host } from "../../src/testing/world.ts";
 import { failure } from "./failure.ts";
 import { openNode } from "./node.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";

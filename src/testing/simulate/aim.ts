@@ -25,8 +25,6 @@ export interface Opportunity {
   readonly atMs: number;
 }
 
-/** A longer lease is hardly meant to detect a failure, and outlasting it would take too long. */
-const TTL_MAX_MS = 120_000;
 const FAULTS_MAX = 16;
 
 export class Aim {
@@ -46,11 +44,11 @@ export class Aim {
     const some = kinds.filter(() => random() < 0.6);
     this.#kinds = some.length > 0 ? some : kinds;
     this.#steady = this.#pick([3, 6, 10]);
-    this.#early = this.#pick([0, 1, 2]);
+    this.#early = this.#pick([0, 2, 4]);
   }
 
   /** Faults at fixed times. They also reach members, and programs that wait and pass no site. */
-  timed(programs: readonly string[], members: readonly string[]): Fault[] {
+  timed(programs: readonly string[], members: readonly string[], ttlMs: number): Fault[] {
     const kinds = this.#kinds.filter((kind) => kind !== "unknown");
     if (kinds.length === 0) return [];
     return [programs, programs, members, members]
@@ -59,7 +57,7 @@ export class Aim {
         kind: this.#pick(kinds),
         machines: [this.#pick(names)],
         atMs: Math.floor(this.#random() * this.#untilMs),
-        durationMs: this.#duration(10_000),
+        durationMs: this.#duration(ttlMs),
       }));
   }
 
@@ -75,8 +73,8 @@ export class Aim {
     const steady = (this.#steady * (atMs - site.lastMs)) / this.#untilMs;
     site.lastMs = atMs;
     // Code that runs only at the start, or only after an error, has few visits.
-    const early = this.#early / site.visits;
-    const chance = Math.min(0.5, (steady + early / Math.sqrt(site.visits)) / Math.max(4, this.#sites.size));
+    const early = this.#early / (site.visits * Math.sqrt(site.visits));
+    const chance = Math.min(0.5, (steady + early) / Math.max(4, this.#sites.size));
     if (this.#random() >= chance) return undefined;
     // "unknown" can strike only here, so it gets a larger share.
     const kinds = this.#kinds.flatMap((kind) =>
@@ -100,7 +98,7 @@ export class Aim {
   #duration(ttlMs: number): number {
     const random = this.#random;
     if (random() < 0.25) return 100 * randomInt(random, 1, 30);
-    return Math.min(ttlMs, TTL_MAX_MS) + 1_000 * randomInt(random, 2, 10);
+    return ttlMs + 1_000 * randomInt(random, 2, 10);
   }
 
   #pick<T>(list: readonly T[]): T {

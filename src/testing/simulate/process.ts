@@ -38,7 +38,7 @@ export interface ProcessOwner {
   /** Faults may strike now. Returns true if the write that has just been applied must be reported as "unknown". */
   reach(process: Process, moment: Moment, key: string): boolean;
   /** The application relies on a lease with this TTL, in seconds. */
-  onLease(ttl: number): void;
+  onLease(ttl: number, isForLock: boolean): void;
   onAcquired(tenure: Tenure): void;
   onResponse(): void;
   /** An error has reached the top of the process. */
@@ -64,7 +64,7 @@ export class Process implements SandboxHost {
   readonly #owner: ProcessOwner;
   readonly #clock: HostClock;
   readonly #sandbox = new Sandbox(this);
-  /** The timers, requests and watches that the application waits for. Each says whether it keeps the process alive. */
+  /** The timers, requests, watches and sessions of the application. Each says whether it keeps the process alive. */
   readonly #pending = new Set<() => boolean>();
   /**
    * The tenure that has led to the current event. Each timer and each response has an event of its own, and passes the
@@ -89,7 +89,7 @@ export class Process implements SandboxHost {
 
   /** True if Node.js would have exited by now. */
   get hasExited(): boolean {
-    if (!this.hasReturned || this.tenures.length > 0) return false;
+    if (!this.hasReturned) return false;
     for (const isActive of this.#pending) if (isActive()) return false;
     return true;
   }
@@ -161,6 +161,7 @@ export class Process implements SandboxHost {
     seams.openWatch = (...args) => this.#watch(openWatch(...args), args[0], args[2]);
     // Synchronous reads of an embedded member would bypass `send`.
     seams.handleNow = () => undefined;
+    this.#pending.add(() => client.host.sessions.size > 0);
     Object.assign(client.host, { onAcquired: (lock: AcquiredLock) => this.#acquired(lock) });
     return client;
   }
@@ -221,7 +222,8 @@ export class Process implements SandboxHost {
     this.#requireEvent();
     const owner = this.#owner;
     const ops = opsOf(request);
-    if (request.kind === "leaseGrant") owner.onLease(request.ttl);
+    if (request.kind === "leaseGrant") owner.onLease(request.ttl, false);
+    for (const op of ops) if (op.kind === "put" && op.ttl !== undefined) owner.onLease(op.ttl, false);
     if (request.kind === "leaseRevoke") this.#release(({ lease }) => lease === request.id, true);
     if (this.isStopped || ops.length === 0 || this.#isForLock(request, ops))
       return this.#deliver(forward, () => owner.onResponse());
@@ -317,7 +319,7 @@ export class Process implements SandboxHost {
       tenure.abortedAtMs = journal.now();
     });
     journal.operations += 1;
-    owner.onLease(session.ttl);
+    owner.onLease(session.ttl, true);
     owner.onAcquired(tenure);
     owner.reach(this, "lock acquired", name);
   }

@@ -40,7 +40,9 @@ const RESTART_MS = 1_000;
 /** Random faults begin only in this first part of the run. */
 const FAULTY_SHARE = 2 / 3;
 const DEFAULT_TTL_MS = 10_000;
-const RECOVERY_MAX_MS = 120_000;
+/** Faults outlast TTLs up to these, in seconds. A longer lease hardly detects failures, and would make runs slow. */
+const LEASE_TTL_MAX = 60;
+const LOCK_TTL_MAX = 600;
 /** After the last fault, the programs get one TTL and this much more to recover. */
 const RECOVERY_MARGIN_MS = 5_000;
 /** The time from the abort of the programs' signal until they are stopped. */
@@ -198,7 +200,7 @@ export class Run implements ProcessOwner {
     const all = (is: (process: Process) => boolean): boolean =>
       machines.every(({ name }) => is(this.#processes.get(name)!) && !this.#processes.get(name)!.isStopped);
     const areFaultsOver = (): boolean => journal.now() > this.#injector.endsAtMs;
-    const recoveryMs = (): number => Math.min(this.#ttlMs, RECOVERY_MAX_MS) + RECOVERY_MARGIN_MS;
+    const recoveryMs = (): number => this.#ttlMs + RECOVERY_MARGIN_MS;
     const lastAtMs = Math.max(0, ...(this.#options.faults ?? []).map(({ atMs }) => atMs));
     await this.#until(() => {
       this.hasFinishedEarly = all(({ hasExited }) => hasExited);
@@ -238,6 +240,7 @@ export class Run implements ProcessOwner {
       faults = this.#aim.timed(
         names(true),
         this.members.filter((name) => !names(false).includes(name)),
+        this.#ttlMs,
       );
     }
     this.#armed = faults.filter((fault) => momentOf(fault) !== undefined);
@@ -378,8 +381,8 @@ export class Run implements ProcessOwner {
     return false;
   }
 
-  onLease(ttl: number): void {
-    if (ttl * 1_000 <= RECOVERY_MAX_MS) this.#ttlMs = Math.max(this.#ttlMs, ttl * 1_000);
+  onLease(ttl: number, isForLock: boolean): void {
+    if (ttl <= (isForLock ? LOCK_TTL_MAX : LEASE_TTL_MAX)) this.#ttlMs = Math.max(this.#ttlMs, ttl * 1_000);
   }
 
   onAcquired(tenure: Tenure): void {

@@ -6,12 +6,13 @@ const RUNS_MAX = 40;
 
 /**
  * `attempt` runs a schedule, and returns the run if it fails in the same way. `peers` are the machines that run the
- * same program as a given one.
+ * same program as a given one. `suspects` are the faults to try first.
  */
 export async function shrink<R extends { readonly faults: readonly Fault[] }>(
   failed: R,
   attempt: (faults: readonly Fault[]) => Promise<R | undefined>,
   peers: (machine: string) => readonly string[],
+  suspects: readonly Fault[],
 ): Promise<R> {
   let best = failed;
   const tried = new Set<string>();
@@ -34,7 +35,7 @@ export async function shrink<R extends { readonly faults: readonly Fault[] }>(
   const atOnce = (fault: Fault): Fault => (momentOf(fault) === undefined ? fault : { ...onAny(fault), atMs: 0 });
   const alone = (change: (fault: Fault) => Fault): Fault[][] => best.faults.map((fault) => [change(fault)]);
 
-  if (await improve([[], ...alone(onAny)])) return best;
+  if (await improve([[], ...suspects.map((fault) => [onAny(fault)]), ...alone(onAny)])) return best;
   for (let isSmaller = true; isSmaller; ) {
     const { faults } = best;
     const half = faults.length >> 1;

@@ -172,7 +172,12 @@ export async function simulate(
           const next = await attempt(seed, { faults: fewer });
           return next.journal.problems[0]?.check === problem.check ? next : undefined;
         };
-        run = await shrink(run, failsAlike, peers);
+        // The latest faults on the machine that has gone wrong.
+        const last = problem.entries?.at(-1);
+        const suspects = run.journal.strikes.filter(
+          (each) => last && each.machines.includes(last.machine) && each.began.atMs <= last.atMs,
+        );
+        run = await shrink(run, failsAlike, peers, suspects.map(({ fault }) => fault).reverse());
       }
       if (replayed !== undefined) await attempt(seed, { faults: faults ?? run.faults, prints: true });
       if (problem !== undefined) fail(run, run.journal.problems[0]!, struck);
@@ -200,25 +205,20 @@ function idleIn({ journal, declared, hasFinishedEarly }: Run): Problem | undefin
 /** `struck` is the number of faults before shrinking. */
 function failureOf(run: Run, problem: Problem, struck: number, options: SimulateOptions): SimulationFailure {
   const { seed, faults, journal } = run;
-  const title = `seed ${seed}: ${problem.summary}`;
+  const title = `seed ${seed}: ${problem.summary.trimEnd()}`;
   const isAboutFaults = !["determinism", "idle", "setup"].includes(problem.check);
   const story = isAboutFaults ? storyOf(journal, problem) : [];
   const machines = [...new Set([...run.declared.machines.map(({ name }) => name), ...run.members])];
   const endMs = Math.max(1, run.endMs);
   const lines = [title, ""];
   if (isAboutFaults) {
-    const plural = faults.length === 1 ? "fault is" : "faults are";
     if (faults.length === 0) lines.push("It fails without any fault:");
-    else
-      lines.push(
-        struck > faults.length
-          ? `${faults.length} of the ${struck} ${plural.replace("fault ", "faults ")} enough:`
-          : "What happens:",
-      );
+    else if (faults.length === struck) lines.push("What happens:");
+    else lines.push(`${faults.length} of the ${struck} faults ${faults.length === 1 ? "is" : "are"} enough:`);
     lines.push(...storyText(story), "");
   }
   const own = journal.problems.find(({ cause }) => cause !== undefined);
-  if (own !== undefined && own !== problem && isAboutFaults) lines.push(`Then ${own.summary}`, "");
+  if (own !== undefined && own !== problem && isAboutFaults) lines.push(`Then ${own.summary.trimEnd()}`, "");
   if (problem.advice !== undefined) lines.push(`Fix:      ${problem.advice}`);
   lines.push(`Replay:   ${replayCommand(seed)}`);
   if (isAboutFaults && faults.length > 0) lines.push(`Options:  ${JSON.stringify({ seeds: [seed], faults })}`);

@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../../scripts/arguments.ts";
-import { FAULT_KINDS } from "../../../src/testing/index.ts";
+import { FAULT_KINDS } from "../../../src/testing/nemesis.ts";
 import { Counters } from "../framework/counters.ts";
 import { writeRunFolder } from "../framework/run-folder.ts";
 import { type SimReport, simulate, summaryOf, WORKLOADS } from "./simulate.ts";

@@ -4,7 +4,7 @@
  */
 import { execFileSync } from "node:child_process";
 import { describe, expect, test } from "vitest";
-import { FAULT_KINDS } from "../../../src/testing/index.ts";
+import { FAULT_KINDS } from "../../../src/testing/nemesis.ts";
 import { Counters, RARE_AT_LEAST, RARE_EVENTS } from "../framework/counters.ts";
 import { REGRESSIONS } from "./regressions.ts";
 import { type SimOptions, type SimReport, simulate } from "./simulate.ts";
