@@ -1,6 +1,8 @@
 /** A job queue, tested with fault injection: each job is done exactly once (docs/guide/testing.md). */
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, compare, op } from "quorate";
-import { FAULT_KINDS, Nemesis, SimulatedCluster } from "quorate/testing";
+import { simulate } from "quorate/testing";
 
 type Claim = { id: string; fencingToken: number };
 
@@ -49,40 +51,29 @@ class JobQueue {
   }
 }
 
-const cluster = await SimulatedCluster.open({ seed: 7 });
-const { world } = cluster;
-const admin = await cluster.client("admin");
-for (let id = 1; id <= 20; id++) await world.settle(admin.put(`jobs/${id}`, "work"));
-await world.settle(admin.put("jobs/0", "poison: no worker finishes this job"));
-
-const random = world.random("pauses");
-const sleep = (ms: number) => new Promise<void>((resolve) => world.clock.after(ms, resolve));
-const work = async (queue: JobQueue): Promise<never> => {
-  for (;;) {
-    await sleep(100 * random());
-    const claim = await queue.claim().catch(() => undefined); // the next iteration retries
-    if (claim === undefined || claim.id === "0") continue;
-    await sleep(500);
-    await queue.finish(claim).catch(() => false); // if the job is not done, another worker claims it
-  }
-};
-for (const worker of ["w1", "w2", "w3"]) void work(new JobQueue(await cluster.client(worker), worker));
-
-const nemesis = new Nemesis({
-  clock: world.clock,
-  random: world.random("nemesis"),
-  controls: cluster,
-  kinds: FAULT_KINDS,
-  onFault() {},
-});
-nemesis.start();
-await world.runFor(20_000);
-await world.settle(nemesis.stop());
-await world.runFor(60_000);
-const left = (await world.settle(admin.get("jobs/", { prefix: true }))).kvs;
-const [tries] = (await world.settle(admin.get("tries/", { prefix: true }))).kvs;
-const done = (await world.settle(admin.get("done/", { prefix: true }))).kvs;
-console.log(
-  `${done.length} jobs done, ${done.every(({ version }) => version === 1) ? "each once" : "some TWICE"}; ${left.length} left after ${tries?.version} tries`,
+const runs = await simulate(
+  (sim) => {
+    sim.setup(async (client) => {
+      for (let id = 0; id <= 20; id++) await client.put(`jobs/${id}`, "work");
+    });
+    sim.machines("worker", 3, async ({ client, name, signal }) => {
+      const queue = new JobQueue(client, name);
+      while (!signal.aborted) {
+        const claim = await queue.claim();
+        await sleep(2_000 * Math.random()); // the work
+        // Job 0 is a poison job: no worker finishes it.
+        if (claim !== undefined && claim.id !== "0") await queue.finish(claim);
+      }
+    });
+    sim.finally(async (client) => {
+      const { kvs: done } = await client.get("done/", { prefix: true });
+      assert.deepEqual(
+        done.map(({ version }) => version),
+        Array(20).fill(1),
+      );
+      assert.ok((await client.get("tries/0")).kvs[0]!.version <= 10);
+    });
+  },
+  { seeds: 2 },
 );
-process.exit(0);
+console.log(`${runs.length} seeds: 20 jobs done, each once`);

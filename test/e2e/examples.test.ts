@@ -16,7 +16,7 @@ const OUTPUT: Readonly<Record<string, string>> = {
   "embedded.ts": "hello\nI hold the lock\n",
   "initialize-once.ts": "10 processes, 1 initialization, all done: true\n",
   "shop.ts": "all orders are done, each once\n",
-  "job-queue.ts": "20 jobs done, each once; 1 left after 10 tries\n",
+  "job-queue.ts": "2 seeds: 20 jobs done, each once\n",
 };
 /** The long-running examples. Each has its own test below. */
 const LONG_RUNNING = ["config-watcher.ts", "growing.ts", "leader-election.ts"];

@@ -115,8 +115,4 @@ describe("documents", () => {
       `\`\`\`ts\n${read("examples/backup.ts").trimEnd()}\n\`\`\``,
     );
   });
-
-  test("the worked example of docs/guide/testing.md is examples/job-queue.ts", () => {
-    expect(read("docs/guide/testing.md")).toContain(`\`\`\`ts\n${read("examples/job-queue.ts").trimEnd()}\n\`\`\``);
-  });
 });

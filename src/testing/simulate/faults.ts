@@ -106,10 +106,8 @@ export interface FaultScheduleOptions {
   readonly maxDurationMs?: number | undefined;
 }
 
-/** The functions of fast-check that `faultSchedules` calls. `A` is fast-check's `Arbitrary<Fault[]>`. */
-export interface FastCheck<A> {
-  /** Only used to infer `A`. */
-  readonly constant: (value: Fault[]) => A;
+/** The functions of fast-check that `faultSchedules` calls. */
+export interface FastCheck {
   /** `fc.array`. */
   array(item: unknown, constraints: { maxLength: number }): unknown;
   /** `fc.record`. */
@@ -136,13 +134,14 @@ const SCHEDULE_OPTIONS: Schema<FaultScheduleOptions> = object(
 
 /**
  * Returns a fast-check arbitrary of fault schedules, for the option `faults` of `simulate`. Pass your own copy of
- * fast-check: quorate does not depend on it. Schedules shrink to fewer, earlier and shorter faults. Throws `BAD_CONFIG`.
+ * fast-check: quorate does not depend on it. So in TypeScript, declare the result as `fc.Arbitrary<Fault[]>`.
+ * Schedules shrink to fewer, earlier and shorter faults. Throws `BAD_CONFIG`.
  *
  * @example
- * const schedules = faultSchedules(fc, { machines: ["web1", "web2", "n1", "n2", "n3"] });
+ * const schedules: fc.Arbitrary<Fault[]> = faultSchedules(fc, { machines: ["web1", "web2", "n1", "n2", "n3"] });
  * await fc.assert(fc.asyncProperty(schedules, async (faults) => void (await simulate(scenario, { faults, seeds: 1 }))));
  */
-export function faultSchedules<A>(fc: FastCheck<A>, options: FaultScheduleOptions): A {
+export function faultSchedules<A>(fc: FastCheck, options: FaultScheduleOptions): A {
   check(SCHEDULE_OPTIONS, options, "", "BAD_CONFIG");
   const { machines, kinds = ["pause", "partition", "crash"], moments = [] } = options;
   if (machines.length === 0 || kinds.length === 0) throw badConfig("`machines` and `kinds` must not be empty");

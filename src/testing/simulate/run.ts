@@ -2,11 +2,10 @@
 import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
-import { Router } from "../../client/router.ts";
+import type { Router } from "../../client/router.ts";
 import { simulation } from "../../client/simulated.ts";
 import { currentHost, outsideSandbox } from "../../platform/node/sandbox.ts";
 import type { Server } from "../../server/server.ts";
-import { peerClientDialer } from "../../transport/peer-client.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
 import { Aim } from "./aim.ts";
@@ -14,6 +13,7 @@ import { NOT_SIMULATED } from "./checks.ts";
 import { checkTargets, type Fault, type Moment, momentOf } from "./faults.ts";
 import { Injector } from "./injector.ts";
 import { Journal, nameOf, type Problem, seconds, type Tenure } from "./journal.ts";
+import { autopilotMembers, fixedMembers, type Members } from "./members.ts";
 import { Process, type ProcessOwner } from "./process.ts";
 import { Declarations, type Declared, type Simulation } from "./scenario.ts";
 
@@ -66,13 +66,13 @@ export class Run implements ProcessOwner {
   readonly #options: RunOptions;
   readonly #processes = new Map<string, Process>();
   readonly #stops = new Map<Process, AbortController>();
-  readonly #embedded = new Map<string, { readonly server: Server; readonly booted: ProcessWorld }>();
+  readonly #embedded = new Map<string, { readonly booted: ProcessWorld; readonly router: () => Router }>();
   /** The tenures whose keys exist, each with the revision up to which that is known. */
   readonly #live = new Map<Tenure, number>();
   readonly #replicas = new WeakMap<Server, ReturnType<Server["metricSources"]>["replica"]>();
   /** The last moment of each kind on each machine, in whole milliseconds. */
   readonly #lastReached = new Map<string, number>();
-  #cluster!: SimulatedCluster;
+  #cluster!: Members;
   #injector!: Injector;
   #aim: Aim | undefined;
   /** The faults that wait for a moment. */
@@ -156,7 +156,7 @@ export class Run implements ProcessOwner {
     const { world, journal } = this;
     const { machines } = this.declared;
     if (machines.length === 0) throw badConfig("the scenario has no machine: call sim.machine() or sim.machines()");
-    const embedding = machines.filter(({ member }) => member === true).map(({ name }) => name);
+    const embedding = machines.filter(({ member }) => member !== undefined && member !== false).map(({ name }) => name);
     const count = this.#options.members ?? (embedding.length > 0 ? 0 : 3);
     const standalone = Array.from({ length: count }, (_, i) => `n${i + 1}`);
     const taken = machines.find(({ name }) => name === TEST || standalone.includes(name));
@@ -165,15 +165,16 @@ export class Run implements ProcessOwner {
     if (this.members.length === 0) throw badConfig("the cluster has no member");
     const programs = machines.map(({ name }) => name);
     checkTargets(this.#options.faults ?? [], programs, this.members);
-    this.#cluster = new SimulatedCluster(world, {
-      nodes: this.members.length,
-      names: this.members,
-      onStart: (name, server, booted) => {
-        if (!embedding.includes(name)) return;
-        this.#embedded.set(name, { server, booted });
-        if (this.#phase === "running" || this.#phase === "stopping") this.#startProgram(name);
-      },
-    });
+    const onOpen = (name: string, booted: ProcessWorld, router: () => Router): void => {
+      if (!embedding.includes(name)) return;
+      this.#embedded.set(name, { booted, router });
+      if (this.#phase === "running" || this.#phase === "stopping") this.#startProgram(name);
+    };
+    const { autopilot } = this.declared;
+    this.#cluster =
+      autopilot === undefined
+        ? fixedMembers(world, this.members, onOpen)
+        : autopilotMembers(world, this.members, onOpen, autopilot);
     this.#injector = new Injector(world, journal, {
       names: [...programs, ...standalone],
       isRunning: (name) =>
@@ -292,17 +293,8 @@ export class Run implements ProcessOwner {
 
   /** The client that a program gets. */
   async #clientOf(process: Process): Promise<Client> {
-    const { name, booted } = process;
-    const server = this.#embedded.get(name)?.server;
-    if (server === undefined) return this.connect(process, {});
-    const router = new Router({
-      ...booted,
-      dial: peerClientDialer({ ...booted, secret: undefined }),
-      outlivesMember: false,
-      holder: name,
-    });
-    router.setMember(server);
-    return process.attach(router.client());
+    const router = this.#embedded.get(process.name)?.router();
+    return router === undefined ? this.connect(process, {}) : process.attach(router.client());
   }
 
   async connect(process: Process, options: ConnectionOptions): Promise<Client> {

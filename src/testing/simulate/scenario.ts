@@ -1,6 +1,7 @@
 /** What a test declares: its machines, and the steps before and after them. */
+import { AUTOPILOT_OPTIONS, type AutopilotOptions, type AutopilotSettings } from "../../autopilot/options.ts";
 import { badConfig } from "../../base/errors.ts";
-import { check, flag, func, object, positive, type Schema, schema } from "../../base/validate.ts";
+import { check, flag, func, isObject, object, positive, type Schema, schema } from "../../base/validate.ts";
 import type { Client } from "../../client/client.ts";
 
 /** What a program gets from its machine. */
@@ -27,10 +28,16 @@ export interface MachineOptions {
    */
   readonly faults?: boolean | undefined;
   /**
-   * With true, the program embeds a member, and its `client` uses that member. The cluster then consists of these
-   * machines. Their names may have only lowercase letters and digits. Default false.
+   * With true, the program embeds a member, and its `client` is what `node.client()` returns. The cluster then consists
+   * of these machines. Their names may have only lowercase letters and digits. Default false.
+   *
+   * With `{ autopilot }`, as in `Node.open`, some of the machines vote, and the others are spares that replace a silent
+   * voter. All machines with a member must have the same value. The simulation takes care of discovery and bootstrap.
    */
-  readonly member?: boolean | undefined;
+  readonly member?:
+    | boolean
+    | { readonly autopilot: true | Pick<AutopilotOptions, "voters" | "swapAfterMs" | "stabilizationMs"> }
+    | undefined;
 }
 
 /** Declares what a simulation runs. Call its methods only in the function that you pass to `simulate`. */
@@ -53,13 +60,21 @@ export interface Declared extends MachineOptions {
   readonly program: Program;
 }
 
-const OPTIONS: Schema<MachineOptions> = object({ faults: flag, member: flag });
+const OPTIONS: Schema<MachineOptions> = object({
+  faults: flag,
+  member: schema(
+    "true, false or { autopilot }",
+    (member) => typeof member === "boolean" || (isObject(member) && Object.keys(member).join() === "autopilot"),
+  ),
+});
 const NAME: Schema<string> = schema("a name that is not empty", (name) => typeof name === "string" && name !== "");
 
 export class Declarations {
   readonly machines: Declared[] = [];
   readonly setup: ((client: Client) => unknown)[] = [];
   readonly finally: ((client: Client) => unknown)[] = [];
+  /** Undefined for fixed members. */
+  autopilot: AutopilotSettings | undefined;
   isClosed = false;
 
   simulation(seed: number): Simulation {
@@ -86,9 +101,20 @@ export class Declarations {
     check(func(), program, "program", "BAD_CONFIG");
     check(OPTIONS, options, "", "BAD_CONFIG");
     if (this.machines.some((each) => each.name === name)) throw badConfig(`two machines have the name "${name}"`);
-    if (options.member === true && !/^[a-z][a-z0-9]*$/.test(name))
-      throw badConfig(`"${name}" embeds a member, so its name may have only lowercase letters and digits`);
+    if (options.member) this.#addMember(name, options.member);
     this.machines.push({ ...options, name, group, program });
+  }
+
+  #addMember(name: string, member: Exclude<MachineOptions["member"], false | undefined>): void {
+    if (!/^[a-z][a-z0-9]*$/.test(name))
+      throw badConfig(`"${name}" embeds a member, so its name may have only lowercase letters and digits`);
+    const other = this.machines.find((each) => each.member && JSON.stringify(each.member) !== JSON.stringify(member));
+    if (other !== undefined) throw badConfig(`${other.name} and ${name} must have the same option \`member\``);
+    if (member === true) return;
+    const settings = member.autopilot === true ? {} : member.autopilot;
+    check(AUTOPILOT_OPTIONS, settings, "autopilot", "BAD_CONFIG");
+    const { voters, swapAfterMs, stabilizationMs } = settings;
+    this.autopilot = { voters, swapAfterMs, stabilizationMs };
   }
 
   #requireOpen(): void {

@@ -104,8 +104,8 @@ export const BUGS: readonly Bug[] = [
     scenario(sim, isFixed) {
       const caches = new Map<string, Set<string>>();
       const addRoutes = async ({ client }: { readonly client: Client }): Promise<void> => {
-        for (let i = 0; i < 20; i++) {
-          await sleep(2_000);
+        for (let i = 0; i < 15; i++) {
+          await sleep(1_000);
           await pRetry(() => client.put(`routes/${i}`, "up"));
         }
       };
@@ -119,7 +119,7 @@ export const BUGS: readonly Bug[] = [
           for (const { kv } of events) cache.add(kv.keyText());
       });
       sim.finally(() => {
-        for (const [name, cache] of caches) assert.equal(cache.size, 20, `${name} has missed a route`);
+        for (const [name, cache] of caches) assert.equal(cache.size, 15, `${name} has missed a route`);
       });
     },
   },

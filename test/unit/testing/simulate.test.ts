@@ -1,0 +1,345 @@
+/** What `simulate` does to the code on a machine: its time, its randomness, and each kind of fault. */
+import { AsyncLocalStorage } from "node:async_hooks";
+import { randomBytes, randomInt, randomUUID } from "node:crypto";
+import { setTimeout as timersSetTimeout } from "node:timers";
+import { setInterval as every, setImmediate as immediate, scheduler, setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+import { describe, expect, test, vi } from "vitest";
+import { connect, Node, putEphemeral, StoreError, withLock } from "../../../src/index.ts";
+import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
+import { failureOf, withOwnSeeds } from "../../support/simulation.ts";
+
+withOwnSeeds();
+
+const QUIET: SimulateOptions = {
+  seeds: 1,
+  members: 1,
+  faults: [],
+  durationMs: 0,
+  checks: { idle: false, determinism: false },
+};
+const runOne = (program: Program, options: SimulateOptions = {}) =>
+  simulate((sim) => sim.machine("app", program), { ...QUIET, ...options });
+
+/** Taken before any simulation has started. */
+const promisified = promisify(setTimeout);
+
+describe("on a machine", () => {
+  test("every timer of Node.js waits in simulated time", async () => {
+    const waits: Record<string, (ms: number) => Promise<unknown>> = {
+      global: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+      timers: (ms) => new Promise((resolve) => timersSetTimeout(resolve, ms)),
+      sleep,
+      promisified,
+      scheduler: (ms) => scheduler.wait(ms),
+      signal(ms) {
+        const signal = AbortSignal.timeout(ms);
+        return new Promise((resolve) => signal.addEventListener("abort", resolve));
+      },
+      async iterator(ms) {
+        let ticks = 0;
+        for await (const _ of every(ms / 4)) if (++ticks === 4) break;
+      },
+    };
+    const waited: Record<string, number[]> = {};
+    await runOne(async () => {
+      for (const [name, wait] of Object.entries(waits)) {
+        const clocks = (): number[] => [
+          Date.now(),
+          new Date(new Date().toISOString()).getTime(),
+          performance.now(),
+          Number(process.hrtime.bigint()) / 1e6,
+        ];
+        const before = clocks();
+        await wait(4_000);
+        waited[name] = clocks().map((now, i) => Math.round((now - before[i]!) / 10) * 10);
+      }
+    });
+    expect(waited).toEqual(Object.fromEntries(Object.keys(waits).map((name) => [name, [4_000, 4_000, 4_000, 4_000]])));
+  });
+
+  test("timers take arguments, keep the async context, and can be cleared, refreshed and aborted", async () => {
+    const seen: unknown[] = [];
+    const storage = new AsyncLocalStorage<string>();
+    await runOne(async () => {
+      clearTimeout(setTimeout(() => seen.push("cleared timeout"), 10));
+      clearImmediate(setImmediate(() => seen.push("cleared immediate")));
+      setTimeout(() => seen.push("timeout"), 0);
+      setImmediate((word) => seen.push(word), "immediate");
+      storage.run("context", () => setTimeout((word) => seen.push(word, storage.getStore()), 20, "argument"));
+      const interval = setInterval(() => seen.push("interval"), 100);
+      const refreshed = setTimeout(() => seen.push("refreshed"), 180);
+      await sleep(150);
+      refreshed.refresh();
+      await sleep(100);
+      clearInterval(interval);
+      await sleep(5_000, undefined, { signal: AbortSignal.timeout(500) }).catch((error) => seen.push(error.name));
+      for (const until = Date.now() + 5; Date.now() < until; ) await immediate();
+    });
+    storage.disable();
+    expect(seen).toEqual([
+      "immediate",
+      "timeout",
+      "argument",
+      "context",
+      "interval",
+      "interval",
+      "refreshed",
+      "AbortError",
+    ]);
+  });
+
+  test("the seed determines the random values, which differ between machines", async () => {
+    const draw = async (seed: number): Promise<string[]> => {
+      const values: string[] = [];
+      const program = () =>
+        values.push(
+          `${Math.random()}`,
+          randomUUID(),
+          crypto.randomUUID(),
+          randomBytes(9).toString("hex"),
+          `${randomInt(5, 2 ** 40)}`,
+        );
+      await simulate((sim) => sim.machines("app", 2, program), { ...QUIET, seeds: [seed] });
+      return values;
+    };
+    // At the same time, as concurrent tests do.
+    const [first, again, other] = await Promise.all([draw(1), draw(1), draw(2)]);
+    expect(again).toEqual(first);
+    expect(new Set([...first, ...other]).size).toBe(20);
+    expect(first[1]).toMatch(/^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
+  });
+
+  test("connect() reaches the simulated cluster, and Node.open() says what to use instead", async () => {
+    let value: string | undefined;
+    await runOne(async ({ client }) => {
+      await using own = await connect({ endpoints: "production:7400" });
+      await own.put("a", "1");
+      value = await client.getText("a");
+      await expect(Node.open()).rejects.toThrow("the option `member`");
+    });
+    expect(value).toBe("1");
+  });
+});
+
+test("outside a machine, time is real during a simulation, and afterwards the globals are the original ones", async () => {
+  const globals = (): unknown[] => [
+    Date,
+    Date.now,
+    Math.random,
+    performance.now,
+    console.log,
+    process.emit,
+    clearImmediate,
+  ];
+  const before = globals();
+  const year = new Date().getFullYear();
+  let simulatedYear = 0;
+  const simulation = runOne(() => {
+    simulatedYear = new Date().getFullYear();
+  });
+  await immediate();
+  expect(new Date().getFullYear()).toBe(year);
+  await simulation;
+  expect(simulatedYear).toBe(2023);
+  expect(globals()).toEqual(before);
+});
+
+describe("faults", () => {
+  /** Each tick, as "start:second". */
+  async function ticksUnder(fault: Omit<Fault, "machines">): Promise<string[]> {
+    const ticks: string[] = [];
+    let [starts, origin] = [0, 0];
+    const program: Program = () => {
+      const start = ++starts;
+      origin ||= Date.now();
+      setInterval(() => ticks.push(`${start}:${Math.floor((Date.now() - origin) / 1_000)}`), 1_000);
+    };
+    await runOne(program, { faults: [{ ...fault, machines: ["app"] }] });
+    return ticks.slice(0, 4);
+  }
+
+  test("a paused machine runs nothing", async () => {
+    expect(await ticksUnder({ kind: "pause", atMs: 2_500, durationMs: 5_000 })).toEqual(["1:1", "1:2", "1:7", "1:8"]);
+  });
+
+  test("a crashed process never runs again, and its program restarts", async () => {
+    expect(await ticksUnder({ kind: "crash", atMs: 2_500, durationMs: 5_000 })).toEqual(["1:1", "1:2", "2:8", "2:9"]);
+  });
+
+  test("a program that has finished is not restarted, unless it keeps a session open", async () => {
+    const starts = { job: 0, server: 0 };
+    await simulate(
+      (sim) => {
+        sim.machine("job", () => starts.job++);
+        sim.machine("server", ({ client }) => putEphemeral(client, `servers/${starts.server++}`, ""));
+      },
+      { ...QUIET, faults: [{ kind: "crash", machines: ["job", "server"], atMs: 1_000, durationMs: 100 }] },
+    );
+    expect(starts).toEqual({ job: 1, server: 2 });
+  });
+
+  test("a partition of a program lasts until the last overlapping partition has healed", async () => {
+    const results: string[] = [];
+    const partition = (atMs: number): Fault => ({ kind: "partition", machines: ["app"], atMs, durationMs: 3_000 });
+    await runOne(
+      async ({ client }) => {
+        for (const ms of [100, 4_000, 10_000]) {
+          await sleep(ms);
+          results.push(
+            await client.put("a", "", { timeoutMs: 500 }).then(
+              () => "works",
+              () => "fails",
+            ),
+          );
+        }
+      },
+      { faults: [partition(1_000), partition(3_000)] },
+    );
+    expect(results).toEqual(["works", "fails", "works"]);
+  });
+
+  test('"unknown" applies the first matching write, and fails its call', async () => {
+    const results: unknown[] = [];
+    await runOne(
+      async ({ client }) => {
+        for (const key of ["a", "b", "b"])
+          results.push(
+            await client.put(key, "").then(
+              () => "ok",
+              (error) => error.outcome,
+            ),
+          );
+        results.push((await client.get("b")).kvs[0]?.version);
+      },
+      { faults: [{ kind: "unknown", machines: ["app"], atMs: 0, key: "b" }] },
+    );
+    expect(results).toEqual(["ok", "unknown", "ok", 2]);
+  });
+
+  test("the listeners of a lock's signal run on the machine", async () => {
+    let year = 0;
+    const holder: Program = ({ client }) =>
+      withLock(client, "lock", ({ signal }) => {
+        signal.addEventListener("abort", () => (year ||= new Date().getFullYear()));
+        return sleep(12_000);
+      });
+    await runOne(holder, {
+      faults: [{ kind: "partition", machines: ["app"], atMs: 0, on: "lock acquired", durationMs: 11_000 }],
+    });
+    expect(year).toBe(2023);
+  });
+
+  test("the faults of a random run, as a schedule, reproduce the run", async () => {
+    const program: Program = async ({ client, signal }) => {
+      while (!signal.aborted)
+        await withLock(client, "lock", () => client.get("a").then(() => sleep(2_000 * Math.random())));
+    };
+    const options = { seeds: [3], members: 1, durationMs: 20_000, checks: { determinism: false } };
+    const [random] = await simulate((sim) => sim.machines("app", 2, program), options);
+    expect(random!.faults.length).toBeGreaterThan(2);
+    const faults = JSON.parse(JSON.stringify(random!.faults));
+    expect(await simulate((sim) => sim.machines("app", 2, program), { ...options, faults })).toEqual([random]);
+  });
+
+  test("random faults have only the given kinds, and spare a machine that opts out", async () => {
+    const program: Program = async ({ client, signal }) => {
+      while (!signal.aborted) await client.put("a", "").then(() => sleep(1_000));
+    };
+    const runs = await simulate(
+      (sim) => {
+        sim.machine("app", program);
+        sim.machine("load", program, { faults: false });
+      },
+      { seeds: 2, members: 1, durationMs: 10_000, kinds: ["unknown"] },
+    );
+    const struck = runs.flatMap(({ faults }) => faults.map(({ kind, machines }) => `${kind} ${machines}`));
+    expect(new Set(struck)).toEqual(new Set(["unknown app"]));
+  });
+});
+
+describe("embedded members", () => {
+  test("a crash takes down the program and its member together", async () => {
+    const members: number[] = [];
+    const errors: string[] = [];
+    const program: Program = async ({ client, name }) => {
+      members.push((await client.members.list()).members.length);
+      await sleep(2_000);
+      if (name === "app1") await client.put("a", "").catch((error) => errors.push(error.name));
+    };
+    const faults: Fault[] = [{ kind: "crash", machines: ["app2", "app3"], atMs: 1_000, durationMs: 10_000 }];
+    await simulate((sim) => sim.machines("app", 3, program, { member: true }), {
+      ...QUIET,
+      members: undefined,
+      faults,
+    });
+    expect({ members, errors }).toEqual({ members: [3, 3, 3, 3, 3], errors: ["StoreError"] });
+  });
+
+  test("with the autopilot, a spare replaces a crashed voter", async () => {
+    const voters = new Set<string>();
+    const program: Program = async ({ client, signal }) => {
+      while (!signal.aborted) {
+        const { members } = await client.members.list();
+        for (const { name, isLearner } of members) if (!isLearner && name !== "") voters.add(name);
+        await sleep(1_000);
+      }
+    };
+    const member = { autopilot: { swapAfterMs: 2_000 } };
+    const faults: Fault[] = [{ kind: "crash", machines: ["app1"], atMs: 1_000, durationMs: 8_000 }];
+    await simulate((sim) => sim.machines("app", 4, program, { member }), { ...QUIET, members: undefined, faults });
+    expect([...voters].sort()).toEqual(["app1", "app2", "app3", "app4"]);
+  });
+});
+
+describe("errors of a program", () => {
+  test("an error that a fault can cause restarts the program", async () => {
+    let starts = 0;
+    await runOne(
+      () => {
+        if (++starts === 1) throw new Error("wrapped", { cause: new StoreError("UNAVAILABLE") });
+      },
+      { durationMs: 5_000 },
+    );
+    expect(starts).toBe(2);
+  });
+
+  const error = new TypeError("a bug");
+  test.each<[string, Program]>([
+    ["its function", () => Promise.reject(error)],
+    [
+      "a timer",
+      () =>
+        void setTimeout(() => {
+          throw error;
+        }, 5),
+    ],
+    ["a promise that nobody handles", () => void sleep(5).then(() => Promise.reject(error))],
+  ])("any other error from %s fails the test", async (_, program) => {
+    expect(await failureOf(runOne(program))).toMatchObject({ check: "program", cause: error, seed: 1 });
+  });
+});
+
+test.each<[string, () => Promise<unknown>]>([
+  [
+    'there is no machine "ap". The machines are app, n1',
+    () => runOne(() => {}, { faults: [{ kind: "pause", machines: ["ap"], atMs: 0 }] }),
+  ],
+  ["n1 runs no program", () => runOne(() => {}, { faults: [{ kind: "unknown", machines: ["n1"], atMs: 0 }] })],
+  ["the scenario has no machine", () => simulate(() => {})],
+  ['the name "n1" is taken', () => simulate((sim) => sim.machine("n1", () => {}))],
+  [
+    'two machines have the name "a1"',
+    () => simulate((sim) => [sim.machine("a1", () => {}), sim.machines("a", 1, () => {})]),
+  ],
+  ["seeds must be a positive integer", () => runOne(() => {}, { seeds: 0 })],
+  [
+    "turn off fake timers",
+    () => {
+      vi.useFakeTimers();
+      return runOne(() => {}).finally(() => vi.useRealTimers());
+    },
+  ],
+])("BAD_CONFIG: %s", async (message, run) => {
+  await expect(run()).rejects.toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining(message) });
+});
