@@ -13,7 +13,7 @@ vi.setConfig({ testTimeout: 600_000 });
 /** Two concurrent tests. Each writes what its machines saw, and the hash of its trace. */
 const TESTS = `
 const record = (name) => async () => {
-  const seen = [];
+  let seen;
   const program = async ({ client }) => {
     const own = await connect();
     await withLock(own, "lock", async () => {
@@ -27,7 +27,12 @@ const record = (name) => async () => {
     if (seen.length === 4) void client.get("a", { signal: AbortSignal.abort() }); // an unhandled rejection
     else await client.put("seen", seen.join());
   };
-  const runs = await simulate((sim) => sim.machines("app", 2, program), { seeds: [2], members: 1, durationMs: 15000 });
+  const scenario = (sim) => {
+    seen = [];
+    sim.machines("app", 2, program);
+  };
+  const faults = [{ kind: "pause", machines: ["app1", "app2"], atMs: 0, on: "lock acquired", durationMs: 3000 }];
+  const runs = await simulate(scenario, { seeds: [2], members: 1, faults, checks: { determinism: false } });
   writeFileSync(name, JSON.stringify({ seen, runs }));
 };
 `;
@@ -70,7 +75,11 @@ test("node:test runs concurrent simulations in simulated time", async () => {
   expect(await expected()).toContain('"2023-11-14T');
 });
 
-test.for(["20.19.5", "24.24.0", "26.15.1"])("Node.js %s gives the same trace", async (version, { skip }) => {
+const OTHER_RELEASES = ["20.19.5", "24.24.0", "26.15.1"].filter(
+  (each) => parseInt(each, 10) !== parseInt(process.versions.node, 10),
+);
+
+test.for(OTHER_RELEASES)("Node.js %s gives the same trace", async (version, { skip }) => {
   const node = await nodeOf(version);
   if (node === undefined) return skip("needs Node.js from npm's registry");
   expect(await inNodeTest(node)).toBe(await expected());
@@ -97,10 +106,12 @@ test("the first example of the guide fails as the guide says, and its fix surviv
   const [buggy, printed, fix] = [...guide.matchAll(/```\w+\n([\s\S]*?)```/g)].map(([, block]) => block!);
   const dir = project(
     "wallet.test.js",
-    buggy!.replace(
-      'import { test } from "vitest";',
-      "const test = (_, body) => body().catch((error) => console.log(error.message));",
-    ),
+    buggy!
+      .replace("3, web)", "3, web), { members: 1, durationMs: 15000 }")
+      .replace(
+        'import { test } from "vitest";',
+        "const test = (_, body) => body().catch((error) => console.log(error.message));",
+      ),
   );
   const output = await run(dir, "env", `TMPDIR=${dir}`, process.execPath, "wallet.test.js");
   // Times, seeds and machines change with each change of the protocol.
@@ -110,7 +121,7 @@ test("the first example of the guide fails as the guide says, and its fix surviv
   const options = /^Options: +(.*)/m.exec(output)![1];
   const fixed = readFileSync(join(dir, "wallet.test.js"), "utf8")
     .replace(/await client\.put.*/, () => fix!)
-    .replace("3, web)", `3, web), ${options}`);
+    .replace("{ members", `{ ...${options}, members`);
   writeFileSync(join(dir, "wallet.test.js"), fixed);
   expect(await run(dir, process.execPath, "wallet.test.js")).toBe("");
 });

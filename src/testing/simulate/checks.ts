@@ -3,8 +3,8 @@ import { type Entry, folderOf, type Journal, nameOf, overlap, type Problem, seco
 import { spanText } from "./requests.ts";
 
 export const NOT_SIMULATED: string =
-  "Files, sockets, child processes and dynamic import() are not simulated. Load what you need before simulate(), and replace other services with fakes that use only timers. " +
-  "Create all state inside the function that you pass to simulate(), because it runs many times.";
+  "Files, sockets, child processes and dynamic import() are not simulated. Load what you need before simulate(), and replace other services with fakes that use only timers.";
+const SHARED_STATE = "Create all state inside the function that you pass to simulate(), because it runs many times.";
 
 /**
  * Finds a write without a condition that was applied after the lock that guards its key was lost.
@@ -138,9 +138,9 @@ export function divergence(first: Journal, second: Journal): Problem | undefined
     const [once, then] = [a[i], b[i]].map((entry) =>
       entry === undefined ? "nothing more happens" : `${entry.machine} ${entry.text} at ${entry.atMs.toFixed(1)} ms`,
     );
-    const io = first.realIo === undefined ? "" : `${first.realIo}. `;
+    const advice = first.realIo === undefined ? SHARED_STATE : `${first.realIo}. ${NOT_SIMULATED} ${SHARED_STATE}`;
     const summary = `the run is not deterministic: in one run of this seed ${once}, but in the next ${then}`;
-    return { check: "determinism", summary, advice: `${io}${NOT_SIMULATED}` };
+    return { check: "determinism", summary, advice };
   }
   return undefined;
 }

@@ -22,7 +22,7 @@ export interface Access {
   /** False for a transaction with a condition. */
   readonly isBlind: boolean;
   readonly revision: number;
-  /** The locks that the machine had acquired, and not released, when it issued the request. */
+  /** The exclusive locks that the machine had acquired, and not released, when it issued the request. */
   readonly under: readonly Tenure[];
 }
 

@@ -6,6 +6,7 @@ import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
 import type { AcquiredLock } from "../../client/keys.ts";
 import type { Watch } from "../../client/watch.ts";
+import { permitsOf } from "../../lock-queue/sharing.ts";
 import type { Timer } from "../../platform/clock.ts";
 import { Sandbox, type SandboxHost } from "../../platform/node/sandbox.ts";
 import type { Random } from "../../platform/random.ts";
@@ -72,6 +73,8 @@ export class Process implements SandboxHost {
    */
   #cause: Tenure | undefined;
   #lastKey = "";
+  /** Its keys in the queues of semaphores and read locks. These exclude no other writer, so they guard no key. */
+  readonly #sharedKeys = new Set<string>();
 
   constructor(owner: ProcessOwner, name: string, booted: ProcessWorld, random: Random) {
     const { clock } = booted;
@@ -228,7 +231,7 @@ export class Process implements SandboxHost {
     if (this.isStopped || ops.length === 0 || this.#isForLock(request, ops))
       return this.#deliver(forward, () => owner.onResponse());
 
-    const under = this.tenures;
+    const under = this.tenures.filter(({ key }) => !this.#sharedKeys.has(toByteString(key)));
     const compared = comparedKeys(request);
     for (const tenure of under) {
       if (!compared.some(({ low }) => low === toByteString(tenure.key))) continue;
@@ -264,6 +267,8 @@ export class Process implements SandboxHost {
     const entered =
       request.kind === "txn" || request.kind === "enqueue" ? ops.flatMap((op) => queueEnteredBy(op) ?? []) : [];
     for (const queue of entered) this.#owner.queues.add(queue);
+    for (const op of entered.length > 0 ? ops : [])
+      if (op.kind === "put" && (permitsOf(op.value) ?? 1) > 1) this.#sharedKeys.add(toByteString(op.key));
     if (entered.length === 0 && !ops.every(({ key }) => this.#isInQueue(toByteString(key)))) return false;
     const deleted = ops.filter(({ kind }) => kind === "deleteRange").map(({ key }) => toByteString(key));
     this.#release(({ key, abortedAtMs }) => {

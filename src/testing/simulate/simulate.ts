@@ -121,6 +121,8 @@ export async function simulate(
   check(OPTIONS, options, "", "BAD_CONFIG");
   const { durationMs = 60_000, faults, kinds = ALL_KINDS, members, checks = {} } = options;
   if (faults !== undefined && options.kinds !== undefined) throw badConfig("set either `faults` or `kinds`");
+  const caller = { stack: "" };
+  Error.captureStackTrace(caller, simulate);
   const replayed = seedToReplay();
   const given = replayed === undefined ? (options.seeds ?? 20) : [replayed];
   const seeds = typeof given === "number" ? Array.from({ length: given }, (_, i) => i + 1) : given;
@@ -148,7 +150,10 @@ export async function simulate(
     return run;
   };
   const fail = (run: Run, problem: Problem, before: number): never => {
-    throw failureOf(run, problem, before, options);
+    const failure = failureOf(run, problem, before, options);
+    // Test runners show the code of the first frame. That should be the test, not quorate.
+    failure.stack = `${failure.name}: ${failure.message}${caller.stack.replace(/^.*/, "")}`;
+    throw failure;
   };
 
   return withSandboxes(async () => {

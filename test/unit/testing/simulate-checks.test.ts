@@ -4,7 +4,17 @@ import { readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test, vi } from "vitest";
-import { acquireLock, compare, Election, Mutex, op, Session, withLeadership, withLock } from "../../../src/index.ts";
+import {
+  acquireLock,
+  compare,
+  Election,
+  Mutex,
+  op,
+  Session,
+  withLeadership,
+  withLock,
+  withSemaphore,
+} from "../../../src/index.ts";
 import {
   type Fault,
   type Program,
