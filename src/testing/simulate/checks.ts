@@ -36,13 +36,19 @@ export function unfencedWrite({ entries }: Journal): Problem | undefined {
         (other) =>
           isUsedBy(other, tenure) && other.access!.revision >= tenure.deleted!.revision && other.atMs <= entry.atMs,
       );
+      const overwritten = meanwhile.filter(({ type }) => type === "write");
       return {
         check: "unfencedWrite",
         summary: `unfenced write: ${entry.machine} writes ${spanText(span)} after it has lost ${nameOf(tenure)}`,
         advice:
-          "Make the write depend on the lock: client.txn().if(isOwner()).then(op.put(key, value)).commit(), and look at `succeeded`. " +
+          "Make the write depend on the lock: client.txn().if(isOwner()).then(op.put(key, value)).commit(), and look at `succeeded`.\n" +
           "Checking `signal` first is not enough, because a pause can come between the check and the write.",
-        entries: [tenure.acquired, ...(tenure.lost ? [tenure.lost] : []), ...meanwhile.slice(-1), entry],
+        entries: [
+          tenure.acquired,
+          ...(tenure.lost ? [tenure.lost] : []),
+          ...(overwritten.length > 0 ? overwritten : meanwhile).slice(-1),
+          entry,
+        ],
       };
     }
   }
@@ -85,7 +91,7 @@ export function twoLeaders({ tenures, strikes }: Journal): Problem | undefined {
       check: "twoLeaders",
       summary: `two leaders: ${tenure.machine} keeps working after ${rival.machine} has taken over ${nameOf(tenure)}`,
       advice:
-        "Stop when the leadership's `signal` aborts: loop with `while (!signal.aborted)`, and pass the signal to timers, watches and retries. " +
+        "Stop when the leadership's `signal` aborts: loop with `while (!signal.aborted)`, and pass the signal to timers, watches and retries.\n" +
         "With an `Election`, also call resign() or close the session.",
       entries: [
         tenure.acquired,

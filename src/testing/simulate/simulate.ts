@@ -224,7 +224,7 @@ function failureOf(run: Run, problem: Problem, struck: number, options: Simulate
   }
   const own = journal.problems.find(({ cause }) => cause !== undefined);
   if (own !== undefined && own !== problem && isAboutFaults) lines.push(`Then ${own.summary.trimEnd()}`, "");
-  if (problem.advice !== undefined) lines.push(`Fix:      ${problem.advice}`);
+  if (problem.advice !== undefined) lines.push(`Fix:      ${problem.advice.replaceAll("\n", "\n          ")}`);
   lines.push(`Replay:   ${replayCommand(seed)}`);
   if (isAboutFaults && faults.length > 0) lines.push(`Options:  ${JSON.stringify({ seeds: [seed], faults })}`);
   let timeline: string | undefined;

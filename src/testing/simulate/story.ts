@@ -14,7 +14,14 @@ export function storyOf(journal: Journal, problem: Problem): Entry[] {
       .slice(0, Math.max(0, entries.indexOf(entry)))
       .filter((each) => machines.includes(each.machine) && isRequest(each));
   for (const { began, ended, machines, endsAtMs } of strikes) {
-    const earlier = before(began, machines).slice(-2);
+    const since =
+      tenures.findLast(
+        ({ machine, acquired, endedAtMs = Infinity }) =>
+          machines.includes(machine) && acquired.atMs <= began.atMs && endedAtMs >= began.atMs,
+      )?.acquired.atMs ?? 0;
+    const earlier = before(began, machines)
+      .filter(({ atMs }) => atMs >= since)
+      .slice(-2);
     const later = entries.slice(entries.indexOf(began)).filter(isRequest);
     const own = later.filter(({ machine }) => machines.includes(machine));
     const next = [
@@ -51,7 +58,8 @@ export function storyOf(journal: Journal, problem: Problem): Entry[] {
   else if (strikes.length === 0 && problem.check === "finally")
     for (const entry of firstRace(entries) ?? entries.filter(isRequest).slice(-6)) chosen.add(entry);
   const extra = problem.entries?.filter((entry) => !entries.includes(entry)) ?? [];
-  return [...entries.filter((entry) => chosen.has(entry)), ...extra].sort((a, b) => a.atMs - b.atMs);
+  const isTold = (entry: Entry): boolean => chosen.has(entry) && entry.atMs <= (last?.atMs ?? Infinity);
+  return [...entries.filter(isTold), ...extra].sort((a, b) => a.atMs - b.atMs);
 }
 
 /** A read, a write of the same key by another machine, and then the first machine's write without a condition. */

@@ -75,6 +75,7 @@ describe("an unfenced write", () => {
             .commit(),
         ),
     ],
+    ["a write under a semaphore", ({ client }) => withSemaphore(client, "slots", 2, () => client.put("cache", ""))],
     [
       "a key that only this machine uses",
       ({ client, name }) => withLock(client, "lock", () => client.put(`status/${name}`, "")),
