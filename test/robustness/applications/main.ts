@@ -15,11 +15,14 @@ const { values } = parseArgs({
 });
 
 for (const { name, check, scenario } of BUGS.filter((bug) => bug.name.includes(values.only))) {
-  const startedAt = performance.now();
+  const before = process.cpuUsage();
   const failure: unknown = await simulate((sim) => scenario(sim, false)).catch((error: unknown) => error);
-  const seconds = (performance.now() - startedAt) / 1_000;
+  const { user, system } = process.cpuUsage(before);
+  const seconds = (user + system) / 1e6;
   if (!(failure instanceof SimulationFailure)) throw new Error(`not found: ${name}`, { cause: failure });
-  console.log(`${name}: found by seed ${failure.seed}, shrunk to ${failure.faults.length}, in ${seconds.toFixed(1)} s`);
+  console.log(
+    `${name}: found by seed ${failure.seed}, shrunk to ${failure.faults.length}, in ${seconds.toFixed(1)} s of CPU time`,
+  );
   if (values.stories) console.log(`\n${failure.message}\n`);
   if (failure.check !== check || failure.faults.length > 3 || seconds > 60) throw failure;
   const runs = await simulate((sim) => scenario(sim, true), { seeds: Number(values.seeds) });
