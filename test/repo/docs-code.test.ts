@@ -13,7 +13,7 @@ import { temporaryDir } from "../support/directory.ts";
 // Some code blocks import the package by its name.
 built();
 
-const GUIDES = readdirSync("docs/guide").filter((name) => name !== "browsers.md");
+const GUIDES = readdirSync("docs/guide").filter((name) => name.endsWith(".md") && name !== "browsers.md");
 const PAGES = [
   "README.md",
   ...GUIDES.map((name) => `docs/guide/${name}`),
