@@ -85,7 +85,13 @@ export interface Requests extends QueueRequests, AuthRequests {
   };
   leaseKeepAlive: { id: LeaseId };
   /** Grants the lease, and puts the key `<name>/<lease>` on it, in one command. etcd does not support this. */
-  enqueue: { name: Uint8Array; lease: LeaseId /** In seconds. */; ttl: number; value: Uint8Array };
+  enqueue: {
+    name: Uint8Array;
+    lease: LeaseId;
+    /** In seconds. */
+    ttl: number;
+    value: Uint8Array;
+  };
   /** A long poll: responds when the key `<name>/<lease>` is first in its queue. etcd does not support this. */
   awaitTurn: {
     name: Uint8Array;
