@@ -300,10 +300,12 @@ export class Autopilot {
    */
   async bootstrap(): Promise<void> {
     const { name } = this.#options;
-    await this.#until(() => this.#cluster !== undefined || this.#hasData || (this.#hasSearched && this.#hasAsked));
+    const known = (): string | undefined => objectionTo([this.#report(undefined), ...this.#links.reports]);
+    // Beside a replica that knows a cluster, the hook may never be called.
+    await this.#until(() => known() !== undefined || (this.#hasSearched && this.#hasAsked));
     const stored = this.#hook?.value;
     const objection =
-      objectionTo([this.#report(undefined), ...this.#links.reports]) ??
+      known() ??
       (mayVote(this.#policy, name) ? undefined : `${name} is not in the list of peers`) ??
       (this.#hook !== undefined && stored === undefined ? "the bootstrap hook has no result" : undefined);
     if (objection !== undefined) throw badConfig(`cannot bootstrap a cluster: ${objection}`);

@@ -169,13 +169,15 @@ function ranked(spares: readonly ObservedSpare[], voters: readonly ObservedMembe
 /** Undefined while the member may be about to come back. */
 function whyGone(
   policy: Policy,
-  { spares, recentlyReplaced }: Observation,
+  { members, spares, recentlyReplaced }: Observation,
   member: ObservedMember,
 ): string | undefined {
   const { name } = member;
   if (member.isAlive) return undefined;
-  const hasName = (spare: ObservedSpare): boolean => spare.name === name && !recentlyReplaced.includes(name);
-  if (spares.some((spare) => hasAddress(member, spare) || hasName(spare))) return lostData(member);
+  // The claim must outlast the step that makes the spare a learner, or that learner would be removed again.
+  const claimants = [...spares, ...members.filter(({ isLearner, isAlive }) => isLearner && isAlive)];
+  const isClaimed = claimants.some((each) => each.name === name) && !recentlyReplaced.includes(name);
+  if (isClaimed || spares.some((spare) => hasAddress(member, spare))) return lostData(member);
   if (member.shutdown !== "no") return `${name} has shut down`;
   return member.silentMs >= policy.swapAfterMs ? `${name} has been silent for ${policy.swapAfterMs} ms` : undefined;
 }

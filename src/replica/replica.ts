@@ -357,7 +357,8 @@ export class Replica {
     user: number,
     onlyInTerm?: Term,
   ): Promise<MembersResult> {
-    if ("peerUrls" in command) checkPeerUrls(command.peerUrls);
+    // No request has an empty list. Only a member that gives up its old address proposes one.
+    if ("peerUrls" in command && command.peerUrls.length > 0) checkPeerUrls(command.peerUrls);
     const { membershipTransition: transition } = this.#options;
     const { outcome } = await this.propose(command, deadline, {
       change: (context) => ({ steps, transition, context }),

@@ -73,9 +73,10 @@ export class SimulatedReplicas {
 
   /** SIGTERM: closes the replica as `node.close()` does, and then ends its process. */
   async close(host: string, options: CloseOptions = {}): Promise<void> {
-    const { autopilot, router } = this.get(host);
-    await closeReplica(router, autopilot, options);
-    this.kill(host);
+    const replica = this.get(host);
+    await closeReplica(replica.router, replica.autopilot, options);
+    // The process may have been killed meanwhile, and another one started.
+    if (this.running.get(host) === replica) this.kill(host);
   }
 
   kill(host: string, mode: CrashMode = "process"): void {

@@ -33,7 +33,8 @@ export async function recordOwnUrl(
     return;
   }
   // Persist both, because this process may exit before the cluster has recorded the new one.
-  await writeOwnUrls(disk, [...before, url]);
+  // An update that is retried writes nothing again.
+  if (own?.includes(url) !== true) await writeOwnUrls(disk, [...before, url]);
   await update(url);
   await writeOwnUrls(disk, [url]);
 }

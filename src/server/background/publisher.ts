@@ -1,4 +1,5 @@
 /** Publishes this member's name and URLs to the cluster. */
+import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
@@ -21,6 +22,8 @@ export interface PublisherOptions {
     Replica,
     "id" | "peerUrl" | "isRunning" | "soft" | "machine" | "linearizable" | "propose" | "changeMembers"
   >;
+  /** Whether the other members learn this member's address without its record, as they do with the autopilot. */
+  readonly reportsAddress: boolean;
   /** Undefined while the member does not listen for clients yet. Empty if it never will. */
   readonly clientUrls: () => readonly string[] | undefined;
 }
@@ -68,23 +71,25 @@ export class Publisher implements ReplicaObserver {
 
   /** Runs after the start until it has succeeded once. Later changes of the address come from an operator. */
   async #recordPeerUrl(peerUrl: string, deadline: number): Promise<void> {
-    const { disk, log, replica } = this.#o;
+    const { disk, log, replica, reportsAddress } = this.#o;
     // An operator's change may be in the log but not yet applied.
     await replica.linearizable(deadline);
     const { id, machine } = replica;
     const recorded = machine.members().find((member) => member.id === id)?.peerUrls ?? [];
-    await recordOwnUrl(peerUrl, {
-      disk,
-      log,
-      recorded,
-      update: (url) =>
-        replica.changeMembers(
-          { kind: "memberUpdate", id, peerUrls: [url] },
-          [{ action: "updateNode", id }],
-          deadline,
-          SYSTEM_USER,
-        ),
-    });
+    const record = (peerUrls: readonly string[]): Promise<unknown> =>
+      replica.changeMembers(
+        { kind: "memberUpdate", id, peerUrls },
+        [{ action: "updateNode", id }],
+        deadline,
+        SYSTEM_USER,
+      );
+    const update = async (url: string): Promise<unknown> => {
+      if (!machine.members().some((member) => member.id !== id && member.peerUrls.includes(url))) return record([url]);
+      // Give up the old address, or two members that have exchanged their addresses would wait for each other.
+      if (reportsAddress && recorded.length > 0) await record([]);
+      throw new StoreError("PEER_URL_EXISTS");
+    };
+    await recordOwnUrl(peerUrl, { disk, log, recorded, update });
   }
 
   /** After the attempt, checks again whether everything is published. */

@@ -1,51 +1,9 @@
 /** The life of replicas with the autopilot, on virtual time. */
 import { describe, expect, test } from "vitest";
 import { sleep } from "../../../src/platform/clock.ts";
-import { silent } from "../../../src/platform/log.ts";
 import { Server } from "../../../src/server/server.ts";
-import { SimulatedWorld } from "../../../src/testing/index.ts";
-import { listOf, peerUrlOf, type ReplicaOptions, SECRET, SimulatedReplicas } from "../../support/simulated-replicas.ts";
-
-const THREE = ["a", "b", "c"];
-const FIVE = [...THREE, "d", "e"];
-const listed = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names) });
-
-function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
-  const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
-  const warnings: string[] = [];
-  const replicas = new SimulatedReplicas(world, options, (host) => {
-    const record = (fields: object, message: string): void =>
-      void warnings.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
-    return { ...silent, warn: record, error: record };
-  });
-  const start = (hosts: readonly string[], own?: ReplicaOptions) =>
-    world.settle(Promise.all(hosts.map((host) => replicas.start(host, own))));
-  const stateOf = (host: string) => replicas.get(host).autopilot.state;
-  const until = async (holds: () => boolean, limitMs: number): Promise<void> => {
-    if (await world.until(holds, limitMs)) return;
-    const states = [...replicas.running.keys()].map((host) => `${host} ${stateOf(host).role} ${stateOf(host).reason}`);
-    throw new Error([`not within ${limitMs} ms`, ...states, ...replicas.failures].join("\n"));
-  };
-  return {
-    ...{ world, replicas, warnings, start, stateOf, until },
-    ready: (limitMs = 2_000) => until(() => replicas.areReady, limitMs),
-    close: (host: string, own?: { leave: boolean }) => world.settle(replicas.close(host, own), 5_000),
-    wipe: (host: string) => {
-      replicas.kill(host);
-      world.host(host).replaceDisk();
-    },
-    put: (host: string, value: string) => world.settle(replicas.get(host).client.put("key", value)),
-    get: (host: string) => world.settle(replicas.get(host).client.getText("key")),
-  };
-}
-
-async function started(seed: number, hosts: readonly string[], options?: Parameters<typeof setUp>[1]) {
-  const rig = setUp(seed, options);
-  await rig.start(hosts);
-  await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === Math.min(3, hosts.length), 3_000);
-  await rig.put(hosts.at(-1)!, "1");
-  return rig;
-}
+import { FIVE, listed, setUp, started, THREE } from "../../support/replica-scenario.ts";
+import { listOf, peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";
 
 describe("bootstrap", () => {
   test("a list waits for all its replicas, says for whom, and serves only with three voters", async () => {
@@ -249,6 +207,33 @@ describe("a voter that fails", () => {
         .members.flatMap(({ peerUrls }) => peerUrls)
         .sort(),
     ).toEqual(THREE.map((host) => `ws://${host}:8000`));
+  });
+
+  test("records its new address even if it has exchanged addresses with another voter", async () => {
+    const { world, replicas, start, ready, stateOf, wipe } = await started(24, THREE);
+    for (const host of ["a", "b"]) replicas.kill(host);
+    await start(["a"], { listenPeerUrl: peerUrlOf("b") });
+    await start(["b"], { listenPeerUrl: peerUrlOf("a") });
+    await ready(5_000);
+    await world.runFor(2_000);
+    const recorded = Object.fromEntries(stateOf("c").members.map(({ name, peerUrls }) => [name, peerUrls]));
+    expect(recorded).toEqual({ a: [peerUrlOf("b")], b: [peerUrlOf("a")], c: [peerUrlOf("c")] });
+    wipe("b");
+    await start(["b"], { listenPeerUrl: peerUrlOf("a") });
+    await ready(5_000);
+    expect(replicas.withRole("voter")).toEqual(THREE);
+  });
+
+  test("writes nothing to the log while its new address belongs to a voter that is down", async () => {
+    const { world, replicas, start, ready } = await started(25, THREE);
+    for (const host of ["a", "b"]) replicas.kill(host);
+    await start(["a"], { listenPeerUrl: peerUrlOf("b") });
+    await ready(5_000);
+    await world.runFor(1_000);
+    const { member } = replicas.get("c").autopilot;
+    const { applied } = member!.status();
+    await world.runFor(2_000);
+    expect(member!.status().applied).toBe(applied);
   });
 
   test("stops the cluster if a quorum has lost its disks, also once the last disk is lost", async () => {

@@ -1,0 +1,389 @@
+/**
+ * The hazards of automatic membership, by number. The mutants "pilot-*" in test/mutation/table.ts break the rule that
+ * protects against each.
+ */
+import { describe, expect, test } from "vitest";
+import { type Newcomer, type Peer, startupStep } from "../../../src/autopilot/startup.ts";
+import { clusterId } from "../../../src/base/ids.ts";
+import { sleep } from "../../../src/platform/clock.ts";
+import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
+import { Server } from "../../../src/server/server.ts";
+import { FIVE, listed, setUp, started, THREE } from "../../support/replica-scenario.ts";
+import { peerUrlOf, type ReplicaOptions, SECRET, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
+
+type Rig = ReturnType<typeof setUp>;
+
+const FOUR = [...THREE, "d"];
+const SWAP_AFTER_MS = 3_000;
+const impatient = ({ platform }: SimulatedReplicas): ReplicaOptions => ({
+  autopilot: { ...platform, swapAfterMs: SWAP_AFTER_MS, stabilizationMs: 0 },
+});
+
+/** Returns a function that heals the partition. */
+function partition({ world: { network } }: Rig, some: readonly string[], others: readonly string[]): () => void {
+  const links = some.flatMap((a) => others.flatMap((b) => [[a, b] as const, [b, a] as const]));
+  for (const [from, to] of links) network.cut(from, to);
+  return () => {
+    for (const [from, to] of links) network.heal(from, to);
+  };
+}
+
+const followersOf = ({ replicas }: Rig): string[] => replicas.voters.filter((name) => name !== replicas.leader);
+const leaderState = ({ replicas, stateOf }: Rig) => stateOf(replicas.leader!);
+const learnerOf = (rig: Rig): string | undefined => leaderState(rig).members.find(({ isLearner }) => isLearner)?.name;
+const stepsOf = (rig: Rig): string[] =>
+  leaderState(rig).autopilot?.steps.map(({ action, name }) => `${action} ${name}`) ?? [];
+
+describe("hazard 1: the founder of a grown cluster loses its disk", () => {
+  test("it bootstraps nothing while it finds nobody, and then replaces itself", async () => {
+    const rig = setUp(1, () => ({ autopilot: { discovery: THREE } }));
+    const { world, replicas, start, stateOf, until, put, get, wipe, ready } = rig;
+    await start(THREE);
+    await world.settle(replicas.get("a").autopilot.bootstrap());
+    await until(() => replicas.voters.length === 3 && replicas.areReady, 3_000);
+    await put("a", "1");
+    wipe("a");
+    const heal = partition(rig, ["a"], ["b", "c"]);
+    await start(["a"]);
+    await world.runFor(8_000);
+    expect(stateOf("a").role).toBe("waiting");
+    heal();
+    await ready(5_000);
+    expect(await get("a")).toBe("1");
+  });
+});
+
+describe("hazard 2: a rollback starts the founders with empty disks", () => {
+  test("with a hook, they wait for the stored cluster, even if they find only each other", async () => {
+    const rig = await started(2, THREE);
+    const { world, replicas, start, ready, close, wipe, get } = rig;
+    const successors = ["x", "y", "z"];
+    await start(successors);
+    await ready();
+    for (const host of THREE) await close(host);
+    expect(replicas.voters).toEqual(successors);
+    for (const host of THREE) wipe(host);
+    const heal = partition(rig, THREE, successors);
+    await start(THREE);
+    await world.runFor(8_000);
+    expect(replicas.withRole("waiting")).toEqual(THREE);
+    heal();
+    await ready(5_000);
+    expect(await get("a")).toBe("1");
+  });
+
+  test("with a list, no other name gets a vote, so the cluster never leaves its founders", async () => {
+    const { replicas, start, ready, close } = await started(3, THREE, listed(THREE));
+    await start(["x"]);
+    await ready();
+    await close(replicas.voters.find((name) => name !== replicas.leader)!);
+    expect(replicas.voters).toEqual(THREE);
+  });
+
+  test("founders without data wait for a listed replica that they cannot reach", async () => {
+    const rig = await started(4, THREE, listed(THREE));
+    for (const host of ["a", "b"]) rig.wipe(host);
+    partition(rig, ["a", "b"], ["c"]);
+    await rig.start(["a", "b"]);
+    await rig.world.runFor(6_000);
+    expect(rig.replicas.withRole("waiting")).toEqual(["a", "b"]);
+  });
+
+  test("a report that a founder was empty counts only if it confirms the processes that run now", () => {
+    const authority = { kind: "list", names: ["a", "b"], list: "a b" } as const;
+    const self: Newcomer = { instance: "a2", name: "a", candidate: clusterId(1), authority, command: "" };
+    const b: Peer = { instance: "b1", name: "b", hasData: false, list: "a b" };
+    expect(startupStep(self, [{ ...b, confirms: "a1,b1" }]).kind).toBe("wait");
+    expect(startupStep(self, [{ ...b, confirms: "a2,b1" }]).kind).toBe("bootstrap");
+  });
+
+  test("the command bootstraps nothing beside a replica that knows a cluster", async () => {
+    const { world, replicas, start, wipe } = await started(5, FOUR);
+    for (const host of replicas.voters) wipe(host);
+    await start(["x"]);
+    const bootstrapping = world.settle(replicas.get("x").autopilot.bootstrap(), 5_000);
+    await expect(bootstrapping).rejects.toMatchObject({ code: "BAD_CONFIG" });
+  });
+});
+
+describe("hazard 3: the volume is mounted late", () => {
+  test("the replica replaces itself, and its old directory is later moved aside, not deleted", async () => {
+    const { world, replicas, start, ready, stateOf, until, get } = await started(6, THREE, listed(THREE));
+    const ids = [stateOf("c").id];
+    replicas.kill("c");
+    await start(["unmounted"], { name: "c", listenPeerUrl: peerUrlOf("c") });
+    await ready(3_000);
+    ids.push(stateOf("unmounted").id);
+    replicas.kill("unmounted");
+    await start(["c"]);
+    await until(() => stateOf("c").role === "spare", 3_000);
+    await until(() => stateOf("c").role === "voter" && replicas.areReady, 5_000);
+    expect(ids).not.toContain(stateOf("c").id);
+    expect(await get("c")).toBe("1");
+    expect(await world.settle(world.host("c").disk.list(""))).toContain("removed");
+    expect(await world.settle(world.host("c").disk.list("removed"))).toContain("wal");
+  });
+});
+
+describe("hazard 4: two processes have one name", () => {
+  test("the second never replaces the first while that is alive", async () => {
+    const rig = await started(7, THREE, impatient);
+    const before = stepsOf(rig);
+    await rig.start(["twin"], { name: followersOf(rig)[0]! });
+    await rig.world.runFor(2 * SWAP_AFTER_MS);
+    expect(rig.stateOf("twin").role).toBe("spare");
+    expect(stepsOf(rig)).toEqual(before);
+  });
+
+  test("a voter that returns at another address with an empty disk is swapped in two steps", async () => {
+    const rig = await started(24, THREE);
+    const name = followersOf(rig)[0]!;
+    const before = stepsOf(rig);
+    rig.wipe(name);
+    await rig.start([name], { listenPeerUrl: peerUrlOf("elsewhere") });
+    await rig.until(() => stepsOf(rig).length >= before.length + 2, 2_000);
+    expect(stepsOf(rig)).toEqual([...before, `add ${name}`, `swap ${name}`]);
+  });
+
+  test("if they crash in turn, only one replaces the other within a minute", async () => {
+    const rig = await started(8, THREE);
+    const { world, replicas, start, stateOf, until, ready } = rig;
+    const name = followersOf(rig)[0]!;
+    await start(["twin"], { name });
+    await ready();
+    replicas.kill(name);
+    await until(() => stateOf("twin").role === "voter", 2_000);
+    await start([name]);
+    await until(() => stateOf(name).role === "spare" && replicas.areReady, 3_000);
+    replicas.kill("twin");
+    await world.runFor(5_000);
+    expect(stateOf(name).role).toBe("spare");
+  });
+});
+
+describe("hazard 5: all replicas get SIGTERM", () => {
+  test("no voter leaves", async () => {
+    const { world, replicas, start, ready, stateOf } = await started(9, FIVE);
+    const { voters } = replicas;
+    const { members } = stateOf(replicas.leader!);
+    // One after the other, so that a voter that leaves would still have a quorum for that.
+    const order = [...replicas.withRole("spare"), ...voters];
+    await world.settle(
+      Promise.all(order.map((host, i) => sleep(world.clock, 100 * i).then(() => replicas.close(host)))),
+    );
+    await start(voters);
+    await ready(5_000);
+    expect(stateOf(replicas.leader!).members).toEqual(members);
+  });
+
+  test("a closing spare is not added in place of a closing voter", async () => {
+    const rig = await started(25, THREE);
+    const { world, replicas } = rig;
+    const before = stepsOf(rig);
+    // The spare cannot exit while it saves the id of the cluster.
+    await rig.start(["x"]);
+    world.host("x").disk.stall(true);
+    await rig.ready();
+    void replicas.close("x");
+    await world.runFor(50);
+    await rig.close(followersOf(rig)[0]!);
+    expect(stepsOf(rig)).toEqual(before);
+  });
+
+  test("a silent voter keeps its vote while there is no spare", async () => {
+    const rig = await started(10, THREE, impatient);
+    rig.replicas.kill(followersOf(rig)[0]!);
+    await rig.world.runFor(3 * SWAP_AFTER_MS);
+    expect(rig.replicas.voters).toEqual(THREE);
+  });
+
+  test("of two voters with empty disks, only one is removed before its successor votes", async () => {
+    const rig = setUp(11, ({ platform }) => ({ autopilot: { ...platform, voters: 5 } }));
+    const { replicas, start, until, wipe, stateOf } = rig;
+    await start(FIVE);
+    await until(() => replicas.voters.length === 5 && replicas.areReady, 5_000);
+    const victims = followersOf(rig).slice(0, 2);
+    const before = stepsOf(rig).length;
+    for (const host of victims) wipe(host);
+    await start(victims);
+    await until(() => replicas.areReady && victims.every((host) => stateOf(host).role === "voter"), 5_000);
+    const actions = stepsOf(rig).map((step) => step.split(" ")[0]);
+    expect(actions.slice(before, before + 3)).toEqual(["remove", "add", "promote"]);
+  });
+
+  test("a voter does not leave if the others have no quorum without it", async () => {
+    const rig = await started(12, THREE);
+    const [dead, leaving] = followersOf(rig);
+    const leader = rig.replicas.leader!;
+    rig.replicas.kill(dead!);
+    await rig.world.runFor(100);
+    await rig.close(leaving!, { leave: true });
+    expect(rig.stateOf(leader).members).toHaveLength(3);
+  });
+});
+
+describe("hazard 6: a deploy ends the next voter before the newcomer has caught up", () => {
+  test("the newcomer is not ready and has no vote until then, and the closing voter waits for it", async () => {
+    const rig = await started(13, FOUR);
+    const { world, replicas, stateOf, until } = rig;
+    const spare = replicas.withRole("spare")[0]!;
+    const { voters } = replicas;
+    const outgoing = followersOf(rig)[0]!;
+    const closing = replicas.close(outgoing);
+    await until(() => replicas.get(spare).autopilot.member !== undefined, 1_000);
+    world.host(spare).disk.stall(true);
+    await world.runFor(2_000);
+    expect([replicas.voters, stateOf(spare).role, replicas.running.has(outgoing)]).toEqual([voters, "joining", true]);
+    world.host(spare).disk.stall(false);
+    await world.settle(closing);
+    expect(replicas.voters).toContain(spare);
+  });
+
+  test("a new replica is not ready before it has the vote that the cluster needs from it", async () => {
+    const rig = await started(14, THREE);
+    await rig.close(followersOf(rig)[0]!);
+    await rig.start(["x"]);
+    await rig.ready();
+    expect(rig.stateOf("x").role).toBe("voter");
+  });
+});
+
+describe("hazard 7: a membership change has an unknown outcome", () => {
+  test.for([3, 10, 25, 45])("the leader dies %i ms into a swap, and the next completes it", async (ms) => {
+    const rig = await started(15, FOUR);
+    const { world, replicas, start, until, get } = rig;
+    const [outgoing] = followersOf(rig);
+    const spare = replicas.withRole("spare")[0]!;
+    const leader = replicas.leader!;
+    const closing = replicas.close(outgoing!);
+    await world.runFor(ms);
+    replicas.kill(leader, "power loss");
+    await start([leader]);
+    await world.settle(closing);
+    await until(() => replicas.voters.includes(spare) && replicas.areReady, 5_000);
+    expect(
+      leaderState(rig)
+        .members.map(({ name }) => name)
+        .sort(),
+    ).toEqual(FOUR.filter((name) => name !== outgoing));
+    expect(await get(spare)).toBe("1");
+  });
+
+  test("a step that was decided for other voters is rejected", async () => {
+    const { world, replicas } = await started(16, THREE);
+    const { replica } = replicas.get(replicas.leader!).autopilot.member!;
+    const [remove, other] = replica.conf.voters.filter((id) => id !== replica.id);
+    const command = { kind: "memberReconfigure", voters: [remove!, other!], remove } as const;
+    const deadline = world.clock.now() + 5_000;
+    const change = replica.changeMembers(command, [{ action: "remove", id: remove! }], deadline, SYSTEM_USER);
+    await expect(world.settle(change)).rejects.toMatchObject({ code: "MEMBER_NOT_FOUND" });
+    expect(replicas.voters).toEqual(THREE);
+  });
+});
+
+describe("hazard 8: a learner blocks the only place", () => {
+  test.for(["dies", "hangs"])("it is removed if it %s, and another spare gets the vote", async (fault) => {
+    const rig = await started(17, FIVE, impatient);
+    const { world, replicas, until } = rig;
+    const spares = replicas.withRole("spare");
+    replicas.kill(followersOf(rig)[0]!);
+    await until(() => learnerOf(rig) !== undefined, 2 * SWAP_AFTER_MS);
+    const learner = learnerOf(rig)!;
+    if (fault === "dies") replicas.kill(learner);
+    else world.host(learner).disk.stall(true);
+    const other = spares.find((name) => name !== learner)!;
+    await until(() => replicas.voters.includes(other), 2 * SWAP_AFTER_MS);
+  });
+});
+
+describe("hazard 9: staging finds production", () => {
+  test("a replica with another secret does not join, and says why", async () => {
+    const rig = await started(18, THREE);
+    await rig.start(["staging"], { secret: "another secret" });
+    await rig.world.runFor(3_000);
+    expect(rig.stateOf("staging")).toMatchObject({ role: "waiting", reason: expect.stringContaining("secret") });
+    expect(leaderState(rig).autopilot?.spares).toEqual([]);
+  });
+
+  test("with the same secret, a spare stays with the cluster whose id it has saved", async () => {
+    let found = ["staging", "spare"];
+    const rig = setUp(19, () => ({ autopilot: { discovery: async () => found, voters: 1 } }));
+    const { world, replicas, start, stateOf, ready } = rig;
+    await start(["staging", "spare"]);
+    await world.settle(replicas.get("staging").autopilot.bootstrap());
+    await ready();
+    await world.runFor(100);
+    const { clusterId } = stateOf("spare");
+    for (const host of ["staging", "spare"]) replicas.kill(host);
+    found = ["production"];
+    await start(["production"]);
+    await world.settle(replicas.get("production").autopilot.bootstrap());
+    await start(["spare"]);
+    await world.runFor(3_000);
+    expect(stateOf("spare")).toMatchObject({ clusterId, isReady: false, voterUrls: [] });
+    expect(stateOf("production").autopilot?.spares).toEqual([]);
+  });
+});
+
+describe("hazard 10: a new leader thinks that everybody is silent", () => {
+  test("it counts swapAfterMs from its own election", async () => {
+    const rig = await started(20, FOUR, impatient);
+    const { world, replicas, start, until } = rig;
+    const { voters } = replicas;
+    const [early, late] = followersOf(rig);
+    for (const host of [early!, late!]) replicas.kill(host);
+    await world.runFor(2 * SWAP_AFTER_MS);
+    await start([early!]);
+    await until(() => replicas.leader !== undefined, 5_000);
+    await world.runFor(SWAP_AFTER_MS - 500);
+    expect(replicas.voters).toEqual(voters);
+    await until(() => !replicas.voters.includes(late!), 2_000);
+  });
+});
+
+describe("hazard 11: several voters run on one machine", () => {
+  test("a spare on another machine is preferred to an older one beside a voter", async () => {
+    const rig = await started(21, THREE);
+    const { replicas, start, ready, close } = rig;
+    await start(["beside"], { listenPeerUrl: `ws://${replicas.leader}:7402` });
+    await ready();
+    await start(["apart"]);
+    await ready();
+    await close(followersOf(rig)[0]!);
+    expect(replicas.withRole("spare")).toEqual(["beside"]);
+  });
+});
+
+describe("hazard 12: a voter runs an older release", () => {
+  test("nothing changes while a voter has no autopilot", async () => {
+    const rig = await started(22, FOUR);
+    const { world, replicas, close } = rig;
+    const { voters } = replicas;
+    const [name, other] = followersOf(rig) as [string, string];
+    replicas.kill(name);
+    const options = { name, listenPeerUrl: peerUrlOf(name), secret: SECRET, bootstrap: { kind: "alone" } } as const;
+    await world.settle(Server.open(world.host(name).boot(), options));
+    await world.runFor(2_000);
+    await close(other);
+    expect(replicas.voters).toEqual(voters);
+    expect(leaderState(rig).autopilot?.pending).toBe(`${name} runs without the autopilot`);
+  });
+});
+
+describe("hazard 13: a scale-in kills two voters at once", () => {
+  test("the spares do not take over: the cluster stops, says so, and continues when a voter returns", async () => {
+    const rig = await started(23, FIVE, impatient);
+    const { world, replicas, start, ready, stateOf, get } = rig;
+    const spares = replicas.withRole("spare");
+    const victims = followersOf(rig);
+    for (const host of victims) replicas.kill(host);
+    await world.runFor(3 * SWAP_AFTER_MS);
+    expect(replicas.withRole("spare")).toEqual(spares);
+    for (const host of replicas.running.keys()) expect(stateOf(host).reason).toContain("There is no quorum");
+    const put = replicas.get(spares[0]!).client.put("key", "2", { timeoutMs: 2_000 });
+    await expect(world.settle(put)).rejects.toMatchObject({ outcome: "rejected" });
+    await start([victims[0]!]);
+    await ready(5_000);
+    expect(await get(spares[0]!)).toBe("1");
+  });
+});

@@ -1,0 +1,46 @@
+/** Scripted scenarios for replicas with the autopilot, on virtual time. */
+import { expect } from "vitest";
+import { silent } from "../../src/platform/log.ts";
+import { SimulatedWorld } from "../../src/testing/index.ts";
+import { listOf, type ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
+
+export const THREE = ["a", "b", "c"];
+export const FIVE = [...THREE, "d", "e"];
+export const listed = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names) });
+
+export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
+  const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
+  const warnings: string[] = [];
+  const replicas = new SimulatedReplicas(world, options, (host) => {
+    const record = (fields: object, message: string): void =>
+      void warnings.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
+    return { ...silent, warn: record, error: record };
+  });
+  const start = (hosts: readonly string[], own?: ReplicaOptions) =>
+    world.settle(Promise.all(hosts.map((host) => replicas.start(host, own))));
+  const stateOf = (host: string) => replicas.get(host).autopilot.state;
+  const until = async (holds: () => boolean, limitMs: number): Promise<void> => {
+    if (await world.until(holds, limitMs)) return;
+    const states = [...replicas.running.keys()].map((host) => `${host} ${stateOf(host).role} ${stateOf(host).reason}`);
+    expect.fail([`not within ${limitMs} ms`, ...states, ...replicas.failures].join("\n"));
+  };
+  return {
+    ...{ world, replicas, warnings, start, stateOf, until },
+    ready: (limitMs = 2_000) => until(() => replicas.areReady, limitMs),
+    close: (host: string, own?: { leave: boolean }) => world.settle(replicas.close(host, own), 5_000),
+    wipe: (host: string) => {
+      replicas.kill(host);
+      world.host(host).replaceDisk();
+    },
+    put: (host: string, value: string) => world.settle(replicas.get(host).client.put("key", value)),
+    get: (host: string) => world.settle(replicas.get(host).client.getText("key")),
+  };
+}
+
+export async function started(seed: number, hosts: readonly string[], options?: Parameters<typeof setUp>[1]) {
+  const rig = setUp(seed, options);
+  await rig.start(hosts);
+  await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === Math.min(3, hosts.length), 3_000);
+  await rig.put(hosts.at(-1)!, "1");
+  return rig;
+}
