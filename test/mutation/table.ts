@@ -53,6 +53,14 @@ const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
   options: { nodes: 3, ...options },
 });
 
+/** Breaks a safety rule of the autopilot. `name` is a test of a hazard, unless `file` says otherwise. */
+const pilot = (id: string, what: string, edit: Edit, name: string, file = "autopilot-hazards"): Mutant => ({
+  id: `pilot-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/robustness/simulation/${file}.test.ts`, name },
+});
+
 const ROUTER = "test/robustness/simulation/router.test.ts";
 
 // Deduplication would mask these mutants, so their clients write without sequence numbers.
@@ -1821,4 +1829,170 @@ export const MUTANTS: readonly Mutant[] = [
     ],
     probe: sim(3, { seconds: 10, workload: "multi-lock", faults: [] }),
   },
+  pilot(
+    "finds-nobody",
+    "a replica that finds no cluster bootstraps one",
+    { in: "startupStep", find: 'case "manual":', replace: 'case "manual": return { kind: "bootstrap" };' },
+    "hazard 1:",
+  ),
+  pilot(
+    "hook-loser",
+    "a replica bootstraps although the hook has stored another id",
+    { in: "startupStep", find: "stored === self.candidate", replace: "stored !== undefined" },
+    "they wait for the stored cluster",
+  ),
+  pilot(
+    "hook-mismatch",
+    "a member keeps running although the hook has stored another cluster",
+    { in: "Autopilot.#askHook", find: "hook.value !== cluster.id", replace: "false" },
+    "if the hook has stored another cluster",
+    "autopilot",
+  ),
+  pilot(
+    "unlisted-votes",
+    "a name that is not in the list gets a vote",
+    { in: "mayVote", find: "listed.includes(name)", replace: "true" },
+    "no other name gets a vote",
+  ),
+  pilot(
+    "list-incomplete",
+    "a list bootstraps without all its replicas",
+    {
+      in: "startupStep",
+      find: "if (missing.length > 0)",
+      replace:
+        'if (missing.length === 1 && name === authority.names[0]) return { kind: "bootstrap" }; if (missing.length > 0)',
+    },
+    "wait for a listed replica",
+  ),
+  pilot(
+    "list-unconfirmed",
+    "a list bootstraps from reports about earlier processes",
+    { in: "startupStep", find: "named(peers, each)[0]!.confirms === confirmed", replace: "true" },
+    "only if it confirms",
+  ),
+  pilot(
+    "no-objection",
+    "the command bootstraps beside a replica of another cluster",
+    { in: "objectionTo", find: "other === undefined", replace: "true" },
+    "the command bootstraps nothing",
+  ),
+  pilot(
+    "forgets-cluster",
+    "a spare forgets its cluster at a restart",
+    { in: "Autopilot.#run", find: "await writeCluster(disk, task.cluster)", replace: "await undefined" },
+    "whose id it has saved",
+  ),
+  pilot(
+    "any-cluster",
+    "a replica of another cluster counts as a spare",
+    { in: "isSameCluster", find: "a.id === b?.id && a.peerId === b.peerId", replace: "b !== undefined" },
+    "whose id it has saved",
+  ),
+  pilot(
+    "deletes-data",
+    "the data of a removed member is deleted",
+    { in: "finishRetiring", find: "disk.rename(REMOVING, REMOVED)", replace: "disk.remove(REMOVING)" },
+    "hazard 3:",
+  ),
+  pilot(
+    "replaces-alive",
+    "a member that is alive is replaced by a replica with its name",
+    { in: "whyGone", find: "if (member.isAlive) return undefined;", replace: "" },
+    "never replaces the first",
+  ),
+  pilot(
+    "replaces-often",
+    "two processes with one name replace each other at every crash",
+    { in: "whyGone", find: "!recentlyReplaced.includes(name)", replace: "true" },
+    "if they crash in turn",
+  ),
+  pilot(
+    "claim-ends",
+    "a replica's claim to a name ends when it becomes the learner",
+    { in: "whyGone", find: "isLearner && isAlive", replace: "false" },
+    "swapped in two steps",
+  ),
+  pilot(
+    "closing-leaves",
+    "a closing voter leaves although no spare takes over",
+    { in: "decide", find: "voters.length > policy.voters;", replace: "true;" },
+    "no voter leaves",
+  ),
+  pilot(
+    "closing-spare",
+    "a closing spare becomes the learner",
+    { in: "Executor.#observe", find: 'hasData || shutdown !== "no"', replace: "hasData" },
+    "a closing spare",
+  ),
+  pilot(
+    "drops-silent",
+    "a silent voter is removed although there is no spare",
+    {
+      in: "decide",
+      find: "const replaced = voters.find((member) => eligible.some((spare) => hasAddress(member, spare)));",
+      replace: "const replaced = outgoing?.member;",
+    },
+    "a silent voter keeps its vote",
+  ),
+  pilot(
+    "removes-two",
+    "a second voter is removed before the successor of the first one votes",
+    { in: "decide", find: "voters.length % 2 === 1", replace: "true" },
+    "of two voters with empty disks",
+  ),
+  pilot(
+    "leaves-quorum",
+    "a voter leaves although the others have no quorum",
+    { in: "decide", find: "staying.length < quorumOf(voters.length - 1)", replace: "false" },
+    "a voter does not leave",
+  ),
+  pilot(
+    "promotes-early",
+    "a learner gets a vote before it has caught up",
+    { in: "decide", find: "!learner.isConnected || !learner.isCaughtUp", replace: "false" },
+    "the closing voter waits",
+  ),
+  pilot(
+    "closes-early",
+    "a closing voter stops before the swap is complete",
+    { in: "releasesClosing", find: 'decision.kind === "idle"', replace: "true" },
+    "the closing voter waits",
+  ),
+  pilot(
+    "ready-early",
+    "a new replica is ready before it has its vote",
+    { in: "Autopilot.#whyNotReady", find: "this.#hasSettled ?", replace: "true ?" },
+    "is not ready before it has the vote",
+  ),
+  pilot(
+    "stale-step",
+    "a step is applied to other voters than it was decided for",
+    { in: "MemberStore.apply", find: "voters.join() !== command.voters.join()", replace: "false" },
+    "decided for other voters",
+  ),
+  pilot(
+    "stuck-learner",
+    "a learner without progress keeps the only place",
+    { in: "whyUseless", find: "learner.stalledMs >= policy.swapAfterMs", replace: "false" },
+    "hazard 8:",
+  ),
+  pilot(
+    "old-silence",
+    "a new leader counts the silence from before its election",
+    { in: "Executor.#observe", find: "Math.max(aliveAt, leadingSince)", replace: "aliveAt" },
+    "hazard 10:",
+  ),
+  pilot(
+    "same-host",
+    "the oldest spare is chosen, even beside a voter",
+    { in: "ranked", find: "shares(a) - shares(b) ||", replace: "" },
+    "hazard 11:",
+  ),
+  pilot(
+    "older-release",
+    "voters are swapped while one runs without the autopilot",
+    { in: "decide", find: "older !== undefined", replace: "false" },
+    "hazard 12:",
+  ),
 ];

@@ -11,6 +11,8 @@ import { flags } from "../../../scripts/arguments.ts";
 import { FAULT_KINDS } from "../../../src/testing/nemesis.ts";
 import { Counters } from "../framework/counters.ts";
 import { writeRunFolder } from "../framework/run-folder.ts";
+import { CHURN_WORKLOADS } from "./churn/applications.ts";
+import { simulateChurn } from "./churn/run.ts";
 import { type SimReport, simulate, summaryOf, WORKLOADS } from "./simulate.ts";
 
 const USAGE =
@@ -18,6 +20,8 @@ const USAGE =
   `         [--workload ${WORKLOADS.join("|")}|all] [--json]\n` +
   "         [--out DIR] [--history FILE] [--faults none|all]\n" +
   "         [--protocol etcd]   clients speak etcd's gRPC, as to a real etcd\n" +
+  "       npm run sim -- --churn [--seed N | --seconds S] [--nodes 3] [--virtual SECONDS]\n" +
+  `         [--workload ${CHURN_WORKLOADS.join("|")}]   replicas with the autopilot are added, replaced and killed\n` +
   "       npm run sim -- --speed [--virtual 600] [--json]   measures the simulator's speed: three nodes, 10 operations a second\n" +
   "example: npm run sim -- --seconds 60";
 
@@ -75,6 +79,7 @@ async function main(): Promise<number> {
         history: { type: "string" },
         faults: { type: "string" },
         protocol: { type: "string" },
+        churn: { type: "boolean", default: false },
         speed: { type: "boolean", default: false },
         json: { type: "boolean", default: false },
       },
@@ -89,8 +94,15 @@ async function main(): Promise<number> {
   const seconds = number(values.seconds, "seconds") ?? 30;
   const nodes = number(values.nodes, "nodes");
   const virtual = number(values.virtual, "virtual");
-  // A single seed runs the default workload. A series of seeds covers all workloads.
-  const workload = values.workload ?? (given === undefined ? "all" : undefined);
+  const { churn } = values;
+  if (churn && (values.faults !== undefined || values.protocol !== undefined)) {
+    throw new Error("--churn takes neither --faults nor --protocol");
+  }
+  if (churn && values.workload !== undefined && !CHURN_WORKLOADS.includes(values.workload)) {
+    throw new Error(`--workload is one of ${CHURN_WORKLOADS.join(", ")} with --churn`);
+  }
+  // A single seed runs the default workload. A series of seeds covers all workloads. A churn run draws its own.
+  const workload = values.workload ?? (given === undefined && !churn ? "all" : undefined);
   if (workload !== undefined && workload !== "all" && !WORKLOADS.includes(workload)) {
     throw new Error(`--workload is one of ${WORKLOADS.join(", ")}, all`);
   }
@@ -110,13 +122,14 @@ async function main(): Promise<number> {
   for (;;) {
     const each = workload === "all" ? workloads[totals.runs % workloads.length]! : workload;
     const more =
+      (churn ? " --churn" : "") +
       (each === undefined ? "" : ` --workload ${each}`) +
       (nodes === undefined ? "" : ` --nodes ${nodes}`) +
       (virtual === undefined ? "" : ` --virtual ${virtual}`) +
       (values.faults === undefined ? "" : ` --faults ${values.faults}`) +
       (protocol === "quorate" ? "" : ` --protocol ${protocol}`);
     const replay = `npm run sim -- --seed ${seed}${more}`;
-    const report = await simulate({
+    const report = await (churn ? simulateChurn : simulate)({
       seed,
       protocol,
       ...(nodes === undefined ? {} : { nodes }),

@@ -29,6 +29,8 @@ export interface ContenderOptions {
   /** Pauses a contender's process, or resumes it. Default: none is paused. */
   readonly pause?: ((contender: number, isPaused: boolean) => void) | undefined;
   readonly note: (note: string, detail: string) => void;
+  /** The number of the first contender, if several workloads share the lock. Not with `pause`. Default 0. */
+  readonly first?: number | undefined;
 }
 
 /** The last leader's value, on which every observer must end. */
@@ -195,7 +197,7 @@ export class ContenderWorkload extends Workload {
     const careless = random() < 0.3;
     for (let n = randomInt(random, 1, 5); n > 0 && (careless || tenure.until === Infinity); n--) {
       const effect: FencedWrite = {
-        id: `${contender}.${this.effects.length}`,
+        id: `${this.#numberOf(contender)}.${this.effects.length}`,
         holder,
         fencingToken: token,
         outcome: "unknown",
@@ -285,7 +287,11 @@ export class ContenderWorkload extends Workload {
   }
 
   #holder(contender: number): string {
-    return `contender ${contender}`;
+    return `contender ${this.#numberOf(contender)}`;
+  }
+
+  #numberOf(contender: number): number {
+    return (this.#o.first ?? 0) + contender;
   }
 }
 

@@ -1,0 +1,21 @@
+/** A few seeds of `npm run sim -- --churn`. */
+import { expect, test } from "vitest";
+import { type ChurnOptions, simulateChurn } from "./churn/run.ts";
+
+test.for<ChurnOptions>([
+  { seed: 1, severity: "graceful", bootstrap: "hook", workload: "watches", faults: ["rolling deploy"], seconds: 2 },
+  { seed: 2, severity: "survivable", bootstrap: "list", workload: "lock", seconds: 10 },
+  { seed: 3, severity: "destructive", bootstrap: "hook", workload: "kv", faults: ["empty disk"], seconds: 10 },
+])("every guarantee holds under $severity churn (seed $seed)", async (options) => {
+  const report = await simulateChurn({ nodes: 3, ...options });
+  expect(Object.entries(report.verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+  expect(report.operations.ok).toBeGreaterThan(0);
+  expect(Math.max(...Object.values(report.faults))).toBeGreaterThan(0);
+});
+
+test("the same seed gives the same run", async () => {
+  const options = { seed: 6, nodes: 3, severity: "survivable", faults: ["kill during a swap"], seconds: 3 } as const;
+  const first = await simulateChurn(options);
+  expect(first.faults["kill during a swap"]).toBeGreaterThan(0);
+  expect((await simulateChurn(options)).traceHash).toBe(first.traceHash);
+});

@@ -1,0 +1,210 @@
+/** The application in each replica of a churn run. It runs the usual workloads through the replica's own client. */
+import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
+import { StoreError } from "../../../../src/base/errors.ts";
+import { randomInt } from "../../../../src/base/prng.ts";
+import type { Client } from "../../../../src/client/client.ts";
+import { checkFencing, type Pause } from "../../../../src/testing/checkers/fencing.ts";
+import { OK, violation } from "../../../../src/testing/checkers/verdict.ts";
+import type { History } from "../../../../src/testing/history.ts";
+import type { SimulatedWorld } from "../../../../src/testing/world.ts";
+import type { SimulatedReplica } from "../../../support/simulated-replicas.ts";
+import type { RunRecord } from "../../framework/checkers/run-record.ts";
+import { checkWatches } from "../../framework/checkers/watches.ts";
+import { Collector } from "../../framework/collector.ts";
+import { checkWatchers } from "../../framework/final-checks.ts";
+import { eventually, type Verdicts } from "../../framework/loads.ts";
+import { ContenderWorkload, committedWrites } from "../../framework/workloads/contenders.ts";
+import { type Call, KvWorkload, toKeyValue } from "../../framework/workloads/kv.ts";
+import { WatchWorkload } from "../../framework/workloads/watches.ts";
+import type { Application } from "./fleet.ts";
+
+/** Each runs "kv" too. */
+export const CHURN_WORKLOADS: readonly string[] = ["kv", "watches", "lock"];
+
+const CLIENTS = 4;
+/** How long a contender may wait for the lock. It waits a whole TTL for each holder that crashed before it. */
+const PROGRESS_MS = 90_000;
+const CATCH_UP_MS = 30_000;
+
+interface Instance {
+  readonly host: string;
+  readonly client: Client;
+  /** One for each call in flight. It rejects when the process exits. */
+  readonly calls: Set<Deferred<never>>;
+  contender?: ContenderWorkload;
+  watches?: WatchWorkload;
+  /** A load balancer sends it requests from when it is first ready, until it gets SIGTERM. */
+  isServing: boolean;
+  pause: Pause | undefined;
+}
+
+export class Applications {
+  readonly kv: KvWorkload;
+  /** Each failed call of "kv", except those that no replica could take. */
+  readonly failed: string[] = [];
+  readonly #world: SimulatedWorld;
+  readonly #workload: string;
+  readonly #history: History<RunRecord>;
+  readonly #running = new Set<Instance>();
+  readonly #contenders: ContenderWorkload[] = [];
+  readonly #watches: WatchWorkload[] = [];
+  readonly #pauses: Pause[] = [];
+  #launches = 0;
+
+  /** `onCommit` gets the time at which a write was sent, when it is acknowledged. */
+  constructor(
+    world: SimulatedWorld,
+    workload: string,
+    history: History<RunRecord>,
+    onCommit: (sentAt: number) => void,
+  ) {
+    this.#world = world;
+    this.#workload = workload;
+    this.#history = history;
+    const { clock } = world;
+    const random = world.random("workload");
+    const call: Call = async (request, options) => {
+      const serving = [...this.#running].filter(({ isServing, pause }) => isServing && pause === undefined);
+      if (serving.length === 0) throw new StoreError("UNAVAILABLE");
+      const { host, client, calls } = serving[randomInt(random, 0, serving.length - 1)]!;
+      const exit = deferred<never>();
+      const sentAt = clock.now();
+      calls.add(exit);
+      try {
+        const response = await Promise.race([client.request(request, options), exit.promise]);
+        if (request.kind === "put") onCommit(sentAt);
+        return response;
+      } catch (error) {
+        this.failed.push(`${request.kind} on ${host} at ${sentAt.toFixed(0)} ms: ${String(error)}`);
+        throw error;
+      } finally {
+        calls.delete(exit);
+      }
+    };
+    this.kv = new KvWorkload({
+      ...{ clock, random, history, calls: Array.from({ length: CLIENTS }, () => call), valueBytes: 2_048 },
+      ...{ keys: randomInt(random, 1, 6), thinkMs: randomInt(random, 40, 300) },
+    });
+  }
+
+  launch(host: string, { client, autopilot }: SimulatedReplica): Application {
+    const { clock } = this.#world;
+    const number = this.#launches++;
+    const instance: Instance = { host, client, calls: new Set(), isServing: false, pause: undefined };
+    this.#running.add(instance);
+    const forget = autopilot.onChange(() => {
+      if (!autopilot.state.isReady) return;
+      forget();
+      this.#serve(instance, number);
+    });
+    const resume = (): void => {
+      if (instance.pause !== undefined) instance.pause.until = clock.now();
+      instance.pause = undefined;
+    };
+    return {
+      drain: async () => {
+        forget();
+        instance.isServing = false;
+        await Promise.all([instance.contender?.stop(), instance.watches?.stop()]);
+        await eventually(clock, () => instance.calls.size === 0, Infinity);
+      },
+      onPause: (isPaused) => {
+        if (!isPaused) resume();
+        else if (instance.pause === undefined) {
+          instance.pause = { holder: `contender ${number}`, from: clock.now(), until: Infinity };
+          this.#pauses.push(instance.pause);
+        }
+      },
+      onExit: () => {
+        forget();
+        this.#running.delete(instance);
+        // A holder that is killed during a pause has not acted since the pause began.
+        const tenure = instance.contender?.tenures.find(({ until }) => until === Infinity);
+        if (tenure !== undefined) tenure.until = instance.pause?.from ?? clock.now();
+        resume();
+        for (const call of instance.calls) call.reject(new StoreError("STOPPED", { outcome: "unknown" }));
+        void instance.watches?.stop();
+      },
+    };
+  }
+
+  #serve(instance: Instance, number: number): void {
+    const { clock } = this.#world;
+    const { host, client } = instance;
+    const random = this.#world.random(`application ${number}`);
+    instance.isServing = true;
+    if (this.#workload === "lock") {
+      const note = (what: string, detail: string): void => this.#history.note(clock.now(), what, host, detail);
+      instance.contender = new ContenderWorkload({
+        kind: "lock",
+        clock,
+        random,
+        clients: [client],
+        first: number,
+        note,
+      });
+      this.#contenders.push(instance.contender);
+      instance.contender.start();
+    } else if (this.#workload === "watches") {
+      instance.watches = new WatchWorkload({ clock, random, clients: [client, client] });
+      this.#watches.push(instance.watches);
+      instance.watches.start();
+    }
+  }
+
+  /** After the cluster has recovered: each replica's workload must make progress. Stops the workloads. */
+  async checkProgress(client: Client): Promise<Verdicts> {
+    const { clock } = this.#world;
+    const running = [...this.#running];
+    if (this.#workload === "lock") {
+      const before = running.map(({ contender }) => contender?.turns[0]);
+      const left = (): readonly Instance[] => running.filter(({ contender }, i) => contender?.turns[0] === before[i]);
+      const hasResumed = await eventually(clock, () => left().length === 0, PROGRESS_MS);
+      const hosts = left().map(({ host }) => host);
+      await Promise.all(running.map(({ contender }) => contender?.stop()));
+      return {
+        "progress resumes": hasResumed ? OK : violation(`no lock within ${PROGRESS_MS} ms for ${hosts.join(", ")}`),
+        ...checkFencing({ ...this.#contention, committed: await committedWrites(client, "lock") }),
+      };
+    }
+    if (this.#workload !== "watches") return {};
+    const collector = new Collector({
+      clock,
+      newest: async () => (await client.get("k")).header.revision,
+      read: async (revision) => (await client.get("k", { prefix: true, revision })).kvs.map(toKeyValue),
+    });
+    const all: Verdicts[] = [];
+    for (const { watches } of running) {
+      all.push(await checkWatchers(clock, watches!, collector, { compactedTo: 0, limitMs: CATCH_UP_MS }));
+    }
+    const records = this.#watches.flatMap((watches) => watches.records());
+    all.push(checkWatches(records, collector.happened));
+    const verdicts = all.flatMap((each) => Object.entries(each));
+    // A later entry replaces an earlier one, so the violations go last.
+    return Object.fromEntries([...verdicts, ...verdicts.filter(([, { verdict }]) => verdict !== "ok")]);
+  }
+
+  /** What can be checked without reading the store. */
+  checkHolders(): Verdicts {
+    const { "one holder at a time": alone, "fencing tokens increase": tokens } = checkFencing({
+      ...this.#contention,
+      committed: [],
+    });
+    return this.#workload === "lock" ? { "one holder at a time": alone!, "fencing tokens increase": tokens! } : {};
+  }
+
+  get #contention() {
+    const tenures = this.#contenders.flatMap((each) => each.tenures);
+    return { tenures, writes: this.#contenders.flatMap(({ effects }) => effects), pauses: this.#pauses };
+  }
+
+  get unexpected(): readonly unknown[] {
+    return [this.kv, ...this.#contenders].flatMap((workload) => workload.unexpected);
+  }
+
+  get metrics(): Readonly<Record<string, number>> {
+    const { tenures } = this.#contention;
+    const locks = { acquisitions: tenures.length, lost: tenures.filter(({ lost }) => lost).length };
+    return { processes: this.#launches, ...(this.#workload === "lock" ? locks : {}) };
+  }
+}

@@ -1,0 +1,330 @@
+/** The faults of a churn run: what a platform, its discovery and its hook do to the replicas. */
+import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
+import { sleep } from "../../../../src/platform/clock.ts";
+import { isJoint } from "../../../../src/raft/membership.ts";
+import type { CustomFault, FaultKind } from "../../../../src/testing/nemesis.ts";
+import type { CrashMode } from "../../../../src/testing/world.ts";
+import { peerUrlOf } from "../../../support/simulated-replicas.ts";
+import type { Fleet, Pod } from "./fleet.ts";
+
+/**
+ * - "graceful": replicas leave by SIGTERM, one at a time, once all are ready. No call may fail.
+ * - "survivable": any fault, but a quorum keeps its disks. The cluster must recover by itself.
+ * - "destructive": a quorum may lose its disks. The cluster must then stop, and say so.
+ */
+export const SEVERITIES = ["graceful", "survivable", "destructive"] as const;
+export type Severity = (typeof SEVERITIES)[number];
+
+const GRACEFUL = ["scale out", "scale in", "rolling deploy", "rolling restart"] as const;
+const ROUGH = [
+  "empty disk",
+  "late mount",
+  "lost replica",
+  "long outage",
+  "SIGTERM of all",
+  "kill during a swap",
+  "leave",
+] as const;
+/** These need discovery, or names that are not listed. */
+const WITH_HOOK = [
+  ...(["new address", "exchanged addresses", "reused address", "duplicate name", "rollback to the founders"] as const),
+  ...(["lying discovery", "failing discovery", "failing hook"] as const),
+] as const;
+const GENERAL: readonly FaultKind[] = [
+  ...(["partition", "one-way partition", "partial partition", "bridge", "flapping links", "leader isolation"] as const),
+  ...(["loss", "duplication", "reordering", "slow links", "pause", "leader pause", "disk stall"] as const),
+  ...(["kill", "kill of several", "power loss", "power loss of all", "torn write", "leadership transfer"] as const),
+];
+export const CHURN_FAULTS = [...GRACEFUL, ...ROUGH, ...WITH_HOOK] as const;
+
+const REPLICAS_MAX = 8;
+/** How long a platform waits for the replicas to be ready, before it continues all the same. */
+const READY_MS = 5_000;
+const CRASH_MODES: readonly CrashMode[] = ["process", "power loss", "torn write"];
+
+/** About half of the churn faults, and a quarter of the general ones (swarm testing). */
+export function drawFaults({ options }: Fleet, severity: Severity, random: RandomSource): readonly string[] {
+  if (severity === "graceful") return GRACEFUL;
+  const churn = [...GRACEFUL, ...ROUGH, ...(options.bootstrap === "hook" ? WITH_HOOK : [])];
+  return ["scale out", ...churn.slice(1).filter(() => random() < 0.5), ...GENERAL.filter(() => random() < 0.25)];
+}
+
+export class Churn {
+  readonly #fleet: Fleet;
+  readonly #severity: Severity;
+  readonly #random: RandomSource;
+  #isBusy = false;
+  /** Whether a voter was told to leave, which may lower the number of voters. */
+  hasLeft = false;
+
+  constructor(fleet: Fleet, severity: Severity) {
+    this.#fleet = fleet;
+    this.#severity = severity;
+    this.#random = fleet.world.random("churn");
+  }
+
+  /** For `Nemesis`. */
+  get faults(): Readonly<Record<string, CustomFault>> {
+    const entries = Object.entries(this.#faults).map(([name, inject]): [string, CustomFault] => [
+      name,
+      async ({ durationMs, begin, end, wait }) => {
+        while (this.#isBusy) await wait(100);
+        this.#isBusy = this.#severity === "graceful";
+        begin("");
+        await inject(durationMs);
+        if (this.#isBusy) await this.#ready();
+        end("");
+        this.#isBusy = false;
+      },
+    ]);
+    return Object.fromEntries(entries);
+  }
+
+  /** Kills the replica whose id the hook stores, before or just after it creates the cluster. */
+  killWinner(): void {
+    const fleet = this.#fleet;
+    fleet.inHook = async (pod, hasWon) => {
+      if (!hasWon) return;
+      fleet.world.clock.after(this.#random() < 0.3 ? 0 : 60 * this.#random(), () => void this.#crash(pod, 2_000));
+      await this.#wait(1);
+    };
+  }
+
+  readonly #faults: Readonly<Record<(typeof CHURN_FAULTS)[number], (durationMs: number) => Promise<unknown>>> = {
+    "scale out": async () => {
+      for (let n = randomInt(this.#random, 1, 3); n > 0; n--) this.#grow();
+    },
+    "scale in": async () => {
+      const fleet = this.#fleet;
+      for (let n = randomInt(this.#random, 1, 4); n > 0 && fleet.kept.length >= fleet.options.voters; n--) {
+        await this.#ready();
+        await this.#retire(this.#anyPod());
+      }
+    },
+    "rolling deploy": async () => {
+      const fleet = this.#fleet;
+      const isFixed = fleet.options.bootstrap === "list";
+      const surges = !isFixed && this.#random() < 0.5;
+      await this.#refill();
+      for (const pod of fleet.kept) {
+        if (!surges && !(await this.#retire(pod))) return;
+        if (isFixed) fleet.create(pod.name, pod.url);
+        else fleet.create();
+        await this.#ready();
+        if (surges && !(await this.#retire(pod))) return;
+      }
+    },
+    "rolling restart": async () => {
+      await this.#refill();
+      for (const pod of this.#fleet.kept) {
+        await this.#terminate(pod);
+        await this.#wait(500 * this.#random());
+        this.#fleet.start(pod.host);
+        await this.#ready();
+      }
+    },
+    "empty disk": async (ms) => {
+      const pod = this.#anyPod();
+      if (!this.#destroy(pod)) return;
+      await this.#wait(ms * this.#random());
+      const moves = this.#fleet.options.bootstrap === "hook" && this.#random() < 0.5;
+      this.#fleet.create(pod.name, moves ? this.#fleet.newUrl() : pod.url);
+    },
+    // The replica runs on an empty directory for a while, and then gets its old one back.
+    "late mount": async (ms) => {
+      const fleet = this.#fleet;
+      const pod = this.#anyPod();
+      if (!this.#mayLose(pod)) return;
+      const remount = fleet.unmount(pod);
+      const empty = fleet.create(pod.name, pod.url);
+      await this.#wait(ms);
+      // If the cluster needs the new directory by now, the old one stays lost.
+      if (this.#destroy(empty)) remount();
+    },
+    "lost replica": async () => this.#destroy(this.#anyPod()),
+    "long outage": (ms) => this.#crash(this.#anyPod(), this.#fleet.options.swapAfterMs + ms),
+    "SIGTERM of all": async (ms) => {
+      const { kept } = this.#fleet;
+      const spreadMs = this.#random() < 0.5 ? 10 : 300;
+      await Promise.all(kept.map((pod) => this.#wait(spreadMs * this.#random()).then(() => this.#terminate(pod))));
+      await Promise.all(kept.map((pod) => this.#wait(ms * this.#random()).then(() => this.#fleet.start(pod.host))));
+    },
+    "kill during a swap": async (ms) => {
+      const fleet = this.#fleet;
+      const outgoing = this.#anyPod((pod) => fleet.votes(pod));
+      const before = fleet.conf?.voters.join();
+      const spare = this.#grow();
+      await this.#ready();
+      const closing = this.#terminate(outgoing);
+      const steps = [
+        () => true,
+        () => fleet.conf?.learners.length === 1,
+        () => fleet.running.some((pod) => fleet.stateOf(pod)?.role === "joining"),
+        () => fleet.conf !== undefined && isJoint(fleet.conf),
+        () => fleet.conf !== undefined && !isJoint(fleet.conf) && fleet.conf.voters.join() !== before,
+      ];
+      const isDue = fleet.pick(steps)!;
+      for (let waitedMs = 0; waitedMs < 1_000 && !isDue(); waitedMs++) {
+        await this.#wait(1);
+        fleet.observe();
+      }
+      await this.#wait(20 * this.#random() ** 3);
+      const learner = fleet.running.find((pod) => fleet.stateOf(pod)?.role === "joining") ?? spare;
+      const involved = new Set([outgoing, learner, fleet.pods.get(fleet.leader ?? "")]);
+      const victims = [...involved].filter((pod) => pod !== undefined).filter(() => this.#random() < 0.5);
+      await Promise.all([
+        closing,
+        ...victims.map((pod) => (this.#random() < 0.3 && this.#destroy(pod) ? undefined : this.#crash(pod, ms))),
+      ]);
+      fleet.start(outgoing.host);
+    },
+    leave: async () => {
+      const fleet = this.#fleet;
+      const pod = this.#anyPod();
+      if (fleet.conf?.voters.length !== fleet.options.voters || !fleet.canLose(pod)) return;
+      this.hasLeft = true;
+      fleet.doom(pod);
+      await fleet.terminate(pod, { drains: false, leave: true });
+    },
+    "new address": async (ms) => {
+      const fleet = this.#fleet;
+      const moving = this.#random() < 0.3 ? fleet.kept : [this.#anyPod()];
+      await this.#move(
+        moving,
+        moving.map(() => fleet.newUrl()),
+        ms,
+      );
+    },
+    "exchanged addresses": async (ms) => {
+      const pair = [...new Set([this.#anyPod(), this.#anyPod()])];
+      await this.#move(pair, pair.map(({ url }) => url).reverse(), ms);
+    },
+    // A replica moves, and a new one gets its old address.
+    "reused address": async (ms) => {
+      const fleet = this.#fleet;
+      const pod = this.#anyPod();
+      const { url } = pod;
+      const moved = this.#move([pod], [fleet.newUrl()], ms);
+      if (fleet.kept.length < REPLICAS_MAX) fleet.create(undefined, url);
+      await moved;
+    },
+    "duplicate name": async () => {
+      const fleet = this.#fleet;
+      if (fleet.kept.length < REPLICAS_MAX) fleet.create(this.#anyPod().name, fleet.newUrl());
+    },
+    // The founders come back with empty disks. For a while, discovery shows them only each other.
+    "rollback to the founders": async (ms) => {
+      const fleet = this.#fleet;
+      await this.#faults["rolling deploy"](ms);
+      const urls = fleet.founders.map(peerUrlOf);
+      fleet.lie = async () => urls;
+      for (const name of fleet.founders) if (!fleet.kept.some(({ url }) => url === peerUrlOf(name))) fleet.create(name);
+      await this.#wait(ms);
+      fleet.lie = undefined;
+    },
+    "lying discovery": (ms) => {
+      const stale = this.#fleet.running.map(({ url }) => url);
+      return this.#lie(ms, [
+        async () => [],
+        async () => stale,
+        async (truth) => [...truth.filter(() => this.#random() < 0.4), peerUrlOf("nobody")],
+      ]);
+    },
+    "failing discovery": (ms) =>
+      this.#lie(ms, [() => Promise.reject(new Error("no DNS")), () => new Promise(() => {}), async () => ["://"]]),
+    "failing hook": async (ms) => {
+      const fleet = this.#fleet;
+      const hangs = this.#random() < 0.3;
+      // A call may fail after it has stored the id.
+      fleet.inHook = async () => {
+        if (this.#random() < 0.3) return;
+        await (hangs ? new Promise(() => {}) : Promise.reject(new Error("the database is down")));
+      };
+      this.#grow();
+      await this.#wait(ms);
+      fleet.inHook = undefined;
+    },
+  };
+
+  /** Adds a replica. With a list, a missing listed one comes first. */
+  #grow(): Pod | undefined {
+    const fleet = this.#fleet;
+    return fleet.kept.length < REPLICAS_MAX ? fleet.create(fleet.missing[0]) : undefined;
+  }
+
+  /** A platform runs enough replicas before it replaces them. */
+  async #refill(): Promise<void> {
+    this.#fleet.refill();
+    await this.#ready();
+  }
+
+  /** Voters are chosen more often than spares. */
+  #anyPod(isPreferred = (pod: Pod): boolean => this.#random() < 0.3 || this.#fleet.votes(pod)): Pod {
+    const fleet = this.#fleet;
+    return fleet.pick(fleet.kept.filter(isPreferred)) ?? fleet.pick(fleet.kept)!;
+  }
+
+  #mayLose(pod: Pod): boolean {
+    const fleet = this.#fleet;
+    if (pod.isDoomed) return false;
+    if (this.#severity === "survivable") return fleet.canLose(pod);
+    const others = fleet.kept.filter((other) => other !== pod);
+    // Once every copy is lost, a list may bootstrap a new cluster.
+    if (this.#severity === "destructive") return others.some((other) => fleet.votes(other));
+    // The platform knows nothing about votes. It only keeps enough replicas that may vote.
+    const { bootstrap, voters } = fleet.options;
+    return others.filter(({ name }) => bootstrap === "hook" || fleet.founders.includes(name)).length >= voters - 1;
+  }
+
+  /** Ends a replica for good, by SIGTERM. */
+  async #retire(pod: Pod): Promise<boolean> {
+    if (!this.#mayLose(pod)) return false;
+    this.#fleet.doom(pod);
+    await this.#terminate(pod);
+    return true;
+  }
+
+  /** Ends a replica for good, at once. */
+  #destroy(pod: Pod): boolean {
+    if (!this.#mayLose(pod)) return false;
+    this.#fleet.doom(pod);
+    this.#fleet.kill(pod.host, "process");
+    return true;
+  }
+
+  #terminate(pod: Pod): Promise<void> {
+    return this.#fleet.terminate(pod, { drains: this.#severity === "graceful" || this.#random() < 0.3 });
+  }
+
+  async #crash(pod: Pod, downMs: number): Promise<void> {
+    this.#fleet.kill(pod.host, this.#fleet.pick(CRASH_MODES)!);
+    await this.#wait(downMs);
+    this.#fleet.start(pod.host);
+  }
+
+  /** Restarts replicas with their disks at other addresses. */
+  async #move(pods: readonly Pod[], urls: readonly string[], ms: number): Promise<void> {
+    pods.forEach((pod, i) => {
+      this.#fleet.kill(pod.host, "process");
+      pod.url = urls[i]!;
+    });
+    await Promise.all(pods.map(({ host }) => this.#wait(ms * this.#random()).then(() => this.#fleet.start(host))));
+  }
+
+  async #lie(ms: number, lies: readonly NonNullable<Fleet["lie"]>[]): Promise<void> {
+    this.#fleet.lie = this.#fleet.pick(lies);
+    this.#grow();
+    await this.#wait(ms);
+    this.#fleet.lie = undefined;
+  }
+
+  async #ready(): Promise<void> {
+    const fleet = this.#fleet;
+    const limitMs = this.#severity === "graceful" ? 60_000 : READY_MS;
+    for (let waitedMs = 0; waitedMs < limitMs && !fleet.isReady; waitedMs += 10) await this.#wait(10);
+  }
+
+  #wait(ms: number): Promise<void> {
+    return sleep(this.#fleet.world.clock, ms);
+  }
+}

@@ -1,0 +1,386 @@
+/** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
+import type { CloseOptions } from "../../../../src/autopilot/autopilot.ts";
+import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
+import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
+import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
+import { sleep } from "../../../../src/platform/clock.ts";
+import type { Logger } from "../../../../src/platform/log.ts";
+import { SYSTEM_USER } from "../../../../src/protocol/identity.ts";
+import { isJoint, isMember } from "../../../../src/raft/membership.ts";
+import type { ConfState } from "../../../../src/raft/membership-types.ts";
+import type { ServerOptions } from "../../../../src/server/options.ts";
+import type { Server } from "../../../../src/server/server.ts";
+import type { FaultControls, LinkFaults } from "../../../../src/testing/nemesis.ts";
+import type { CrashMode, SimulatedWorld } from "../../../../src/testing/world.ts";
+import { listOf, peerUrlOf, type SimulatedReplica, SimulatedReplicas } from "../../../support/simulated-replicas.ts";
+import { HashAgreement } from "../../framework/checkers/hash-agreement.ts";
+
+/** What may bootstrap the cluster. With a list, names and addresses are fixed, as in a StatefulSet. */
+export type Bootstrap = "list" | "hook";
+
+/** A replica with its disk. It outlives its processes. */
+export interface Pod {
+  /** The simulated host. No two pods have the same one. */
+  readonly host: string;
+  readonly name: string;
+  url: string;
+  /** Every member id that its processes have drawn or opened. */
+  readonly ids: Set<MemberId>;
+  /** The configuration that its member has applied last. */
+  conf: ConfState | undefined;
+  /** Its disk is lost, or will be when its process exits. */
+  isDoomed: boolean;
+  process: Process | undefined;
+}
+
+interface Process {
+  readonly exited: Deferred<void>;
+  application: Application | undefined;
+  member: Server | undefined;
+  isClosing: boolean;
+}
+
+/** What runs in a process, beside quorate. */
+export interface Application {
+  /** Starts no more calls, and resolves when those in flight have ended. */
+  drain(): Promise<void>;
+  onPause(isPaused: boolean): void;
+  onExit(): void;
+}
+
+export interface FleetOptions {
+  readonly bootstrap: Bootstrap;
+  readonly voters: number;
+  /** How many replicas start first. With a list, these are the listed ones. */
+  readonly founders: number;
+  readonly swapAfterMs: number;
+  readonly stabilizationMs: number;
+  readonly server: Partial<ServerOptions>;
+  readonly log: (host: string) => Logger;
+  readonly note: (note: string, member: string, detail: string) => void;
+  readonly launch: (host: string, replica: SimulatedReplica) => Application;
+}
+
+/** After SIGTERM, a platform waits this long before it kills the process. */
+const GRACE_MS = 10_000;
+
+export class Fleet implements FaultControls {
+  readonly world: SimulatedWorld;
+  readonly options: FleetOptions;
+  readonly replicas: SimulatedReplicas;
+  readonly founders: readonly string[];
+  /** The pods whose disks exist, by host. */
+  readonly pods = new Map<string, Pod>();
+  readonly hashes: HashAgreement = new HashAgreement();
+  /** The id of each cluster that a member has ever had. */
+  readonly clusters = new Set<ClusterId>();
+  /** Processes that had not exited when their grace period ended. */
+  readonly overdue: string[] = [];
+  /** The newest configuration that any member has applied. */
+  conf: ConfState | undefined;
+  /** The lowest number of voters since the cluster first had all of them. */
+  fewestVoters: number = Infinity;
+  /** When a quorum of the voters last had a process. */
+  quorumAt: number = -Infinity;
+  /** Replaces the true result of discovery. */
+  lie: ((truth: readonly string[]) => Promise<readonly string[]>) | undefined;
+  /** Runs in each call of the hook, before and after it stores the id. */
+  inHook: ((pod: Pod, hasWon: boolean) => Promise<void>) | undefined;
+  readonly #random: RandomSource;
+  readonly #lost = new Set<MemberId>();
+  readonly #partitions: (readonly [string, string])[] = [];
+  #appliedIndex = -1;
+  #created = 0;
+  #addresses = 0;
+
+  constructor(world: SimulatedWorld, options: FleetOptions) {
+    this.world = world;
+    this.options = options;
+    this.#random = world.random("fleet");
+    this.replicas = new SimulatedReplicas(world, () => options.server, options.log);
+    this.founders = Array.from({ length: options.founders }, (_, i) => `r${i + 1}`);
+  }
+
+  /** Starts a replica with an empty disk. By default, it has a new name and a new address. */
+  create(name = `r${this.#created + 1}`, url = this.founders.includes(name) ? peerUrlOf(name) : this.newUrl()): Pod {
+    // Two faults may replace the same replica at once.
+    const holder = this.kept.find((pod) => pod.url === url);
+    if (holder !== undefined) return holder;
+    const host = `${name}.${++this.#created}`;
+    const pod = { host, name, url, ids: new Set<MemberId>(), conf: undefined, isDoomed: false, process: undefined };
+    this.pods.set(host, pod);
+    this.start(host);
+    return pod;
+  }
+
+  newUrl(): string {
+    return peerUrlOf(`ip${++this.#addresses}`);
+  }
+
+  /** Does nothing if the pod runs, is doomed, or if another pod has its address. */
+  start(host: string): void {
+    const pod = this.pods.get(host);
+    if (pod === undefined || pod.isDoomed || pod.process !== undefined) return;
+    if (this.running.some(({ url }) => url === pod.url)) return;
+    const { bootstrap, voters, swapAfterMs, stabilizationMs, note, launch } = this.options;
+    const process: Process = { exited: deferred(), application: undefined, member: undefined, isClosing: false };
+    pod.process = process;
+    note("boot", host, pod.url);
+    const autopilot = { voters, swapAfterMs, stabilizationMs };
+    const hooks = { discovery: () => this.#discover(), bootstrap: (id: string) => this.#store(pod, process, id) };
+    const own =
+      bootstrap === "list" ? { peers: listOf(this.founders), autopilot } : { autopilot: { ...autopilot, ...hooks } };
+    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, ...own }).then(
+      (replica) => {
+        process.application = launch(host, replica);
+        replica.autopilot.onChange(() => this.observe());
+        void replica.autopilot.stopped.then((error) => error && pod.process === process && this.kill(host, "process"));
+      },
+      (error) => {
+        this.replicas.failures.push(`${host} did not start: ${String(error)}`);
+        this.kill(host, "process");
+      },
+    );
+  }
+
+  async #discover(): Promise<readonly string[]> {
+    await sleep(this.world.clock, 20 * this.#random());
+    const truth = this.running.map(({ url }) => url);
+    return this.lie === undefined ? truth : this.lie(truth);
+  }
+
+  async #store(pod: Pod, process: Process, id: string): Promise<string> {
+    await sleep(this.world.clock, 20 * this.#random());
+    await this.inHook?.(pod, false);
+    const hasWon = this.replicas.stored === undefined;
+    const stored = (this.replicas.stored ??= id);
+    await this.inHook?.(pod, hasWon);
+    // The response reaches the process later if it is paused.
+    while (pod.process === process && this.world.host(pod.host).paused) await sleep(this.world.clock, 10);
+    return stored;
+  }
+
+  kill(host: string, mode: CrashMode): void {
+    const pod = this.pods.get(host);
+    if (pod === undefined) return;
+    this.observe();
+    const { process } = pod;
+    pod.process = undefined;
+    process?.application?.onExit();
+    this.replicas.kill(host, mode);
+    if (process !== undefined) this.options.note("exit", host, pod.isDoomed ? "its disk is lost" : mode);
+    if (pod.isDoomed) this.pods.delete(host);
+    process?.exited.resolve();
+  }
+
+  /** SIGTERM. With `drains`, the application first completes its calls. Resolves when the process has exited. */
+  async terminate(pod: Pod, { drains, ...options }: CloseOptions & { readonly drains: boolean }): Promise<void> {
+    const { host, process } = pod;
+    if (process?.application === undefined) return this.kill(host, "process");
+    if (process.isClosing) return process.exited.promise;
+    process.isClosing = true;
+    this.options.note("SIGTERM", host, options.leave === true ? "leave" : "");
+    const grace = this.world.clock.after(GRACE_MS, () => {
+      this.overdue.push(host);
+      this.kill(host, "process");
+    });
+    const close = async (draining: Promise<void>): Promise<void> => {
+      if (drains) await draining;
+      if (pod.process === process) await this.replicas.close(host, options);
+      if (pod.process === process) this.kill(host, "process");
+    };
+    await Promise.race([close(process.application.drain()), process.exited.promise]);
+    grace.cancel();
+  }
+
+  /** From now on, the pod does not start again, and its disk goes with its process. */
+  doom(pod: Pod): void {
+    pod.isDoomed = true;
+    this.observe();
+    for (const id of pod.ids) this.#lost.add(id);
+  }
+
+  /** Kills the pod and takes its disk away. Returns a function that brings it back. */
+  unmount(pod: Pod): () => void {
+    this.doom(pod);
+    this.kill(pod.host, "process");
+    return () => {
+      if (this.kept.some(({ url }) => url === pod.url)) return;
+      for (const id of pod.ids) this.#lost.delete(id);
+      pod.isDoomed = false;
+      this.pods.set(pod.host, pod);
+      this.start(pod.host);
+    };
+  }
+
+  /** Starts replicas until enough of them may vote. */
+  refill(): void {
+    for (const name of this.missing) this.create(name);
+    while (this.kept.length < this.options.voters) this.create();
+  }
+
+  /** The listed names without a pod. */
+  get missing(): readonly string[] {
+    if (this.options.bootstrap !== "list") return [];
+    return this.founders.filter((name) => ![...this.pods.values()].some((pod) => pod.name === name));
+  }
+
+  get isReady(): boolean {
+    return this.running.every((pod) => this.stateOf(pod)?.isReady === true);
+  }
+
+  /** Whether a quorum keeps its disks without this pod's, even if a membership change is in flight. */
+  canLose(pod: Pod): boolean {
+    this.observe();
+    const { conf } = this;
+    if (conf === undefined) return false;
+    const voters = Math.min(conf.voters.length, isJoint(conf) ? conf.votersOutgoing.length : Infinity);
+    // A member may still need the quorum of a configuration that the others have left.
+    const confs = [conf, ...this.#confsOfVoters];
+    const lost = [...new Set([...this.#lost, ...pod.ids])].filter((id) => confs.some((each) => isMember(each, id)));
+    return voters >= 3 && lost.length <= (voters - 1) / 2;
+  }
+
+  /** Whether the disks of a quorum exist. */
+  get hasQuorum(): boolean {
+    this.observe();
+    const exists = (id: MemberId): boolean => !this.#lost.has(id);
+    return this.conf === undefined || [this.conf, ...this.#confsOfVoters].every((conf) => isQuorum(conf, exists));
+  }
+
+  get #confsOfVoters(): readonly ConfState[] {
+    return this.kept.flatMap((pod) => (pod.conf !== undefined && this.votes(pod) ? [pod.conf] : []));
+  }
+
+  votes({ ids }: Pod): boolean {
+    return [...(this.conf?.voters ?? []), ...(this.conf?.votersOutgoing ?? [])].some((id) => ids.has(id));
+  }
+
+  /** The pods that are not doomed. */
+  get kept(): readonly Pod[] {
+    return [...this.pods.values()].filter(({ isDoomed }) => !isDoomed);
+  }
+
+  get running(): readonly Pod[] {
+    return [...this.pods.values()].filter(({ process }) => process !== undefined);
+  }
+
+  stateOf({ host }: Pod): SimulatedReplica["autopilot"]["state"] | undefined {
+    return this.replicas.running.get(host)?.autopilot.state;
+  }
+
+  pick<T>(items: readonly T[]): T | undefined {
+    return items[randomInt(this.#random, 0, Math.max(0, items.length - 1))];
+  }
+
+  /** Reads the ids and the configuration of each replica. */
+  observe(): void {
+    const up = new Set<MemberId>();
+    for (const [host, { autopilot }] of this.replicas.running) {
+      const pod = this.pods.get(host)!;
+      const { member, state } = autopilot;
+      pod.ids.add(state.id);
+      if (pod.isDoomed) this.#lost.add(state.id);
+      if (member === undefined) continue;
+      up.add(member.id);
+      if (pod.process!.member !== member) this.options.note("start", formatId(member.id), host);
+      pod.process!.member = member;
+      if (member.clusterId === NO_CLUSTER) continue;
+      this.clusters.add(member.clusterId);
+      const { conf, machine } = member.replica;
+      pod.conf = conf;
+      if (machine.applied.index <= this.#appliedIndex) continue;
+      this.#appliedIndex = machine.applied.index;
+      this.conf = conf;
+      if (conf.voters.length >= this.options.voters || this.fewestVoters < Infinity) {
+        this.fewestVoters = Math.min(this.fewestVoters, conf.voters.length);
+      }
+    }
+    if (this.conf !== undefined && isQuorum(this.conf, (id) => up.has(id))) this.quorumAt = this.world.clock.now();
+  }
+
+  /** Compares the states of the members. */
+  sample(): void {
+    this.observe();
+    for (const [host, { autopilot }] of this.replicas.running) {
+      if (autopilot.member === undefined || autopilot.member.clusterId === NO_CLUSTER) continue;
+      const { applied, stateHash } = autopilot.member.status();
+      this.hashes.add({ member: host, time: this.world.clock.now(), applied, stateHash });
+    }
+  }
+
+  get names(): readonly string[] {
+    return [...this.pods.keys()];
+  }
+
+  get leader(): string | undefined {
+    return this.replicas.leader;
+  }
+
+  partition(from: string, to: string): void {
+    this.#partitions.push([from, to]);
+    this.world.network.cut(from, to);
+  }
+
+  heal(): void {
+    for (const [from, to] of this.#partitions.splice(0)) this.world.network.heal(from, to);
+  }
+
+  setLinkFaults({ loss = 0, duplicate = 0, reorder = 0, delayMs = 0 }: Partial<LinkFaults> = {}): void {
+    const { names } = this;
+    const { network } = this.world;
+    for (const from of names) {
+      for (const to of names.filter((name) => name !== from)) {
+        network.loss(from, to, loss);
+        network.duplicate(from, to, duplicate);
+        network.reorder(from, to, reorder);
+        network.delay(from, to, delayMs);
+      }
+    }
+  }
+
+  stallDisk(host: string, isStalled: boolean): void {
+    this.world.host(host).disk.stall(isStalled);
+  }
+
+  pause(host: string, isPaused: boolean): void {
+    const process = this.pods.get(host)?.process;
+    if (process === undefined) return;
+    process.application?.onPause(isPaused);
+    if (isPaused) this.world.host(host).pause();
+    else this.world.host(host).resume();
+  }
+
+  transferLeadership(): void {
+    const leader = this.replicas.running.get(this.leader ?? "")?.autopilot.member;
+    const target = this.pick(this.conf?.voters ?? []);
+    if (leader === undefined || target === undefined || this.world.host(this.leader!).paused) return;
+    // A transfer may fail under faults.
+    leader.handle({ kind: "moveLeader", target }, { timeoutMs: 5_000 }, SYSTEM_USER).catch(() => {});
+  }
+
+  setClock(host: string, rate: number, jumpMs: number): void {
+    const { drift } = this.world.host(host);
+    drift.rate = rate;
+    drift.jumpWall(jumpMs);
+  }
+
+  /** `Nemesis.stop` frees every disk, but no fault of a churn run fills one. */
+  fillDisk(_host: string, isFull: boolean): void {
+    if (isFull) unsupported();
+  }
+
+  readonly compact: () => never = unsupported;
+  readonly corruptDisk: () => never = unsupported;
+  readonly replace: () => never = unsupported;
+  readonly addTemporaryMember: () => never = unsupported;
+  readonly crashCandidate: () => never = unsupported;
+}
+
+function unsupported(): never {
+  throw new Error("a churn run has no such fault");
+}
+
+function isQuorum({ voters, votersOutgoing }: ConfState, counts: (id: MemberId) => boolean): boolean {
+  return [voters, votersOutgoing].every((ids) => ids.length === 0 || ids.filter(counts).length > ids.length / 2);
+}

@@ -1,0 +1,207 @@
+/** Simulates replicas with the autopilot while a platform adds, replaces and kills them: `npm run sim -- --churn`. */
+import { badConfig } from "../../../../src/base/errors.ts";
+import { formatId } from "../../../../src/base/ids.ts";
+import { randomInt } from "../../../../src/base/prng.ts";
+import type { Logger } from "../../../../src/platform/log.ts";
+import { isJoint } from "../../../../src/raft/membership.ts";
+import { checkLinearizability } from "../../../../src/testing/checkers/linearizability.ts";
+import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
+import { History } from "../../../../src/testing/history.ts";
+import { Nemesis } from "../../../../src/testing/nemesis.ts";
+import { SimulatedWorld } from "../../../../src/testing/world.ts";
+import type { RunRecord } from "../../framework/checkers/run-record.ts";
+import { checkSerializable } from "../../framework/checkers/serializable.ts";
+import { checkStore } from "../../framework/final-checks.ts";
+import { errorsAsViolations } from "../../framework/loads.ts";
+import type { SimReport } from "../simulate.ts";
+import { Applications, CHURN_WORKLOADS } from "./applications.ts";
+import { Churn, drawFaults, type Severity } from "./faults.ts";
+import { type Bootstrap, Fleet } from "./fleet.ts";
+
+/** Whatever is not given is drawn from the seed. */
+export interface ChurnOptions {
+  readonly seed: number;
+  /** The target number of voters: 3 or 5. */
+  readonly nodes?: number | undefined;
+  /** For how many virtual seconds new faults begin. Default 30. */
+  readonly seconds?: number | undefined;
+  /** One of `CHURN_WORKLOADS`. */
+  readonly workload?: string | undefined;
+  readonly severity?: Severity | undefined;
+  readonly bootstrap?: Bootstrap | undefined;
+  readonly faults?: readonly string[] | undefined;
+}
+
+/** How long the cluster may take to recover after the faults, in addition to the autopilot's own delays. */
+const RECOVERY_MS = 30_000;
+/** A process may be added again after each fault that silences it, but not over and over. */
+const ADDS_PER_PROCESS = 3;
+/** The longest synchronous write of a good, a fair and a bad disk, in milliseconds. */
+const SYNC_MS = [0.5, 4, 20] as const;
+
+const unless = (problems: readonly string[]): Verdict => (problems.length === 0 ? OK : violation(problems.join("; ")));
+
+/** The run depends only on its options. Rejects with `BAD_CONFIG` if they are invalid. */
+export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
+  const { seed } = options;
+  const world = new SimulatedWorld({ seed, syncMs: [0.1, SYNC_MS[seed % SYNC_MS.length]!] });
+  const { clock } = world;
+  const shape = world.random("shape");
+  const draw = <T>(given: T | undefined, ...choices: T[]): T => {
+    const drawn = choices[randomInt(shape, 0, choices.length - 1)]!;
+    return given ?? drawn;
+  };
+  const workload = draw(options.workload, ...CHURN_WORKLOADS);
+  const severity = draw<Severity>(
+    options.severity,
+    "graceful",
+    "survivable",
+    "survivable",
+    "survivable",
+    "destructive",
+  );
+  const bootstrap = draw<Bootstrap>(options.bootstrap, "list", "hook", "hook");
+  const voters = draw(options.nodes, 3, 3, 3, 5);
+  if (!CHURN_WORKLOADS.includes(workload)) throw badConfig(`a churn run has no workload "${workload}"`);
+  if (voters !== 3 && voters !== 5) throw badConfig("a churn run has 3 or 5 voters");
+  const trailingEntries = draw(undefined, 3, 20, 5_000);
+
+  const history = new History<RunRecord>((line) => world.trace.add(line));
+  const note = (what: string, host: string, detail: string): void => history.note(clock.now(), what, host, detail);
+  const events: Record<string, number> = {};
+  const withoutQuorum: string[] = [];
+  const applications = new Applications(world, workload, history, (sentAt) => {
+    fleet.observe();
+    if (fleet.quorumAt < sentAt) withoutQuorum.push(`a put that was sent at ${sentAt.toFixed(1)} ms`);
+  });
+  const fleet: Fleet = new Fleet(world, {
+    ...{ bootstrap, voters, note, founders: voters + draw(undefined, 0, 0, 1, 2) },
+    ...{ swapAfterMs: draw(undefined, 2_000, 5_000, 30_000), stabilizationMs: draw(undefined, 0, 1_000, 10_000) },
+    server: { trailingEntries, trailingBytes: trailingEntries * 200, flushIntervalMs: randomInt(shape, 50, 2_000) },
+    log: (host) => logInto(events, (message, detail) => note(message, host, detail)),
+    launch: (host, replica) => applications.launch(host, replica),
+  });
+  const churn = new Churn(fleet, severity);
+  const nemesis = new Nemesis({
+    ...{ clock, random: world.random("nemesis"), controls: fleet, custom: churn.faults },
+    kinds: options.faults ?? drawFaults(fleet, severity, world.random("kinds")),
+    onFault: (fault) => history.fault(clock.now(), fault),
+  });
+  note("churn", "", `${severity}, ${bootstrap}, swapAfterMs ${fleet.options.swapAfterMs}`);
+  const timers = [clock.every(100, () => fleet.sample()), clock.every(1_000, () => operate(fleet, events))];
+
+  if (severity !== "graceful" && shape() < 0.3) churn.killWinner();
+  for (const name of fleet.founders) fleet.create(name);
+  applications.kv.start();
+  // Otherwise the faults hit the bootstrap too.
+  if (severity === "graceful" || shape() < 0.6) await world.until(() => hasRecovered(fleet), RECOVERY_MS);
+  if (nemesis.kinds.length > 0) nemesis.start();
+  await world.runFor((options.seconds ?? 30) * 1_000);
+  await world.settle(nemesis.stop());
+  note("faults end", "", "");
+  fleet.refill();
+
+  const { swapAfterMs, stabilizationMs } = fleet.options;
+  const limitMs = RECOVERY_MS + 2 * (swapAfterMs + stabilizationMs);
+  // Look once in a while, because `world.until` would ask after every event.
+  for (const end = clock.now() + limitMs; clock.now() < end && !hasRecovered(fleet); ) await world.runFor(250);
+  const isRecovered = hasRecovered(fleet);
+  const verdicts: Record<string, Verdict> = {};
+  let isQuiet = false;
+  void applications.kv.stop().then(() => {
+    isQuiet = true;
+  });
+  verdicts["every call completes"] = unless((await world.until(() => isQuiet, RECOVERY_MS)) ? [] : ["a call hangs"]);
+  if (isRecovered) {
+    const { client } = fleet.replicas.get(fleet.pick(fleet.running)!.host);
+    Object.assign(verdicts, await world.settle(checkStore(client, clock, history, [])));
+    Object.assign(verdicts, await world.settle(errorsAsViolations(applications.checkProgress(client))));
+  } else if (severity !== "destructive" || fleet.hasQuorum) {
+    verdicts["the cluster recovers by itself"] = violation(`not within ${limitMs} ms: ${statusText(fleet)}`);
+  } else {
+    events["lost quorum"] = 1;
+    const saysSo = fleet.running.every((pod) => /restore a backup/.test(fleet.stateOf(pod)?.reason ?? ""));
+    verdicts["a cluster without its quorum says so"] = unless(saysSo ? [] : [statusText(fleet)]);
+  }
+  for (const timer of timers) timer.cancel();
+
+  const clusters = [...fleet.clusters].map(formatId);
+  const added = events["autopilot: add"] ?? 0;
+  const { processes = 0 } = applications.metrics;
+  const fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
+  Object.assign(verdicts, applications.checkHolders(), {
+    "never two clusters": unless(clusters.length > 1 ? clusters : []),
+    "no progress without a quorum": unless(withoutQuorum),
+    "the cluster does not shrink": unless(fleet.fewestVoters < fewest ? [`to ${fleet.fewestVoters} voters`] : []),
+    "the membership does not flap": unless(
+      added > ADDS_PER_PROCESS * processes ? [`${added} learners were added`] : [],
+    ),
+    "hash agreement": fleet.hashes.verdict(),
+    "no member fails": unless(fleet.replicas.failures),
+    "errors are named": unless(applications.unexpected.map(String)),
+  });
+  // These checks must know the write of every revision.
+  if (workload !== "lock") {
+    verdicts.linearizability = checkLinearizability(history.operations());
+    verdicts["serializable reads"] = checkSerializable(history.records);
+  }
+  if (severity === "graceful") {
+    verdicts["no call fails"] = unless(applications.failed);
+    verdicts["close ends in time"] = unless(fleet.overdue);
+  }
+  const report: SimReport = {
+    ...{ seed, nodes: voters, workload, verdicts, history, trace: undefined },
+    ok: Object.values(verdicts).every(({ verdict }) => verdict === "ok"),
+    operations: applications.kv.counts,
+    errors: Object.fromEntries(applications.kv.errors),
+    metrics: applications.metrics,
+    faults: Object.fromEntries(nemesis.kinds.map((kind) => [kind, nemesis.counts.get(kind) ?? 0])),
+    rareEvents: events,
+    hashComparisons: fleet.hashes.compared,
+    ...{ virtualMs: clock.now(), events: clock.events, traceHash: world.trace.hash },
+  };
+  for (const host of fleet.names) fleet.kill(host, "process");
+  return report;
+}
+
+/** All replicas are ready, and the cluster has all its voters, each with a process. */
+function hasRecovered(fleet: Fleet): boolean {
+  const { conf, running } = fleet;
+  if (conf === undefined || isJoint(conf) || conf.learners.length > 0 || !fleet.isReady) return false;
+  const voters = running.filter((pod) => fleet.stateOf(pod)?.role === "voter");
+  const isComplete = conf.voters.length === fleet.options.voters && voters.length === conf.voters.length;
+  return isComplete && running.length === fleet.pods.size && voters.every((pod) => fleet.votes(pod));
+}
+
+/** The only manual step: if the hook's winner has died before it had any data, all replicas name this command. */
+function operate(fleet: Fleet, events: Record<string, number>): void {
+  const pods = [...fleet.pods.values()];
+  const asks = pods.every((pod) => fleet.stateOf(pod)?.reason?.includes("quorate bootstrap") === true);
+  if (!asks || fleet.clusters.size > 0 || pods.some(({ host }) => fleet.world.host(host).paused)) return;
+  events["manual bootstrap"] = (events["manual bootstrap"] ?? 0) + 1;
+  // If a fault interrupts it, the replicas ask again.
+  fleet.replicas
+    .get(fleet.pick(pods)!.host)
+    .autopilot.bootstrap()
+    .catch(() => {});
+}
+
+/** Records the log lines in the history, and counts the autopilot's steps. */
+function logInto(events: Record<string, number>, note: (message: string, detail: string) => void): Logger {
+  const record = (fields: object, message: string): void => {
+    note(message, Object.values(fields).join(", "));
+    if (message !== "the autopilot has changed the membership" || !("action" in fields)) return;
+    events[`autopilot: ${fields.action}`] = (events[`autopilot: ${fields.action}`] ?? 0) + 1;
+  };
+  return { debug() {}, info: record, warn: record, error: record };
+}
+
+function statusText(fleet: Fleet): string {
+  const lines = [...fleet.pods.values()].map((pod) => {
+    const state = fleet.stateOf(pod);
+    if (state === undefined) return `${pod.host} is down`;
+    const { role, reason = "ready", autopilot } = state;
+    return `${pod.host} at ${pod.url} is ${role}: ${reason}${pod.host === fleet.leader ? `, leader: ${autopilot?.pending}` : ""}`;
+  });
+  return lines.join("\n  ");
+}
