@@ -30,15 +30,16 @@ export interface Options {
 }
 
 /**
- * "start" starts a stopped machine, and "wipe" restarts one with an empty disk. "cut" is a network partition of one
- * machine. "park" is a step that times out, and may still be applied later.
+ * "start" starts a stopped machine, and "wipe" restarts one with an empty disk. "move" does that at a new address.
+ * "cut" is a network partition of one machine. "park" is a step that times out, and may still be applied later.
  */
-type Budget = Partial<Record<"crash" | "wipe" | "start" | "sigterm" | "cut" | "park", number>>;
+type Budget = Partial<Record<"crash" | "wipe" | "move" | "start" | "sigterm" | "cut" | "park", number>>;
 
 interface Machine {
   run: "fresh" | "up" | "closing" | "released" | "down";
   isCut: boolean;
   id: number;
+  port: number;
   data: "none" | "empty" | "complete";
 }
 
@@ -49,7 +50,7 @@ interface Change {
 
 interface State {
   machines: Machine[];
-  members: { id: number; machine: number; isLearner: boolean; hasClosed: boolean }[];
+  members: { id: number; machine: number; url: string; isLearner: boolean; hasClosed: boolean }[];
   /** The outgoing voters of a joint configuration. */
   outgoing: number[];
   removed: number[];
@@ -66,7 +67,7 @@ const TARGET = 3;
 const LONG_MS = 30_000;
 const POLICY: Policy = { voters: TARGET, listed: undefined, swapAfterMs: LONG_MS, stabilizationMs: LONG_MS };
 const nameOf = (machine: number): string => "abcdefgh"[machine]!;
-const urlOf = (machine: number): string => `ws://${nameOf(machine)}:1`;
+const urlOf = (machine: number, port: number): string => `ws://${nameOf(machine)}:${port}`;
 const isRunning = ({ run }: Machine): boolean => run !== "down" && run !== "fresh";
 const isReachable = (machine: Machine): boolean => isRunning(machine) && !machine.isCut;
 const votersOf = ({ members }: State): number[] => members.flatMap(({ id, isLearner }) => (isLearner ? [] : [id]));
@@ -81,21 +82,21 @@ function hasQuorum(state: State): boolean {
 /** With `isLate`, all timeouts have passed. */
 function observe(state: State, isLate: boolean): Observation {
   const ms = isLate ? LONG_MS : 0;
-  const members = state.members.map(({ id, machine: i, isLearner, hasClosed }) => {
+  const members = state.members.map(({ id, machine: i, url, isLearner, hasClosed }) => {
     const machine = state.machines[i]!;
     const isAlive = machine.id === id && isReachable(machine);
     const isClosing = isAlive ? machine.run !== "up" : hasClosed;
     return {
-      ...{ id: memberId(id), name: nameOf(i), peerUrls: [urlOf(i)], isLearner, isAlive, hasAutopilot: true },
+      ...{ id: memberId(id), name: nameOf(i), peerUrls: [url], isLearner, isAlive, hasAutopilot: true },
       ...{ isConnected: isConnected(state, id), silentMs: isAlive ? 0 : ms, stalledMs: 0, ageMs: ms },
       shutdown: isClosing ? ("closing" as const) : ("no" as const),
       isCaughtUp: machine.id === id && machine.data === "complete",
     };
   });
-  const spares = state.machines.flatMap(({ id, run, isCut, data }, i) => {
+  const spares = state.machines.flatMap(({ id, port, run, isCut, data }, i) => {
     const isKnown = state.removed.includes(id) || state.members.some((member) => member.id === id);
     if (run !== "up" || isCut || data !== "none" || isKnown) return [];
-    return [{ id: memberId(id), name: nameOf(i), peerUrl: urlOf(i), ageMs: ms }];
+    return [{ id: memberId(id), name: nameOf(i), peerUrl: urlOf(i, port), ageMs: ms }];
   });
   return { members, spares, recentlyReplaced: [] };
 }
@@ -142,9 +143,9 @@ function apply(state: State, change: Change): void {
     throw error;
   }
   const before = state.members;
-  state.members = store.list().map(({ id, name, isLearner }) => {
+  state.members = store.list().map(({ id, name, peerUrls, isLearner }) => {
     const hasClosed = before.find((member) => member.id === Number(id))?.hasClosed ?? false;
-    return { id: Number(id), machine: "abcdefgh".indexOf(name), isLearner, hasClosed };
+    return { id: Number(id), machine: "abcdefgh".indexOf(name), url: peerUrls[0]!, isLearner, hasClosed };
   });
   state.removed = [...store.removed].map(Number).sort((a, b) => a - b);
   state.outgoing = result.conf.votersOutgoing.map(Number);
@@ -194,7 +195,6 @@ function ownActions(state: State): Action<State>[] {
       });
     }
   });
-  if (!state.isLate) actions.push(["all timeouts pass", (s) => Object.assign(s, { isLate: true })]);
   if (isLive && outgoing.length === 0 && pending === null) actions.push(["the leader decides", lead]);
   return actions;
 }
@@ -216,11 +216,11 @@ export class MembershipModel extends ActionModel<State> {
     const { voters, spares, fresh = 0, budget } = options;
     const machines = Array.from({ length: voters + spares + fresh }, (_, i): Machine => {
       const run = i < voters + spares ? "up" : "fresh";
-      return { run, isCut: false, id: 100 * (i + 1), data: i < voters ? "complete" : "none" };
+      return { run, isCut: false, id: 100 * (i + 1), port: 1, data: i < voters ? "complete" : "none" };
     });
     const members = machines
       .slice(0, voters)
-      .map(({ id }, i) => ({ id, machine: i, isLearner: false, hasClosed: false }));
+      .map(({ id }, i) => ({ id, machine: i, url: urlOf(i, 1), isLearner: false, hasClosed: false }));
     const floor = Math.min(voters, TARGET);
     super({ machines, members, outgoing: [], removed: [], pending: null, parked: null, floor, isLate: false, budget });
     this.#o = options;
@@ -229,6 +229,7 @@ export class MembershipModel extends ActionModel<State> {
   protected override actions(state: State): Action<State>[] {
     const { budget } = state;
     const actions = [...ownActions(state), ...this.#deployActions(state)];
+    if (!state.isLate) actions.push(["all timeouts pass", (s) => Object.assign(s, { isLate: true })]);
     if (budget.park && state.pending !== null && state.parked === null) {
       const park = (s: State): unknown => Object.assign(spend(s, "park"), { parked: s.pending, pending: null });
       actions.push(["the step times out", park]);
@@ -240,6 +241,12 @@ export class MembershipModel extends ActionModel<State> {
       };
       if (machine.run === "down") on("start", "starts", (_, s) => start(s, i, false));
       if (machine.data !== "none") on("wipe", "restarts with an empty disk", (_, s) => start(s, i, true));
+      if (machine.data !== "none") {
+        on("move", "restarts with an empty disk at a new address", (own, s) => {
+          own.port += 1;
+          start(s, i, true);
+        });
+      }
       if (machine.run !== "up") return;
       on("crash", "crashes", (own) => Object.assign(own, { run: "down", isCut: false }));
       on("sigterm", "gets SIGTERM", (own) => Object.assign(own, { run: "closing" }));
@@ -280,7 +287,10 @@ export class MembershipModel extends ActionModel<State> {
    * that also holds after all replicas have started again.
    */
   protected override checkProgress(state: State): void {
-    const keepsDisks = this.#o.deploy === undefined && (this.#o.budget.wipe ?? 0) === (state.budget.wipe ?? 0);
+    const keepsDisks =
+      this.#o.deploy === undefined &&
+      this.#o.budget.wipe === state.budget.wipe &&
+      this.#o.budget.move === state.budget.move;
     this.#settle(state);
     if (!keepsDisks || hasQuorum(state)) return;
     state.machines.forEach(({ run }, i) => {
@@ -294,8 +304,10 @@ export class MembershipModel extends ActionModel<State> {
     for (let steps = 0, before = ""; ; steps++) {
       if (steps > 200) throw new Error("the autopilot never comes to rest");
       const now = JSON.stringify(state);
-      if (now === before) break;
-      before = now;
+      if (now === before && state.isLate) break;
+      // Time passes last, because the autopilot must also come to rest before its timeouts.
+      if (now === before) state.isLate = true;
+      before = JSON.stringify(state);
       ownActions(state)[0]?.[1](state);
     }
     if (state.machines.some(({ run }) => run === "closing")) throw new Error("a closing replica waits for ever");

@@ -397,6 +397,12 @@ export const CASES: readonly Case[] = [
     worlds: 2_042,
   },
   {
+    name: "autopilot/new-address",
+    what: "three voters. Two restart with empty disks at new addresses",
+    model: membership({ voters: 3, spares: 0, budget: { move: 2 } }),
+    worlds: 335,
+  },
+  {
     name: "autopilot/grow",
     what: "one voter and two spares. One crashes, one gets SIGTERM, and one starts again",
     model: membership({ voters: 1, spares: 2, budget: { crash: 1, sigterm: 1, start: 1 } }),
