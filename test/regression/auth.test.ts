@@ -111,7 +111,7 @@ test("a denial names the missing permission, and etcd clients get etcd's text", 
     code: "PERMISSION_DENIED",
     message: `etcdserver: permission denied: the user ann needs ${lack}`,
   });
-  const ownPlace = expect.stringMatching(/ needs permission to read the key "jobs\/nightly\/[0-9a-f]+"$/);
+  const ownPlace = expect.stringMatching(/ needs permission to read all keys with the prefix "jobs\/nightly\/"$/);
   await expect(acquireLock(ann, "jobs/nightly")).rejects.toMatchObject({ message: ownPlace });
   const read = needs('permission to read all keys with the prefix "jobs/"');
   await expect(ann.get("jobs/", { prefix: true })).rejects.toMatchObject(read);
