@@ -1,0 +1,216 @@
+/**
+ * What Kubernetes does for the example web service: it starts and stops replicas, lists them in DNS, probes their
+ * readiness, and balances the load. Each replica has its own loopback address, so this needs Linux.
+ */
+import { type ChildProcess, spawn } from "node:child_process";
+import { randomInt, randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { appendFileSync, renameSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import type { Role } from "../../../src/index.ts";
+
+const SERVICE = fileURLToPath(new URL("../../../examples/web-service/server.js", import.meta.url));
+const MACHINE = fileURLToPath(new URL("./machine.cjs", import.meta.url));
+const PROBE_MS = 200;
+/** These only end a hang. */
+const WAIT_MS = 90_000;
+const CALL_MS = 30_000;
+
+export interface Machine {
+  readonly name: string;
+  readonly address: string;
+  readonly dir: string;
+}
+
+interface Probe {
+  readonly isReady: boolean;
+  readonly role: Role;
+  readonly isLeader: boolean;
+  readonly reason?: string;
+}
+
+/** A line of the service's log. The platform adds the event "killed". */
+export interface LogEvent {
+  readonly process: string;
+  readonly time: number;
+  readonly event: string;
+  readonly user?: string;
+  readonly fencingToken?: number;
+  readonly port?: number;
+  readonly role?: Role;
+  readonly isReady?: boolean;
+}
+
+export class Replica {
+  readonly machine: Machine;
+  readonly child: ChildProcess;
+  readonly label: string;
+  port: number | undefined;
+  probe: Probe | undefined;
+  /** The load balancer sends no new requests to it. */
+  isStopping = false;
+  inFlight = 0;
+
+  constructor(machine: Machine, child: ChildProcess) {
+    this.machine = machine;
+    this.child = child;
+    this.label = `${machine.name}[${child.pid}]`;
+  }
+
+  async call<T>(method: string, path: string, body?: string): Promise<{ readonly status: number; readonly body: T }> {
+    const options = { method, body: body ?? null, signal: AbortSignal.timeout(CALL_MS) };
+    const response = await fetch(`http://${this.machine.address}:${this.port}${path}`, options);
+    return { status: response.status, body: (await response.json()) as T };
+  }
+
+  /** Blocks the application's event loop. */
+  async block(pattern: { readonly blockMs: number; readonly idleMs: number; readonly times: number }): Promise<void> {
+    this.child.send(pattern);
+    await once(this.child, "message");
+  }
+}
+
+export class Platform {
+  /** The running processes, oldest first. */
+  replicas: readonly Replica[] = [];
+  readonly events: LogEvent[] = [];
+  /** Processes that have exited by themselves, or with an error. */
+  readonly problems: string[] = [];
+  /** The directory of the file that the bootstrap hook writes. The hook fails until it exists. */
+  readonly sharedDir: string;
+  readonly #root: string;
+  readonly #peerPort: number;
+  readonly #secret = randomUUID();
+  readonly #subnet = `127.${randomInt(1, 255)}.${randomInt(256)}`;
+  #machines = 0;
+
+  constructor(root: string, peerPort: number) {
+    this.#root = root;
+    this.#peerPort = peerPort;
+    this.sharedDir = join(root, "shared");
+  }
+
+  /** A new name, a new address and an empty disk. */
+  newMachine(): Machine {
+    const name = `web-${++this.#machines}`;
+    return { name, address: `${this.#subnet}.${this.#machines}`, dir: join(this.#root, name) };
+  }
+
+  /** Resolves when the process listens for HTTP. */
+  async start(machine: Machine = this.newMachine()): Promise<Replica> {
+    const { name, address, dir } = machine;
+    const env = {
+      ...{ REPLICA_NAME: name, REPLICA_ADDRESSES: join(this.#root, "dns.json"), HOST: address, PORT: "0" },
+      ...{ DATA_DIR: dir, PEER_URL: `ws://${address}:${this.#peerPort}`, QUORATE_SECRET: this.#secret },
+      ...{ DISCOVERY: "dns:web-peers", ID_FILE: join(this.sharedDir, "cluster-id") },
+      // Worker threads read this too.
+      NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
+    };
+    const child = spawn(process.execPath, [SERVICE], { env, stdio: ["ignore", "pipe", "pipe", "ipc"] });
+    const replica = new Replica(machine, child);
+    this.#setReplicas([...this.replicas, replica]);
+    createInterface(child.stderr!).on("line", (line) => this.note(`${replica.label} ${line}`));
+    createInterface(child.stdout!).on("line", (line) => {
+      const event: LogEvent = { ...JSON.parse(line), process: replica.label };
+      this.events.push(event);
+      replica.port ??= event.port;
+      if (event.user === undefined) this.note(`${replica.label} ${line}`);
+    });
+    child.on("close", (code, signal) => {
+      this.#setReplicas(this.replicas.filter((other) => other !== replica));
+      this.note(`${replica.label} has exited with ${code ?? signal}`);
+      if (replica.isStopping && (code === 0 || signal === "SIGKILL")) return;
+      this.problems.push(`${replica.label} has exited with ${code ?? signal}`);
+    });
+    await this.until(`${replica.label} listens`, () => replica.port !== undefined);
+    void this.#probe(replica);
+    return replica;
+  }
+
+  async startReady(machine?: Machine): Promise<Replica> {
+    const replica = await this.start(machine);
+    await this.until(`${replica.label} is ready`, () => replica.probe?.isReady === true);
+    return replica;
+  }
+
+  /** First takes the replica out of the load balancer, because a request to a dead process says nothing about quorate. */
+  async stop(replica: Replica, signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
+    replica.isStopping = true;
+    await this.until(`${replica.label} has no requests`, () => replica.inFlight === 0);
+    await this.signal(replica, signal);
+  }
+
+  /** Resolves when the process has exited. */
+  async signal(replica: Replica, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
+    replica.isStopping = true;
+    this.note(`${replica.label} gets ${signal} as ${JSON.stringify(replica.probe)}`);
+    replica.child.kill(signal);
+    await this.until(`${replica.label} exits`, () => !this.replicas.includes(replica));
+    if (signal === "SIGKILL") this.events.push({ process: replica.label, time: Date.now(), event: "killed" });
+  }
+
+  /** The replicas in the load balancer. */
+  get ready(): readonly Replica[] {
+    return this.replicas.filter(({ probe, isStopping }) => probe?.isReady === true && !isStopping);
+  }
+
+  get voters(): readonly Replica[] {
+    return this.ready.filter(({ probe }) => probe?.role === "voter");
+  }
+
+  get leader(): Replica | undefined {
+    return this.voters.find(({ probe }) => probe?.isLeader);
+  }
+
+  /** Waits until all replicas are ready, this many of them vote, and one leads. */
+  settled(voters: number): Promise<void> {
+    return this.until(
+      `all replicas are ready, and ${voters} vote`,
+      () => this.ready.length === this.replicas.length && this.voters.length === voters && this.leader !== undefined,
+    );
+  }
+
+  async until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
+    const deadline = performance.now() + WAIT_MS;
+    while (!(await holds())) {
+      if (this.problems.length > 0) throw new Error(this.problems.join("\n"));
+      if (performance.now() > deadline) {
+        const probes = this.replicas.map(({ label, probe }) => `  ${label} ${JSON.stringify(probe)}`);
+        throw new Error([`waited in vain until ${what}`, ...probes].join("\n"));
+      }
+      await sleep(20);
+    }
+  }
+
+  /** Appends to the run's log. */
+  note(line: string): void {
+    appendFileSync(join(this.#root, "log"), `${new Date().toISOString().slice(11, 23)} ${line}\n`);
+  }
+
+  async killAll(): Promise<void> {
+    const exits = this.replicas.map(({ child }) => once(child, "close"));
+    for (const replica of this.replicas) {
+      replica.isStopping = true;
+      replica.child.kill("SIGKILL");
+    }
+    await Promise.all(exits);
+  }
+
+  #setReplicas(replicas: readonly Replica[]): void {
+    this.replicas = replicas;
+    const file = join(this.#root, "dns.json");
+    writeFileSync(`${file}.new`, JSON.stringify([...new Set(replicas.map(({ machine }) => machine.address))]));
+    renameSync(`${file}.new`, file);
+  }
+
+  async #probe(replica: Replica): Promise<void> {
+    while (!replica.isStopping && this.replicas.includes(replica)) {
+      const response = await replica.call<Probe>("GET", "/readyz").catch(() => undefined);
+      replica.probe = response && { ...response.body, isReady: response.status === 200 };
+      await sleep(PROBE_MS);
+    }
+  }
+}
