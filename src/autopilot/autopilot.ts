@@ -789,6 +789,8 @@ export class Autopilot {
     if (this.#cluster === undefined) return this.#hasData ? `there is no leader${detail}` : this.#waitReason + detail;
     if (view === undefined) {
       const other = this.#links.reports.find((peer) => peer.view !== undefined)?.cluster;
+      // The survey is older than the cluster that this replica has just adopted.
+      if (other !== undefined && isSameCluster(other, this.#cluster)) return "joining the cluster";
       const text = `no member of cluster ${formatId(this.#cluster.id)} responds${detail}`;
       if (other === undefined) return `${text}. ${LOST_QUORUM_HINT}`;
       return `${text}. To join cluster ${formatId(other.id)} instead, start this replica with an empty directory`;

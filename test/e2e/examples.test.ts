@@ -5,6 +5,7 @@ import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { Client } from "../../src/client/client.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { type Running, start } from "../support/cli.ts";
+import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
 
 /** The examples that exit by themselves, with their output. */
@@ -29,6 +30,25 @@ test("every example is tested here, is short, and is listed in the README", () =
     expect(readFileSync(`examples/${name}`, "utf8").split("\n").length, name).toBeLessThan(most);
     expect(readFileSync("README.md", "utf8")).toContain(`(examples/${name})`);
   }
+});
+
+test("the web service needs at most ten lines to set up quorate", () => {
+  const source = readFileSync("examples/web-service/server.js", "utf8");
+  const [setUp] = /(?<=\/\/ The set-up of quorate).*(?=\/\/ The end of the set-up)/s.exec(source)!;
+  expect(setUp.split("\n").filter((line) => /^[^/]/.test(line)).length - 1).toBeLessThanOrEqual(10);
+});
+
+test("the web service runs alone, without configuration", async () => {
+  const env = { DATA_DIR: temporaryDir(), HOST: "127.0.0.1", PORT: String(await freeBlock(1)) };
+  const service = start([], { env, program: ["examples/web-service/server.js"] });
+  await service.until(({ stdout }) => stdout.includes("cron started"));
+  const call = async (method: string, path: string, body: string | null = null): Promise<unknown> =>
+    (await fetch(`http://127.0.0.1:${env.PORT}${path}`, { method, body })).json();
+  await Promise.all([call("PUT", "/flags/dark", "true"), call("POST", "/balances/ada"), call("POST", "/balances/ada")]);
+  expect(await call("GET", "/balances/ada")).toEqual({ balance: 2 });
+  await expect.poll(() => call("GET", "/flags"), { timeout: 60_000 }).toEqual({ dark: true });
+  service.child.kill("SIGTERM");
+  expect(await service.ended).toMatchObject({ code: 0, stderr: "" });
 });
 
 async function member(): Promise<{ readonly client: Client; readonly env: Readonly<Record<string, string>> }> {

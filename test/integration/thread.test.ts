@@ -96,7 +96,10 @@ test("with the autopilot, a spare starts its thread only when it gets a vote, an
   urls.push(first.peerUrl!);
   const dir = temporaryDir();
   const spare = await openNode({ ...options, autopilot, dir });
+  const reasons: (string | undefined)[] = [];
+  spare.onChange(({ reason }) => reasons.push(reason));
   await spare.ready();
+  expect(reasons.join()).not.toContain("start this replica with an empty directory");
   const { name, peerUrl } = spare;
   const lock = await acquireLock(spare.client(), "lock");
   expect([spare.role, threads]).toEqual(["spare", 1]);

@@ -1,5 +1,5 @@
 /**
- * Validates the files in `deploy` with their standard tools. If a tool is missing, its test is skipped with a warning.
+ * Validates the files in `deploy`, and those of the example web service, with their standard tools. If a tool is missing, its test is skipped with a warning.
  */
 import { spawnSync } from "node:child_process";
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -8,6 +8,7 @@ import { expect, test } from "vitest";
 import { Node } from "../../../src/index.ts";
 import { temporaryDir } from "../../support/directory.ts";
 
+const EXAMPLE = "examples/web-service";
 const UNITS = "deploy/systemd";
 
 function has(tool: string): boolean {
@@ -22,15 +23,16 @@ function accepts(tool: string, ...args: readonly string[]): void {
 }
 
 test.skipIf(!has("hadolint"))("hadolint accepts the Dockerfile", () => {
-  accepts("hadolint", "deploy/Dockerfile");
+  accepts("hadolint", "deploy/Dockerfile", `${EXAMPLE}/Dockerfile`);
 });
 
 test.skipIf(!has("docker-compose"))("docker compose accepts the compose file", () => {
   accepts("docker-compose", "-f", "deploy/compose.yaml", "config", "--quiet");
+  accepts("env", "QUORATE_SECRET=secret", "docker-compose", "-f", `${EXAMPLE}/compose.yaml`, "config", "--quiet");
 });
 
 test.skipIf(!has("kubernetes-validate"))("the manifests match the Kubernetes schemas", () => {
-  accepts("kubernetes-validate", "--strict", "--quiet", "deploy/kubernetes/quorate.yaml");
+  accepts("kubernetes-validate", "--strict", "--quiet", "deploy/kubernetes/quorate.yaml", `${EXAMPLE}/kubernetes.yaml`);
 });
 
 test.skipIf(!has("systemd-analyze"))("systemd accepts the units", () => {

@@ -1,4 +1,4 @@
-/** The users of the web service. They call any ready replica, and never retry. */
+/** The users of the web service. They call any replica in the load balancer, and never retry. */
 import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Role } from "../../../src/index.ts";
@@ -11,8 +11,6 @@ const THINK_MS = 20;
 const USERS = ["ada", "bob", "cy", "di"];
 
 export class Load {
-  /** Failed calls and stale reads. */
-  readonly violations: string[] = [];
   /** The successful calls, by the role of the replica. */
   readonly served: Record<Role, number> = { waiting: 0, spare: 0, joining: 0, voter: 0 };
   readonly flags: string[] = [];
@@ -29,8 +27,8 @@ export class Load {
     this.#platform = platform;
     this.#callers = Array.from({ length: CALLERS }, async () => {
       while (!this.#isStopped) {
-        const { ready } = platform;
-        if (ready.length > 0) await this.#act(ready[randomInt(ready.length)]!);
+        const { balanced } = platform;
+        if (balanced.length > 0) await this.#act(balanced[randomInt(balanced.length)]!);
         await sleep(THINK_MS);
       }
     });
@@ -66,7 +64,7 @@ export class Load {
     } else if (choice < 9) {
       const least = account.acknowledged.at(-1) ?? 0;
       const { balance = least } = (await this.#call(replica, "GET", `/balances/${user}`)) ?? {};
-      if (balance < least) this.violations.push(`${replica.label} read ${balance} for ${user} after ${least}`);
+      if (balance < least) this.#platform.problems.push(`${replica.label} read ${balance} for ${user} after ${least}`);
     } else {
       const flag = `flag-${++this.#lastFlag}`;
       if ((await this.#call(replica, "PUT", `/flags/${flag}`, "true")) !== undefined) this.flags.push(flag);
@@ -75,7 +73,7 @@ export class Load {
 
   /** Undefined if the call has failed. */
   async #call(replica: Replica, method: string, path: string, text?: string): Promise<{ balance: number } | undefined> {
-    const { role } = replica.probe!;
+    const role = replica.probe?.role ?? "waiting";
     const startedAt = performance.now();
     replica.inFlight += 1;
     const { status, body } = await replica
@@ -90,7 +88,7 @@ export class Load {
     }
     const failure = `${method} ${path} on ${replica.label} (${role}) failed after ${ms} ms: ${JSON.stringify(body)}`;
     this.#platform.note(failure);
-    if (!this.isQuorumLost) this.violations.push(failure);
+    if (!this.isQuorumLost) this.#platform.problems.push(failure);
     return undefined;
   }
 }

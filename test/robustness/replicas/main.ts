@@ -34,7 +34,7 @@ async function step(what: string, act: () => Promise<void>): Promise<void> {
   load.slowestMs = 0;
   await act();
   if (!load.isQuorumLost) await progress();
-  const violations = [...platform.problems, ...load.violations, ...overlappingHolders(platform.events)];
+  const violations = [...platform.problems, ...overlappingHolders(platform.events)];
   if (violations.length > 0) throw new Error([`${what}:`, ...violations].join("\n  "));
   const slowest = load.isQuorumLost ? "" : `, the slowest in ${load.slowestMs} ms`;
   console.log(`ok  ${what} (${secondsSince(startedAt)} s, ${load.calls - before} calls${slowest})`);

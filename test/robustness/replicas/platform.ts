@@ -52,6 +52,7 @@ export class Replica {
   probe: Probe | undefined;
   /** The load balancer sends no new requests to it. */
   isStopping = false;
+  wasReady = false;
   inFlight = 0;
 
   constructor(machine: Machine, child: ChildProcess) {
@@ -77,7 +78,7 @@ export class Platform {
   /** The running processes, oldest first. */
   replicas: readonly Replica[] = [];
   readonly events: LogEvent[] = [];
-  /** Processes that have exited by themselves, or with an error. */
+  /** Violations, such as a failed call or a process that has exited by itself. Each ends the run. */
   readonly problems: string[] = [];
   /** The directory of the file that the bootstrap hook writes. The hook fails until it exists. */
   readonly sharedDir: string;
@@ -152,7 +153,11 @@ export class Platform {
     if (signal === "SIGKILL") this.events.push({ process: replica.label, time: Date.now(), event: "killed" });
   }
 
-  /** The replicas in the load balancer. */
+  /** The load balancer keeps a replica that has been ready once. So calls continue during each election. */
+  get balanced(): readonly Replica[] {
+    return this.replicas.filter(({ wasReady, isStopping }) => wasReady && !isStopping);
+  }
+
   get ready(): readonly Replica[] {
     return this.replicas.filter(({ probe, isStopping }) => probe?.isReady === true && !isStopping);
   }
@@ -210,6 +215,7 @@ export class Platform {
     while (!replica.isStopping && this.replicas.includes(replica)) {
       const response = await replica.call<Probe>("GET", "/readyz").catch(() => undefined);
       replica.probe = response && { ...response.body, isReady: response.status === 200 };
+      replica.wasReady ||= response?.status === 200;
       await sleep(PROBE_MS);
     }
   }

@@ -1,0 +1,55 @@
+/**
+ * One process of the benchmark: a replica with the autopilot and `thread: true`, or only a client. It runs the commands
+ * of main.ts. It is JavaScript, so that no compiler counts as its memory.
+ */
+import { connect, Node } from "quorate";
+
+const { endpoints, ...options } = JSON.parse(process.argv[2]);
+const node = endpoints === undefined ? await Node.open({ ...options, thread: true }) : undefined;
+await node?.ready();
+const client = node?.client() ?? (await connect({ endpoints }));
+const value = "v".repeat(256);
+
+const commands = {
+  status: () => ({ role: node.role, isLeader: node.leader === node.id, clientUrl: node.clientUrl }),
+  /** Computes for 100 ms, and is idle for 25 ms. */
+  async busy({ ms }) {
+    for (const end = performance.now() + ms; performance.now() < end; ) {
+      for (const until = performance.now() + 100; performance.now() < until; );
+      await new Promise((resolve) => setTimeout(resolve, 25));
+    }
+  },
+  /**
+   * Starts a put every 10 ms, and returns the latencies. A loop that awaits each put would hide the stalls, because it
+   * starts no puts during one (coordinated omission).
+   */
+  async latencies({ ms }) {
+    const puts = [];
+    for (const end = performance.now() + ms; performance.now() < end; ) {
+      const start = performance.now();
+      puts.push(client.put(`key/${puts.length}`, value).then(() => performance.now() - start));
+      await new Promise((resolve) => setTimeout(resolve, 10));
+    }
+    return Promise.all(puts);
+  },
+  /** Returns the puts per second. */
+  async write({ ms, callers }) {
+    const start = performance.now();
+    let puts = 0;
+    const loop = async () => {
+      for (; performance.now() < start + ms; puts++) await client.put(`key/${puts % 1_000}`, value);
+    };
+    await Promise.all(Array.from({ length: callers }, loop));
+    return puts / ((performance.now() - start) / 1_000);
+  },
+  /** Returns the resident bytes after some work. */
+  async memory() {
+    for (let i = 0; i < 200; i++) await client.put(`key/${i}`, value).then(() => client.get(`key/${i}`));
+    globalThis.gc();
+    return process.memoryUsage.rss();
+  },
+};
+
+process.on("message", async ({ command, ...given }) => process.send({ result: await commands[command](given) }));
+process.on("disconnect", () => process.exit());
+process.send({});
