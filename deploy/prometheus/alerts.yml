@@ -54,6 +54,14 @@ groups:
           summary: "p99 write latency is above 100 ms on {{ $labels.instance }}"
           action: Check the WAL fsync latency (QuorateHighFsyncDurations) and the CPU usage of the members.
 
+      - alert: QuorateSecondCluster
+        expr: max by (job) (quorate_autopilot_other_cluster_members) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the autopilot of {{ $labels.job }} has found another cluster with the same secret, so a lock may have two holders"
+          action: Stop the replicas of one of the two clusters, and move their data directories away. If both are intended, give each its own secret.
+
       - alert: QuorateLeaseRenewalsFail
         expr: |
           sum by (job) (rate(quorate_lease_renewals_failed_total[5m]))
@@ -103,7 +111,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the event loop of {{ $labels.instance }} lags by more than 100 ms"
-          action: Give the member a dedicated CPU core. If it is embedded in your application, move long tasks to a worker thread.
+          action: Give the member a dedicated CPU core. If it is embedded in your application, use the option `thread`.
 
       - alert: QuorateFileDescriptorsLow
         expr: process_open_fds{job=~".*quorate.*"} / process_max_fds > 0.8

@@ -8,6 +8,7 @@ import type { StoreError } from "../base/errors.ts";
 import { alarmText, formatId, type LeaseId, type MemberId } from "../base/ids.ts";
 import type { HashKvResponse, StatusResponse } from "../client/client.ts";
 import type { WatchEvent, WatchResponse } from "../client/watch.ts";
+import { autopilotOf } from "../health/autopilot.ts";
 import type { HealthIssue } from "../health/checks.ts";
 import type { MemberStats, Sample } from "../health/stats.ts";
 import { keyValue, memberInfo } from "../protocol/common-messages.ts";
@@ -16,6 +17,7 @@ import type { Permission, PermissionType } from "../protocol/permission.ts";
 import { FOLDER_COUNT_MAX, prefixEnd } from "../protocol/range.ts";
 import type { ChildEntry, MembersResult, Response } from "../protocol/responses.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
+import { autopilotText } from "./autopilot-text.ts";
 import { fail } from "./exit.ts";
 import type { Format } from "./formats.ts";
 import { base64, fieldJson, goJson, headerJson, type Json, omitEmpty, responseJson } from "./go-json.ts";
@@ -331,13 +333,21 @@ export function formatHealthIssues(
   members: readonly MemberStats[],
   options: OutputOptions,
 ): string {
+  const autopilot = autopilotOf(members);
   return formatted(options, {
-    simple: () => (found.length === 0 ? `no health issues: ${summary(members)}\n` : healthIssueLines(found)),
+    simple: () =>
+      (found.length === 0 ? `no health issues: ${summary(members)}\n` : healthIssueLines(found)) +
+      autopilotText(autopilot),
     json: () => ({
       healthy: found.length === 0,
       issues: found.map(({ id, severity, member, text, action, command, on }) => ({
         ...{ id, severity, member, text, action, command, on },
       })),
+      autopilot: autopilot && {
+        ...{ voters: autopilot.voters, pending: autopilot.pending, spares: autopilot.spares },
+        steps: autopilot.steps.map((step) => ({ ...step })),
+        otherClusters: autopilot.otherClusters.map(({ name, clusterId }) => ({ name, clusterId: formatId(clusterId) })),
+      },
     }),
     table: () => [
       ["severity", "member", "issue", "command", "on"],

@@ -6,12 +6,14 @@
 import { formatId, type MemberId } from "../base/ids.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback } from "../transport/address.ts";
+import { autopilotOf } from "./autopilot.ts";
 import type { MemberStats, Stats } from "./stats.ts";
 
 /** The Prometheus alert has this name with the prefix `Quorate`, such as `QuorateNoLeader`. */
 export type HealthCheckId =
   | "ClusterDown"
   | "NoLeader"
+  | "SecondCluster"
   | "StateHashMismatch"
   | "ApplyStalled"
   | "DatabaseQuotaLowSpace"
@@ -77,6 +79,8 @@ export interface HealthCheck {
   /** `{member}` and `{cluster}` are replaced by names. */
   readonly text: string;
   readonly action: string;
+  /** Replaces `action` if the cluster has the autopilot, with which nobody changes the members by hand. */
+  readonly autopilotAction?: string;
   /** The metrics do not show this issue, so it has no alert. */
   readonly hasNoAlert?: true;
   readonly find: (cluster: Cluster, limit: number) => readonly Case[];
@@ -84,6 +88,7 @@ export interface HealthCheck {
 
 const DAY_MS = 86_400_000;
 const PID = "$(systemctl show -P MainPID quorate)";
+const STATUS = "quorate status";
 const START = "systemctl start quorate";
 const RESTART = "systemctl restart quorate";
 
@@ -122,6 +127,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{cluster} has no leader, so writes are unavailable",
     action:
       "Start the members that are down. A quorum of members must be running and able to reach each other. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss",
+    autopilotAction:
+      "Start the voters that are down, with their disks. A spare cannot replace a voter without a quorum. If the disks are lost, see docs/operations/backup-and-restore.md",
     find: ({ all, responding }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
@@ -129,12 +136,21 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       return once(responding.length > 0 && (isLost || responding.every(({ now }) => now.isLeaderless === 1)), START);
     },
   },
+  SecondCluster: {
+    severity: "critical",
+    limit: 0,
+    text: "the autopilot of {cluster} has found another cluster with the same secret, so a lock may have two holders",
+    action:
+      "Stop the replicas of one of the two clusters, and move their data directories away. If both are intended, give each its own secret.",
+    find: ({ all }, limit) => once((autopilotOf(all)?.otherClusters.length ?? 0) > limit, STATUS),
+  },
   StateHashMismatch: {
     severity: "critical",
     limit: 0,
     text: "{member} has a different state hash from the other members, so its data may differ",
     action:
       "Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.",
+    autopilotAction: "Stop the replica, and keep a copy of its directory. Then start it with an empty directory.",
     find: ({ responding }) =>
       responding.flatMap((member) => {
         // As in Raft, learners have no vote.
@@ -188,6 +204,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "{member} does not respond",
     action: "Start the member. If its data is lost, replace it. If it is no longer needed, remove it.",
+    autopilotAction: "Start this replica or a new one. The autopilot swaps a silent voter for a spare.",
     find: ({ all }) =>
       all
         .filter(({ now, member }) => now === undefined && member.name !== "")
@@ -233,8 +250,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     severity: "warning",
     limit: 0.1,
     text: "the event loop of {member} lags by more than 100 ms",
-    action:
-      "Give the member a dedicated CPU core. If it is embedded in your application, move long tasks to a worker thread.",
+    action: "Give the member a dedicated CPU core. If it is embedded in your application, use the option `thread`.",
     find: each((now, limit) => now.eventLoopLagUs > limit * 1e6, `renice -n -10 -p ${PID}`),
   },
   MemberBehind: {
@@ -370,6 +386,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "{cluster} has two voting members: if one fails, it loses its quorum",
     action: "Add a third member.",
+    autopilotAction: "Start a third replica.",
     hasNoAlert: true,
     find: ({ all }) =>
       once(
@@ -408,13 +425,17 @@ export function checkHealth(members: readonly MemberStats[], triedHosts: readonl
   const revision = Math.max(0, ...responding.map(({ now }) => now.revision));
   const hosts = members.length > 0 ? members.flatMap(hostsOf) : triedHosts;
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
+  const hasAutopilot = autopilotOf(members) !== undefined;
   return (Object.entries(HEALTH_CHECKS) as [HealthCheckId, HealthCheck][]).flatMap(
-    ([id, { severity, limit, text, action, find }]) =>
-      find({ all: members, responding, revision }, limit).map(({ member, command, runOnMember, placeholders = {} }) => {
+    ([id, { severity, limit, text, action, autopilotAction, find }]) =>
+      find({ all: members, responding, revision }, limit).map((found) => {
+        const { member, placeholders = {} } = found;
+        const isAutomatic = hasAutopilot && autopilotAction !== undefined;
+        const { command, runOnMember }: Case = isAutomatic ? { command: STATUS } : found;
         const name = member === undefined ? undefined : nameOf(member);
         const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...placeholders };
         return {
-          ...{ id, severity, member: name, action },
+          ...{ id, severity, member: name, action: isAutomatic ? autopilotAction : action },
           command: isLocal ? withoutSystemd(command, name, responding) : command,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
@@ -463,7 +484,7 @@ function withoutSystemd(command: string, name: string | undefined, responding: r
   if (command === START) {
     if (responding.length === 0) return "quorate cluster";
     const start = responding.flatMap(({ starts = [] }) => starts).find((each) => each.name === name);
-    return start?.command ?? withOwnCommand("quorate status", responding);
+    return start?.command ?? withOwnCommand(STATUS, responding);
   }
   const [first = ""] = command.split(` && ${RESTART}`);
   return withOwnCommand(first.includes("systemctl") ? "quorate top" : first, responding);

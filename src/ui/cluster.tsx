@@ -1,7 +1,9 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
 import { useRef } from "preact/hooks";
+import { autopilotOf } from "../health/autopilot.ts";
 import { checkHealth } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
+import { Autopilot } from "./autopilot.tsx";
 import { chartData, type Metric } from "./chart-data.ts";
 import { HealthIssues, sentence } from "./health-issues.tsx";
 import { useQueryParam } from "./location.ts";
@@ -61,6 +63,7 @@ export function Cluster() {
         <h2>Members</h2> <span class="muted">Each bar shows a member's replication lag, in log entries.</span>
       </div>
       <Members members={members} leader={leader} />
+      <Autopilot status={autopilotOf(members)} />
       {isEtcd ? (
         <p class="muted">
           This is an etcd cluster. It keeps no history of its metrics. Its /metrics endpoint has the other metrics.
@@ -196,7 +199,7 @@ function Members({
                 <b>{nameOf(stats)}</b>
                 {stats === leader && <span class="chip leader">leader</span>}
                 {member.isLearner && <span class="chip">learner</span>}
-                <small>{member.clientUrls[0]?.replace(/^\w+:\/\//, "")}</small>
+                <small>{(member.clientUrls[0] ?? member.peerUrls[0])?.replace(/^\w+:\/\//, "")}</small>
               </td>
               <td>
                 <span class="lag-bar" role="img" aria-label={lagText}>

@@ -1,6 +1,10 @@
 /** `quorate status`: a short, human-readable table of the members and their roles. */
-import type { Client } from "../../client/client.ts";
+import type { MemberId } from "../../base/ids.ts";
+import type { Client, StatusResponse } from "../../client/client.ts";
+import { autopilotOf } from "../../health/autopilot.ts";
+import type { MemberStats } from "../../health/stats.ts";
 import type { Member } from "../../protocol/key-value.ts";
+import { autopilotText } from "../autopilot-text.ts";
 import { EXIT, SilentExit } from "../exit.ts";
 import { type CallLimits, type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
 
@@ -8,7 +12,7 @@ const NO_RESPONSE = "unreachable";
 
 export function registerStatus(program: QuorateCommand): void {
   program
-    .subcommand("status", "list the members with their addresses and roles")
+    .subcommand("status", "list the members and spares with their addresses and roles")
     .examples("$ quorate status")
     .addHelpText("after", "\nExits with code 1 if a member does not respond.")
     .run(async (globals) => {
@@ -17,8 +21,18 @@ export function registerStatus(program: QuorateCommand): void {
         // A serializable read, because this command is needed most when there is no quorum.
         const { members } = await client.members.list({ ...call, linearizable: false });
         const byName = members.toSorted((a, b) => (a.name < b.name ? -1 : 1));
-        const rows = await Promise.all(byName.map((member) => rowOf(client, member, call)));
-        process.stdout.write(aligned([["NAME", "ADDRESS", "STATE"], ...rows]));
+        // etcd has no stats, and a user may lack the permission.
+        const stats = client.stats(call).then(
+          (response) => response.members,
+          () => [],
+        );
+        const rows = await Promise.all(byName.map((member) => rowOf(client, member, stats, call)));
+        const autopilot = autopilotOf(await stats);
+        const spares = (autopilot?.spares ?? []).map(({ name, peerUrl, mayVote }) => [
+          ...[name, withoutScheme(peerUrl)],
+          mayVote ? "spare" : "spare, may not vote",
+        ]);
+        process.stdout.write(aligned([["NAME", "ADDRESS", "STATE"], ...rows, ...spares]) + autopilotText(autopilot));
         if (!rows.some(([, , state]) => state === NO_RESPONSE)) return;
         await warnIfNoQuorum(client, call);
         throw new SilentExit(EXIT.error);
@@ -26,18 +40,31 @@ export function registerStatus(program: QuorateCommand): void {
     });
 }
 
-async function rowOf(client: Client, member: Member, call: CallLimits): Promise<readonly string[]> {
+async function rowOf(
+  client: Client,
+  member: Member,
+  stats: Promise<readonly MemberStats[]>,
+  call: CallLimits,
+): Promise<readonly string[]> {
   const [url] = member.clientUrls;
-  if (url === undefined) return [member.name, member.peerUrls.join(","), "not started yet"];
-  const status = await client.status(url, call).catch(() => undefined);
-  const state = () => {
-    if (status === undefined) return NO_RESPONSE;
-    if (status.leader === undefined) return "no leader";
-    if (status.isLearner) return "learner";
-    return status.leader === member.id ? "leader" : "follower";
-  };
-  return [member.name, url.replace(/^(ws|http):\/\//, ""), state()];
+  if (url !== undefined) {
+    const status = await client.status(url, call).catch(() => undefined);
+    return [member.name, withoutScheme(url), status === undefined ? NO_RESPONSE : stateOf(member.id, status)];
+  }
+  // An embedded member may have no client port. Then only its peers can reach it.
+  const own = (await stats).find((each) => each.member.id === member.id);
+  const row = [member.name, member.peerUrls.join(",")];
+  if (own === undefined || member.name === "") return [...row, "not started yet"];
+  return [...row, own.now === undefined ? NO_RESPONSE : stateOf(member.id, { ...member, leader: own.leader })];
 }
+
+function stateOf(id: MemberId, { leader, isLearner }: Pick<StatusResponse, "leader" | "isLearner">): string {
+  if (leader === undefined) return "no leader";
+  if (isLearner) return "learner";
+  return leader === id ? "leader" : "follower";
+}
+
+const withoutScheme = (url: string): string => url.replace(/^(ws|http):\/\//, "");
 
 function aligned(rows: readonly (readonly string[])[]): string {
   const widths = rows[0]!.map((_, column) => Math.max(...rows.map((row) => row[column]!.length)));

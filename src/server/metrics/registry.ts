@@ -8,6 +8,7 @@ import type { Clock } from "../../platform/clock.ts";
 import type { Passwords } from "../../platform/passwords.ts";
 import type { ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
+import type { AutopilotStatus } from "../../protocol/responses.ts";
 import type { ReplicaMetrics } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
@@ -39,6 +40,7 @@ export interface MetricSources {
   /** Whether the member has had no leader for a few election timeouts. */
   readonly isLeaderless: () => boolean;
   readonly listeners: ListenerMetrics;
+  readonly autopilot?: { status(): AutopilotStatus | undefined } | undefined;
 }
 
 /** A number, or a sample for each set of labels. */
@@ -198,6 +200,31 @@ const CODES = [
 /** Only in `/metrics`. */
 const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   gauge("etcd_server_is_learner", "1 if this member is a learner", ({ replica }) => Number(replica.isLearner)),
+  gauge(
+    "quorate_autopilot_target_voters",
+    "the number of voters that the autopilot maintains",
+    ofAutopilot(({ voters }) => voters),
+  ),
+  gauge(
+    "quorate_autopilot_spares",
+    "replicas without data that may replace a voter",
+    ofAutopilot(({ spares }) => spares.filter(({ mayVote }) => mayVote).length),
+  ),
+  gauge(
+    "quorate_autopilot_pending",
+    "1 if the autopilot is changing the members, or waits for a replica",
+    ofAutopilot(({ pending }) => Number(pending !== undefined)),
+  ),
+  gauge(
+    "quorate_autopilot_other_cluster_members",
+    "members of other clusters that the autopilot has found",
+    ofAutopilot(({ otherClusters }) => otherClusters.length),
+  ),
+  gauge(
+    "quorate_autopilot_last_step_seconds",
+    "when the autopilot last took each action (add, promote, swap, remove), as Unix time in seconds",
+    ofAutopilot(({ steps }) => [...new Map(steps.map(({ action, time }) => [`action="${action}"`, time / 1_000]))]),
+  ),
   gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>
     Number(member.consistency.hasMismatch),
   ),
@@ -326,6 +353,14 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     byPeer("To", "sendFailures"),
   ),
 ];
+
+/** The metric has no sample if the member runs without the autopilot. */
+function ofAutopilot(read: (status: AutopilotStatus) => Value): Read<Value> {
+  return ({ autopilot }) => {
+    const status = autopilot?.status();
+    return status === undefined ? [] : read(status);
+  };
+}
 
 function byPeer(label: string, count: Exclude<keyof PeerTraffic, "id">): Read<readonly Labelled[]> {
   return ({ counts }) => counts.peers.map((peer) => [`${label}="${peer.id.toString(16)}"`, peer[count]]);

@@ -10,7 +10,7 @@ import { sleep, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { StatsRequest } from "../../protocol/requests.ts";
-import type { AutopilotStatus, StatsResult, WireStats } from "../../protocol/responses.ts";
+import type { StatsResult, WireStats } from "../../protocol/responses.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import { isLoopback } from "../../transport/address.ts";
 import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
@@ -30,7 +30,6 @@ export interface StatsCollectorOptions
     ConsistencyOptions {
   readonly log: Logger;
   readonly metrics: MetricsSink;
-  readonly autopilot?: { status(): AutopilotStatus | undefined } | undefined;
   readonly ownCommand?: string | undefined;
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
 }

@@ -9,6 +9,7 @@ import type { BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { acquireLock, acquireSemaphore, type Client, connect, type Node, op } from "../../../src/index.ts";
+import { afterSwap } from "../../support/after-swap.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
@@ -779,6 +780,16 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.getByRole("button", { name: "Log in" }).click();
     await page.getByRole("searchbox").fill("shop/");
     await page.getByRole("treeitem", { name: "price" }).waitFor();
+  });
+
+  test("the cluster view shows the spares, and what the autopilot did and why", async () => {
+    const page = await open(await afterSwap(), "cluster", { viewport: { width: 390, height: 900 } });
+    const autopilot = page.getByRole("region", { name: "Autopilot" });
+    await autopilot.getByText("target 1 voter, 1 spare, nothing to do").waitFor();
+    await autopilot.getByText("swapped a for b: a is shutting down").waitFor();
+    expect(await autopilot.getByRole("listitem").first().textContent()).toMatch(/^c spare 127\.0\.0\.1:\d+$/);
+    await page.evaluate(axe.source);
+    expect(((await page.evaluate("axe.run()")) as axe.AxeResults).violations).toEqual([]);
   });
 
   const LOOKS = [

@@ -178,7 +178,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
     // Of all other parts of a member, the page shows nothing.
     const known = { [Symbol.toPrimitive]: () => "", [Symbol.iterator]: () => [].values(), map: () => [], flatMap: () => [] };
     const nothing = new Proxy(() => nothing, { get: (_, name) => known[name] ?? nothing });
-    const member = new Proxy({ process: metrics.process() }, { get: (of, name) => of[name] ?? nothing });
+    const member = new Proxy({ process: metrics.process(), autopilot: { status() {} } }, { get: (of, name) => of[name] ?? nothing });
     process.stdout.write(await metrics.render(() => renderMetrics(member)), () => process.exit());`;
   const file = join(root, "open.mjs");
   writeFileSync(file, program);
@@ -195,6 +195,12 @@ test.skipIf(!hasEtcdRules)("etcd's fragmentation alert fires for a store that is
   const page = "etcd_mvcc_db_total_size_in_bytes 500000000\netcd_mvcc_db_total_size_in_use_in_bytes 200000000\n";
   for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page]]));
   scrapes.check(["etcdDatabaseHighFragmentationRatio warning"], ',alertname=~".*Fragment.*"');
+});
+
+test.skipIf(!hasPromtool)("an alert fires if the autopilot has found a second cluster", () => {
+  const scrapes = new Scrapes();
+  for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", "quorate_autopilot_other_cluster_members 1\n"]]));
+  scrapes.check(["QuorateSecondCluster"], ',alertname="QuorateSecondCluster"');
 });
 
 test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {

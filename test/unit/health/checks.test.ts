@@ -1,7 +1,7 @@
 /** The health checks against synthetic stats, and the Prometheus alerts, which must match them. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { memberId } from "../../../src/base/ids.ts";
+import { clusterId, memberId } from "../../../src/base/ids.ts";
 import { agreeingQuorum, checkHealth, HEALTH_CHECKS, type HealthCheckId } from "../../../src/health/checks.ts";
 import { type MemberStats, type Sample, type Stats, trendsOf, withNames } from "../../../src/health/stats.ts";
 
@@ -59,6 +59,7 @@ function member(i: number, more: Partial<MemberStats> = {}): MemberStats {
 }
 
 const silent = { now: undefined, error: "no connection", version: "", peers: [] };
+const AUTOPILOT = { voters: 3, spares: [], steps: [], otherClusters: [] };
 const with3 = (now: Partial<Stats>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
 const all = (now: Partial<Stats>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
 
@@ -75,6 +76,14 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
     all({ isLeaderless: 1 }),
     "the cluster has no leader, so writes are unavailable",
     "systemctl start quorate",
+  ],
+  SecondCluster: [
+    [
+      member(1, { autopilot: { ...AUTOPILOT, otherClusters: [{ name: "web-9", clusterId: clusterId(9n) }] } }),
+      ...[member(2), member(3)],
+    ],
+    "the autopilot of the cluster has found another cluster with the same secret, so a lock may have two holders",
+    "quorate status",
   ],
   StateHashMismatch: [
     with3({ stateHash: 8 }),
@@ -196,6 +205,15 @@ test.each(Object.entries(CASES))("%s is reported alone, with a command", (id, [m
   expect(checkHealth(members)).toMatchObject([{ id, text, command }]);
   expect(checkHealth(members)).toHaveLength(1);
 });
+
+test.each(["NoLeader", "StateHashMismatch", "MemberDown", "TwoVoters"] as const)(
+  "with the autopilot, the advice for %s has no membership command",
+  (id) => {
+    const [issue] = checkHealth(CASES[id][0].map((each) => ({ ...each, autopilot: AUTOPILOT })));
+    expect(issue).toMatchObject({ id, command: "quorate status", on: undefined });
+    expect(issue!.action).toMatch(/replica|spare/);
+  },
+);
 
 test("a release candidate is older than its release", () => {
   const versions = ["1.0.0-rc.1", "1.0.0", "1.0.0"];

@@ -1,0 +1,31 @@
+/** The part of the "Cluster" view about the autopilot: the spares, and the last steps with their reasons. */
+import { describeAutopilot, describeStep } from "../health/autopilot.ts";
+import type { AutopilotStatus } from "../protocol/responses.ts";
+import { timeOfDay } from "./text.ts";
+
+export function Autopilot({ status }: { readonly status: AutopilotStatus | undefined }) {
+  if (status === undefined) return null;
+  const { spares, steps } = status;
+  return (
+    <section aria-label="Autopilot">
+      <div class="section-header">
+        <h2>Autopilot</h2> <span class="muted">{describeAutopilot(status)}</span>
+      </div>
+      {spares.length + steps.length > 0 && (
+        <ul class="card autopilot">
+          {spares.map(({ name, peerUrl, mayVote }) => (
+            <li key={peerUrl}>
+              <b>{name}</b> <span class="chip">{mayVote ? "spare" : "spare, may not vote"}</span>{" "}
+              <span class="muted">{peerUrl.replace(/^\w+:\/\//, "")}</span>
+            </li>
+          ))}
+          {[...steps].reverse().map((step, i) => (
+            <li key={i}>
+              <span class="muted">{timeOfDay(step.time)}</span> {describeStep(step)}
+            </li>
+          ))}
+        </ul>
+      )}
+    </section>
+  );
+}
