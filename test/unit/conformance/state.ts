@@ -130,9 +130,10 @@ export function stateSuite(name: string, create: DiskFactory): void {
       }
       await flushing;
       const { recordBytes } = state;
-      await reopen();
-      // The scan also verifies the checksums of the key spaces.
-      const found = await scan(state);
+      // Opening and scanning verify the checksums of the key spaces.
+      const found = await reopen()
+        .then(scan)
+        .catch((error: unknown) => expect.fail(String(error)));
       for (let id = 0; id < 4; id++) expect(found.get(toHex(lease(id)))).toBe(values.get(id));
       expect(state.recordBytes).toBe(recordBytes);
     });
