@@ -109,7 +109,9 @@ test("a member that was removed and added again under its name starts as before,
   const [first] = await cluster.begin(3);
   await cluster.stop("n3");
   await rm(cluster.dir("n3"), { recursive: true });
-  expect(await rejection(cluster.start("n3", cluster.all))).toMatch(/^MEMBER_DATA_LOST .*`quorate member replace n3/);
+  expect(await rejection(cluster.start("n3", cluster.all))).toMatch(
+    /^MEMBER_DATA_LOST .*`client.members.replace\("n3"\)`/,
+  );
 
   const { members } = await first!.client().members.list();
   await first!.client().members.remove(members.find(({ name }) => name === "n3")!.id);
