@@ -150,11 +150,7 @@ export class Server implements Service {
     const quota = new QuotaEnforcer(deps);
     const snapshots = new SnapshotSessions(deps);
     this.#listeners = new Listeners(this, deps);
-    this.#publisher = new Publisher({
-      ...deps,
-      reportsAddress: world.addressOf !== undefined,
-      clientUrls: () => this.#listeners.urls,
-    });
+    this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
     this.#locks = new LockService({
       ...deps,
       isOwn: ({ proposer, incarnation }) => proposer === replica.id && incarnation === replica.incarnation,

@@ -5,7 +5,7 @@ import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Bootstrap } from "../../replica/options.ts";
+import type { Bootstrap, ReplicaWorld } from "../../replica/options.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { recordOwnUrl } from "./own-address.ts";
 
@@ -22,8 +22,8 @@ export interface PublisherOptions {
     Replica,
     "id" | "peerUrl" | "isRunning" | "soft" | "machine" | "linearizable" | "propose" | "changeMembers"
   >;
-  /** Whether the other members learn this member's address without its record, as they do with the autopilot. */
-  readonly reportsAddress: boolean;
+  /** Set with the autopilot. The other members then learn this member's address without its record. */
+  readonly addressOf?: ReplicaWorld["addressOf"];
   /** Undefined while the member does not listen for clients yet. Empty if it never will. */
   readonly clientUrls: () => readonly string[] | undefined;
 }
@@ -71,7 +71,7 @@ export class Publisher implements ReplicaObserver {
 
   /** Runs after the start until it has succeeded once. Later changes of the address come from an operator. */
   async #recordPeerUrl(peerUrl: string, deadline: number): Promise<void> {
-    const { disk, log, replica, reportsAddress } = this.#o;
+    const { disk, log, replica, addressOf } = this.#o;
     // An operator's change may be in the log but not yet applied.
     await replica.linearizable(deadline);
     const { id, machine } = replica;
@@ -86,7 +86,7 @@ export class Publisher implements ReplicaObserver {
     const update = async (url: string): Promise<unknown> => {
       if (!machine.members().some((member) => member.id !== id && member.peerUrls.includes(url))) return record([url]);
       // Give up the old address, or two members that have exchanged their addresses would wait for each other.
-      if (reportsAddress && recorded.length > 0) await record([]);
+      if (addressOf !== undefined && recorded.length > 0) await record([]);
       throw new StoreError("PEER_URL_EXISTS");
     };
     await recordOwnUrl(peerUrl, { disk, log, recorded, update });
