@@ -237,7 +237,12 @@ export class Run implements ProcessOwner {
       const { machines } = this.declared;
       const names = (isExposed: boolean): string[] =>
         machines.filter(({ faults = true }) => faults === isExposed).map(({ name }) => name);
-      this.#aim = new Aim({ random: world.random("faults"), kinds, untilMs: durationMs * FAULTY_SHARE });
+      this.#aim = new Aim({
+        seed: this.seed,
+        random: world.random("faults"),
+        kinds,
+        untilMs: durationMs * FAULTY_SHARE,
+      });
       faults = this.#aim.timed(
         names(true),
         this.members.filter((name) => !names(false).includes(name)),

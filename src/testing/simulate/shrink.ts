@@ -2,7 +2,7 @@
 import { type Fault, momentOf } from "./faults.ts";
 
 /** A limit in runs, not in time, so that every computer prints the same story. */
-const RUNS_MAX = 40;
+const RUNS_MAX = 80;
 
 /**
  * `attempt` runs a schedule, and returns the run if it fails in the same way. `peers` are the machines that run the
@@ -35,13 +35,17 @@ export async function shrink<R extends { readonly faults: readonly Fault[] }>(
   const atOnce = (fault: Fault): Fault => (momentOf(fault) === undefined ? fault : { ...onAny(fault), atMs: 0 });
   const alone = (change: (fault: Fault) => Fault): Fault[][] => best.faults.map((fault) => [change(fault)]);
 
-  if (await improve([[], ...suspects.map((fault) => [onAny(fault)]), ...alone(onAny)])) return best;
-  for (let isSmaller = true; isSmaller; ) {
-    const { faults } = best;
-    const half = faults.length >> 1;
-    // Later faults go first, because without them the run up to that point stays the same.
-    const allButOne = faults.map((_, i) => faults.toSpliced(i, 1)).reverse();
-    isSmaller = await improve([faults.slice(0, half), faults.slice(half).map(onAny), ...allButOne, ...alone(atOnce)]);
+  const singles = [...suspects.map((fault) => [onAny(fault)]), ...alone(atOnce), ...alone(onAny)];
+  if (await improve([[], ...singles])) return best;
+  // Delta debugging. Later faults go first, because without them the run up to that point stays the same.
+  for (let size = best.faults.length >> 1; size >= 1; size >>= 1) {
+    for (let end = best.faults.length; end > 0; end = Math.min(end - size, best.faults.length)) {
+      const [earlier, later] = [best.faults.slice(0, Math.max(0, end - size)), best.faults.slice(end)];
+      await improve([[...earlier, ...later.map(onAny)]]);
+    }
   }
+  // The faults that are left may only have delayed the programs until a later one could strike.
+  const without = (i: number): Fault[] => best.faults.toSpliced(i, 1);
+  while (await improve(best.faults.flatMap((_, i) => [without(i), without(i).map(atOnce)])));
   return best;
 }

@@ -55,7 +55,7 @@ export function storyOf(journal: Journal, problem: Problem): Entry[] {
   }
   const last = problem.entries?.at(-1);
   if (last !== undefined) for (const entry of before(last, [last.machine]).slice(-1)) chosen.add(entry);
-  else if (strikes.length === 0 && problem.check === "finally")
+  if (strikes.length === 0)
     for (const entry of firstRace(entries) ?? entries.filter(isRequest).slice(-6)) chosen.add(entry);
   const extra = problem.entries?.filter((entry) => !entries.includes(entry)) ?? [];
   const isTold = (entry: Entry): boolean => chosen.has(entry) && entry.atMs <= (last?.atMs ?? Infinity);

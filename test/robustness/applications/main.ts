@@ -10,13 +10,17 @@ const { values } = parseArgs({
   options: {
     seeds: { type: "string", default: "200" },
     only: { type: "string", default: "" },
+    /** Looks for each bug in these 20 seeds instead of the first ones, to show that they are not lucky. */
+    from: { type: "string", default: "1" },
     stories: { type: "boolean", default: false },
   },
 });
 
+const seeds = Array.from({ length: 20 }, (_, i) => Number(values.from) + i);
+
 for (const { name, check, scenario } of BUGS.filter((bug) => bug.name.includes(values.only))) {
   const before = process.cpuUsage();
-  const failure: unknown = await simulate((sim) => scenario(sim, false)).catch((error: unknown) => error);
+  const failure: unknown = await simulate((sim) => scenario(sim, false), { seeds }).catch((error: unknown) => error);
   const { user, system } = process.cpuUsage(before);
   const seconds = (user + system) / 1e6;
   if (!(failure instanceof SimulationFailure)) throw new Error(`not found: ${name}`, { cause: failure });

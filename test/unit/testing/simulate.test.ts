@@ -235,7 +235,7 @@ describe("faults", () => {
       while (!signal.aborted)
         await withLock(client, "lock", () => client.get("a").then(() => sleep(2_000 * Math.random())));
     };
-    const options = { seeds: [3], members: 1, durationMs: 20_000, checks: { determinism: false } };
+    const options = { seeds: [13], members: 1, durationMs: 20_000, checks: { determinism: false } };
     const [random] = await simulate((sim) => sim.machines("app", 2, program), options);
     expect(random!.faults.length).toBeGreaterThan(2);
     const faults = JSON.parse(JSON.stringify(random!.faults));
