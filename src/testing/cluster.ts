@@ -306,16 +306,19 @@ export class SimulatedCluster {
     }
   }
 
+  /** Stalls a member's disk, or lets it continue. */
   stallDisk(name: string, stalled: boolean): void {
     this.#host(name).disk.stall(stalled);
   }
 
+  /** Pauses a member or a client, like SIGSTOP, or resumes it. */
   pause(name: string, paused: boolean): void {
     const host = this.#host(name);
     if (paused) host.pause();
     else host.resume();
   }
 
+  /** Asks the leader to transfer leadership to another member. The transfer may fail. */
   transferLeadership(): void {
     const leader = this.leader;
     const target = this.names.find((name) => name !== leader && this.#servers.has(name));
@@ -326,6 +329,7 @@ export class SimulatedCluster {
       .catch(() => {}); // A transfer may fail under faults.
   }
 
+  /** Fills a member's disk, so that writes soon fail, or frees the space again. */
   fillDisk(name: string, full: boolean): void {
     this.#tolerate(name, ["DISK_FULL"]);
     this.#host(name).disk.fillUp(full ? randomInt(this.#random, 0, 2_000) : undefined);
