@@ -5,6 +5,12 @@ import { PASSWORD } from "../../support/users.ts";
 
 export const ROOT = { username: "root", password: PASSWORD };
 
+/** The options of the recorded replica with the autopilot. */
+export const REPLICA = {
+  ...{ name: "second", listenPeerUrl: "ws://127.0.0.1:0" },
+  autopilot: { voters: 1, closeTimeoutMs: 60_000 },
+};
+
 /** Reads the store's contents as JSON, without the fields that change at each start. */
 export async function contentsOf(client: Client, revisions: readonly number[]): Promise<unknown> {
   const all = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };

@@ -3,7 +3,7 @@
  * release wrote them, and never regenerated.
  *
  * The data directory is that of a killed member. Its first run left a flushed state, and its second a WAL with every
- * kind of entry.
+ * kind of entry. A second directory is that of a replica with the autopilot, which has taken over another's vote.
  */
 import { execFileSync, fork } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -12,9 +12,9 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
-import { type Client, compare, connect, Node, op, saveSnapshot } from "../../../src/index.ts";
+import { type Client, compare, connect, Node, op, saveSnapshot, withLock } from "../../../src/index.ts";
 import { enableUsers } from "../../support/users.ts";
-import { contentsOf, ROOT } from "./contents.ts";
+import { contentsOf, REPLICA, ROOT } from "./contents.ts";
 
 const [release, dir] = process.argv.slice(2);
 if (release === undefined) throw new Error("usage: npx tsx test/e2e/upgrade/record.ts RELEASE");
@@ -51,8 +51,20 @@ async function live(made: string): Promise<never> {
   const revisions = [revision - 1, revision];
   const contents = await contentsOf(root, revisions);
   writeFileSync(join(made, "contents.json"), JSON.stringify({ revisions, contents }, undefined, 1));
+  await takeOverVote(join(made, "replica"));
   process.kill(process.pid, "SIGKILL");
   return await new Promise(() => {});
+}
+
+async function takeOverVote(dir: string): Promise<void> {
+  const first = await Node.open({ ...REPLICA, name: "first" });
+  await first.bootstrap();
+  await first.client().put("written", "before the swap");
+  const autopilot = { ...REPLICA.autopilot, discovery: [first.peerUrl!] };
+  const second = await Node.open({ ...REPLICA, dir, autopilot });
+  await second.ready();
+  await first.close();
+  await second.client().put("written", "after the swap");
 }
 
 /** Every kind of write except auth changes. */
@@ -73,6 +85,14 @@ async function writeAll(client: Client, prefix: string): Promise<void> {
   const short = await client.lease.grant(1_000_000);
   await client.put(key("revoked"), "6", { lease: short.id });
   await client.lease.revoke(short.id);
+  // The second put revokes the lease of the first.
+  await client.put(key("ttl"), "replaced", { ttl: 1_000_000_000 });
+  await client
+    .txn()
+    .then(op.put(key("ttl"), "8", { ttl: 1_000_000_000 }))
+    .commit();
+  await withLock(client, key("lock"), () => {});
+  await withLock(client, [key("lock"), key("other")], () => {});
   const added = await client.members.add(["ws://127.0.0.1:9"], { isLearner: true });
   await client.request({ kind: "memberUpdate", id: added.member.id, peerUrls: ["ws://127.0.0.1:10"] });
   await client.members.remove(added.member.id);

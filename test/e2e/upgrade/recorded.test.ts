@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { connect, Node, restoreSnapshot } from "../../../src/index.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { FROZEN } from "../../support/frozen.ts";
-import { contentsOf, ROOT } from "./contents.ts";
+import { contentsOf, REPLICA, ROOT } from "./contents.ts";
 
 const here = fileURLToPath(new URL(".", import.meta.url));
 const recordings = readdirSync(here).filter((name) => name.endsWith(".tgz"));
@@ -30,4 +30,7 @@ test.each(recordings)("%s: a killed member's directory and a backup keep their c
       expect(await contentsOf(client, revisions), `${place}, start ${start}: ${FROZEN}`).toEqual(contents);
     }
   }
+  await using replica = await Node.open({ ...REPLICA, dir: join(dir, "replica") });
+  await replica.ready();
+  expect(await replica.client().getText("written"), FROZEN).toBe("after the swap");
 });
