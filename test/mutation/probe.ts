@@ -7,6 +7,7 @@ import { fileURLToPath } from "node:url";
 import { messageOf } from "../../src/base/errors.ts";
 import { caseOf } from "../model-check/cases.ts";
 import { search } from "../model-check/search.ts";
+import { type ChurnOptions, simulateChurn } from "../robustness/simulation/churn/run.ts";
 import { type SimOptions, simulate } from "../robustness/simulation/simulate.ts";
 import { checkProperty, type PropertyName, Violation } from "../unit/concurrency/properties/run.ts";
 import { chaos } from "../unit/raft/chaos.ts";
@@ -21,6 +22,8 @@ export type Probe =
   | { readonly kind: "small"; readonly cases: readonly string[] }
   /** Generated programs over the concurrency API. The failing program must shrink to a few steps. */
   | { readonly kind: "property"; readonly name: PropertyName }
+  /** Replicas with the autopilot, under churn. */
+  | { readonly kind: "churn"; readonly seeds: readonly number[]; readonly options: Omit<ChurnOptions, "seed"> }
   /** Whole clusters. */
   | { readonly kind: "sim"; readonly seeds: readonly number[]; readonly options: Omit<SimOptions, "seed"> };
 
@@ -56,7 +59,9 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
   if (probe.kind === "small") return smallProbe(probe.cases);
   if (probe.kind === "property") return propertyProbe(probe.name);
   for (const seed of probe.seeds) {
-    const report = await simulate({ ...probe.options, seed, fragments: false });
+    const report = await (probe.kind === "churn"
+      ? simulateChurn({ ...probe.options, seed })
+      : simulate({ ...probe.options, seed, fragments: false }));
     if (report.ok) continue;
     const broken = Object.entries(report.verdicts).filter(([, { verdict }]) => verdict === "violation");
     const [guarantee, verdict] = broken.find(([name]) => !WEAK.includes(name)) ?? broken[0] ?? ["", undefined];

@@ -4,6 +4,7 @@
  * run test:mutation` runs them all. Append new rows, and keep the ids.
  */
 import type { FaultKind } from "../../src/testing/nemesis.ts";
+import type { ChurnOptions } from "../robustness/simulation/churn/run.ts";
 import type { SimOptions } from "../robustness/simulation/simulate.ts";
 import type { Edit, Mutation } from "../support/mutate.ts";
 import type { PropertyName } from "../unit/concurrency/properties/run.ts";
@@ -59,6 +60,18 @@ const pilot = (id: string, what: string, edit: Edit, name: string, file = "autop
   what,
   edits: [edit],
   probe: { kind: "rule", file: `test/robustness/simulation/${file}.test.ts`, name },
+});
+
+/** These show that the checks of a churn run can fail. */
+const churn = (id: string, what: string, edit: Edit, options: Omit<ChurnOptions, "seed">): Mutant => ({
+  id: `churn-${id}`,
+  what,
+  edits: [edit],
+  probe: {
+    kind: "churn",
+    seeds: [1, 2],
+    options: { nodes: 3, seconds: 8, bootstrap: "hook", workload: "kv", ...options },
+  },
 });
 
 const ROUTER = "test/robustness/simulation/router.test.ts";
@@ -1898,7 +1911,11 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "replaces-alive",
     "a member that is alive is replaced by a replica with its name",
-    { in: "whyGone", find: "if (member.isAlive) return undefined;", replace: "" },
+    {
+      in: "Executor.#observe",
+      find: "aliveAt === now",
+      replace: "aliveAt === now && !reports.some(({ name, id }) => name === member.name && id !== member.id)",
+    },
     "never replaces the first",
   ),
   pilot(
@@ -1994,5 +2011,23 @@ export const MUTANTS: readonly Mutant[] = [
     "voters are swapped while one runs without the autopilot",
     { in: "decide", find: "older !== undefined", replace: "false" },
     "hazard 12:",
+  ),
+  churn(
+    "two-clusters",
+    "every replica that finds no member bootstraps",
+    { in: "startupStep", find: "stored === self.candidate", replace: "stored !== undefined" },
+    { severity: "survivable", faults: ["lying discovery"] },
+  ),
+  churn(
+    "no-swap",
+    "a silent voter is never swapped",
+    { in: "whyGone", find: "member.silentMs >= policy.swapAfterMs", replace: "false" },
+    { severity: "survivable", faults: ["lost replica"] },
+  ),
+  churn(
+    "shrinks",
+    "each closing voter leaves",
+    { in: "decide", find: "voters.length > policy.voters;", replace: "true;" },
+    { severity: "survivable", faults: ["SIGTERM of all"] },
   ),
 ];

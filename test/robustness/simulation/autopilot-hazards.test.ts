@@ -39,6 +39,7 @@ describe("hazard 1: the founder of a grown cluster loses its disk", () => {
     const rig = setUp(1, () => ({ autopilot: { discovery: THREE } }));
     const { world, replicas, start, stateOf, until, put, get, wipe, ready } = rig;
     await start(THREE);
+    expect(replicas.withRole("waiting")).toEqual(THREE);
     await world.settle(replicas.get("a").autopilot.bootstrap());
     await until(() => replicas.voters.length === 3 && replicas.areReady, 3_000);
     await put("a", "1");
@@ -198,17 +199,20 @@ describe("hazard 5: all replicas get SIGTERM", () => {
   });
 
   test("of two voters with empty disks, only one is removed before its successor votes", async () => {
-    const rig = setUp(11, ({ platform }) => ({ autopilot: { ...platform, voters: 5 } }));
-    const { replicas, start, until, wipe, stateOf } = rig;
+    const rig = setUp(11, ({ platform }) => ({ autopilot: { ...platform, voters: 5, swapAfterMs: SWAP_AFTER_MS } }));
+    const { world, replicas, start, until, wipe } = rig;
     await start(FIVE);
     await until(() => replicas.voters.length === 5 && replicas.areReady, 5_000);
-    const victims = followersOf(rig).slice(0, 2);
-    const before = stepsOf(rig).length;
-    for (const host of victims) wipe(host);
-    await start(victims);
-    await until(() => replicas.areReady && victims.every((host) => stateOf(host).role === "voter"), 5_000);
-    const actions = stepsOf(rig).map((step) => step.split(" ")[0]);
-    expect(actions.slice(before, before + 3)).toEqual(["remove", "add", "promote"]);
+    const [first, second] = followersOf(rig) as [string, string];
+    for (const host of [first, second]) wipe(host);
+    await start([first]);
+    await until(() => replicas.voters.length === 4, 2_000);
+    replicas.kill(first);
+    await start([second]);
+    await world.runFor(5_000);
+    expect(replicas.voters).toHaveLength(4);
+    await start([first]);
+    await until(() => replicas.areReady && replicas.withRole("voter").length === 5, 5_000);
   });
 
   test("a voter does not leave if the others have no quorum without it", async () => {
