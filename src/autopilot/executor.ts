@@ -26,6 +26,11 @@ import type { Report, Verdict } from "./report.ts";
 
 const STEP_TIMEOUT_MS = 5_000;
 const RETRY_MS = 100;
+/**
+ * A learner that has created its data, and has not connected yet, may be moving to a worker thread. On a busy machine,
+ * its port is then closed for seconds. The next spare would take as long, so replacing the learner gains nothing.
+ */
+const HANDOVER_MS = 5_000;
 /** How often the leader looks at a learner that is catching up. */
 const POLL_MS = 10;
 /** A name is replaced at once only once within this time. */
@@ -51,6 +56,8 @@ interface Known {
   reportedAt: number;
   hasAutopilot: boolean;
   shutdown: Shutdown;
+  hasData: boolean;
+  hasConnected: boolean;
 }
 
 /** A learner has caught up if it has reached the leader's commit index within an election timeout (thesis 4.2.1). */
@@ -127,6 +134,8 @@ export class Executor {
         reportedAt: -1,
         hasAutopilot: true,
         shutdown: "no",
+        hasData: false,
+        hasConnected: false,
       };
       this.#known.set(id, known);
       const name = members.find((member) => member.id === id)?.name;
@@ -135,8 +144,14 @@ export class Executor {
         reports.find((each) => each.id === id) ?? reports.find((each) => each.id === undefined && each.name === name);
       const connectedSince = replica.connectedSince(id);
       if (report !== undefined)
-        Object.assign(known, { reportedAt: now, hasAutopilot: true, shutdown: report.shutdown });
+        Object.assign(known, {
+          reportedAt: now,
+          hasAutopilot: true,
+          shutdown: report.shutdown,
+          hasData: report.hasData,
+        });
       else if (connectedSince !== undefined && connectedSince > known.reportedAt) known.hasAutopilot = false;
+      known.hasConnected ||= connectedSince !== undefined;
       if (report !== undefined || connectedSince !== undefined || id === replica.id) known.aliveAt = now;
     }
   }
@@ -144,13 +159,14 @@ export class Executor {
   #observe(reports: readonly Report[], leadingSince: number, now: number): Observation {
     const { machine, id: self } = this.#o.replica;
     const members = machine.members().map((member): ObservedMember => {
-      const { since, aliveAt, hasAutopilot, shutdown } = this.#known.get(member.id)!;
+      const { since, aliveAt, hasAutopilot, shutdown, hasData, hasConnected } = this.#known.get(member.id)!;
+      const excusedMs = member.isLearner && hasData && !hasConnected ? HANDOVER_MS : 0;
       const round = member.isLearner ? this.#followLearner(member, now) : undefined;
       return {
         ...{ ...member, hasAutopilot, shutdown },
         isConnected: member.id === self || this.#o.replica.connectedSince(member.id) !== undefined,
         isAlive: aliveAt === now,
-        silentMs: now - Math.max(aliveAt, leadingSince),
+        silentMs: Math.max(0, now - Math.max(aliveAt, leadingSince) - excusedMs),
         isCaughtUp: round?.isCaughtUp ?? true,
         stalledMs: round === undefined || round.isCaughtUp ? 0 : now - round.progressAt,
         ageMs: now - since,

@@ -1,9 +1,16 @@
 /** Replicas with the autopilot in a simulated world. Each is what `Node.open({ autopilot })` starts. */
-import { Autopilot, type AutopilotReplicaOptions, type CloseOptions } from "../../src/autopilot/autopilot.ts";
+import {
+  Autopilot,
+  type AutopilotReplicaOptions,
+  type CloseOptions,
+  type TakeOver,
+} from "../../src/autopilot/autopilot.ts";
+import { withoutLock } from "../../src/autopilot/directory.ts";
 import { closeReplica, followReplica } from "../../src/autopilot/local-replica.ts";
 import type { AutopilotSettings } from "../../src/autopilot/options.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Router } from "../../src/client/router.ts";
+import { sleep } from "../../src/platform/clock.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import type { StaticMember } from "../../src/replica/options.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
@@ -16,7 +23,10 @@ export interface SimulatedReplica {
   readonly client: Client;
 }
 
-export type ReplicaOptions = Partial<AutopilotReplicaOptions>;
+export interface ReplicaOptions extends Partial<AutopilotReplicaOptions> {
+  /** As with `thread: true`, a successor takes over before the first member opens. The port is closed for this long. */
+  readonly handoverMs?: number;
+}
 
 export const SECRET = "the cluster secret";
 export const peerUrlOf = (host: string): string => `ws://${host}:7401`;
@@ -57,7 +67,13 @@ export class SimulatedReplicas {
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
-    const autopilot = await Autopilot.start(process, { autopilot: {}, ...all });
+    const { handoverMs, ...own } = { autopilot: {}, ...all };
+    const takeOver: TakeOver = async (handover) => {
+      await sleep(process.clock, handoverMs!);
+      return Autopilot.start({ ...process, disk: withoutLock(process.disk) }, { ...own, handover });
+    };
+    const prepareSuccessor = handoverMs === undefined ? undefined : async () => takeOver;
+    const autopilot = await Autopilot.start(process, { ...own, prepareSuccessor });
     const dial = peerClientDialer({ ...process, secret: all.secret });
     const router = new Router({ ...process, dial, outlivesMember: true, holder: host });
     followReplica(router, autopilot);

@@ -333,3 +333,15 @@ describe("close", () => {
     await put(other!, "2");
   });
 });
+
+test("a learner that is slow to move to its thread keeps its place, and takes over from a closing voter", async () => {
+  const { world, replicas, start, ready } = await started(49, THREE, ({ platform }) => ({
+    autopilot: { ...platform, closeTimeoutMs: 20_000 },
+  }));
+  await start(["d", "e"], { handoverMs: 3_000 });
+  await ready();
+  await world.settle(replicas.close(THREE.find((host) => host !== replicas.leader)!), 30_000);
+  const { steps } = replicas.get(replicas.leader!).autopilot.state.autopilot!;
+  expect(steps.slice(-2).map(({ action }) => action)).toEqual(["add", "swap"]);
+  expect(steps.filter(({ action }) => action === "remove")).toEqual([]);
+});
