@@ -91,7 +91,7 @@ export function startupStep(self: Newcomer, peers: readonly Peer[]): StartupStep
   const objection = objectionTo(peers);
   if (objection !== undefined) {
     const wanted = stored === undefined ? "that cluster" : `the stored cluster ${formatId(stored)}`;
-    return wait(`${objection}: waiting for a member of ${wanted}`);
+    return wait(`${objection}: waiting for a member of ${wanted}. If all its data is lost, restore a backup`);
   }
   switch (authority.kind) {
     case "alone":

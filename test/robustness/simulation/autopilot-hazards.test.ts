@@ -99,11 +99,12 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
   });
 
   test("the command bootstraps nothing beside a replica that knows a cluster", async () => {
-    const { world, replicas, start, wipe } = await started(5, FOUR);
+    const { world, replicas, start, wipe, stateOf } = await started(5, FOUR);
     for (const host of replicas.voters) wipe(host);
     await start(["x"]);
     const bootstrapping = world.settle(replicas.get("x").autopilot.bootstrap(), 5_000);
     await expect(bootstrapping).rejects.toMatchObject({ code: "BAD_CONFIG" });
+    expect(stateOf("x").reason).toContain("restore a backup");
   });
 });
 

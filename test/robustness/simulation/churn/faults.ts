@@ -12,8 +12,7 @@ import type { Fleet, Pod } from "./fleet.ts";
  * - "survivable": any fault, but a quorum keeps its disks. The cluster must recover by itself.
  * - "destructive": a quorum may lose its disks. The cluster must then stop, and say so.
  */
-export const SEVERITIES = ["graceful", "survivable", "destructive"] as const;
-export type Severity = (typeof SEVERITIES)[number];
+export type Severity = "graceful" | "survivable" | "destructive";
 
 const GRACEFUL = ["scale out", "scale in", "rolling deploy", "rolling restart"] as const;
 const ROUGH = [
@@ -35,7 +34,7 @@ const GENERAL: readonly FaultKind[] = [
   ...(["loss", "duplication", "reordering", "slow links", "pause", "leader pause", "disk stall"] as const),
   ...(["kill", "kill of several", "power loss", "power loss of all", "torn write", "leadership transfer"] as const),
 ];
-export const CHURN_FAULTS = [...GRACEFUL, ...ROUGH, ...WITH_HOOK] as const;
+type ChurnFault = (typeof GRACEFUL | typeof ROUGH | typeof WITH_HOOK)[number];
 
 const REPLICAS_MAX = 8;
 /** How long a platform waits for the replicas to be ready, before it continues all the same. */
@@ -90,7 +89,7 @@ export class Churn {
     };
   }
 
-  readonly #faults: Readonly<Record<(typeof CHURN_FAULTS)[number], (durationMs: number) => Promise<unknown>>> = {
+  readonly #faults: Readonly<Record<ChurnFault, (durationMs: number) => Promise<unknown>>> = {
     "scale out": async () => {
       for (let n = randomInt(this.#random, 1, 3); n > 0; n--) this.#grow();
     },

@@ -48,7 +48,7 @@ export interface Application {
   onExit(): void;
 }
 
-export interface FleetOptions {
+interface FleetOptions {
   readonly bootstrap: Bootstrap;
   readonly voters: number;
   /** How many replicas start first. With a list, these are the listed ones. */
