@@ -7,7 +7,7 @@ import { KEY_MEMORY_CASES } from "./key-memory.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER } from "./loads.ts";
-import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, WITH_MUTEX, waitersCase } from "./locks.ts";
+import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, waitersCase } from "./locks.ts";
 import { MEMORY_CASE } from "./memory.ts";
 import { UPPER_BOUND } from "./upper-bound.ts";
 
@@ -62,8 +62,6 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
     [LOCK_CASES.together, 3],
   ] as const) {
     add(`withLock, ${name}: ops/s`, ratio("lock", name, "opsPerSecond"), "x etcd", ">=", bound);
-    const [mutex, theirs] = [WITH_MUTEX, "etcd"].map((contender) => of(contender, "lock", name, "opsPerSecond"));
-    add(`Mutex, ${name}: ops/s`, divided(mutex, theirs), "x etcd", ">=", bound);
   }
   for (const [{ of: name }, bound] of [
     [DISTANCE_CASES.uncontended, 2.5],

@@ -14,7 +14,7 @@ const HANDOVERS_MIN = 2_000;
 const HANDOVERS_PER_SECOND = 1_000;
 
 /** quorate with `Mutex` and a session for each task. The contender "quorate" uses `withLock`. */
-export const WITH_MUTEX = "quorate Mutex";
+const WITH_MUTEX = "quorate Mutex";
 /** quorate without the `ttl`. */
 export const PLAIN_PUTS = "plain puts";
 

@@ -151,10 +151,9 @@ async function prepare(of: (i: number) => Store): Promise<(i: number) => Operati
       return each(of, (store, random) => store.keepAlive!(leases[random(leases.length)]!));
     }
     case "lock": {
-      const names = Array.from({ length: keys }, () => keyOf(fresh++));
-      if (!values.mutex) return (i) => () => of(i).withLock!(names[i % keys]!, () => {});
-      const mutexes = await many(clients, (i) => of(i).mutex!(names[i % keys]!));
-      return (i) => mutexes[i]!;
+      await warmUpLocks(of);
+      const operations = await lockTasks(of, clients, keys);
+      return (i) => operations[i]!;
     }
     case "watch-one":
       return watchOne(of);
@@ -163,6 +162,26 @@ async function prepare(of: (i: number) => Store): Promise<(i: number) => Operati
     default:
       throw new Error(`unknown load ${kind}`);
   }
+}
+
+function lockTasks(of: (i: number) => Store, tasks: number, locks: number): Promise<Operation[]> {
+  const names = Array.from({ length: locks }, () => keyOf(fresh++));
+  return many(tasks, async (i) => {
+    const [store, name] = [of(i), names[i % locks]!];
+    return values.mutex ? await store.mutex!(name) : () => store.withLock!(name, () => {});
+  });
+}
+
+/**
+ * One lock makes a few hundred calls a second. The JIT would need longer than a round to optimize the code. So first
+ * many tasks lock at once, and some of them share a lock.
+ */
+async function warmUpLocks(of: (i: number) => Store): Promise<void> {
+  const operations = await lockTasks(of, PREPARING, 0.75 * PREPARING);
+  const until = performance.now() + 2 * Number(values.warmup) * 1_000;
+  await many(PREPARING, async (i) => {
+    while (performance.now() < until) await operations[i]!();
+  });
 }
 
 type Draw = (below: number) => number;
