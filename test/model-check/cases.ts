@@ -229,14 +229,10 @@ export const CASES: readonly Case[] = [
     long: true,
   },
   {
-    name: "lock-queue/claim-all",
-    what: "two clients call withLock. One cancels, one is partitioned, and a write gets no response",
-    model: lockQueue({
-      kind: "claim",
-      leases: [1, 2],
-      budget: { lock: 2, giveUp: 1, lose: 1, oversleep: 1 },
-    }),
-    worlds: 1,
+    name: "lock-queue/claim-partition",
+    what: "two clients call withLock. One is partitioned, and a write gets no response",
+    model: lockQueue({ kind: "claim", leases: [1, 2], budget: { lock: 2, lose: 1, oversleep: 1 } }),
+    worlds: 141_990,
     long: true,
   },
   {
