@@ -85,6 +85,8 @@ function listenTo(signal: AbortSignal): AbortCallbacks {
 export function unlessAborted<T>(promise: Promise<T>, signal: Abortable, reason: () => unknown): Promise<T> {
   return new Promise((resolve, reject) => {
     const unsubscribe = onceAborted(signal, () => reject(reason()));
-    promise.then(resolve, reject).finally(unsubscribe);
+    // Not `finally`, which creates three more promises.
+    promise.then(resolve, reject);
+    promise.then(unsubscribe, unsubscribe);
   });
 }

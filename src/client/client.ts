@@ -1,5 +1,5 @@
 /** The client of a cluster, over sockets or in process. */
-import { onceAborted } from "../base/abort.ts";
+import { Cancellation, onceAborted } from "../base/abort.ts";
 import { EMPTY } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, ERRORS, forCaller, StoreError } from "../base/errors.ts";
@@ -98,6 +98,9 @@ const ADMISSION: AdmissionLimits = { calls: 2_048, bytes: 24 << 20, waitingCalls
  */
 const LIMITED_WRITES: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["put", "deleteRange", "txn"]);
 
+/** These requests need no copy, because the application has no access to their objects or bytes. */
+const LOCK_REQUESTS: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["enqueue", "awaitTurn", "leaseRevoke"]);
+
 /**
  * A client of one cluster. `connect` creates a client that uses sockets. `node.client()` creates one for the embedded
  * member.
@@ -128,7 +131,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #timeoutMs: number;
-  readonly #closing = new AbortController();
+  readonly #closing = new Cancellation();
   /** One callback for each call that waits for a connection or in backoff. It fails the call. */
   readonly #waits = new Set<(error: StoreError) => void>();
   readonly #watches = new Set<Watch>();
@@ -158,7 +161,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       isInProcess: route.isInProcess === true,
       canFailOver: () => route.size > 0,
       prefix: EMPTY,
-      closed: this.#closing.signal,
+      closed: this.#closing,
       sessions: new OpenSessions(options.clock),
       isFallingBack: () => this.#ttlWrites.isFallingBack,
     };
@@ -380,7 +383,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   ): Promise<Response<ResultOf<Q>>> {
     check(CALL_OPTIONS, options);
     check(REQUEST, request, "request");
-    return this.#sendCopy(request, options, priority);
+    return await this.#sendCopy(request, options, priority);
   }
 
   /** Sends a copy, because the caller may still modify parts of the request, such as operations or conditions. */
@@ -389,7 +392,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    return this.send(cloneRequest(request), options, priority);
+    return this.send(LOCK_REQUESTS.has(request.kind) ? request : cloneRequest(request), options, priority);
   }
 
   /** @internal Throws `CANCELLED` synchronously if the signal has aborted. */
@@ -603,7 +606,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     for (const end of [...this.#waits]) end(closedError());
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
-    this.#closing.abort(closedError());
+    this.#closing.abort(closedError);
     this.#onClosed?.();
   }
 

@@ -1,5 +1,6 @@
 /** The key-value API, shared by clients and namespaces. */
 
+import type { Abortable } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -67,7 +68,7 @@ export interface ClientHost {
   /** The prefix of the namespace. Empty for the client itself. */
   readonly prefix: Uint8Array;
   /** Aborts when the client closes, with a `StoreError` as the reason. */
-  readonly closed: AbortSignal;
+  readonly closed: Abortable;
   readonly sessions: OpenSessions;
   /** Whether a recent put with a `ttl` has found that the cluster is an etcd, or has an older member. */
   readonly isFallingBack: () => boolean;

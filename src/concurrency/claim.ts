@@ -4,7 +4,7 @@
  * which deletes the keys.
  */
 import { Cancellation, onceAborted } from "../base/abort.ts";
-import { viewOf } from "../base/bytes.ts";
+import { get32 } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import { type LeaseId, leaseId, type Revision } from "../base/ids.ts";
 import { rejectYielding } from "../client/loops.ts";
@@ -74,7 +74,9 @@ async function claimWithNewLease(
   context: ClientCallContext,
   options: ClaimOptions,
 ): Promise<Claim | undefined> {
-  const lease = leaseId(viewOf(client.host.random.bytes(8)).getBigUint64(0) >> 1n || 1n);
+  const bytes = client.host.random.bytes(8);
+  // A `DataView` would move the bytes off the heap, which is slow.
+  const lease = leaseId(((BigInt(get32(bytes, 0)) << 32n) | BigInt(get32(bytes, 4))) >> 1n || 1n);
   const queueKeys = options.names.map((name) => queueKeyOf(name, options.kind, lease));
   const entry = new QueueEntry(client, lease, queueKeys, options);
   let made: Claim | undefined;
