@@ -4,6 +4,7 @@
 //	ETCD_ENDPOINTS=127.0.0.1:2379 go run .
 //
 // The server must be empty. `go run . candidate NAME` is started by the program itself: a candidate that gets killed.
+// `go run . contender NAME` is started by clients.test.ts: a mutex that contends with quorate's own locks.
 package main
 
 import (
@@ -30,6 +31,10 @@ func main() {
 	defer cancel()
 	if len(os.Args) == 3 && os.Args[1] == "candidate" {
 		beCandidate(ctx, client, os.Args[2])
+		return
+	}
+	if len(os.Args) == 3 && os.Args[1] == "contender" {
+		beContender(ctx, client, os.Args[2])
 		return
 	}
 	for _, part := range []struct {

@@ -45,6 +45,24 @@ func mutex(ctx context.Context, client *clientv3.Client) {
 	must(other.Close())
 }
 
+// beContender runs one command of a mutex for each line of its input, and prints one line when the command has finished.
+func beContender(ctx context.Context, client *clientv3.Client, name string) {
+	session := get(concurrency.NewSession(client))
+	lock := concurrency.NewMutex(session, name)
+	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		switch input.Text() {
+		case "lock":
+			must(lock.Lock(ctx))
+			fmt.Println(get(client.Get(ctx, lock.Key())).Kvs[0].CreateRevision)
+		case "try":
+			fmt.Println(refusal(lock.TryLock(ctx)))
+		case "unlock":
+			fmt.Println(refusal(lock.Unlock(ctx)))
+		}
+	}
+	must(session.Close())
+}
+
 const office = "office"
 
 // beCandidate campaigns, says that it leads, and does nothing more until it is killed or its input ends.
