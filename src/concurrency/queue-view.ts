@@ -7,7 +7,7 @@ import { toByteString } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { first, requireSameName, throwKeyLost, withRetries } from "../lock-queue/queue.ts";
+import { first, hasOtherName, type QueueKey, requireSameName, throwKeyLost, withRetries } from "../lock-queue/queue.ts";
 import type { CallContext } from "../lock-queue/retry.ts";
 import { countHolders, type Permits, permitsOf, requireSamePermits } from "../lock-queue/sharing.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
@@ -62,7 +62,7 @@ async function awaitStanding({ session, queueKey, token, context }: Turn, mode: 
   const open = views.get(client) ?? new Map<string, QueueView>();
   views.set(client, open);
   const name = toByteString(queueKey.prefix);
-  const view = open.get(name) ?? new QueueView(client, queueKey.prefix, () => open.delete(name));
+  const view = open.get(name) ?? new QueueView(client, queueKey, () => open.delete(name));
   open.set(name, view);
   const waiter: Waiter = { ...mode, queueKey, token, outcome: deferred() };
   try {
@@ -75,19 +75,24 @@ async function awaitStanding({ session, queueKey, token, context }: Turn, mode: 
 
 class QueueView {
   readonly #context: CallContext;
+  /** Any key of the queue. */
+  readonly #queueKey: QueueKey;
   readonly #onClosed: () => void;
   /** The queue at `#revision`, with the oldest key first. */
   readonly #keys = new Map<string, { readonly kv: KeyValue; readonly permits: Permits }>();
+  /** Those of `#keys` that are data, or belong to a lock with a longer name. */
+  readonly #foreign = new Map<string, KeyValue>();
   #revision = 0;
   /** By their keys. Each has its own lease, so no two have the same key. */
   readonly #waiters = new Map<string, Waiter>();
   /** Waiters that have not been compared with the queue yet, because their keys are newer than `#revision`. */
   readonly #arriving = new Set<Waiter>();
 
-  constructor(client: ClientView, prefix: Uint8Array, onClosed: () => void) {
+  constructor(client: ClientView, queueKey: QueueKey, onClosed: () => void) {
+    this.#queueKey = queueKey;
     this.#context = new ClientCallContext(client, {});
     this.#onClosed = onClosed;
-    this.#follow(client, prefix).catch((error: unknown) => {
+    this.#follow(client, queueKey.prefix).catch((error: unknown) => {
       for (const waiter of this.#waiters.values()) this.#fail(waiter, forCaller(error));
     });
   }
@@ -113,6 +118,7 @@ class QueueView {
       await context.retry(async ({ signal }) => {
         const { header, result } = await client.request({ ...first(prefix), limit: 0 }, { signal });
         this.#keys.clear();
+        this.#foreign.clear();
         for (const kv of result.kvs) this.#put(kv);
         this.#revision = header.revision;
         this.#update([...this.#waiters.keys()]);
@@ -133,7 +139,7 @@ class QueueView {
       })) {
         for (const { type, kv } of events) {
           if (type === "put") this.#put(kv);
-          else this.#keys.delete(toByteString(kv.key));
+          else this.#delete(kv);
           this.#revision = kv.modRevision;
         }
         this.#update(events.map(({ kv }) => toByteString(kv.key)));
@@ -144,7 +150,16 @@ class QueueView {
   }
 
   #put(kv: KeyValue): void {
-    this.#keys.set(toByteString(kv.key), { kv, permits: permitsOf(kv.value) });
+    const key = toByteString(kv.key);
+    this.#keys.set(key, { kv, permits: permitsOf(kv.value) });
+    if (hasOtherName(this.#queueKey, kv)) this.#foreign.set(key, kv);
+    else this.#foreign.delete(key);
+  }
+
+  #delete(kv: KeyValue): void {
+    const key = toByteString(kv.key);
+    this.#keys.delete(key);
+    this.#foreign.delete(key);
   }
 
   /** Wakes the waiters whose standing is decided. `changed` has the keys that may have been deleted. */
@@ -157,8 +172,13 @@ class QueueView {
     }
 
     const [oldest] = this.#keys.values();
+    const [foreign] = this.#foreign.values();
     // Only new waiters are checked. A caller with a wrong number must not evict those that were waiting before it.
     for (const waiter of arrived) {
+      // The caller may itself hold that lock, behind other holders.
+      if (foreign !== undefined && foreign.createRevision < waiter.token) {
+        this.#require(waiter, () => requireSameName(waiter.queueKey, foreign));
+      }
       this.#require(waiter, () => requireSamePermits(waiter.queueKey.prefix, waiter.permits, oldest?.kv));
     }
     // This check has the same result for all waiters, so stop at the first that passes.

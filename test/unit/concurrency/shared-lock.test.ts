@@ -123,6 +123,28 @@ describe("a semaphore", () => {
     expect(await three).toBe(true);
   });
 
+  test("a lock with a longer name is reported at once, even behind other holders", async () => {
+    const { client } = await member();
+    await using _ = await acquireSemaphore(client, "s", 2);
+    await withLock(client, "s/17", async () => {
+      const error = await failure(tryAcquireSemaphore(client, "s", 2));
+      expect(error).toMatchObject({ code: "INVALID_REQUEST", message: expect.stringContaining('wait for "s/17"') });
+    });
+  });
+
+  test("a lock with a longer name does not affect older waiters, nor callers after its release", async () => {
+    const { client } = await member();
+    const holder = await acquireSemaphore(client, "s", 1);
+    const older = withSemaphore(client, "s", 1, () => "older");
+    await queued(client, "s", 2);
+    await withLock(client, "s/17", () => {});
+    const newer = withSemaphore(client, "s", 1, () => "newer");
+    await queued(client, "s", 3);
+    await using _ = await acquireLock(client, "s/18");
+    await holder.release();
+    expect(await Promise.all([older, newer])).toEqual(["older", "newer"]);
+  });
+
   test.each([0, -1, 1.5, Infinity, Number.NaN])("rejects %d permits", async (permits) => {
     const { client, asked } = await member();
     expect((await failure(acquireSemaphore(client, "s", permits))).code).toBe("INVALID_REQUEST");
