@@ -30,7 +30,16 @@ import { Members, memberSchema } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { OpenSessions } from "./open-sessions.ts";
-import { backoffMs, finalError, isUnsupported, isWrongMember, mayRetry, nextStep, shouldFailOver } from "./retry.ts";
+import {
+  backoffMs,
+  finalError,
+  hasFallback,
+  isUnsupported,
+  isWrongMember,
+  mayRetry,
+  nextStep,
+  shouldFailOver,
+} from "./retry.ts";
 import type { Route } from "./route.ts";
 import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import { TtlWrites } from "./ttl-writes.ts";
@@ -517,8 +526,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   #recordFailure(request: Request, ms: number, attempts: number, error: unknown): void {
-    // The call has not failed: it continues with separate grants.
-    if (isUnsupported(error) && hasTtlPut(request)) return;
+    // The call has not failed: it continues with other requests.
+    if (isUnsupported(error) && hasFallback(request)) return;
     const { kind } = request;
     this.#metrics.failed(kind, ms, error);
     this.#listener?.notify({ kind: "call", request: kind, ms, attempts, error });

@@ -5,6 +5,7 @@
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
+import { hasTtlPut } from "../protocol/ttl-puts.ts";
 
 /**
  * Transient errors: a retry may succeed, even on the same member. `TOO_MANY_REQUESTS` is not one of them, because the
@@ -46,6 +47,12 @@ export function isUnsupported(error: unknown): boolean {
   if (!StoreError.is(error) || error.outcome !== "rejected") return false;
   if (error.code === "INVALID_REQUEST") return /: (too many fields|unknown kind of request)$/.test(error.message);
   return error.code === "NOT_SUPPORTED_BY_CLUSTER" || error.code === "NOT_SUPPORTED_BY_ETCD";
+}
+
+/** Whether the sender of this request falls back to other requests if the cluster does not support it. */
+export function hasFallback(request: Request): boolean {
+  if (request.kind === "leaseRevoke") return request.createRevision !== undefined;
+  return request.kind === "enqueue" || request.kind === "awaitTurn" || hasTtlPut(request);
 }
 
 /**

@@ -28,7 +28,7 @@ import { type Confirmation, Ownership } from "./ownership.ts";
 import { closing, Session } from "./session.ts";
 import { awaitTurn, type Turn } from "./turn.ts";
 
-const UNDO_MS_MAX = 60_000;
+const REVOKE_MS_MAX = 60_000;
 
 /**
  * Waits until a key may hold its lock. `count` is the number of keys in the queue when the key entered, including
@@ -84,12 +84,22 @@ async function claimWithNewLease(
     const { session, token, confirmation, counts } = await entry.enter(context);
     made = new Claim(session, queueKeys, token);
     if (await made.acquire(counts, confirmation, context, options.wait ?? awaitTurn)) return made;
-    await session[Symbol.asyncDispose]();
+    await made.close();
     return undefined;
   } catch (error) {
-    await (made === undefined ? entry.undo() : made.session[Symbol.asyncDispose]());
+    await (made === undefined ? entry.undo() : made.close());
     throw error;
   }
+}
+
+/**
+ * Retries the revoke for up to one TTL, and for at most a minute. A new leader renews all leases, so after an outage the
+ * keys would block their queues for a whole TTL. A late revoke is safe, because no claim reuses a lease. Never rejects.
+ */
+async function keepRevoking(client: ClientView, lease: LeaseId, ttl: number): Promise<void> {
+  const timeoutMs = Math.max(CLEANUP_TIMEOUT_MS, Math.min(ttl * 1_000, REVOKE_MS_MAX));
+  using context = new ClientCallContext(client, { timeoutMs });
+  await context.retry((call) => client.lease.revoke(lease, call)).catch(() => {});
 }
 
 interface Entered {
@@ -212,7 +222,7 @@ class QueueEntry {
     return { token, revision, grantedTtl: undefined, counts };
   }
 
-  /** Revokes the lease, if it may exist. Never rejects: if no member responds, the lease expires by itself. */
+  /** Revokes the lease, if it may exist. Never rejects: if no member responds, the revoke goes on in the background. */
   undo(): Promise<void> {
     this.#undoing ??= this.#undo();
     return this.#undoing;
@@ -222,9 +232,7 @@ class QueueEntry {
     const revoke = async (): Promise<void> => {
       // Otherwise the revoke could overtake the grant.
       await this.#inFlight?.catch(() => {});
-      // After an outage, the key would block the queue for a whole TTL. So the revoke goes on in the background.
-      const timeoutMs = Math.max(CLEANUP_TIMEOUT_MS, Math.min(this.#options.ttl * 1_000, UNDO_MS_MAX));
-      if (this.#mayExist) await this.#client.lease.revoke(this.#lease, { timeoutMs });
+      if (this.#mayExist) await keepRevoking(this.#client, this.#lease, this.#options.ttl);
     };
     using timeout = new ClientCallContext(this.#client, { timeoutMs: CLEANUP_TIMEOUT_MS });
     await timeout.until(revoke()).catch(() => {});
@@ -242,6 +250,7 @@ export class Claim {
   revision: number = 0;
   readonly #ownerships: Ownership[] = [];
   #releasing: Promise<boolean> | undefined;
+  #revoking: Promise<void> | undefined;
   #isReleased = false;
 
   constructor(session: Session, queueKeys: readonly QueueKey[], token: Revision) {
@@ -297,7 +306,7 @@ export class Claim {
 
   /**
    * Closes the session. Returns whether all keys still existed, and false if the claim was released before. Without a
-   * response, throws `DEADLINE_EXCEEDED` after 5 seconds. The lease then expires by itself.
+   * response, throws `DEADLINE_EXCEEDED` after 5 seconds. The revoke then goes on in the background.
    */
   async release(): Promise<boolean> {
     if (this.#isReleased) return false;
@@ -311,9 +320,22 @@ export class Claim {
       const hadKeys = await this.#releasing;
       this.#isReleased = true;
       return hadKeys;
+    } catch (error) {
+      this.#revokeInBackground();
+      throw error;
     } finally {
       this.#releasing = undefined;
     }
+  }
+
+  /** Like `release`, but does not check the keys, and never rejects. */
+  close(): Promise<void> {
+    return this.session.close().catch(() => this.#revokeInBackground());
+  }
+
+  #revokeInBackground(): void {
+    const { client, lease, ttl } = this.session;
+    this.#revoking ??= keepRevoking(client, lease, ttl);
   }
 
   async #revoke(wasHeld: boolean): Promise<boolean> {

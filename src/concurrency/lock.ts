@@ -125,7 +125,8 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
 
   /**
    * Releases the lock or the leadership. Returns whether it was still held. Throws the errors of a write. Without a
-   * response, throws `DEADLINE_EXCEEDED` after 5 seconds. The session's lease then expires by itself.
+   * response, throws `DEADLINE_EXCEEDED` after 5 seconds. While the client is open, it then retries in the background for
+   * up to one TTL, and at most a minute. Otherwise the session's lease expires by itself.
    */
   async release(): Promise<boolean> {
     const wasHeld = this.#giveUp();
@@ -139,10 +140,10 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
     }
   }
 
-  /** Like `release`, but never rejects: if no member responds, the session's lease expires by itself. */
+  /** Like `release`, but never rejects. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#giveUp()) this.isReleased = true;
-    await this.session[Symbol.asyncDispose]();
+    await this.#claim.close();
   }
 
   /** Returns whether the lock or the leadership was held until now, as far as this process knows. */

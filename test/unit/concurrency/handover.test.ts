@@ -384,6 +384,30 @@ describe.each(["this release", "an older member", "etcd's API"] as const)("with 
     }
   });
 
+  scenario("a fallback does not count as a failed call", async (client) => {
+    const job = () => withLock(client, "jobs", () => sleep(client.host.clock, 11_000));
+    await Promise.all([job(), job()]);
+    expect(client.metrics()).not.toContain("quorate_client_errors_total{");
+  });
+
+  test.each(["release", "dispose", "timeout"] as const)(
+    "a %s that gets no response during an outage does not block the queue for a TTL",
+    async (how) => {
+      const { stage, client } = await open();
+      const holder = await stage.settle(acquireLock(client, "jobs", { ttl: 60 }));
+      const waiting = how === "timeout" && failure(acquireLock(client, "jobs", { ttl: 60, timeoutMs: 1_000 }));
+      await stage.world.runFor(500);
+      for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
+      if (how === "dispose") await stage.settle(holder[Symbol.asyncDispose]());
+      else expect(await stage.settle(waiting || failure(holder.release()))).toHaveProperty("code", "DEADLINE_EXCEEDED");
+      await stage.world.runFor(3_000);
+      for (const name of stage.cluster.names) stage.cluster.start(name);
+      await stage.world.runFor(10_000);
+      if (waiting) expect(await stage.settle(holder.release())).toBe(true);
+      await stage.settle(expectNothingLeft(client));
+    },
+  );
+
   if (backend !== "an older member") return;
   scenario("no revoke in the new form enters the log", async (client) => {
     const { id } = await client.lease.grant(10);
