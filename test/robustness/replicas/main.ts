@@ -1,10 +1,12 @@
 /**
  * `npm run test:replicas`: runs examples/web-service as real processes, under load, through each event in the life of a
  * replica. Nothing changes the membership but the autopilot. The run fails if an acknowledged write is lost, if a lock
- * has two holders, or if a call fails while there is a quorum. It needs Linux, and takes about 100 seconds.
+ * has two holders, or if a call fails while there is a quorum. It needs Linux, and a machine that is otherwise idle.
  */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
+import { loadavg } from "node:os";
 import { join, resolve } from "node:path";
 import { flags } from "../../../scripts/arguments.ts";
 import { freeBlock } from "../../../src/platform/node/ports.ts";
@@ -21,6 +23,14 @@ const platform = new Platform(root, await freeBlock(1));
 const load = new Load(platform);
 const begun = performance.now();
 const secondsSince = (time: number): string => ((performance.now() - time) / 1_000).toFixed(1);
+
+// On an overloaded machine, calls time out although the cluster is correct. So the log records each stall of the machine.
+setInterval(async () => {
+  const startedAt = performance.now();
+  await writeFile(join(root, "probe"), "probe", { flush: true }).catch(() => {});
+  const ms = Math.round(performance.now() - startedAt);
+  if (ms > 1_000) platform.note(`the test's own fsync took ${ms} ms, at a load average of ${loadavg()[0]}`);
+}, 500).unref();
 
 /** Waits for more successful calls, so that no step passes on a cluster that has stalled. */
 function progress(count: () => number = () => load.calls): Promise<void> {
@@ -192,4 +202,5 @@ try {
 }
 await platform.killAll();
 await load.stop();
-if (process.exitCode !== 1) rmSync(root, { recursive: true });
+if (process.exitCode !== 1) rmSync(root, { recursive: true, maxRetries: 5 });
+process.exit();
