@@ -237,13 +237,3 @@ describe("a lock that would wait for a lock with a longer name", () => {
     expect(await withLock(client, "orders", () => withLock(client, "orders/17", () => "it ran"))).toBe("it ran");
   });
 });
-
-test("a put with a ttl whose lease grant gets no response reports that the key was not written", async () => {
-  const { stage, client, operator } = await open(14);
-  await stage.settle(client.put("registered", ""));
-  for (const name of stage.cluster.names) stage.world.network.cut(name, "client0");
-  const putting = client.put("code", "4711", { ttl: 86_400, timeoutMs: 500 });
-  expect(await failure(stage.settle(putting))).toMatchObject({ outcome: "rejected" });
-  await stage.world.runFor(1_000);
-  expect((await stage.settle(operator.lease.list())).leases).toEqual([]);
-});

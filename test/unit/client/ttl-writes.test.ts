@@ -140,6 +140,19 @@ describe("with separate grants", () => {
     expect(await stage.settle(leasesOf(client))).not.toContain(lease);
   });
 
+  test("a put whose lease grant gets no response reports that the key was not written", async () => {
+    const { stage, client } = await open("an older member");
+    const { client: operator } = await stage.client();
+    // The client learns that it must grant first.
+    await stage.settle(client.put("first", "", { ttl: 60 }));
+    const leases = await stage.settle(leasesOf(operator));
+    for (const name of stage.cluster.names) stage.world.network.cut(name, "client0");
+    const putting = client.put("code", "4711", { ttl: 86_400, timeoutMs: 500 });
+    expect(await stage.failure(putting)).toMatchObject({ outcome: "rejected" });
+    await stage.world.runFor(1_000);
+    expect(await stage.settle(leasesOf(operator))).toEqual(leases);
+  });
+
   test("of thousands of concurrent puts, the first finish before the last start", async () => {
     const { stage, client } = await open("an older member");
     await stage.settle(client.put("a", "", { ttl: 100 }));
