@@ -6,12 +6,12 @@
  */
 import { concatBytes, EMPTY, equalBytes, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
-import { messageOf, StoreError } from "../base/errors.ts";
-import { clusterId, memberId } from "../base/ids.ts";
+import { badConfig, messageOf, StoreError } from "../base/errors.ts";
+import { clusterId, type MemberId, memberId } from "../base/ids.ts";
 import { pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import { decodeError, encodeError } from "../protocol/codec.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
-import { errorFromCloseReason, Handshake, purposeOf } from "../transport/handshake.ts";
+import { errorFromCloseReason, Handshake, purposeOf, UNPROVEN_DIAL_BYTES_MAX } from "../transport/handshake.ts";
 import type { Connection, Listener, Network } from "../transport/network.ts";
 import { peerListenOptions } from "../transport/peers.ts";
 import { RejectionLog } from "../transport/rejection-log.ts";
@@ -27,12 +27,18 @@ const FRAME_BYTES_MAX = 64 << 20;
 const HEARTBEAT_MS = 1_000;
 /** A link closes after this many heartbeats without a frame. Counting them is safe if this process pauses. */
 const SILENT_HEARTBEATS = 4;
-const DIAL_TIMEOUT_MS = 2_000;
+const DIAL = { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: 2_000, untrustedBytes: UNPROVEN_DIAL_BYTES_MAX };
 const HANDSHAKE_MS = 5_000;
 const BACKOFF_MIN_MS = 50;
 const BACKOFF_MAX_MS = 1_000;
 const LINKS_MAX = 2_048;
 const COMMAND_TIMEOUT_MS = 10_000;
+/**
+ * The ids in the handshake, which the proof covers. Only `requestBootstrap` has the second. So an address that a
+ * replica dials cannot get the right to bootstrap by relaying that replica's proof.
+ */
+const REPLICA = memberId(1);
+const COMMAND = memberId(2);
 
 type LinkWorld = Pick<ReplicaWorld, "network" | "clock" | "random" | "hmac"> & { readonly secret?: string | undefined };
 
@@ -48,6 +54,7 @@ export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
 interface Link {
   readonly connection: Connection;
   readonly target: Target | undefined;
+  readonly mayBootstrap: boolean;
   received: { readonly sequence: number; readonly report: Report } | undefined;
   silentHeartbeats: number;
 }
@@ -76,6 +83,7 @@ export class Links {
   #report: Uint8Array = EMPTY;
   #frame: Uint8Array | undefined;
   #sequence = 0;
+  #isSecure = false;
   #isClosed = false;
 
   constructor(options: LinksOptions) {
@@ -86,6 +94,7 @@ export class Links {
 
   /** Returns the address with the real port. Throws `ADDRESS_IN_USE` or `BAD_CONFIG`. */
   async listen(url: string, allowedOrigins: readonly string[]): Promise<string> {
+    this.#isSecure = usesTls(url);
     this.#listener = await this.#o.network.listen({
       ...peerListenOptions(url, FRAME_BYTES_MAX, allowedOrigins),
       onConnection: (connection) => this.#accept(connection),
@@ -178,8 +187,8 @@ export class Links {
       timer.cancel();
       connection.onFrame = () => {};
       if (purposeOf(frame) === "autopilot" && this.#links.size < LINKS_MAX) {
-        shakeHands(this.#o, connection, false, {
-          onDone: () => this.#install(connection, undefined),
+        shakeHands(this.#o, connection, undefined, {
+          onDone: ({ id }) => this.#install(connection, undefined, id === COMMAND),
           onFailed: (error, by) => {
             if (!isTransient(error)) this.#rejections.record(connection.remote, error, by);
           },
@@ -202,23 +211,29 @@ export class Links {
       this.#redial(target);
       if (isNews) this.#o.onChange();
     };
-    this.#o.network
-      .dial(target.url, { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: DIAL_TIMEOUT_MS })
-      .then((connection) => {
-        if (!isWanted()) return connection.close("done");
-        this.#dialled.add(connection);
-        shakeHands(this.#o, connection, true, {
-          onDone: () => {
-            this.#dialled.delete(connection);
-            if (isWanted()) this.#install(connection, target);
-            else connection.close("done");
-          },
-          onFailed: (error) => {
-            this.#dialled.delete(connection);
-            failed(error);
-          },
-        });
-      }, failed);
+    this.#connect(target.url).then((connection) => {
+      if (!isWanted()) return connection.close("done");
+      this.#dialled.add(connection);
+      shakeHands(this.#o, connection, REPLICA, {
+        onDone: () => {
+          this.#dialled.delete(connection);
+          if (isWanted()) this.#install(connection, target, false);
+          else connection.close("done");
+        },
+        onFailed: (error) => {
+          this.#dialled.delete(connection);
+          failed(error);
+        },
+      });
+    }, failed);
+  }
+
+  /** Without a secret, only a certificate shows who is at an address. Discovery must not get around that. */
+  #connect(url: string): Promise<Connection> {
+    const { network, secret } = this.#o;
+    if (this.#isSecure && secret === undefined && !usesTls(url))
+      return Promise.reject(badConfig("it does not use TLS, and this replica has no cluster secret"));
+    return network.dial(url, DIAL);
   }
 
   #redial(target: Target): void {
@@ -228,12 +243,12 @@ export class Links {
     target.timer = clock.after(most * (0.5 + random.next() / 2), () => this.#dial(target));
   }
 
-  #install(connection: Connection, target: Target | undefined): void {
+  #install(connection: Connection, target: Target | undefined, mayBootstrap: boolean): void {
     if (this.#isClosed) {
       connection.close("STOPPED: this replica is closing");
       return;
     }
-    const link: Link = { connection, target, received: undefined, silentHeartbeats: 0 };
+    const link: Link = { connection, target, mayBootstrap, received: undefined, silentHeartbeats: 0 };
     this.#links.add(link);
     if (target !== undefined) target.link = link;
     connection.onFrame = (frame) => this.#onFrame(link, frame);
@@ -244,7 +259,7 @@ export class Links {
   /** Ignores unknown kinds of frames, which a newer release may send. */
   #onFrame(link: Link, frame: Uint8Array): void {
     link.silentHeartbeats = 0;
-    if (frame[0] === BOOTSTRAP) void this.#serveBootstrap(link.connection);
+    if (frame[0] === BOOTSTRAP && link.mayBootstrap) void this.#serveBootstrap(link.connection);
     if (frame[0] !== REPORT) return;
     try {
       if (frame.length > REPORT_BYTES_MAX) throw new RangeError("too large");
@@ -306,33 +321,42 @@ export class Links {
   }
 }
 
+function usesTls(url: string): boolean {
+  return /^(wss|https):/i.test(url);
+}
+
 function isTransient(error: unknown): boolean {
   return StoreError.is(error) && ["UNAVAILABLE", "CONNECTION_LOST", "TIMEOUT", "STOPPED"].includes(error.code);
 }
 
-/** Both sides prove that they know the secret. The ids in the handshake mean nothing: the reports have the real ones. */
+/** Both sides prove that they know the secret. The real ids are in the reports. */
 function shakeHands(
   { clock, random, hmac, secret }: LinkWorld,
   connection: Connection,
-  dials: boolean,
+  dialsAs: MemberId | undefined,
   events: ConstructorParameters<typeof Handshake>[2],
 ): void {
-  const self = { id: memberId(1), clusterId: clusterId(1), incarnation: 0 };
+  const self = { id: dialsAs ?? REPLICA, clusterId: clusterId(1), incarnation: 0 };
   const options = {
     ...{ self, clock, random, hmac, secret, maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: HANDSHAKE_MS },
     ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined },
   };
-  new Handshake(connection, options, events, dials ? { target: self.id, purpose: "autopilot" } : undefined);
+  new Handshake(
+    connection,
+    options,
+    events,
+    dialsAs === undefined ? undefined : { target: REPLICA, purpose: "autopilot" },
+  );
 }
 
 /** Makes the replica at this peer address bootstrap a cluster. Throws the errors of `Autopilot.bootstrap`. */
 export async function requestBootstrap(world: LinkWorld, url: string): Promise<void> {
-  const connection = await world.network.dial(url, { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: DIAL_TIMEOUT_MS });
+  const connection = await world.network.dial(url, DIAL);
   const done = deferred<void>();
   const fail = (code: StoreError["code"], message?: string): void =>
     done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
   const timer = world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
-  shakeHands(world, connection, true, {
+  shakeHands(world, connection, COMMAND, {
     onFailed: done.reject,
     onDone: () => {
       connection.onClose = (reason) => fail("CONNECTION_LOST", errorFromCloseReason(reason).message);

@@ -15,8 +15,11 @@
  * side has handled the other's hello. The connection is up when both sides are ready.
  *
  * A stream (`openStream`) and a one-off query (`openQuery`, the purpose "query") have no hellos. A member without data
- * sends a query to learn its own id, so the ids in its frames are ignored. The same holds for the purposes "client"
- * (peer-client.ts) and "autopilot" (autopilot/links.ts).
+ * sends a query to learn its own id, so the ids in its frames are ignored. They name no member for the purposes "client"
+ * (peer-client.ts) and "autopilot" (autopilot/links.ts) either.
+ *
+ * A proof does not cover the connection, so only TLS keeps a dialled address from relaying the handshake to a real
+ * member (docs/reference/limits.md#dialled-addresses).
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
  *   open      := purpose (1) secret? (1) cluster (8) from (8) to (8) incarnation (8) maxFrameBytes (4) nonce (16)
@@ -43,6 +46,8 @@ import type { Connection } from "./network.ts";
 const HANDSHAKE_VERSION = 1;
 /** The largest frame of a handshake. */
 export const HANDSHAKE_BYTES_MAX: number = 64 << 10;
+/** What a dialled address may send until it has given its proof: the response to the upgrade, the challenge and the welcome. */
+export const UNPROVEN_DIAL_BYTES_MAX: number = 128 << 10;
 /** The maximum frame size before the other side is authenticated. The frame with its proof also has its hello. */
 const UNPROVEN_BYTES_MAX = 256;
 

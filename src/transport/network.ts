@@ -32,8 +32,7 @@ export interface Connection {
   /** The other side's `onClose` gets the reason, truncated to 120 bytes. */
   close(reason: string): void;
   /**
-   * Marks the other side as trusted, after its handshake: the listener's `untrustedBytes` and `maxUntrusted` no longer
-   * apply.
+   * Marks the other side as trusted, after its handshake: `untrustedBytes` and `maxUntrusted` no longer apply.
    */
   trust?(): void;
   /** Moves an accepted connection to a new account in this budget. */
@@ -143,6 +142,8 @@ export interface Listener {
 export interface DialOptions {
   readonly maxFrameBytes: number;
   readonly timeoutMs: number;
+  /** As in `ListenOptions`, for an address that may belong to anyone. It also limits pings until `Connection.trust()`. */
+  readonly untrustedBytes?: number | undefined;
   /** Aborts the attempt immediately, so that it does not keep the process alive. The simulated network ignores it. */
   readonly signal?: AbortSignal | undefined;
 }

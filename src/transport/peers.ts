@@ -20,6 +20,7 @@ import {
   type Peer,
   type PeerIdentity,
   type Purpose,
+  UNPROVEN_DIAL_BYTES_MAX,
 } from "./handshake.ts";
 import { type Connection, type Listener, type ListenOptions, type Network, ReceiveProgress } from "./network.ts";
 import { RejectionLog } from "./rejection-log.ts";
@@ -485,7 +486,7 @@ export class PeerMesh {
     failed: (error: StoreError) => void,
   ): void {
     const { network, maxFrameBytes } = this.#o;
-    network.dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS }).then(
+    network.dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS, untrustedBytes: UNPROVEN_DIAL_BYTES_MAX }).then(
       (connection) => {
         if (this.#closed !== undefined) {
           connection.close("STOPPED: this member is closing");

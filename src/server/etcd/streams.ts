@@ -57,7 +57,9 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
             end(new StoreError("TOO_MANY_REQUESTS"));
             return;
           }
-          const renewing = service.handle(request, { timeoutMs: call.timeoutMs }, call.identity);
+          const renew = () => service.handle(request, { timeoutMs: call.timeoutMs }, call.identity);
+          // A rejection is expensive, and one read may bring hundreds of requests. The first one ends the stream.
+          const renewing = call.account.isUnauthenticated ? last.then(renew) : renew();
           const release = (): void => call.account.hold(-REQUEST_OVERHEAD);
           call.account.hold(REQUEST_OVERHEAD);
           renewing.then(release, release);

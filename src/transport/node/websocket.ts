@@ -94,6 +94,8 @@ const REJECTION_HEADER = "quorate-refusal";
 /** Another header, with the reason for `TLS_FAILED`. */
 const REASON_HEADER = "quorate-reason";
 const TOO_MANY_CONNECTIONS = "TOO_MANY_CONNECTIONS";
+const TOO_MANY_BYTES = "too many bytes received before authentication";
+const TOO_MANY_PINGS = "too many pings";
 const FORBIDDEN_ORIGIN = "FORBIDDEN_ORIGIN";
 const TLS_FAILED = "TLS_FAILED";
 const ADVERTISE =
@@ -156,13 +158,15 @@ export class WebSocketNetwork implements Network {
     return listener;
   }
 
-  async dial(url: string, { maxFrameBytes, timeoutMs, signal }: DialOptions): Promise<Connection> {
+  async dial(url: string, { maxFrameBytes, timeoutMs, untrustedBytes, signal }: DialOptions): Promise<Connection> {
+    const limits = untrustedBytes === undefined ? undefined : new UntrustedServerLimits(untrustedBytes);
     const { host, port, secure, path } = parseAddress(url);
     const target = formatAddress(host, port, secure) + path;
     // `connectReading` cannot be used with TLS, where Node.js must decrypt the bytes first.
     const connect = secure ? this.#tls?.connect : connectReading;
     const connectAndRecord = (to: TcpNetConnectOpts): Socket => {
       const socket: Socket = connect!(to);
+      limits?.countBytes(socket);
       // Do not wait for a response, which a flood of the other member may prevent.
       return socket.once("connect", () => this.#members.add(hostOf(remoteOf(socket))));
     };
@@ -177,11 +181,13 @@ export class WebSocketNetwork implements Network {
     return new Promise((resolve, reject) => {
       const socket = new WebSocket(target, options);
       let failure: string | undefined;
-      // The library's own timeout restarts with each byte. This one limits the whole attempt.
-      const timer = pauseAwareTimeout(clock, timeoutMs, () => {
-        failure = `no response within ${timeoutMs} ms`;
+      const fail = (reason: string): void => {
+        failure = reason;
         socket.terminate();
-      });
+      };
+      // The library's own timeout restarts with each byte. This one limits the whole attempt.
+      const timer = pauseAwareTimeout(clock, timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
+      if (limits !== undefined) limits.onExceeded = fail;
       const forget = onceAborted(signal, () => socket.terminate());
       const settled = (): void => {
         timer.cancel();
@@ -226,10 +232,47 @@ export class WebSocketNetwork implements Network {
         // Frames may arrive right after the upgrade response. They wait until the caller has set its handlers.
         socket.pause();
         clock.defer(() => socket.resume());
-        resolve(new WebSocketConnection(socket, stream, url, this.#backlogBytes));
+        const connection = new WebSocketConnection(socket, stream, url, this.#backlogBytes);
+        limits?.applyTo(connection, socket);
+        resolve(connection);
       });
     });
   }
+}
+
+/** Limits what a dialled address may send until it is trusted. The library would buffer a whole frame, and all pongs. */
+class UntrustedServerLimits {
+  onExceeded: (reason: string) => void = ignore;
+  #bytesLeft: number;
+  #pingsLeft = PINGS_MAX;
+  #stream: Socket | undefined;
+
+  constructor(bytes: number) {
+    this.#bytesLeft = bytes;
+  }
+
+  /** From the start, because any number of HTTP responses with a status of 1xx may precede the upgrade. */
+  countBytes(stream: Socket): void {
+    this.#stream = stream.on("data", this.#onData);
+  }
+
+  applyTo(connection: WebSocketConnection, socket: WebSocket): void {
+    this.onExceeded = (reason) => connection.destroy(reason);
+    socket.on("ping", this.#onPing);
+    connection.trust = () => {
+      this.#stream?.off("data", this.#onData);
+      socket.off("ping", this.#onPing);
+    };
+  }
+
+  readonly #onData = ({ length }: Buffer): void => {
+    this.#bytesLeft -= length;
+    if (this.#bytesLeft < 0) this.onExceeded(TOO_MANY_BYTES);
+  };
+
+  readonly #onPing = (): void => {
+    if (this.#pingsLeft-- === 0) this.onExceeded(TOO_MANY_PINGS);
+  };
 }
 
 class WebSocketConnection implements Connection {
@@ -303,7 +346,7 @@ class WebSocketConnection implements Connection {
     this.#stream.on("drain", () => this.#unsent?.wrote(0, this.bufferedBytes));
     this.#socket.on("ping", (data) => {
       if (this.account?.isUnauthenticated === true && ++this.#pings > PINGS_MAX && !this.#ended)
-        this.destroy("too many pings");
+        this.destroy(TOO_MANY_PINGS);
       if (this.#ended) return;
       const before = this.bufferedBytes;
       this.#socket.pong(data);
@@ -838,7 +881,7 @@ class WebSocketListener implements Listener {
     let received = 0;
     const count = (chunk: Buffer): void => {
       received += chunk.length;
-      if (received > untrustedBytes) connection.destroy("too many bytes received before authentication");
+      if (received > untrustedBytes) connection.destroy(TOO_MANY_BYTES);
     };
     socket.on("data", count);
     connection.trust = () => {

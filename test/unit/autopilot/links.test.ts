@@ -1,7 +1,10 @@
 /** The links between replicas. */
-import { expect, test } from "vitest";
-import { Links } from "../../../src/autopilot/links.ts";
+import { expect, test, vi } from "vitest";
+import { Links, requestBootstrap } from "../../../src/autopilot/links.ts";
+import { EMPTY } from "../../../src/base/bytes.ts";
+import { clusterId, memberId } from "../../../src/base/ids.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
+import { Handshake } from "../../../src/transport/handshake.ts";
 
 test("a replica accepts 2,048 links, and rejects one more", async () => {
   const world = new SimulatedWorld({ seed: 1 });
@@ -17,4 +20,51 @@ test("a replica accepts 2,048 links, and rejects one more", async () => {
   spare!.setTargets(urls.add("ws://voter:1"));
   await world.runFor(50);
   expect(spare!.rejection).toContain("too many replicas");
+});
+
+test("the handshake of the command gives the right to bootstrap, and that of a replica does not", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const onBootstrap = vi.fn(async () => {});
+  const links = new Links({ ...world.host("waiting").boot(), instance: "waiting", onChange() {}, onBootstrap });
+  const url = await world.settle(links.listen("ws://waiting:1", []));
+  const other = world.host("other").boot();
+  const limits = { maxFrameBytes: 1_000, timeoutMs: 1_000 };
+  const connection = await world.settle(other.network.dial(url, limits));
+  const self = { id: memberId(1), clusterId: clusterId(1), incarnation: 0 };
+  const handlers = { hello: () => EMPTY, onHello: async () => {}, admit: () => undefined };
+  const options = { ...other, ...limits, ...handlers, self, secret: undefined };
+  await world.settle(
+    new Promise((onDone, onFailed) => {
+      new Handshake(connection, options, { onDone, onFailed }, { target: self.id, purpose: "autopilot" });
+    }),
+  );
+  await world.runFor(100);
+  connection.send(Uint8Array.of(2));
+  await world.runFor(100);
+  expect(onBootstrap).not.toHaveBeenCalled();
+  await world.settle(requestBootstrap(other, url));
+  expect(onBootstrap).toHaveBeenCalledOnce();
+});
+
+test("a report above 1 MiB is not accepted", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const [voter, spare] = ["voter", "spare"].map(
+    (instance) => new Links({ ...world.host(instance).boot(), instance, onChange() {}, onBootstrap: async () => {} }),
+  );
+  spare!.setTargets(new Set([await world.settle(voter!.listen("ws://voter:1", []))]));
+  const unknown = { id: undefined, cluster: undefined, list: undefined, confirms: undefined, view: undefined };
+  const report = {
+    ...unknown,
+    instance: "spare",
+    peerUrl: "ws://spare:1",
+    hasData: false,
+    shutdown: "no",
+    memberUrls: [],
+  } as const;
+  spare!.publish({ ...report, name: "x".repeat(1_000_000) });
+  await world.runFor(500);
+  expect(voter!.reports).toHaveLength(1);
+  spare!.publish({ ...report, name: "x".repeat(1 << 20) });
+  await world.runFor(500);
+  expect(voter!.reports).toHaveLength(0);
 });

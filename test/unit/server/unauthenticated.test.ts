@@ -67,6 +67,22 @@ test("a watch stream whose checks are rejected handles one waiting request per e
   expect(responses).toEqual([true, true, true]);
 });
 
+test("the keep-alives of an unauthenticated gRPC stream are handled one at a time, so only one is rejected", async () => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const dispatch = vi.spyOn(Dispatcher.prototype, "dispatch");
+  onTestFinished(() => dispatch.mockRestore());
+  const session = connectHttp2(httpUrl(node.clientUrl!));
+  onTestFinished(() => session.destroy());
+  const path = "/etcdserverpb.Lease/LeaseKeepAlive";
+  const stream = session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc" });
+  // Three empty messages.
+  stream.resume().end(new Uint8Array(15));
+  const [trailers] = await once(stream, "trailers");
+  expect(trailers["grpc-message"]).toContain("user name is empty");
+  expect(dispatch.mock.calls.filter(([{ kind }]) => kind === "leaseKeepAlive")).toHaveLength(1);
+});
+
 async function withJwt(claims: Record<string, unknown> | undefined) {
   const readJwt = vi.fn(() => claims);
   const { boot } = Host.prototype;
