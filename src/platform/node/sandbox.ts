@@ -4,6 +4,7 @@
  */
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
 import crypto from "node:crypto";
+import { EventEmitter } from "node:events";
 import { syncBuiltinESMExports } from "node:module";
 import { performance as nodePerformance } from "node:perf_hooks";
 import timers from "node:timers";
@@ -24,7 +25,10 @@ export interface SandboxHost {
   after(ms: number, callback: () => void, isActive: () => boolean): Timer;
   /** Returns true if the line should also be printed. */
   log(line: string): boolean;
-  onUnhandledRejection(reason: unknown): void;
+  /** An exception or a rejection that the application has not handled. */
+  onUncaught(error: unknown): void;
+  /** The application has called `process.exit`. Throws, because the call must not return. */
+  exit(code: number): never;
   /** The application has started real I/O, such as "a file operation". */
   onRealIo(what: string): void;
 }
@@ -41,6 +45,10 @@ interface NodeTimeout extends NodeJS.Timeout {
 interface NodeImmediate {
   _onImmediate: ((...args: unknown[]) => void) | null;
   readonly _argv: unknown[] | undefined;
+}
+
+interface NodeTick {
+  callback: (...args: unknown[]) => void;
 }
 
 /** An immediate takes some time. Otherwise a loop that polls with immediates would stop the simulated clock. */
@@ -60,6 +68,8 @@ const clearedImmediates = new WeakSet<object>();
 /** The code of one simulated process. */
 export class Sandbox {
   readonly host: SandboxHost;
+  /** The application's listeners for the events of `process` that concern its end. */
+  readonly events: EventEmitter = new EventEmitter();
   /** The real timers that stand for simulated ones. */
   readonly #timeouts: NodeTimeout[] = [];
 
@@ -70,6 +80,22 @@ export class Sandbox {
   /** Runs the callback, and all asynchronous work that it starts, on this machine. */
   run(callback: () => void): void {
     current.run(this, callback);
+  }
+
+  /** An exception in the callback would end the test's process. The result reports it to the machine instead. */
+  guard(callback: NodeTick["callback"]): NodeTick["callback"] {
+    return (...args) => {
+      try {
+        callback(...args);
+      } catch (error) {
+        this.host.onUncaught(error);
+      }
+    };
+  }
+
+  /** Node.js also throws the errors of streams, and of the listeners of an `AbortSignal`, from a tick. */
+  adoptTick(tick: NodeTick): void {
+    tick.callback = this.guard(tick.callback);
   }
 
   close(): void {
@@ -125,6 +151,7 @@ const callbacks = {
     if (sandbox === undefined) return;
     if (type === "Timeout") sandbox.adoptTimeout(resource as NodeTimeout);
     else if (type === "Immediate") sandbox.adoptImmediate(resource as NodeImmediate);
+    else if (type === "TickObject") sandbox.adoptTick(resource as NodeTick);
     else {
       const what = REAL_IO.find(([pattern]) => pattern.test(type))?.[1];
       if (what !== undefined) sandbox.host.onRealIo(what);
@@ -224,6 +251,28 @@ function patchRandomness(): (() => void)[] {
   ];
 }
 
+/** Listeners for these events would pile up in the test's process, and change how it ends. */
+const END_OF_PROCESS = /^(SIG[A-Z0-9]+|exit|beforeExit|uncaughtException|unhandledRejection)$/;
+
+function patchListeners(owner: object): (() => void)[] {
+  return (["on", "addListener", "prependListener", "off", "removeListener"] as const).map((name) =>
+    patch(owner, name, (_, args, real) => {
+      if (!END_OF_PROCESS.test(String(args[0]))) return real();
+      const { events } = current.getStore()!;
+      Reflect.apply(events[name], events, args);
+      return owner;
+    }),
+  );
+}
+
+function patchMicrotasks(): () => void {
+  const real = queueMicrotask;
+  return replace(globalThis, "queueMicrotask", (callback: () => void) => {
+    const sandbox = typeof callback === "function" ? current.getStore() : undefined;
+    real(sandbox?.guard(callback) ?? callback);
+  });
+}
+
 function patchProcess(): (() => void)[] {
   // Jest gives tests a copy of `process`, which gets no events.
   const realProcess: object = runInThisContext("process");
@@ -234,9 +283,14 @@ function patchProcess(): (() => void)[] {
     ),
     patch(realProcess, "emit", (host, [event, reason], real) => {
       if (event !== "unhandledRejection") return real();
-      host.onUnhandledRejection(reason);
+      host.onUncaught(reason);
       return true;
     }),
+    ...[...new Set([process, realProcess])].flatMap((each) => [
+      ...patchListeners(each),
+      patch(each, "exit", (host, [code]) => host.exit(Number(code ?? 0))),
+    ]),
+    patchMicrotasks(),
   ];
 }
 

@@ -9,7 +9,7 @@ export interface Entry {
   /** Milliseconds after the programs have started. */
   readonly atMs: number;
   readonly machine: string;
-  readonly type: "process" | "fault" | "lock" | "read" | "write" | "watch" | "log";
+  readonly type: "process" | "fault" | "lock" | "lease" | "read" | "write" | "watch" | "log";
   /** Completes a sentence that starts with the machine's name. */
   readonly text: string;
   readonly access?: Access | undefined;

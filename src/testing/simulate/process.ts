@@ -8,8 +8,9 @@ import type { AcquiredLock } from "../../client/keys.ts";
 import type { Watch } from "../../client/watch.ts";
 import { permitsOf } from "../../lock-queue/sharing.ts";
 import type { Timer } from "../../platform/clock.ts";
-import { Sandbox, type SandboxHost } from "../../platform/node/sandbox.ts";
+import { currentHost, Sandbox, type SandboxHost } from "../../platform/node/sandbox.ts";
 import type { Random } from "../../platform/random.ts";
+import type { Span } from "../../protocol/range.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { HostClock } from "../virtual-clock.ts";
@@ -40,10 +41,16 @@ export interface ProcessOwner {
   reach(process: Process, moment: Moment, key: string): boolean;
   /** The application relies on a lease with this TTL, in seconds. */
   onLease(ttl: number, isForLock: boolean): void;
+  /** The keys that the programs have put with a lease, and not written since. Each has its machine and revision. */
+  readonly leased: Map<string, { readonly machine: string; readonly revision: number }>;
   onAcquired(tenure: Tenure): void;
   onResponse(): void;
   /** An error has reached the top of the process. */
   onUncaught(process: Process, error: unknown): void;
+  /** The application has called `process.exit`. */
+  onExit(process: Process, code: number): void;
+  /** The process has called a client that belongs to another run. */
+  onForeignClient(process: Process): void;
   /** The process is running although no simulated event is. */
   onRealEvent(process: Process): void;
   /** Returns true if the line should be printed as it is. */
@@ -52,6 +59,8 @@ export interface ProcessOwner {
 
 /** Each response takes some time. Otherwise a loop that polls an embedded member would stop the simulated clock. */
 const DELIVERY_MS = 0.5;
+/** A program that reads the clock so often in one instant is waiting for it to advance. */
+const CLOCK_READS_MAX = 1_000_000;
 
 export class Process implements SandboxHost {
   readonly name: string;
@@ -62,6 +71,8 @@ export class Process implements SandboxHost {
   tenures: readonly Tenure[] = [];
   hasReturned = false;
   isStopped = false;
+  /** Whether the program has ended itself with `process.exit`, and must not restart. */
+  hasQuit = false;
   readonly #owner: ProcessOwner;
   readonly #clock: HostClock;
   readonly #sandbox = new Sandbox(this);
@@ -73,6 +84,7 @@ export class Process implements SandboxHost {
    */
   #cause: Tenure | undefined;
   #lastKey = "";
+  #clockReads = { atMs: 0, count: 0 };
   /** Its keys in the queues of semaphores and read locks. These exclude no other writer, so they guard no key. */
   readonly #sharedKeys = new Set<string>();
 
@@ -92,6 +104,7 @@ export class Process implements SandboxHost {
 
   /** True if Node.js would have exited by now. */
   get hasExited(): boolean {
+    if (this.hasQuit) return true;
     if (!this.hasReturned) return false;
     for (const isActive of this.#pending) if (isActive()) return false;
     return true;
@@ -109,11 +122,26 @@ export class Process implements SandboxHost {
     this.#sandbox.close();
   }
 
+  /** Calls the application's listeners for SIGTERM. */
+  terminate(): void {
+    this.#sandbox.events.emit("SIGTERM", "SIGTERM");
+  }
+
+  exit(code: number): never {
+    if (!this.isStopped) this.#owner.onExit(this, code);
+    throw new Error(`process.exit(${code}) was called`);
+  }
+
   now(): number {
-    return this.#clock.now();
+    const atMs = this.#clock.now();
+    if (atMs !== this.#clockReads.atMs) this.#clockReads = { atMs, count: 0 };
+    if (++this.#clockReads.count > CLOCK_READS_MAX)
+      throw new RangeError("a loop waits for the clock. Synchronous code takes no simulated time, so await a timer");
+    return atMs;
   }
 
   wallNow(): number {
+    this.now();
     return this.#clock.wallNow();
   }
 
@@ -121,8 +149,8 @@ export class Process implements SandboxHost {
     return this.#owner.onLog(this, line);
   }
 
-  onUnhandledRejection(reason: unknown): void {
-    if (!this.isStopped) this.#owner.onUncaught(this, reason);
+  onUncaught(error: unknown): void {
+    if (!this.isStopped) this.#owner.onUncaught(this, error);
   }
 
   onRealIo(what: string): void {
@@ -179,7 +207,7 @@ export class Process implements SandboxHost {
     try {
       callback();
     } catch (error) {
-      this.#owner.onUncaught(this, error);
+      this.onUncaught(error);
     }
   }
 
@@ -193,6 +221,8 @@ export class Process implements SandboxHost {
    * Faults that strike in it delay or prevent the delivery.
    */
   #deliver<T>(begin: () => Promise<T>, inspect: (value: T) => void): Promise<T> {
+    const caller = currentHost();
+    if (caller instanceof Process && caller.#owner !== this.#owner) caller.#owner.onForeignClient(caller);
     const cause = this.#cause;
     const isWaiting = (): boolean => true;
     this.#pending.add(isWaiting);
@@ -242,6 +272,7 @@ export class Process implements SandboxHost {
     const write = ops.find(({ kind }) => kind !== "range");
     const key = keyText(toByteString((write ?? ops[0]!).key));
     this.#lastKey = key;
+    for (const op of ops) if (op.kind !== "range") this.#forgetLeased(spanOfOp(op));
     if (write !== undefined) owner.reach(this, "before write", key);
     const begin = (): Promise<Response> =>
       forward().catch((error: unknown) => {
@@ -257,9 +288,18 @@ export class Process implements SandboxHost {
       const access = { reads, writes, isBlind: compared.length === 0, revision: header.revision, under };
       owner.journal.add(this.name, writes.length > 0 ? "write" : "read", describe(request, result), access);
       owner.journal.operations += 1;
+      for (const [op] of done)
+        if (op.kind === "put" && op.lease !== undefined && op.ttl === undefined)
+          owner.leased.set(toByteString(op.key), { machine: this.name, revision: header.revision });
       if (owner.reach(this, writes.length > 0 ? "after write" : "after read", key))
         throw new StoreError("TIMEOUT", { outcome: "unknown" });
     });
+  }
+
+  #forgetLeased(span: Span): void {
+    const { leased } = this.#owner;
+    if (span.single) leased.delete(span.low);
+    else for (const key of leased.keys()) if (key >= span.low && key < span.high) leased.delete(key);
   }
 
   /** Whether quorate has sent these operations for a lock. Also notes the locks that they give up. */

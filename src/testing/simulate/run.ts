@@ -1,4 +1,5 @@
 /** One run of a scenario: one seed, and one fault schedule. */
+import { fromByteString } from "../../base/bytes.ts";
 import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
@@ -12,7 +13,7 @@ import { Aim } from "./aim.ts";
 import { NOT_SIMULATED } from "./checks.ts";
 import { checkTargets, type Fault, type Moment, momentOf } from "./faults.ts";
 import { Injector } from "./injector.ts";
-import { Journal, nameOf, type Problem, seconds, type Tenure } from "./journal.ts";
+import { Journal, keyText, nameOf, type Problem, seconds, type Tenure } from "./journal.ts";
 import { autopilotMembers, fixedMembers, type Members } from "./members.ts";
 import { Process, type ProcessOwner } from "./process.ts";
 import { Declarations, type Declared, type Simulation } from "./scenario.ts";
@@ -56,6 +57,7 @@ export class Run implements ProcessOwner {
   readonly world: SimulatedWorld;
   readonly journal: Journal = new Journal(() => this.world.clock.now() - this.#startedAt);
   readonly queues: Set<string> = new Set();
+  readonly leased: ProcessOwner["leased"] = new Map();
   readonly declared: Declarations = new Declarations();
   /** The names of the members. */
   members: readonly string[] = [];
@@ -199,7 +201,9 @@ export class Run implements ProcessOwner {
     for (const { name } of machines) this.#startProgram(name);
     this.#schedule();
     const all = (is: (process: Process) => boolean): boolean =>
-      machines.every(({ name }) => is(this.#processes.get(name)!) && !this.#processes.get(name)!.isStopped);
+      machines
+        .map(({ name }) => this.#processes.get(name)!)
+        .every((process) => process.hasQuit || (is(process) && !process.isStopped));
     const areFaultsOver = (): boolean => journal.now() > this.#injector.endsAtMs;
     const recoveryMs = (): number => this.#ttlMs + RECOVERY_MARGIN_MS;
     const lastAtMs = Math.max(0, ...(this.#options.faults ?? []).map(({ atMs }) => atMs));
@@ -210,7 +214,11 @@ export class Run implements ProcessOwner {
     });
     this.#phase = "stopping";
     const deadline = journal.now() + SHUTDOWN_MS;
-    for (const [process, stop] of this.#stops) process.run(() => stop.abort());
+    for (const [process, stop] of this.#stops)
+      process.run(() => {
+        stop.abort();
+        process.terminate();
+      });
     await this.#until(() => journal.now() > deadline || all(({ hasReturned }) => hasReturned));
     if (!this.#hasFailed) await world.runFor(DRAIN_MS);
     this.#phase = "over";
@@ -223,6 +231,7 @@ export class Run implements ProcessOwner {
     let isOver = false;
     const poll = this.world.clock.every(POLL_MS, () => {
       this.onResponse();
+      this.#noteExpiredKeys();
       isOver = holds();
     });
     await this.world.until(() => isOver || this.#hasFailed, Infinity);
@@ -312,6 +321,7 @@ export class Run implements ProcessOwner {
   }
 
   #startProgram(name: string): void {
+    if (this.#processes.get(name)?.hasQuit) return;
     const booted = this.#embedded.get(name)?.booted ?? this.world.host(name).boot();
     const process = this.#newProcess(name, booted);
     const stop = new AbortController();
@@ -324,10 +334,7 @@ export class Run implements ProcessOwner {
       process.hasReturned = true;
       if (!process.isStopped) this.journal.add(name, "process", "returns");
     };
-    process.run(
-      () => void main().catch((error) => process.onUnhandledRejection(error)),
-      STAGGER_MS * process.random.next(),
-    );
+    process.run(() => void main().catch((error) => process.onUncaught(error)), STAGGER_MS * process.random.next());
   }
 
   #start(name: string): void {
@@ -353,11 +360,33 @@ export class Run implements ProcessOwner {
       const summary = `${name} throws: ${messageOf(error)}`;
       this.#fail({ check: "program", summary, cause: error, entries: [entry], advice: isOwn ? advice : undefined });
     } else if (this.#phase !== "running") process.hasReturned = true;
-    else {
-      // As in Node.js, the process exits. Its supervisor starts it again.
-      outsideSandbox(() => this.#kill(name));
-      this.world.clock.after(RESTART_MS, () => this.#start(name));
-    }
+    // As in Node.js, the process exits.
+    else this.#restart(name);
+  }
+
+  onExit(process: Process, code: number): void {
+    const { name } = process;
+    if (name === TEST) return;
+    this.journal.add(name, "process", `exits with code ${code}`);
+    process.hasQuit = code === 0 || this.#phase !== "running";
+    // An embedded member restarts even if its program has quit, because `sim.finally` needs the cluster.
+    if (this.#phase === "running") this.#restart(name);
+    else process.stop();
+  }
+
+  #restart(name: string): void {
+    outsideSandbox(() => this.#kill(name));
+    this.world.clock.after(RESTART_MS, () => this.#start(name));
+  }
+
+  onForeignClient({ name }: Process): void {
+    this.#fail({
+      check: "determinism",
+      summary: `${name} uses a client from an earlier run`,
+      advice:
+        "A variable outside the program, such as in a module, keeps the client. All machines and runs share that variable.\n" +
+        "Pass the program's `client` to your code, or call connect() each time that the program starts.",
+    });
   }
 
   onRealEvent({ name }: Process): void {
@@ -400,6 +429,16 @@ export class Run implements ProcessOwner {
       tenure.deleted = { atMs: this.journal.now(), revision };
       if (tenure.endedAtMs === undefined)
         tenure.lost = this.journal.add(tenure.machine, "lock", `loses ${nameOf(tenure)}`);
+    }
+  }
+
+  #noteExpiredKeys(): void {
+    const state = this.leased.size === 0 ? undefined : this.#newestState();
+    if (state === undefined) return;
+    for (const [key, { machine, revision }] of this.leased) {
+      if (state.revision < revision || state.store.exists(fromByteString(key), state.revision)) continue;
+      this.leased.delete(key);
+      this.journal.add(machine, "lease", `loses the key ${keyText(key)}, because its lease has ended`);
     }
   }
 

@@ -10,7 +10,7 @@ export interface Machine {
   readonly name: string;
   /** A client of the simulated cluster. `connect()` returns such a client too. */
   readonly client: Client;
-  /** Aborts at the end of the run, like SIGTERM. The program then has 30 simulated seconds to return. */
+  /** Aborts at the end of the run, when `process` also emits SIGTERM. The program then has 30 simulated seconds to return. */
   readonly signal: AbortSignal;
 }
 

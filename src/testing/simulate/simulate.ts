@@ -165,7 +165,10 @@ export async function simulate(
       if (problem?.check === "determinism") fail(run, problem, struck);
       const isFirst = summaries.length === 0;
       if (forbidsRealIo && (isFirst || problem !== undefined)) {
-        const differs = divergence(run.journal, (await attempt(seed)).journal);
+        const again = await attempt(seed);
+        // The second run may know why it differs.
+        const known = again.journal.problems.find(({ check }) => check === "determinism");
+        const differs = known ?? divergence(run.journal, again.journal);
         if (differs !== undefined) fail(run, differs, struck);
       }
       if (problem !== undefined && faults === undefined) {

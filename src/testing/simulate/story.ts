@@ -28,6 +28,11 @@ export function storyOf(journal: Journal, problem: Problem): Entry[] {
       ...own.filter(({ atMs }) => atMs < endsAtMs).slice(0, 1),
       ...own.filter(({ atMs }) => atMs >= endsAtMs).slice(0, 2),
     ];
+    // The next write shows what the machine has made of the fault, such as a retry.
+    next.push(...own.filter(({ atMs, type }) => atMs >= endsAtMs && type === "write").slice(0, 1));
+    chosen.add(
+      entries.find(({ type, machine, atMs }) => type === "lease" && machines.includes(machine) && atMs >= began.atMs),
+    );
     // What the machine has missed: the last write of another machine to the keys that it was using.
     const used = [...earlier, ...next].flatMap(({ access }) => (access ? [...access.reads, ...access.writes] : []));
     const missed = later.filter(

@@ -1,11 +1,12 @@
 /** What `simulate` does to the code on a machine: its time, its randomness, and each kind of fault. */
+import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { randomBytes, randomInt, randomUUID } from "node:crypto";
 import { setTimeout as timersSetTimeout } from "node:timers";
 import { setInterval as every, setImmediate as immediate, scheduler, setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { describe, expect, test, vi } from "vitest";
-import { connect, Node, putEphemeral, StoreError, withLock } from "../../../src/index.ts";
+import { connect, Node, putEphemeral, Session, StoreError, withLock } from "../../../src/index.ts";
 import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
 import { failureOf, withOwnSeeds } from "../../support/simulation.ts";
 
@@ -258,6 +259,47 @@ describe("faults", () => {
   });
 });
 
+describe("the story of a failure", () => {
+  const storyOf = async (program: Program, fault: Omit<Fault, "machines">): Promise<string> => {
+    const simulation = simulate(
+      (sim) => {
+        sim.machine("app", program);
+        sim.finally(() => assert.fail());
+      },
+      { ...QUIET, faults: [{ ...fault, machines: ["app"] }] },
+    );
+    return (await failureOf(simulation)).message;
+  };
+
+  test("shows the retry of a write, also if several reads come first", async () => {
+    const program: Program = async ({ client }) => {
+      await client.put("a", "first").catch(() => {});
+      for (const key of ["a", "b", "c"]) await client.get(key);
+      await client.put("a", "again");
+    };
+    expect(await storyOf(program, { kind: "unknown", atMs: 0 })).toContain('app puts a = "again"');
+  });
+
+  test("shows a key that has expired with its lease, but not one that was deleted", async () => {
+    const program: Program = async ({ client }) => {
+      const { lease } = await Session.open(client, { ttl: 5 });
+      for (const key of ["deleted", "expired"]) await client.put(key, "", { lease });
+      await client.delete("deleted");
+    };
+    const story = await storyOf(program, {
+      kind: "partition",
+      atMs: 0,
+      on: "after write",
+      key: "expired",
+      durationMs: 1,
+    });
+    expect(story).not.toContain("loses");
+    expect(await storyOf(program, { kind: "partition", atMs: 1_000, durationMs: 8_000 })).toContain(
+      "app loses the key expired",
+    );
+  });
+});
+
 describe("embedded members", () => {
   test("a crash takes down the program and its member together", async () => {
     const members: number[] = [];
@@ -292,6 +334,59 @@ describe("embedded members", () => {
   });
 });
 
+describe("`process` on a machine", () => {
+  test.each<[string, (exit: () => void) => unknown]>([
+    ["its function", (exit) => exit()],
+    ["a timer", (exit) => setTimeout(exit, 5)],
+    ["a promise that nobody handles", (exit) => void sleep(5).then(exit)],
+    ["a listener of a signal", (exit) => AbortSignal.timeout(5).addEventListener("abort", exit)],
+  ])("exit() in %s ends only this process, which restarts unless the code is 0", async (_, call) => {
+    const seen: string[] = [];
+    const codes = [1, 0, 1, 0];
+    const program: Program = () => {
+      seen.push("starts");
+      setTimeout(() => seen.push("timer"), 100);
+      call(() => {
+        process.exit(codes.shift());
+      });
+    };
+    await runOne(program, { durationMs: 5_000, checks: { idle: false } });
+    // The check for determinism repeats the run.
+    expect(seen).toEqual(["starts", "starts", "starts", "starts"]);
+  });
+
+  test("the lock of a process that has exited expires, also if it embeds a member", async () => {
+    for (const member of [false, true]) {
+      const holders: string[] = [];
+      const program: Program = ({ client, name }) =>
+        withLock(client, "lock", () => {
+          holders.push(name);
+          process.exit(0);
+        });
+      await simulate((sim) => sim.machines("app", 2, program, { member }), { ...QUIET, durationMs: 60_000 });
+      expect(holders.sort()).toEqual(["app1", "app2"]);
+    }
+  });
+
+  test("SIGTERM arrives at the end of the run, and no listener reaches the real process", async () => {
+    const counts = (): number[] =>
+      ["SIGTERM", "SIGINT", "uncaughtException"].map((each) => process.listenerCount(each));
+    const before = counts();
+    const seen: string[] = [];
+    await runOne(() => {
+      const removed = (): number => seen.push("removed");
+      process.on("SIGTERM", removed).off("SIGTERM", removed);
+      process.on("SIGINT", removed).on("uncaughtException", removed);
+      process.once("SIGTERM", (name) => {
+        seen.push(name);
+        process.exit(1);
+      });
+      setInterval(() => {}, 1_000);
+    });
+    expect({ seen, counts: counts() }).toEqual({ seen: ["SIGTERM"], counts: before });
+  });
+});
+
 describe("errors of a program", () => {
   test("an error that a fault can cause restarts the program", async () => {
     let starts = 0;
@@ -315,8 +410,37 @@ describe("errors of a program", () => {
         }, 5),
     ],
     ["a promise that nobody handles", () => void sleep(5).then(() => Promise.reject(error))],
+    [
+      "a listener of a signal",
+      () =>
+        void sleep(
+          10,
+          AbortSignal.timeout(5).addEventListener("abort", () => assert.fail(error)),
+        ),
+    ],
+    ["process.nextTick", () => process.nextTick(() => assert.fail(error))],
+    ["a microtask", () => queueMicrotask(() => assert.fail(error))],
   ])("any other error from %s fails the test", async (_, program) => {
     expect(await failureOf(runOne(program))).toMatchObject({ check: "program", cause: error, seed: 1 });
+  });
+
+  test("a loop that waits for the clock without an await fails the test, and does not hang", async () => {
+    const failure = await failureOf(
+      runOne(() => {
+        for (const until = Date.now() + 5; Date.now() < until; );
+      }),
+    );
+    expect(failure.message).toContain("Synchronous code takes no simulated time");
+  });
+
+  test("a client that a module keeps from an earlier run is named as the cause", async () => {
+    let shared: ReturnType<typeof connect> | undefined;
+    const program: Program = async () => {
+      shared ??= connect({ endpoints: "production:7400" });
+      await (await shared).put("a", "");
+    };
+    const failure = await failureOf(runOne(program, { durationMs: 1_000, checks: { idle: false } }));
+    expect(failure.message).toContain("app uses a client from an earlier run");
   });
 });
 
