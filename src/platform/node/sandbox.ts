@@ -266,7 +266,7 @@ function patchListeners(owner: object): (() => void)[] {
 }
 
 function patchMicrotasks(): () => void {
-  const real = queueMicrotask;
+  const real = globalThis.queueMicrotask;
   return replace(globalThis, "queueMicrotask", (callback: () => void) => {
     const sandbox = typeof callback === "function" ? current.getStore() : undefined;
     real(sandbox?.guard(callback) ?? callback);

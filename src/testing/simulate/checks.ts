@@ -37,6 +37,8 @@ export function unfencedWrite({ entries }: Journal): Problem | undefined {
           isUsedBy(other, tenure) && other.access!.revision >= tenure.deleted!.revision && other.atMs <= entry.atMs,
       );
       const overwritten = meanwhile.filter(({ type }) => type === "write");
+      // A late delete of a finished job loses nothing, unless the key has a new value.
+      if (!entry.access!.hasPut && overwritten.length === 0) continue;
       return {
         check: "unfencedWrite",
         summary: `unfenced write: ${entry.machine} writes ${spanText(span)} after it has lost ${nameOf(tenure)}`,

@@ -19,6 +19,8 @@ export interface Entry {
 export interface Access {
   readonly reads: readonly Span[];
   readonly writes: readonly Span[];
+  /** Whether any of the writes is a put. */
+  readonly hasPut: boolean;
   /** False for a transaction with a condition. */
   readonly isBlind: boolean;
   readonly revision: number;

@@ -285,7 +285,8 @@ export class Process implements SandboxHost {
       const done = executed(request, result);
       const writes = done.filter(hasWritten).map(([op]) => spanOfOp(op));
       const reads = [...compared, ...done.filter(([op]) => op.kind === "range").map(([op]) => spanOfOp(op))];
-      const access = { reads, writes, isBlind: compared.length === 0, revision: header.revision, under };
+      const hasPut = done.some(([op]) => op.kind === "put");
+      const access = { reads, writes, hasPut, isBlind: compared.length === 0, revision: header.revision, under };
       owner.journal.add(this.name, writes.length > 0 ? "write" : "read", describe(request, result), access);
       owner.journal.operations += 1;
       for (const [op] of done)

@@ -80,5 +80,6 @@ export function describe(request: Request, result: Result): string {
       .map(([op, each]) => describeOp(op, each))
       .join(", ") + (ops.length > 3 ? ", ..." : "");
   if (result.kind !== "txn" || comparedKeys(request).length === 0) return text;
-  return result.succeeded ? `${text} (its condition holds)` : "runs a transaction whose condition fails";
+  if (!result.succeeded) return "runs a transaction whose condition fails";
+  return ops.length === 0 ? "runs a transaction whose condition holds" : `${text} (its condition holds)`;
 }

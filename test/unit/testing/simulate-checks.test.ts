@@ -95,6 +95,25 @@ describe("an unfenced write", () => {
     expect((await paused(program))[0]?.faults).toEqual([PAUSE]);
   });
 
+  test("a late delete is reported only if another holder has written the key since", async () => {
+    const lateDelete = (isWrittenAgain: boolean) =>
+      simulate(
+        (sim) => {
+          let holders = 0;
+          sim.setup((client) => client.put("job", "old"));
+          sim.machines("app", 2, ({ client }) =>
+            withLock(client, "lock", async () => {
+              if (++holders === 1) await client.delete("job");
+              else await (isWrittenAgain ? client.put("job", "new") : client.get("job"));
+            }),
+          );
+        },
+        { ...ONCE, faults: [{ ...PAUSE, on: "before write" }] },
+      );
+    await lateDelete(false);
+    expect(await failureOf(lateDelete(true))).toMatchObject({ check: "unfencedWrite" });
+  });
+
   test("is not reported if the check is off", async () => {
     await paused(underMutex, { checks: { unfencedWrite: false, determinism: false } });
   });

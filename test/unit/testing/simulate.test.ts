@@ -6,7 +6,7 @@ import { setTimeout as timersSetTimeout } from "node:timers";
 import { setInterval as every, setImmediate as immediate, scheduler, setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { describe, expect, test, vi } from "vitest";
-import { connect, Node, putEphemeral, Session, StoreError, withLock } from "../../../src/index.ts";
+import { compare, connect, Node, op, putEphemeral, Session, StoreError, withLock } from "../../../src/index.ts";
 import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
 import { failureOf, withOwnSeeds } from "../../support/simulation.ts";
 
@@ -278,6 +278,17 @@ describe("the story of a failure", () => {
       await client.put("a", "again");
     };
     expect(await storyOf(program, { kind: "unknown", atMs: 0 })).toContain('app puts a = "again"');
+  });
+
+  test("names a transaction that only compares", async () => {
+    const program: Program = ({ client }) =>
+      client
+        .txn()
+        .if(compare.version("a", "=", 0))
+        .else(op.get("a"))
+        .commit();
+    const story = await storyOf(program, { kind: "pause", atMs: 0, on: "after read" });
+    expect(story).toContain("app runs a transaction whose condition holds");
   });
 
   test("shows a key that has expired with its lease, but not one that was deleted", async () => {
