@@ -1146,7 +1146,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-count-two",
     what: "a key that is not alone in its queue holds the lock at once",
-    edits: [{ in: "LockService.enqueue", find: "queue?.count === 1", replace: "queue !== undefined" }],
+    edits: [{ in: "LockService.enqueue", find: "queue?.more === false", replace: "queue !== undefined" }],
     probe: lockCase("claim"),
   },
   {

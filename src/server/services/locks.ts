@@ -139,11 +139,12 @@ export class LockService implements ReplicaObserver {
       options.operation,
     );
     const { rangeEnd } = queueOf(prefix);
-    const read: RangeRequest = { kind: "range", key: prefix, rangeEnd, limit: 1, keysOnly: true, serializable: true };
+    // A page of one key. Unlike a `limit`, it does not count the other keys, which takes linear time while they change.
+    const read = { kind: "range", key: prefix, rangeEnd, pageBytes: 1, keysOnly: true, serializable: true } as const;
     // The put is applied, so the call must not fail any more. Without the read, the caller asks with `awaitTurn`.
     const queue = (await this.#call(read, options).catch(() => undefined))?.result;
-    const isAlone =
-      queue?.count === 1 && queue.kvs[0]!.lease === lease && queue.kvs[0]!.createRevision === header.revision;
+    const only = queue?.more === false ? queue.kvs[0] : undefined;
+    const isAlone = only?.lease === lease && only.createRevision === header.revision;
     return { header, result: { kind: "enqueue", revision: header.revision, ttl: result.ttl ?? ttl, isAlone } };
   }
 

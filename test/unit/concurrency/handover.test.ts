@@ -7,6 +7,7 @@ import type { Client } from "../../../src/client/client.ts";
 import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { KeyIndex } from "../../../src/kv/key-index.ts";
 import { Store } from "../../../src/kv/store.ts";
 import { hasNoLease, queueKeyOf } from "../../../src/lock-queue/queue.ts";
 import { QueueViews } from "../../../src/lock-queue/views.ts";
@@ -162,6 +163,15 @@ describe("a long queue", () => {
     await all;
     expect(served).toEqual(Array.from({ length: WAITERS }, (_, i) => i));
     expect(visited / WAITERS).toBeLessThan(20);
+  });
+
+  // Each count of a changing queue visits all its keys. With 10,000 new waiters, their sessions expired meanwhile.
+  test("the member does not count the queue for a new waiter", async () => {
+    const { client } = await member();
+    const countLive = vi.spyOn(KeyIndex.prototype, "countLive");
+    onTestFinished(() => countLive.mockRestore());
+    await Promise.all(Array.from({ length: 10 }, () => withLock(client, "jobs", () => {})));
+    expect(countLive.mock.calls.length).toBe(0);
   });
 
   test("waiters beyond the limit of long polls send short ones", async () => {
