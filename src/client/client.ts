@@ -183,7 +183,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       ...this.host,
       send: (request, call, priority) => this.#send(request, call, priority),
     });
-    this.members = new Members((request, call) => this.#sendCopy(request, call));
+    this.members = new Members(
+      (request, call) => this.#sendCopy(request, call),
+      (url, call) => this.status(url, call),
+    );
     // Lease requests contain only numbers, which the caller cannot mutate, so they need no copy.
     this.lease = this.#leases((request, call) => this.send(request, call));
     this.alarms = new Alarms((request, call) => this.#sendCopy(request, call));

@@ -38,17 +38,22 @@ type MembersRequest = Extract<
   { readonly kind: "memberList" | "memberAdd" | "memberRemove" | "memberUpdate" | "memberPromote" }
 >;
 type Send = <Q extends Request>(request: Q, options: RequestOptions) => Promise<Response<ResultOf<Q>>>;
+type Status = (endpoint: string, options: RequestOptions) => Promise<{ readonly header: ResponseHeader }>;
 
+/** How long `replace` waits for the status of a member that should be down. */
+const STATUS_TIMEOUT_MS = 2_000;
 /** After a restart, a member waits for five seconds before it changes the membership. */
 const REPLACE_TIMEOUT_MS = 10_000;
 
 /** Cluster membership: `client.members` lists, adds, removes, replaces, updates and promotes members. */
 export class Members {
   readonly #send: Send;
+  readonly #status: Status;
 
   /** @internal */
-  constructor(send: Send) {
+  constructor(send: Send, status: Status) {
     this.#send = send;
+    this.#status = status;
   }
 
   /**
@@ -98,8 +103,9 @@ export class Members {
    * Replaces a member that has lost its data: removes it, and adds a new member with the same peer URLs. `member` is its
    * name or its id. Then start it as before, with an empty directory. `timeoutMs` applies to each step, default 10,000.
    *
-   * Throws `MEMBER_NOT_FOUND`, `INVALID_REQUEST` if the member is running (quorate only), and the errors of `remove` and `add`. If only
-   * the removal succeeded, the outcome is "unknown", and the message says how to add the member.
+   * Throws `MEMBER_NOT_FOUND`, `INVALID_REQUEST` if the member is running, and the errors of `remove` and `add`. If only
+   * the removal succeeded, the outcome is "unknown", `details.removed` is the member's name, and the message says how to
+   * add the member.
    *
    * @example
    * await client.members.replace("n3");
@@ -114,7 +120,7 @@ export class Members {
     if (lost === undefined) throw new StoreError("MEMBER_NOT_FOUND");
     const { id, peerUrls, isLearner } = lost;
     const name = lost.name || formatId(id);
-    if (await this.#isRunning(id, call)) {
+    if (await this.#isRunning(lost, call)) {
       throw malformedRequest(`${name} is running and has its data: stop it first if you want to replace it`);
     }
     await this.remove(id, call);
@@ -122,19 +128,21 @@ export class Members {
       if (!StoreError.is(cause)) throw cause;
       const again = `client.members.add(${JSON.stringify(peerUrls)}, { isLearner: ${isLearner} })`;
       const message = `${cause.message}. ${name} was removed. If it is not in the list again, call \`${again}\``;
-      throw new StoreError(cause.code, { outcome: "unknown", message, details: cause.details, cause });
+      const details = { ...cause.details, removed: name };
+      throw new StoreError(cause.code, { outcome: "unknown", message, details, cause });
     });
   }
 
-  async #isRunning(id: MemberId, call: RequestOptions): Promise<boolean> {
+  async #isRunning({ id, clientUrls }: Member, call: RequestOptions): Promise<boolean> {
     try {
       const { result } = await this.#send({ kind: "stats" }, call);
       return decodeMemberStats(result).some(({ member, now }) => member.id === id && now !== undefined);
     } catch (error) {
-      // etcd cannot tell.
-      if (isUnsupported(error)) return false;
-      throw error;
+      if (!isUnsupported(error)) throw error;
     }
+    // etcd has no stats, so ask the member itself.
+    const ask = (url: string) => this.#status(url, { ...call, timeoutMs: STATUS_TIMEOUT_MS }).catch(() => undefined);
+    return (await Promise.all(clientUrls.map(ask))).some((response) => response?.header.memberId === id);
   }
 
   /**

@@ -1,4 +1,5 @@
 /** `quorate member`: lists members and changes the cluster's membership. */
+import { StoreError } from "../../base/errors.ts";
 import { type MemberId, memberId, parseId } from "../../base/ids.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { formatAddress, isLoopback, isSameAddress, parseAddress } from "../../transport/address.ts";
@@ -110,21 +111,16 @@ async function replace(globals: Globals, nameOrId: string): Promise<void> {
         `there is no member ${nameOrId} (there are ${names.join(", ")}): \`quorate member add\` adds one`,
       );
     }
-    const { id, name, peerUrls, clientUrls, isLearner } = lost;
-    for (const url of clientUrls) {
-      const response = await client.status(url, { signal, timeoutMs: globals.dialTimeoutMs }).catch(() => undefined);
-      if (response?.header.memberId === id)
-        fail("error", `${name} is running and has its data: stop it first if you want to replace it`);
-    }
-    await client.request({ kind: "memberRemove", id }, call);
-    try {
-      await print(globals, await client.request({ kind: "memberAdd", peerUrls, isLearner }, call), { verb: "replace" });
-    } catch (error) {
+    const { id, name, peerUrls, isLearner } = lost;
+    const { header, ...added } = await client.members.replace(id, call).catch((error: unknown) => {
+      if (!StoreError.is(error) || error.details.removed === undefined) throw error;
       const others = endpointsOf(members.filter((member) => member.id !== id));
       const again = `quorate member add ${name} --peer-urls ${peerUrls.join()}${isLearner ? " --learner" : ""} --endpoints ${others}`;
       process.stderr.write(withRunnableCommands(`${name} was removed, but not added again yet: run \`${again}\`\n`));
-      throw error;
-    }
+      // Without the advice for applications.
+      throw error.cause;
+    });
+    await print(globals, { header, result: { kind: "members", ...added } }, { verb: "replace" });
     process.stderr.write(
       `now start ${name} with an empty data directory. A running \`quorate cluster\` does this automatically\n`,
     );

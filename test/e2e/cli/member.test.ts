@@ -10,7 +10,7 @@ import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { quorate } from "../../support/cli.ts";
 import { STAMP, serviceOf } from "../../support/service.ts";
 
-test("an interrupted replacement prints the command that completes it", async () => {
+test("an interrupted replacement prints the command that completes it, and a running member is not replaced", async () => {
   const place = { peerUrls: ["ws://127.0.0.1:2"], clientUrls: [], isLearner: false };
   const lost: Member = { ...place, id: memberId(2n), name: "n2" };
   const added: unknown[] = [];
@@ -18,9 +18,10 @@ test("an interrupted replacement prints the command that completes it", async ()
     header: new Header(STAMP.clusterId, STAMP.memberId, revision(5), term(2)),
     result: { kind: "members", members: [self, lost], ...more },
   });
-  // A member whose cluster loses its quorum between the two changes.
+  // A member whose cluster loses its quorum between the two changes. Like etcd, it has no stats.
   const service = serviceOf(new NodeClock(), {
     handle: async (request) => {
+      if (request.kind === "stats") throw new StoreError("NOT_SUPPORTED_BY_ETCD");
       if (request.kind !== "memberAdd") return response({});
       added.push(request.peerUrls);
       if (added.length === 1) throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
@@ -32,7 +33,10 @@ test("an interrupted replacement prints the command that completes it", async ()
   });
   const url = await listener.listen();
   onTestFinished(() => listener.close());
-  const self: Member = { ...place, id: memberId(1n), name: "n1", clientUrls: [url] };
+  const self: Member = { ...place, id: STAMP.memberId, name: "n1", clientUrls: [url] };
+
+  const running = await quorate(["member", "replace", "n1", "--endpoints", url]);
+  expect(running).toMatchObject({ code: 1, stderr: expect.stringContaining("n1 is running and has its data") });
 
   const stopped = await quorate(["member", "replace", "n2", "--endpoints", url]);
   expect(stopped.code).toBe(1);
