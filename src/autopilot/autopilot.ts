@@ -600,13 +600,22 @@ export class Autopilot {
       hook === undefined
         ? { kind: this.#peerUrl === undefined ? "alone" : "manual" }
         : { kind: "hook", stored: hook.value, failure: hook.failure };
+    const secretFlag = this.#options.secret === undefined ? "" : " --secret-file FILE";
     return {
       instance: this.#instance,
       name: this.#options.name,
       candidate: this.#candidate,
       authority: this.#list ?? other,
-      command: `${this.#world.ownCommand ?? "quorate"} bootstrap ${this.#peerUrl}`,
+      command: `${this.#world.ownCommand ?? "quorate"} bootstrap ${this.#peerUrl}${secretFlag}`,
+      obstacle: this.#searchFailure ?? (this.#hasSearched ? undefined : "looking for the other replicas"),
     };
+  }
+
+  get #searchFailure(): string | undefined {
+    const { rejection } = this.#links;
+    if (rejection !== undefined) return `${rejection}. All replicas need the same secret, or certificates of one CA`;
+    const failure = this.#discovery?.failure;
+    return failure === undefined ? undefined : `discovery has failed: ${failure}`;
   }
 
   /** Keeps links to all members. Without a leader, and as the leader, also to all that discovery finds. */
@@ -784,9 +793,13 @@ export class Autopilot {
       return this.#hasSettled ? undefined : "joining the cluster";
     }
     if (this.#hasData && this.#member === undefined) return "opening the data directory";
-    const problem = this.#links.rejection ?? this.#discovery?.failure;
+    const problem =
+      this.#searchFailure ?? (this.#discovery?.value?.length === 0 ? "discovery returns no address" : undefined);
     const detail = problem === undefined ? "" : ` (${problem})`;
-    if (this.#cluster === undefined) return this.#hasData ? `there is no leader${detail}` : this.#waitReason + detail;
+    if (this.#cluster === undefined) {
+      if (this.#hasData) return `there is no leader${detail}`;
+      return this.#waitReason === problem ? problem : this.#waitReason + detail;
+    }
     if (view === undefined) {
       const other = this.#links.reports.find((peer) => peer.view !== undefined)?.cluster;
       // The survey is older than the cluster that this replica has just adopted.

@@ -8,7 +8,7 @@ export interface AutopilotOptions {
   /**
    * Where to look for the other replicas, besides `peers`:
    * - a list of addresses, such as "ws://10.0.0.7:7401", "10.0.0.7:7401" or "10.0.0.7". The default scheme and port
-   *   are those of this replica;
+   *   are those of this replica. The list may be one string with commas, as in an environment variable;
    * - "dns:HOST" or "dns:HOST:PORT", for all A and AAAA records of a host name;
    * - "srv:NAME", for the SRV records of a name;
    * - a function that returns a list of addresses. It is called again while it fails.
@@ -43,13 +43,27 @@ export interface AutopilotOptions {
 const addresses = listOf(text);
 const isFunction = (value: unknown): boolean => typeof value === "function";
 
+const DNS = /^(dns:[^\s/:,]+(:\d+)?|srv:[^\s/:,]+)$/;
+
+/** The addresses in a string of `discovery`. Undefined if the string names DNS records. */
+export function addressesIn(source: string): readonly string[] | undefined {
+  return DNS.test(source) ? undefined : source.split(/[\s,]+/).filter((address) => address !== "");
+}
+
+function isDiscoveryText(source: string): boolean {
+  const list = addressesIn(source);
+  if (list === undefined) return true;
+  // A single host name probably lacks its "dns:". As an address, it would lead to only one of its replicas.
+  return list.length > 0 && /[,:]|^[\d.]+$/.test(source) && !list.some((address) => /^(dns|srv):/.test(address));
+}
+
 export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptions>({
   voters: schema("1, 3, 5 or 7", (value) => value === 1 || value === 3 || value === 5 || value === 7),
   discovery: schema(
-    'a list of addresses, "dns:HOST", "srv:NAME" or a function',
+    '"dns:HOST[:PORT]", "srv:NAME", "HOST:PORT,HOST:PORT", a list of addresses, a function or undefined',
     (value) =>
       isFunction(value) ||
-      (typeof value === "string" ? /^(dns|srv):[^\s/]+$/.test(value) : addresses.validate(value) === undefined),
+      (typeof value === "string" ? isDiscoveryText(value) : addresses.validate(value) === undefined),
   ),
   bootstrap: schema('"manual" or a function', (value) => value === "manual" || isFunction(value)),
   swapAfterMs: aboveZero,

@@ -29,6 +29,8 @@ export interface Newcomer {
   readonly authority: Authority;
   /** The command that makes this replica bootstrap. */
   readonly command: string;
+  /** Why the search may have missed a cluster. The replica then does not suggest the command. */
+  readonly obstacle?: string | undefined;
 }
 
 export type StartupStep =
@@ -81,7 +83,7 @@ export function objectionTo(peers: readonly Peer[]): string | undefined {
 }
 
 export function startupStep(self: Newcomer, peers: readonly Peer[]): StartupStep {
-  const { authority, name, command } = self;
+  const { authority, name, command, obstacle } = self;
   const stored = authority.kind === "hook" ? authority.stored : undefined;
   const { cluster } =
     peers.find((peer) => peer.view !== undefined && (stored === undefined || peer.cluster?.id === stored)) ?? {};
@@ -97,10 +99,11 @@ export function startupStep(self: Newcomer, peers: readonly Peer[]): StartupStep
     case "alone":
       return { kind: "bootstrap" };
     case "manual":
-      return wait(`no cluster was found. If this is the first start, run \`${command}\``);
+      return wait(obstacle ?? `no cluster was found. If this is the first start, run \`${command}\``);
     case "hook":
       if (stored === self.candidate) return { kind: "bootstrap" };
       if (stored === undefined) return wait(`waiting for the bootstrap hook${colon(authority.failure)}`);
+      if (obstacle !== undefined) return wait(obstacle);
       return wait(
         `the bootstrap hook has stored cluster ${formatId(stored)}, but no member of it responds. If its first ` +
           `replica has died, or all its data is lost, restore a backup, or run \`${command}\` for an empty cluster`,

@@ -165,7 +165,9 @@ export class NodeRoute implements Route {
     const { clock, random, listener, peerUrls, dial, hasStopped } = this.#host;
     if (this.#isClosed || hasStopped) throw closedError();
     if (peerUrls.length === 0) {
-      throw new StoreError("UNAVAILABLE", { message: "quorate: this node knows no voter of its cluster yet" });
+      throw new StoreError("UNAVAILABLE", {
+        message: "quorate: this node knows no voter of its cluster yet (node.status.reason says why)",
+      });
     }
     this.#remote ??= new Endpoints({
       ...{ clock, random, listener, endpoints: peerUrls, dialTimeoutMs: DIAL_TIMEOUT_MS },

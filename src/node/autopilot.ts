@@ -2,7 +2,7 @@
 import { Autopilot, type Handover, type TakeOver } from "../autopilot/autopilot.ts";
 import { withoutLock } from "../autopilot/directory.ts";
 import type { LocalReplica } from "../autopilot/local-replica.ts";
-import type { AutopilotOptions } from "../autopilot/options.ts";
+import { type AutopilotOptions, addressesIn } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
@@ -28,6 +28,12 @@ export function openAutopilot(
   autopilot: AutopilotOptions,
   hooks: ReplicaHooks,
 ): Promise<LocalReplica> {
+  // To ignore it would make each replica a cluster of its own, only because an environment variable has no value.
+  if (given.listenPeerUrl === "") {
+    throw badConfig(
+      "listenPeerUrl is empty: pass an address such as ws://0.0.0.0:7401, or undefined for a cluster of one",
+    );
+  }
   const name = given.name ?? defaultName(given, new NodeRandom());
   if (given.dir === undefined) return startReplica({ ...given, name }, autopilot, hooks);
   // The application may change its working directory before the takeover.
@@ -63,7 +69,7 @@ export async function startReplica(
   const prepareSuccessor = startThread && (() => startThread({ ...options, localSecret }));
   const autopilot = {
     ...settings,
-    discovery: typeof discovery === "string" ? () => discoverByDns(discovery) : discovery,
+    discovery: typeof discovery === "string" ? (addressesIn(discovery) ?? (() => discoverByDns(discovery))) : discovery,
   };
   const metrics = newMetrics();
   try {

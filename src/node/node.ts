@@ -1,7 +1,7 @@
 import { NOT_READY, type NodeStatus, type Role, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
 import { closeReplica, followReplica, type LocalReplica } from "../autopilot/local-replica.ts";
 import { onceAborted } from "../base/abort.ts";
-import { badConfig, StoreError } from "../base/errors.ts";
+import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
@@ -60,6 +60,20 @@ function warningsOnly(name: string): Logger {
   };
 }
 
+/** The member logs in the middle of its own work. An error of the application's logger must not interrupt that work. */
+function withoutErrors(log: Logger): Logger {
+  let hasWarned = false;
+  const at = (level: keyof Logger) => (fields: object, message: string) => {
+    try {
+      log[level](fields, message);
+    } catch (error) {
+      if (!hasWarned) process.emitWarning(`quorate: the logger has thrown an error: ${messageOf(error)}`);
+      hasWarned = true;
+    }
+  };
+  return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
+}
+
 /**
  * An embedded member of a cluster: it runs inside this process. An open node keeps the process alive.
  *
@@ -102,12 +116,13 @@ export class Node implements AsyncDisposable {
           "Node.open() cannot run in simulate(): give the machine the option `member`, and use its `client`",
         );
       const {
-        log = warningsOnly(options.name ?? "default"),
+        log: logger = warningsOnly(options.name ?? "default"),
         signal,
         thread,
         autopilot = false,
         ...rest
       } = copyOptions(options);
+      const log = withoutErrors(logger);
       const threads = thread === true ? await import("./thread.ts") : undefined;
       const router = await openRouter(rest, autopilot !== false);
       let replica: LocalReplica;

@@ -44,6 +44,7 @@ export async function openOrStandBy(options: StandbyOptions): Promise<LocalRepli
     return await options.open(options.signal);
   } catch (error) {
     if (!StoreError.is(error, "DATA_DIR_IN_USE")) throw error;
+    if (options.signal?.aborted === true) throw new StoreError("CANCELLED", { cause: options.signal.reason });
     return new Standby(options);
   }
 }

@@ -1,8 +1,10 @@
 /** `Node.open({ autopilot })` with real sockets and directories. The simulator's tests have the other flows. */
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { deferred } from "../../src/base/deferred.ts";
 import { Node, type NodeOptions, type Role, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
+import { NodeDisk } from "../../src/platform/node/disk.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { discoverByDns } from "../../src/transport/node/discovery.ts";
 import { temporaryDir } from "../support/directory.ts";
@@ -57,6 +59,8 @@ test("a closing voter hands its vote to a replica that DNS has led to it, and ne
   await client.put("a", "1");
   expect(second.role).toBe("spare");
   await vi.waitFor(() => expect(stranger.status.reason).toContain("wrong cluster secret"), 10_000);
+  // To bootstrap would create a second cluster.
+  expect(stranger.status.reason).not.toContain("bootstrap");
 
   await first.close();
   expect(await client.getText("a")).toBe("1");
@@ -82,6 +86,58 @@ test("a backup that is restored on one replica becomes the cluster of the empty 
   expect(await a.client().getText("a")).toBe("1");
 });
 
+test("discovery accepts addresses with commas between them, as in an environment variable", async () => {
+  const listenPeerUrl = "ws://127.0.0.1:0";
+  const first = await open({ listenPeerUrl, autopilot: true });
+  const empty = await open({ listenPeerUrl, autopilot: true });
+  await first.bootstrap();
+  const discovery = `${empty.peerUrl}, ${new URL(first.peerUrl!).host},`;
+  const second = await open({ listenPeerUrl, autopilot: { discovery } });
+  await second.ready();
+  expect(second.leader).toBe(first.id);
+});
+
+test("a waiting replica suggests a bootstrap only after a search that has worked", async () => {
+  const first = deferred<string[]>();
+  let result = first.promise;
+  const node = await open({ listenPeerUrl: "ws://127.0.0.1:0", secret: "s", autopilot: { discovery: () => result } });
+  expect(node.status.reason).toBe("looking for the other replicas");
+  first.reject(new Error("no DNS server"));
+  await vi.waitFor(() => expect(node.status.reason).toBe("discovery has failed: no DNS server"), 10_000);
+  result = Promise.resolve([]);
+  const advice = /bootstrap ws:\S+ --secret-file FILE` \(discovery returns no address\)$/;
+  await vi.waitFor(() => expect(node.status.reason).toMatch(advice), 10_000);
+});
+
+test.for([false, true])(
+  "a logger that throws causes one warning, and stops nothing (autopilot: %s)",
+  async (autopilot) => {
+    const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+    onTestFinished(() => warn.mockRestore());
+    const fail = (): void => {
+      throw new Error("the stream has ended");
+    };
+    const node = await open({ autopilot, log: { debug: fail, info: fail, warn: fail, error: fail } });
+    await node.client().put("a", "1");
+    await node.close();
+    expect(await node.closed).toBeUndefined();
+    expect(warn.mock.calls).toEqual([[expect.stringContaining("the stream has ended")]]);
+  },
+);
+
+test("a signal that aborts while another node has the directory cancels the opening", async () => {
+  const dir = temporaryDir();
+  await open({ dir, autopilot: true });
+  const controller = new AbortController();
+  const lock = NodeDisk.prototype.lock;
+  const spy = vi.spyOn(NodeDisk.prototype, "lock").mockImplementation(function (this: NodeDisk) {
+    controller.abort();
+    return lock.call(this);
+  });
+  onTestFinished(() => spy.mockRestore());
+  await expect(open({ dir, autopilot: true, signal: controller.signal })).rejects.toMatchObject({ code: "CANCELLED" });
+});
+
 test("SRV records give the host and the port of each replica", async () => {
   const resolveSrv = async (name: string) => [{ name: `web-0.${name}`, port: 7401, priority: 0, weight: 0 }];
   expect(await discoverByDns("srv:web.internal", { resolveSrv })).toEqual(["web-0.web.internal:7401"]);
@@ -90,6 +146,11 @@ test("SRV records give the host and the port of each replica", async () => {
 test.for<[NodeOptions, string]>([
   [{ autopilot: { voters: 2 } }, "autopilot.voters must be 1, 3, 5 or 7"],
   [{ autopilot: { discovery: "web.internal" } }, "autopilot.discovery must be"],
+  [{ autopilot: { discovery: "dns:a,dns:b" } }, "autopilot.discovery must be"],
+  [{ autopilot: { discovery: "dns:a:http" } }, "autopilot.discovery must be"],
+  [{ autopilot: { discovery: "a:1,dns:b" } }, "autopilot.discovery must be"],
+  [{ autopilot: { discovery: "" } }, "autopilot.discovery must be"],
+  [{ autopilot: true, listenPeerUrl: "" }, "listenPeerUrl is empty"],
   [{ autopilot: { discovery: ["a"] } }, "needs a peer address"],
   [{ autopilot: { discovery: ["ws://0.0.0.0:1"] }, listenPeerUrl: "ws://127.0.0.1:0" }, "cannot advertise"],
   [{ autopilot: true, listenPeerUrl: "ws://127.0.0.1:0", advertisePeerUrl: "ws://web" }, "needs a port"],
