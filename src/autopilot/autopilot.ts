@@ -354,7 +354,7 @@ export class Autopilot {
       if (this.#hasData || this.#cluster === undefined) return;
       throw badConfig("the data directory belongs to a spare of a cluster, which needs a peer address (listenPeerUrl)");
     }
-    const listening = await this.#links.listen(listenPeerUrl, allowedOrigins);
+    const listening = await this.#links.listen(listenPeerUrl, allowedOrigins, advertisePeerUrl);
     const { host, secure } = parseListenAddress(listenPeerUrl);
     this.#listenPeerUrl = formatAddress(host, parseAddress(listening).port, secure);
     const peerUrl = (this.#peerUrl = advertisePeerUrl ?? listening);

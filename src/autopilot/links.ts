@@ -11,7 +11,13 @@ import { clusterId, type MemberId, memberId } from "../base/ids.ts";
 import { pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import { decodeError, encodeError } from "../protocol/codec.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
-import { errorFromCloseReason, Handshake, purposeOf, UNPROVEN_DIAL_BYTES_MAX } from "../transport/handshake.ts";
+import {
+  errorFromCloseReason,
+  Handshake,
+  type HandshakeOptions,
+  purposeOf,
+  UNPROVEN_DIAL_BYTES_MAX,
+} from "../transport/handshake.ts";
 import type { Connection, Listener, Network } from "../transport/network.ts";
 import { peerListenOptions } from "../transport/peers.ts";
 import { RejectionLog } from "../transport/rejection-log.ts";
@@ -34,8 +40,8 @@ const BACKOFF_MAX_MS = 1_000;
 const LINKS_MAX = 2_048;
 const COMMAND_TIMEOUT_MS = 10_000;
 /**
- * The ids in the handshake, which the proof covers. Only `requestBootstrap` has the second. So an address that a
- * replica dials cannot get the right to bootstrap by relaying that replica's proof.
+ * The ids in the handshake, which the proof covers. Only `requestBootstrap` has the second. So whoever hijacks a
+ * replica's link does not get the right to bootstrap.
  */
 const REPLICA = memberId(1);
 const COMMAND = memberId(2);
@@ -79,6 +85,7 @@ export class Links {
   /** Dialled connections whose handshake is not over. */
   readonly #dialled = new Set<Connection>();
   #listener: Listener | undefined;
+  #advertiseUrl: string | undefined;
   #toMember: ((connection: Connection) => void) | undefined;
   #report: Uint8Array = EMPTY;
   #frame: Uint8Array | undefined;
@@ -92,8 +99,12 @@ export class Links {
     this.#heartbeat = options.clock.every(HEARTBEAT_MS, () => this.#onHeartbeat());
   }
 
-  /** Returns the address with the real port. Throws `ADDRESS_IN_USE` or `BAD_CONFIG`. */
-  async listen(url: string, allowedOrigins: readonly string[]): Promise<string> {
+  /**
+   * Returns the address with the real port, which is also the default of `advertiseUrl`. Throws `ADDRESS_IN_USE` or
+   * `BAD_CONFIG`.
+   */
+  async listen(url: string, allowedOrigins: readonly string[], advertiseUrl?: string): Promise<string> {
+    this.#advertiseUrl = advertiseUrl;
     this.#isSecure = usesTls(url);
     this.#listener = await this.#o.network.listen({
       ...peerListenOptions(url, FRAME_BYTES_MAX, allowedOrigins),
@@ -187,7 +198,8 @@ export class Links {
       timer.cancel();
       connection.onFrame = () => {};
       if (purposeOf(frame) === "autopilot" && this.#links.size < LINKS_MAX) {
-        shakeHands(this.#o, connection, undefined, {
+        const ownUrl = (): string | undefined => this.#advertiseUrl ?? this.#listener?.url;
+        shakeHands({ ...this.#o, ownUrl }, connection, undefined, {
           onDone: ({ id }) => this.#install(connection, undefined, id === COMMAND),
           onFailed: (error, by) => {
             if (!isTransient(error)) this.#rejections.record(connection.remote, error, by);
@@ -200,7 +212,8 @@ export class Links {
     };
   }
 
-  #dial(target: Target): void {
+  #dial(target: Target, redirect?: string): void {
+    const url = redirect ?? target.url;
     const isWanted = (): boolean => this.#targets.get(target.url) === target;
     const failed = (error: unknown): void => {
       if (!isWanted()) return;
@@ -211,10 +224,16 @@ export class Links {
       this.#redial(target);
       if (isNews) this.#o.onChange();
     };
-    this.#connect(target.url).then((connection) => {
+    this.#connect(url).then((connection) => {
       if (!isWanted()) return connection.close("done");
       this.#dialled.add(connection);
-      shakeHands(this.#o, connection, REPLICA, {
+      const onRedirect = (advertised: string): void => {
+        this.#dialled.delete(connection);
+        if (isWanted()) this.#dial(target, advertised);
+      };
+      const dials = { id: REPLICA, url };
+      shakeHands(this.#o, connection, dials, {
+        onRedirect: redirect === undefined ? onRedirect : undefined,
         onDone: () => {
           this.#dialled.delete(connection);
           if (isWanted()) this.#install(connection, target, false);
@@ -331,48 +350,53 @@ function isTransient(error: unknown): boolean {
 
 /** Both sides prove that they know the secret. The real ids are in the reports. */
 function shakeHands(
-  { clock, random, hmac, secret }: LinkWorld,
+  { clock, random, hmac, secret, ownUrl }: LinkWorld & Pick<HandshakeOptions, "ownUrl">,
   connection: Connection,
-  dialsAs: MemberId | undefined,
+  dials: { readonly id: MemberId; readonly url: string } | undefined,
   events: ConstructorParameters<typeof Handshake>[2],
 ): void {
-  const self = { id: dialsAs ?? REPLICA, clusterId: clusterId(1), incarnation: 0 };
+  const self = { id: dials?.id ?? REPLICA, clusterId: clusterId(1), incarnation: 0 };
   const options = {
     ...{ self, clock, random, hmac, secret, maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: HANDSHAKE_MS },
-    ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined },
+    ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined, ownUrl },
   };
   new Handshake(
     connection,
     options,
     events,
-    dialsAs === undefined ? undefined : { target: REPLICA, purpose: "autopilot" },
+    dials === undefined ? undefined : { purpose: "autopilot", url: dials.url },
   );
 }
 
 /** Makes the replica at this peer address bootstrap a cluster. Throws the errors of `Autopilot.bootstrap`. */
-export async function requestBootstrap(world: LinkWorld, url: string): Promise<void> {
+export async function requestBootstrap(world: LinkWorld, url: string, isRedirected = false): Promise<void> {
   const connection = await world.network.dial(url, DIAL);
-  const done = deferred<void>();
+  const done = deferred<string | undefined>();
   const fail = (code: StoreError["code"], message?: string): void =>
     done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
   const timer = world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
-  shakeHands(world, connection, COMMAND, {
-    onFailed: done.reject,
-    onDone: () => {
-      connection.onClose = (reason) => fail("CONNECTION_LOST", errorFromCloseReason(reason).message);
-      connection.onFrame = (frame) => {
-        // Respond to each report, or the replica would close the link as silent.
-        if (frame[0] !== RESULT) connection.send(Uint8Array.of(RESULT));
-        else if (frame.length === 1) done.resolve();
-        else done.reject(decodeError(frame.slice(1)));
-      };
-      connection.send(Uint8Array.of(BOOTSTRAP));
+  shakeHands(
+    world,
+    connection,
+    { id: COMMAND, url },
+    {
+      onRedirect: isRedirected ? undefined : done.resolve,
+      onFailed: done.reject,
+      onDone: () => {
+        connection.onClose = (reason) => fail("CONNECTION_LOST", errorFromCloseReason(reason).message);
+        connection.onFrame = (frame) => {
+          // Respond to each report, or the replica would close the link as silent.
+          if (frame[0] !== RESULT) connection.send(Uint8Array.of(RESULT));
+          else if (frame.length === 1) done.resolve(undefined);
+          else done.reject(decodeError(frame.slice(1)));
+        };
+        connection.send(Uint8Array.of(BOOTSTRAP));
+      },
     },
-  });
-  try {
-    await done.promise;
-  } finally {
+  );
+  const redirect = await done.promise.finally(() => {
     timer.cancel();
     connection.close("done");
-  }
+  });
+  if (redirect !== undefined) await requestBootstrap(world, redirect, true);
 }

@@ -65,6 +65,7 @@ class BootstrapCheck {
       self: { id: initial.memberId, clusterId: initial.clusterId, incarnation: 0 },
       secret,
       listenUrl,
+      advertiseUrl: options.advertisePeerUrl,
       maxFrameBytes: 1 << 20,
       hello: () => encodeHello({ holdsData: false, seenMembers: [], clusterId: NO_CLUSTER }),
       // A member that was added later, and that has data, may have seen this one with data.

@@ -788,6 +788,7 @@ export class Replica {
       ...this.#world,
       self: { id, clusterId, incarnation },
       listenUrl,
+      advertiseUrl: this.#options.advertisePeerUrl,
       allowedOrigins,
       secret,
       maxFrameBytes: 64 << 20,

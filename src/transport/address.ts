@@ -66,17 +66,26 @@ export function isLoopback(host: string): boolean {
   return host === "localhost" || host === "::1" || /^127(\.\d+){3}$/.test(host) || /^::ffff:7f[0-9a-f]{2}:/.test(host);
 }
 
+/** Like `isLoopback`, for a URL. False for text that is not an address. */
+export function isLoopbackUrl(url: string): boolean {
+  try {
+    return isLoopback(parseAddress(url).host);
+  } catch {
+    return false;
+  }
+}
+
 /** Whether `host` means every address of the machine. A member can listen there, but nobody can connect to it. */
 export function isUnspecified(host: string): boolean {
   return host === "0.0.0.0" || host === "::" || host === "::ffff:0:0";
 }
 
 export function isSameAddress(one: string, other: string): boolean {
-  return normalize(one) === normalize(other);
+  return normalizeAddress(one) === normalizeAddress(other);
 }
 
 /** Normalizes an address, so that equal addresses have one form. Text that is not an address is returned unchanged. */
-function normalize(url: string): string {
+export function normalizeAddress(url: string): string {
   try {
     const { host, port, secure, path } = parseAddress(url);
     return `${secure ? "wss" : "ws"}://${host}:${port}${path}`;

@@ -18,14 +18,19 @@
  * sends a query to learn its own id, so the ids in its frames are ignored. They name no member for the purposes "client"
  * (peer-client.ts) and "autopilot" (autopilot/links.ts) either.
  *
- * A proof does not cover the connection, so only TLS keeps a dialled address from relaying the handshake to a real
- * member (docs/reference/limits.md#dialled-addresses).
+ * With a secret, these two purposes are bound to the dialled address instead: `to` is a digest of it. Otherwise a
+ * machine at that address could relay the handshake to a real member. If it is not the advertised address, the accepting
+ * side sends a redirect instead of the welcome, and closes the connection. The dialling side follows one redirect.
+ *
+ * The other purposes are bound to no address, and no proof covers the connection. So only TLS stops a relay of those, or
+ * an attacker on the network path (docs/reference/limits.md#dialled-addresses).
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
  *   open      := purpose (1) secret? (1) cluster (8) from (8) to (8) incarnation (8) maxFrameBytes (4) nonce (16)
  *   challenge := secret? (1) cluster (8) from (8) incarnation (8) maxFrameBytes (4) nonce (16)
  *   proof     := 32 bytes
  *   welcome   := 32 bytes, hello
+ *   redirect  := HMAC(secret, "redirecting" open challenge url), url
  *   hello     := bytes       ready := nothing
  *
  * To reject the other side, a member closes the connection with the reason "CODE: text". A member stops when it learns
@@ -36,11 +41,12 @@
  * the ids from that frame in its challenge, because only then does the dialling side send its proof. It rejects after
  * the proof, and gives no proof itself.
  */
-import { concatBytes, encodeUtf8, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
-import { ERRORS, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
+import { concatBytes, decodeUtf8, encodeUtf8, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { badConfig, ERRORS, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, type MemberId, memberId } from "../base/ids.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
+import { isLoopbackUrl, normalizeAddress } from "./address.ts";
 import type { Connection } from "./network.ts";
 
 const HANDSHAKE_VERSION = 1;
@@ -52,7 +58,7 @@ export const UNPROVEN_DIAL_BYTES_MAX: number = 128 << 10;
 const UNPROVEN_BYTES_MAX = 256;
 
 const MAGIC = encodeUtf8("QRTP");
-const KIND = { open: 1, challenge: 2, proof: 3, welcome: 4, hello: 5, ready: 6 } as const;
+const KIND = { open: 1, challenge: 2, proof: 3, welcome: 4, hello: 5, ready: 6, redirect: 7 } as const;
 const HEAD = 7;
 const PROOF = 32;
 const NONCE = 16;
@@ -84,7 +90,14 @@ export interface HandshakeOptions {
   /** Called when the other side is authenticated. Return an error to reject it. */
   readonly admit: (peer: Peer) => StoreError | undefined;
   readonly otherCluster?: OtherCluster | undefined;
+  /** The advertised address of the accepting side. Undefined while it is not known. */
+  readonly ownUrl?: (() => string | undefined) | undefined;
 }
+
+/** Whom the dialling side expects: a member, or whoever advertises the dialled address. */
+type Dial =
+  | { readonly purpose: Purpose; readonly target: MemberId }
+  | { readonly purpose: "client" | "autopilot"; readonly url: string };
 
 /** For a member that must know whether members of another cluster dial it. */
 export interface OtherCluster {
@@ -107,7 +120,11 @@ export interface HandshakeEvents {
   onDone(peer: Peer): void;
   /** The connection is closed. If one side rejected it, the error has the code of that rejection. */
   onFailed(error: StoreError, by: "this side" | "the other side"): void;
+  /** The connection is closed, and the caller should dial `url`. If absent, a redirect fails with `MEMBER_MISMATCH`. */
+  readonly onRedirect?: ((url: string) => void) | undefined;
 }
+
+type Side = "dialling" | "accepting" | "redirecting";
 
 type HandshakeState = "open" | "challenge" | "proof" | "welcome" | "hello" | "ready" | "ended";
 
@@ -133,16 +150,11 @@ export class Handshake {
   #readyReceived = false;
 
   /** `dials` is set on the side that dialled. */
-  constructor(
-    connection: Connection,
-    options: HandshakeOptions,
-    events: HandshakeEvents,
-    dials: { readonly target: MemberId; readonly purpose: Purpose } | undefined,
-  ) {
+  constructor(connection: Connection, options: HandshakeOptions, events: HandshakeEvents, dials: Dial | undefined) {
     this.connection = connection;
     this.#o = options;
     this.#events = events;
-    this.#target = dials?.target;
+    this.#target = dials !== undefined && "target" in dials ? dials.target : undefined;
     this.#purpose = dials?.purpose ?? "messages";
     this.#key = encodeUtf8(`quorate-peer/${options.secret ?? ""}`);
     this.#expects = dials === undefined ? "open" : "challenge";
@@ -151,7 +163,7 @@ export class Handshake {
     );
     connection.onFrame = (frame) => this.#onFrame(frame);
     connection.onClose = (reason) => this.#end(errorFromCloseReason(reason), "the other side");
-    if (dials !== undefined) this.#sendOpen(dials.target);
+    if (dials !== undefined) this.#sendOpen("url" in dials ? this.#digest(dials.url) : dials.target);
   }
 
   /** The other side is not authenticated yet. */
@@ -203,6 +215,10 @@ export class Handshake {
     // The simulator's network may duplicate a frame.
     if (kind > 0 && kind <= this.#lastKind) return;
     const step = this.#expects;
+    if (step === "welcome" && kind === KIND.redirect && this.#isBoundToAddress) {
+      this.#readRedirect(frame);
+      return;
+    }
     if (step === "ended" || kind !== KIND[step]) throw new RangeError(`unexpected frame of kind ${kind}`);
     this.#lastKind = kind;
     switch (step) {
@@ -215,6 +231,8 @@ export class Handshake {
       case "proof":
         requireLength(frame, HEAD + PROOF);
         this.#verify("dialling", frame.subarray(HEAD, HEAD + PROOF));
+        if (this.#isBoundToAddress) this.#checkAddress();
+        this.#trust();
         if (this.#mismatch !== undefined) {
           this.reject(this.#mismatch);
           this.#o.otherCluster?.onProven(this.#peer!);
@@ -229,6 +247,7 @@ export class Handshake {
       case "welcome":
         if (frame.length < HEAD + PROOF) throw new RangeError("truncated");
         this.#verify("accepting", frame.subarray(HEAD, HEAD + PROOF));
+        this.#trust();
         this.#admit();
         if (!this.#isForMessages) {
           this.#send(KIND.ready, NOTHING);
@@ -259,7 +278,47 @@ export class Handshake {
     return this.#purpose !== "query" && this.#purpose !== "client" && this.#purpose !== "autopilot";
   }
 
-  #sendOpen(target: MemberId): void {
+  /** Without a secret, anyone could forge a proof or a redirect. */
+  get #isBoundToAddress(): boolean {
+    return this.#o.secret !== undefined && (this.#purpose === "client" || this.#purpose === "autopilot");
+  }
+
+  /** It has only 64 bits. But it is keyed, so nobody without the secret can search for a collision. */
+  #digest(url: string): bigint {
+    return viewOf(this.#o.hmac(this.#key, encodeUtf8(`address ${normalizeAddress(url)}`))).getBigUint64(0);
+  }
+
+  /**
+   * Throws unless the other side has dialled the advertised address. The listen address does not count: behind a proxy
+   * or NAT, it may belong to someone else in the other side's network.
+   */
+  #checkAddress(): void {
+    const own = this.#o.ownUrl?.();
+    if (own === undefined) throw new StoreError("UNAVAILABLE", { message: "this member is starting" });
+    // On another machine, the same loopback address belongs to another process.
+    if (isLoopbackUrl(own) && !isLoopbackUrl(`ws://${this.connection.remote}`)) {
+      throw badConfig(`this member advertises ${own}, which is only for its own machine`);
+    }
+    if (viewOf(this.#open).getBigUint64(HEAD + 18) === this.#digest(own)) return;
+    const url = encodeUtf8(own);
+    this.#send(KIND.redirect, concatBytes([this.#prove("redirecting", url), url]));
+    throw new StoreError("UNAVAILABLE", { message: "redirected to the advertised address" });
+  }
+
+  #readRedirect(frame: Uint8Array): void {
+    const bytes = frame.subarray(HEAD + PROOF);
+    this.#verify("redirecting", frame.subarray(HEAD, HEAD + PROOF), bytes);
+    const url = decodeUtf8(bytes);
+    const { onRedirect } = this.#events;
+    if (onRedirect === undefined) {
+      throw new StoreError("MEMBER_MISMATCH", { message: `redirected to a member that advertises ${url}` });
+    }
+    this.#release();
+    this.connection.close("redirected");
+    onRedirect(url);
+  }
+
+  #sendOpen(target: bigint): void {
     const { self, secret, maxFrameBytes, random } = this.#o;
     const body = new Uint8Array(54);
     const view = viewOf(body);
@@ -358,16 +417,19 @@ export class Handshake {
     });
   }
 
-  #prove(side: "dialling" | "accepting"): Uint8Array {
-    return this.#o.hmac(this.#key, concatBytes([encodeUtf8(side), this.#open, this.#challenge]));
+  #prove(side: Side, url: Uint8Array = NOTHING): Uint8Array {
+    return this.#o.hmac(this.#key, concatBytes([encodeUtf8(side), this.#open, this.#challenge, url]));
   }
 
-  #verify(side: "dialling" | "accepting", proof: Uint8Array): void {
-    const expected = this.#prove(side);
+  #verify(side: Side, proof: Uint8Array, url?: Uint8Array): void {
+    const expected = this.#prove(side, url);
     // Compare in constant time. Otherwise the timing would reveal the first difference to an attacker.
     let difference = expected.length ^ proof.length;
     for (let i = 0; i < expected.length; i++) difference |= expected[i]! ^ (proof[i] ?? 0);
     if (difference !== 0) throw new StoreError("UNAUTHENTICATED", { message: "wrong cluster secret" });
+  }
+
+  #trust(): void {
     this.#proven = true;
     this.connection.trust?.();
   }
@@ -399,11 +461,15 @@ export class Handshake {
   }
 
   #done(): void {
+    this.#release();
+    this.#events.onDone(this.#peer!);
+  }
+
+  #release(): void {
     this.#expects = "ended";
     this.#timer.cancel();
     this.connection.onFrame = () => {};
     this.connection.onClose = () => {};
-    this.#events.onDone(this.#peer!);
   }
 
   #send(kind: number, body: Uint8Array): Uint8Array {

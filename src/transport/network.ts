@@ -15,7 +15,7 @@ export const BACKLOG_BYTES_MAX: number = 256 << 20;
 export interface Connection {
   /** The path that the other side requested. Absent if this side has dialled, and in the simulator. */
   readonly path?: string | undefined;
-  /** The other side's address, for logs. */
+  /** The other side's address: "host:port" if this side has accepted the connection. */
   readonly remote: string;
   /** The common name in the caller's certificate, if a trusted certificate authority (CA) has signed it. */
   readonly certificateName?: string | undefined;

@@ -63,16 +63,19 @@ export function peerClientDialer({ network, clock, random, hmac, secret }: PeerC
     maxFrameBytes: FRAME_BYTES_MAX,
     admit: () => undefined,
   };
-  const dial: PeerDial = async (url, { timeoutMs, signal, user }) => {
+  const dial = async (url: string, dialOptions: PeerDialOptions, isRedirected = false): Promise<ClientChannel> => {
+    const { timeoutMs, signal, user } = dialOptions;
     const connection = await network.dial(url, { ...DIAL_LIMITS, timeoutMs, signal });
     connection.requireOrder?.();
     const forget = onceAborted(signal, () => connection.close("the client is closed"));
     // As within the process, only the member limits the size of a request.
     const options = { ...KEEP_ALIVE, clock, log: silent, timeoutMs, signal, maxSendBytes: Infinity };
-    const channel = await new Promise<ClientChannel>((resolve, reject) => {
-      const events = { onDone: () => resolve(connectChannel(connection, options)), onFailed: reject };
-      new Handshake(connection, { ...common, timeoutMs }, events, { target: NO_MEMBER.id, purpose: "client" });
+    const channel = await new Promise<ClientChannel | { redirect: string }>((resolve, reject) => {
+      const onRedirect = isRedirected ? undefined : (redirect: string) => resolve({ redirect });
+      const events = { onDone: () => resolve(connectChannel(connection, options)), onFailed: reject, onRedirect };
+      new Handshake(connection, { ...common, timeoutMs }, events, { purpose: "client", url });
     }).finally(forget);
+    if ("redirect" in channel) return dial(channel.redirect, dialOptions, true);
     if (user !== undefined) {
       const writer = new FrameWriter(64);
       writer.plain(FROM_CLIENT.user, encodeUtf8(user));

@@ -36,6 +36,8 @@ export interface PeerMeshOptions {
   readonly secret?: string | undefined;
   /** Where this member listens. Absent: it only dials. */
   readonly listenUrl?: string | undefined;
+  /** The address that clients must dial. Default: the one that `listen` returns. */
+  readonly advertiseUrl?: string | undefined;
   readonly allowedOrigins: readonly string[];
   readonly maxFrameBytes: number;
   /** Milliseconds between two pings. A peer that is silent for three pings is considered down. Default 1,000. */
@@ -557,7 +559,8 @@ export class PeerMesh {
 
   #handshakeOptions(admit: (proven: Peer) => StoreError | undefined): ConstructorParameters<typeof Handshake>[1] {
     const { self, clock, random, hmac, secret, maxFrameBytes, hello, onHello, handshakeMs = HANDSHAKE_MS } = this.#o;
-    const own = { timeoutMs: handshakeMs, admit, otherCluster: this.#o.otherCluster };
+    const ownUrl = (): string | undefined => this.#o.advertiseUrl ?? this.#listener?.url;
+    const own = { timeoutMs: handshakeMs, admit, ownUrl, otherCluster: this.#o.otherCluster };
     return { self, clock, random, hmac, secret, maxFrameBytes, hello, onHello, ...own };
   }
 

@@ -1,0 +1,120 @@
+/** The handshakes of clients and of the autopilot are bound to the dialled address. */
+import { describe, expect, test, vi } from "vitest";
+import { Links, requestBootstrap } from "../../../src/autopilot/links.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { SimulatedCluster } from "../../../src/testing/cluster.ts";
+import { SimulatedWorld } from "../../../src/testing/world.ts";
+import { isHandshakeFrame } from "../../../src/transport/handshake.ts";
+import { peerClientDialer } from "../../../src/transport/peer-client.ts";
+
+const secret = "the cluster secret";
+const LIMITS = { maxFrameBytes: 1 << 20, timeoutMs: 1_000 };
+const REPLICA = "ws://replica:7401";
+const RELAY = "ws://relay:1";
+const WELCOME = 4;
+const REDIRECT = 7;
+
+/** Forwards connections, without the secret. `wasAdmitted` says whether the target has sent a welcome through it. */
+async function relay(world: SimulatedWorld, url: string, target: string, change = (frame: Uint8Array) => frame) {
+  const { network } = world.host("relay").boot();
+  const seen = { connections: 0, wasAdmitted: false };
+  const listening = network.listen({
+    ...{ ...LIMITS, url, allowedOrigins: [] },
+    onConnection: (caller) => {
+      seen.connections += 1;
+      const dialled = network.dial(target, LIMITS).then((callee) => {
+        callee.onClose = (reason) => caller.close(reason);
+        callee.onFrame = (frame) => {
+          seen.wasAdmitted ||= !isHandshakeFrame(frame) || frame[6] === WELCOME;
+          caller.send(change(frame));
+        };
+        return callee;
+      });
+      caller.onFrame = (frame) => void dialled.then((callee) => callee.send(frame));
+      caller.onClose = (reason) => void dialled.then((callee) => callee.close(reason));
+    },
+  });
+  await world.settle(listening);
+  return seen;
+}
+
+function linksOf(world: SimulatedWorld, name: string, onBootstrap = async () => {}): Links {
+  const links = new Links({ ...world.host(name).boot(), secret, instance: name, onChange() {}, onBootstrap });
+  const unknown = { id: undefined, cluster: undefined, list: undefined, confirms: undefined, view: undefined };
+  links.publish({ ...unknown, name, instance: name, peerUrl: REPLICA, hasData: false, shutdown: "no", memberUrls: [] });
+  return links;
+}
+
+async function waitingReplica(advertiseUrl?: string) {
+  const world = new SimulatedWorld({ seed: 1 });
+  const onBootstrap = vi.fn(async () => {});
+  await world.settle(linksOf(world, "replica", onBootstrap).listen(REPLICA, [], advertiseUrl));
+  const command = { ...world.host("command").boot(), secret };
+  return { world, onBootstrap, bootstrap: (url: string) => world.settle(requestBootstrap(command, url)) };
+}
+
+describe("a relay is not admitted, and the dialling side connects to the advertised address", () => {
+  test("for a link of the autopilot", async () => {
+    const { world } = await waitingReplica();
+    const seen = await relay(world, RELAY, REPLICA);
+    const spare = linksOf(world, "spare");
+    spare.setTargets(new Set([RELAY]));
+    await world.runFor(500);
+    expect(seen).toEqual({ connections: 1, wasAdmitted: false });
+    expect(spare.reports).toMatchObject([{ name: "replica" }]);
+  });
+
+  test("for the bootstrap command", async () => {
+    const { world, bootstrap, onBootstrap } = await waitingReplica();
+    const seen = await relay(world, RELAY, REPLICA);
+    await bootstrap(RELAY);
+    expect(seen).toEqual({ connections: 1, wasAdmitted: false });
+    expect(onBootstrap).toHaveBeenCalledOnce();
+  });
+
+  test("for a client", async () => {
+    const world = new SimulatedWorld({ seed: 1 });
+    const cluster = new SimulatedCluster(world, { nodes: 1, names: ["replica"], server: { secret } });
+    cluster.start("replica");
+    expect(await cluster.ready()).toBe(true);
+    const seen = await relay(world, RELAY, REPLICA);
+    const dial = peerClientDialer({ ...world.host("app").boot(), secret });
+    await world.settle(dial(RELAY, { timeoutMs: 1_000, signal: new AbortController().signal }));
+    expect(seen).toEqual({ connections: 1, wasAdmitted: false });
+  });
+});
+
+test("an advertised address works through a mapped port, in any spelling", async () => {
+  const { world, bootstrap } = await waitingReplica(RELAY);
+  const seen = await relay(world, RELAY, REPLICA);
+  await bootstrap("http://RELAY:1/");
+  await bootstrap(REPLICA);
+  expect(seen).toEqual({ connections: 2, wasAdmitted: true });
+});
+
+test("a relay at the loopback address of another machine does not pass for an advertised loopback address", async () => {
+  const loopback = "ws://127.0.0.1:1";
+  const { world, bootstrap } = await waitingReplica(loopback);
+  const seen = await relay(world, loopback, REPLICA);
+  await expect(bootstrap(loopback)).rejects.toMatchObject({ code: "BAD_CONFIG" });
+  expect(seen.wasAdmitted).toBe(false);
+});
+
+test("a relay cannot change the address in a redirect", async () => {
+  const { world, bootstrap } = await waitingReplica();
+  await relay(world, RELAY, REPLICA, (frame) =>
+    frame[6] === REDIRECT ? Uint8Array.of(...frame, ...encodeUtf8("/other")) : frame,
+  );
+  await expect(bootstrap(RELAY)).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+});
+
+test("a second redirect is not followed", async () => {
+  const { world, bootstrap, onBootstrap } = await waitingReplica("ws://other:1");
+  await world.settle(linksOf(world, "other").listen("ws://other:1", [], REPLICA));
+  await expect(bootstrap(REPLICA)).rejects.toMatchObject({ code: "MEMBER_MISMATCH" });
+  const spare = linksOf(world, "spare");
+  spare.setTargets(new Set([REPLICA]));
+  await world.runFor(500);
+  expect(spare.rejection).toContain(`advertises ${REPLICA}`);
+  expect(onBootstrap).not.toHaveBeenCalled();
+});
