@@ -160,7 +160,7 @@ export interface Budget {
 }
 
 const KINDS = ["kill", "lose", "cut", "write", "remove", "add"] as const;
-const [KILL, LOSE, CUT, WRITE, REMOVE, ADD] = KINDS.keys() as unknown as number[];
+const [KILL, LOSE, CUT, WRITE, REMOVE, ADD] = KINDS.keys();
 /** The events without a budget. */
 const [START, CONNECT, RESPOND, CREATE, CATCH_UP, PUBLISH, REMIND, SKIP] = [6, 7, 8, 9, 10, 11, 12, 13] as const;
 

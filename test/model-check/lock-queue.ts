@@ -667,8 +667,7 @@ const KINDS = [
   "pause",
   "stale",
 ] as const;
-const [LOCK, TRY_LOCK, GIVE_UP, LOSE, DELAY, PASS, OVERSLEEP, KILL, COMPACT, PAUSE, STALE] =
-  KINDS.keys() as unknown as number[];
+const [LOCK, TRY_LOCK, GIVE_UP, LOSE, DELAY, PASS, OVERSLEEP, KILL, COMPACT, PAUSE, STALE] = KINDS.keys();
 /** The events without a budget. */
 const [UNLOCK, ASK, TELL, ARRIVE, EXPIRE] = [11, 12, 13, 14, 15] as const;
 
