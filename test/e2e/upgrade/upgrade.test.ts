@@ -17,7 +17,7 @@ import { enableUsers } from "../../support/users.ts";
 import { ROOT } from "./contents.ts";
 
 /** Every later build works with the members, clients and data of this one. */
-const FROZEN_COMMIT = "5e59bf45";
+const FROZEN_COMMIT = "fa28a240";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 const folder = temporaryDir(afterAll);
@@ -118,7 +118,7 @@ test("a rolling upgrade and downgrade under load causes no client error and lose
       // The member has caught up once it serves a linearizable read.
       await using client = await connect({ ...options, ...ROOT, endpoints: [clientUrl] });
       await client.get("count/0", { timeoutMs: 60_000 });
-      // While a member is older, a put with a TTL falls back to a separate grant: on a member of either build.
+      // A put with a TTL works on a member of either build.
       const oldest = members.at(-1)!;
       for (const url of main === MAIN && name !== oldest.name ? [clientUrl, oldest.clientUrl] : []) {
         await using mixed = await connect({ ...options, ...ROOT, endpoints: [url], preferLeader: false });
