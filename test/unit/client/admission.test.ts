@@ -150,8 +150,9 @@ describe("a client", () => {
     const { script, burst } = await slow(1);
     const writes = burst(3_000);
     const begun = script.world.clock.now();
-    await script.settle(Promise.all([script.client.get("a"), script.client.lease.keepAliveOnce(leaseId(7n))]));
-    expect(script.world.clock.now() - begun).toBeLessThan(50);
+    const calls = Promise.all([script.client.get("a"), script.client.lease.keepAliveOnce(leaseId(7n))]);
+    // The burst advances the clock too, so read the clock when the calls complete.
+    expect(await script.settle(calls.then(() => script.world.clock.now() - begun))).toBeLessThan(50);
     expect((await script.settle(writes)).acknowledged).toBe(3_000);
   });
 });
