@@ -54,8 +54,8 @@ const FOR_BROWSERS = {
   "msgpackr/pack": "./src/protocol/small-packr.ts",
   "@noble/hashes/sha2.js": "./src/browser/no-snapshots.ts",
 };
-/** These chunks are almost all library code. Only the command line loads them, so no user's bundler has to read them. */
-const COMPRESSED = /^(certificates|logging)-/;
+/** Chunks with these libraries are compressed. Only the command line loads them, so no user's bundler has to read them. */
+const COMPRESSED = /^node_modules\/(@peculiar\/x509|pino|commander|cli-table3)\//;
 /** The web UI's script is split into parts of about this many characters. */
 const PART_SIZE = 40_000;
 /** A line of the bundle breaks at the first opportunity after this many characters. */
@@ -306,13 +306,14 @@ function bundle() {
     // Names do not matter in the libraries for certificates, tokens and logs, which are a fifth of the bundle.
     const minifyIdentifiers = /^(certificates|jwt|logging)-/.test(basename(path));
     const code = transformSync(constants(text), { ...cjs, ...url, minifyIdentifiers }).code;
-    const write = COMPRESSED.test(basename(path)) ? writeCompressed : writeFileSync;
+    const [, { inputs }] = Object.entries(node.metafile.outputs).find(([name]) => basename(name) === basename(path));
+    const write = Object.keys(inputs).some((input) => COMPRESSED.test(input)) ? writeCompressed : writeFileSync;
     write(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
   }
 
   const browser = buildSync({
     ...{ absWorkingDir: root, bundle: true, platform: "browser", format: "esm", target: "es2022", logLevel: "error" },
-    ...{ entryPoints: ["src/browser.ts"], write: false, minify: true, metafile: true },
+    ...{ entryPoints: ["src/browser.ts"], write: false, minify: true, legalComments: "none", metafile: true },
     alias: FOR_BROWSERS,
   });
   const [client] = browser.outputFiles;

@@ -13,8 +13,8 @@
 
 // --- Opening and connecting: docs/guide/embedding.md ---
 
-export type { NodeStatus, Role } from "./autopilot/autopilot.ts";
 export type { AutopilotOptions } from "./autopilot/options.ts";
+export type { NodeStatus, Role } from "./autopilot/status.ts";
 export type { Client } from "./client/client.ts";
 export type { ConnectionOptions } from "./client/connection.ts";
 export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts";

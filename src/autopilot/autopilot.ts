@@ -19,7 +19,6 @@ import { OwnedClock } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Member } from "../protocol/key-value.ts";
-import type { AutopilotStatus } from "../protocol/responses.ts";
 import { isJoint, isMember, isVoter } from "../raft/membership.ts";
 import { type InitialState, initialStateOf, joinState, randomId } from "../replica/bootstrap.ts";
 import { hasPort } from "../replica/membership.ts";
@@ -39,30 +38,7 @@ import { Links } from "./links.ts";
 import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "./options.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Report, type Verdict } from "./report.ts";
 import { type Authority, confirmedBy, idToStore, type Newcomer, objectionTo, startupStep } from "./startup.ts";
-
-/**
- * What a replica is to its cluster.
- * - "waiting": it has found no cluster yet.
- * - "spare": it has no data, and its clients use the voters.
- * - "joining": it is opening its data, or is a learner: it copies the data, and does not vote.
- * - "voter": it has the data, and votes.
- */
-export type Role = "waiting" | "spare" | "joining" | "voter";
-
-/** Where a replica stands. */
-export interface NodeStatus {
-  /** What the replica is to its cluster. */
-  readonly role: Role;
-  /**
-   * Whether the replica can serve calls: it reaches a leader, and is not closing. A new replica is ready only once it
-   * has its vote, or the cluster does not need one from it. So a rolling deploy that waits for this keeps its quorum.
-   */
-  readonly isReady: boolean;
-  /** Why the replica is not ready, and what to do if that lasts. */
-  readonly reason: string | undefined;
-  /** What the autopilot knows, and what it did. Undefined without the autopilot, and until a leader has reported. */
-  readonly autopilot: AutopilotStatus | undefined;
-}
+import type { NodeStatus, Role } from "./status.ts";
 
 /** Plain data, so that it can be sent to another thread. */
 export interface ReplicaState extends NodeStatus {

@@ -5,7 +5,7 @@
 import { spawn } from "node:child_process";
 import { setTimeout as delay } from "node:timers/promises";
 import { isatty } from "node:tty";
-import type { NodeStatus } from "../autopilot/autopilot.ts";
+import type { NodeStatus } from "../autopilot/status.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Node } from "../node/node.ts";
 import type { NodeOptions } from "../node/options.ts";

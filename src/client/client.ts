@@ -107,9 +107,6 @@ const ADMISSION: AdmissionLimits = { calls: 2_048, bytes: 24 << 20, waitingCalls
  */
 const LIMITED_WRITES: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["put", "deleteRange", "txn"]);
 
-/** These requests need no copy, because the application has no access to their objects or bytes. */
-const LOCK_REQUESTS: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["enqueue", "awaitTurn", "leaseRevoke"]);
-
 /**
  * A client of one cluster. `connect` creates a client that uses sockets. `node.client()` creates one for the embedded
  * member.
@@ -404,7 +401,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    return this.send(LOCK_REQUESTS.has(request.kind) ? request : cloneRequest(request), options, priority);
+    return this.send(cloneRequest(request), options, priority);
   }
 
   /** @internal Throws `CANCELLED` synchronously if the signal has aborted. */

@@ -1,5 +1,6 @@
-import { NOT_READY, type NodeStatus, type Role, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
+import { NOT_READY, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
 import { closeReplica, followReplica, type LocalReplica } from "../autopilot/local-replica.ts";
+import type { NodeStatus, Role } from "../autopilot/status.ts";
 import { onceAborted } from "../base/abort.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";

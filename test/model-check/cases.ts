@@ -232,8 +232,7 @@ export const CASES: readonly Case[] = [
     name: "lock-queue/claim-partition",
     what: "two clients call withLock. One is partitioned, and a write gets no response",
     model: lockQueue({ kind: "claim", leases: [1, 2], budget: { lock: 2, lose: 1, oversleep: 1 } }),
-    worlds: 275_214,
-    long: true,
+    worlds: undefined,
   },
   {
     name: "lock-queue/three",

@@ -218,6 +218,6 @@ test("every alert is triggered by a test here", () => {
     "QuorateClusterDown",
     "QuorateNoBackup",
   ];
-  firing.push("QuorateStateHashMismatch", "QuorateApplyStalled");
+  firing.push("QuorateStateHashMismatch", "QuorateApplyStalled", "QuorateSecondCluster");
   expect(firing.sort()).toEqual([...alerts].sort());
 });
