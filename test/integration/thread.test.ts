@@ -1,7 +1,7 @@
 /** `thread: true`: a member in a worker thread. */
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, rmSync } from "node:fs";
+import { readFileSync, renameSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
@@ -113,7 +113,8 @@ test("with the autopilot, a spare starts its thread only when it gets a vote, an
   await expect.poll(() => discoveries, { timeout: 60_000 }).toBeGreaterThan(before);
   expect(await failure(Node.open({ dir }))).toMatchObject({ code: "DATA_DIR_IN_USE" });
 
-  rmSync(dir, { recursive: true });
+  // In one step, because the member is still writing files.
+  renameSync(dir, join(temporaryDir(), "moved"));
   expect(await spare.closed).toMatchObject({ code: "DISK_FAILED" });
 });
 
