@@ -27,6 +27,8 @@ export async function allocated(call: () => unknown): Promise<number> {
   gc();
   const grew: number[] = [];
   for (let i = 0; i < CALLS; i++) {
+    // Start a new time slice. At the end of one, an embedded member's reads take a slower path, which allocates more.
+    await new Promise(setImmediate);
     const idle = usedBytes();
     const before = usedBytes();
     // Awaiting a non-promise allocates too, so await only promises.
