@@ -1178,7 +1178,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "q-revoke-overtakes",
     what: "a caller that gives up does not wait for its write in flight",
     edits: [{ in: "QueueEntry.#undo", find: "await this.#inFlight?.catch(() => {});", replace: "" }],
-    probe: lockCase("claim"),
+    probe: handover("this release.*an abort at any time leaves no key and no lease"),
   },
   {
     id: "q-lease-reused",
