@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { promisify } from "node:util";
+import { promisify, stripVTControlCharacters } from "node:util";
 import { MAIN } from "./cli.ts";
 
 /** The project, with its build. */
@@ -10,13 +10,17 @@ export const ROOT: string = join(dirname(MAIN), "../..");
 
 const execute = promisify(execFile);
 
-/** Standard output. Rejects with everything that was printed when the command fails. */
+/**
+ * Standard output, without colors: vitest and other tools print them into a pipe too. Rejects with everything that was
+ * printed when the command fails.
+ */
 export async function run(cwd: string, command: string, ...args: readonly string[]): Promise<string> {
   // npm runs this test, so remove the variables that it sets for its children.
   const env = Object.entries(process.env).filter(
     ([name]) => !/^(npm_(lifecycle|package|command|execpath)|VITEST)/.test(name),
   );
-  return (await execute(command, args, { cwd, env: Object.fromEntries(env) })).stdout;
+  const { stdout } = await execute(command, args, { cwd, env: Object.fromEntries(env) });
+  return stripVTControlCharacters(stdout);
 }
 
 /**
