@@ -20,7 +20,7 @@ import { ConfigWorkload } from "./workloads/config.ts";
 import { type ContenderOptions, ContenderWorkload, committedWrites } from "./workloads/contenders.ts";
 import { ExactlyOnceWorkload, ONCE_PREFIX, onceEffect } from "./workloads/exactly-once.ts";
 import { type CallRecord, LeaseWorkload } from "./workloads/leases.ts";
-import { PermissionsWorkload, RBAC_USERS } from "./workloads/permissions.ts";
+import { PermissionsWorkload, RBAC_USERS, ROOT_USER } from "./workloads/permissions.ts";
 import { type SharedKind, SharedLockWorkload } from "./workloads/shared-locks.ts";
 import { changesOf, type Workload } from "./workloads/workload.ts";
 
@@ -265,7 +265,7 @@ async function permissions(context: WorkloadContext): Promise<Load> {
   const users = await Promise.all(
     RBAC_USERS.map(async (name) => ({ name, client: (await context.open(name, 1, { name, password: name }))[0]! })),
   );
-  const [root] = await context.open("root", 1, { name: "root", password: "root" });
+  const [root] = await context.open("root", 1, ROOT_USER);
   const workload = new PermissionsWorkload({ clock, random, anonymous: clients[0]!, root: root!, users, note });
   return {
     workload,

@@ -45,13 +45,14 @@ describe("npm run jepsen", () => {
   });
 
   test.each([
-    ["exactly-once", "exactly once"],
-    ["election", "no write with a stale fencing token commits"],
-    ["config", "configs converge to the newest"],
-  ])("%s: %s", async (workload, guarantee) => {
+    ["exactly-once", "exactly once", "kill,broken connections"],
+    ["election", "no write with a stale fencing token commits", "kill,broken connections"],
+    ["config", "configs converge to the newest", "kill,broken connections"],
+    // The harness and the new member must authenticate too.
+    ["permissions", "permissions are enforced", "member replacement"],
+  ])("%s: %s", async (workload, guarantee, faults) => {
     const out = temporaryDir();
-    const faults = ["--faults", "kill,broken connections"];
-    const args = ["--seconds", "5", "--workload", workload, ...faults, "--seed", "3", "--out", out, "--json"];
+    const args = ["--seconds", "5", "--workload", workload, "--faults", faults, "--seed", "3", "--out", out, "--json"];
     const { stdout, stderr } = await jepsen(...args);
     const [run] = (JSON.parse(stdout) as { runs: RunSummary[] }).runs;
     expect(run!.ok, stderr).toBe(true);

@@ -12,6 +12,7 @@ import { type Clock, sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../../src/platform/node/random.ts";
+import type { Credentials } from "../../../src/protocol/identity.ts";
 import { DEFAULTS } from "../../../src/server/options.ts";
 import { checkLinearizability } from "../../../src/testing/checkers/linearizability.ts";
 import { OK, type Verdict, violation } from "../../../src/testing/checkers/verdict.ts";
@@ -28,6 +29,7 @@ import { withFragment } from "../framework/fragment.ts";
 import { errorsAsViolations, LOADS, type Load, NEEDS_FULL_HISTORY } from "../framework/loads.ts";
 import type { RunSummary } from "../framework/report.ts";
 import { KvWorkload, toKeyValue } from "../framework/workloads/kv.ts";
+import { ROOT_USER } from "../framework/workloads/permissions.ts";
 import { TURN_WORKLOADS, type TurnWorkload } from "../framework/workloads/turns.ts";
 import { WatchWorkload } from "../framework/workloads/watches.ts";
 import { type CrashPreset, CrashWorkload } from "./crash.ts";
@@ -116,11 +118,13 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   const { nodes, seed, dir } = options;
   const clock = new NodeClock();
   const begun = clock.now();
+  let isOver = false;
   // All times are relative to the start of the run.
   const time: Clock = {
     now: () => clock.now() - begun,
     wallNow: () => clock.wallNow(),
-    after: (ms, callback) => clock.after(ms, callback),
+    // After a violation, a workload may still be retrying. Its timers would keep the process alive.
+    after: (ms, callback) => clock.after(ms, () => isOver || callback()),
     every: (ms, callback) => clock.every(ms, callback),
     defer: (callback) => clock.defer(callback),
   };
@@ -142,6 +146,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     },
     onHealth: (connected, quorum) => history.add({ type: "health", time: time.now(), connected, quorum }),
     smallDisks,
+    ...(options.workloads.includes("permissions") ? { user: ROOT_USER } : {}),
     // Failover times count only with the default settings.
     flags: options.crash === undefined ? FLAGS : [],
     ...(faketime === undefined ? {} : { faketime }),
@@ -151,19 +156,19 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   const clients: Client[] = [];
   const network = new WebSocketNetwork();
   /** The real client, on the run's clock, because its session deadlines are compared with other times. */
-  const open = async (endpoints: readonly string[]): Promise<Client> => {
+  const open = async (endpoints: readonly string[], credentials?: Credentials): Promise<Client> => {
     const client = await Client.open({
       ...{ clock: time, random: new NodeRandom(), endpoints },
       dial: async (endpoint, timeoutMs) => {
         const connection = await network.dial(endpoint, { maxFrameBytes: MAX_FRAME_BYTES, timeoutMs });
-        return connectChannel(connection, { clock: time, log: silent, timeoutMs });
+        return connectChannel(connection, { clock: time, log: silent, timeoutMs, credentials });
       },
     });
     clients.push(client);
     return client;
   };
-  const openSome = (count: number): Promise<readonly Client[]> =>
-    Promise.all(Array.from({ length: count }, () => open(cluster.clientUrls())));
+  const openSome = (count: number, user?: Credentials): Promise<readonly Client[]> =>
+    Promise.all(Array.from({ length: count }, () => open(cluster.clientUrls(), user)));
   const kvs: KvWorkload[] = [];
   const turns: TurnWorkload[] = [];
   let load: Load | undefined;
@@ -203,7 +208,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     } else if (makeLoad !== undefined) {
       if (NEEDS_FULL_HISTORY.has(options.workloads[0]!)) cluster.compactLimit = () => 0;
       load = await makeLoad({
-        ...{ clock: time, random, clients: await openSome(2 * nodes), open: (_, count) => openSome(count) },
+        ...{ clock: time, random, clients: await openSome(2 * nodes), open: (_, count, user) => openSome(count, user) },
         note: (note, detail) => history.note(time.now(), note, "", detail),
         onCall: (call) => history.add({ type: "call", ...call }),
         faults: () => kinds,
@@ -277,6 +282,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   } finally {
     await Promise.all(clients.map((client) => client.close().catch(() => {})));
     await cluster.close();
+    isOver = true;
   }
   const end = time.now();
 

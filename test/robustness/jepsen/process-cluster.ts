@@ -23,6 +23,7 @@ import type { Client } from "../../../src/client/client.ts";
 import { connect } from "../../../src/node/connect.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import { freeBlock } from "../../../src/platform/node/ports.ts";
+import type { Credentials } from "../../../src/protocol/identity.ts";
 import type { FaultControls, LinkFaults } from "../../../src/testing/nemesis.ts";
 import type { CrashMode } from "../../../src/testing/world.ts";
 import { flagsFor } from "../../support/older-flags.ts";
@@ -48,6 +49,8 @@ export interface ProcessClusterOptions {
   readonly smallDisks?: boolean;
   /** The path of libfaketime, for clock faults. */
   readonly faketime?: string;
+  /** The user of the harness and of joining members, for workloads that enable authentication. */
+  readonly user?: Credentials;
   /** More flags for every member. */
   readonly flags?: readonly string[];
 }
@@ -171,7 +174,8 @@ export class ProcessCluster implements FaultControls {
     for (const [i, name] of this.#founders.entries()) this.#slotOf.set(name, this.#slots[i]!);
     this.#names = this.#founders;
     for (const name of this.#names) this.start(name);
-    this.#admin = await connect({ endpoints: this.directUrls(), timeoutMs: CALL_MS });
+    const { name: username, password } = this.#o.user ?? {};
+    this.#admin = await connect({ endpoints: this.directUrls(), timeoutMs: CALL_MS, username, password });
     this.#polling = this.#poll();
   }
 
@@ -248,7 +252,7 @@ export class ProcessCluster implements FaultControls {
       void dying.then(() => this.start(name));
       return;
     }
-    const { main, oldMain = main, dir, flags = [], faketime } = this.#o;
+    const { main, oldMain = main, dir, flags = [], faketime, user } = this.#o;
     const home = join(dir, name);
     if (this.#o.smallDisks === true) this.#mount(home);
     const program = this.#ids.has(name) ? main : oldMain;
@@ -260,14 +264,17 @@ export class ProcessCluster implements FaultControls {
       (slot) => `ws://127.0.0.1:${slot.peerPort}=ws://127.0.0.1:${this.#routes.get(`${mine.key}>${slot.key}`)!}`,
     );
     args.push("--reroute", reroutes.join(","));
-    if (this.#joins.has(name)) args.push("--join", this.directUrls().join(","));
-    else
+    if (this.#joins.has(name)) {
+      args.push("--join", this.directUrls().join(","));
+      if (user !== undefined) args.push("--user", `${user.name}:${user.password}`);
+    } else {
       args.push(
         "--initial-cluster-token",
         TOKEN,
         "--initial-cluster",
         this.#founders.map((each) => `${each}=${this.#founderUrl(each)}`).join(","),
       );
+    }
     mkdirSync(home, { recursive: true, mode: 0o700 });
     const env = { ...process.env };
     for (const key of Object.keys(env)) if (key.startsWith("QUORATE_")) delete env[key];

@@ -7,6 +7,7 @@ import { type ErrorCode, StoreError } from "../../../../src/base/errors.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
+import type { Credentials } from "../../../../src/protocol/identity.ts";
 import type { PermissionType } from "../../../../src/protocol/permission.ts";
 import { prefixEnd } from "../../../../src/protocol/range.ts";
 import type { Request, RequestOp, TxnRequest } from "../../../../src/protocol/requests.ts";
@@ -18,6 +19,7 @@ const PREFIX = "right/";
 const AREAS = ["a", "b", "c"];
 /** The name of each user is also the password. */
 export const RBAC_USERS: readonly string[] = ["ann", "ben", "cat"];
+export const ROOT_USER: Credentials = { name: "root", password: "root" };
 const TYPES: readonly PermissionType[] = ["read", "write", "readwrite", "readwrite"];
 /** The mean pause of a user between two calls. */
 const THINK_MS = 60;
