@@ -198,8 +198,9 @@ export class Links {
       timer.cancel();
       connection.onFrame = () => {};
       if (purposeOf(frame) === "autopilot" && this.#links.size < LINKS_MAX) {
-        const ownUrl = (): string | undefined => this.#advertiseUrl ?? this.#listener?.url;
-        shakeHands({ ...this.#o, ownUrl }, connection, undefined, {
+        const ownUrls = (): string[] =>
+          this.#listener === undefined ? [] : [this.#advertiseUrl ?? this.#listener.url];
+        shakeHands({ ...this.#o, ownUrls }, connection, undefined, {
           onDone: ({ id }) => this.#install(connection, undefined, id === COMMAND),
           onFailed: (error, by) => {
             if (!isTransient(error)) this.#rejections.record(connection.remote, error, by);
@@ -350,7 +351,7 @@ function isTransient(error: unknown): boolean {
 
 /** Both sides prove that they know the secret. The real ids are in the reports. */
 function shakeHands(
-  { clock, random, hmac, secret, ownUrl }: LinkWorld & Pick<HandshakeOptions, "ownUrl">,
+  { clock, random, hmac, secret, ownUrls }: LinkWorld & Pick<HandshakeOptions, "ownUrls">,
   connection: Connection,
   dials: { readonly id: MemberId; readonly url: string } | undefined,
   events: ConstructorParameters<typeof Handshake>[2],
@@ -358,7 +359,7 @@ function shakeHands(
   const self = { id: dials?.id ?? REPLICA, clusterId: clusterId(1), incarnation: 0 };
   const options = {
     ...{ self, clock, random, hmac, secret, maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: HANDSHAKE_MS },
-    ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined, ownUrl },
+    ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined, ownUrls },
   };
   new Handshake(
     connection,

@@ -21,6 +21,7 @@ import {
 import { checkBootstrap } from "./bootstrap-check.ts";
 import { CONF_KEY, loadStateMachine } from "./loading.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
+import { readOwnUrls } from "./own-address.ts";
 
 /** A world whose timers are cancelled when the member stops. */
 export interface OwnedWorld extends ReplicaWorld {
@@ -32,6 +33,8 @@ export interface OpenedMember {
   readonly machine: StateMachine;
   /** The members that the options list. Only their addresses are used, beside those that the cluster has recorded. */
   readonly listed: readonly Member[];
+  /** The peer URLs that this member has published for itself in earlier runs. Only a handshake with a secret needs them. */
+  readonly publishedUrls: readonly string[];
 }
 
 /**
@@ -85,7 +88,8 @@ export async function openMember(
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };
     // A joining member has no records to check until it has got its first snapshot.
     if (applied > 0) requireOwnDataDir(world, options, dir.identity, recorded);
-    return { dir, machine, listed };
+    const publishedUrls = options.secret === undefined ? undefined : await readOwnUrls(disk);
+    return { dir, machine, listed, publishedUrls: publishedUrls ?? [] };
   } catch (error) {
     await dir.close().catch(() => {});
     throw withRecoveryHint(error, name, listed);

@@ -24,7 +24,7 @@ import { Slab } from "../base/slab.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { OperationId } from "../protocol/channel.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
-import type { Member, ResponseHeader } from "../protocol/key-value.ts";
+import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, Result, ResultOf } from "../protocol/responses.ts";
 import type { ConfChange, ConfState } from "../raft/membership-types.ts";
@@ -46,7 +46,7 @@ import { Flusher } from "./flusher.ts";
 import { decodeHello, encodeHello, isNewlySeen, requireSameLog, versionIn } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
 import type { ReplicaMetrics, ReplicaObserver, Timings } from "./observer.ts";
-import { type OwnedWorld, openMember } from "./opening.ts";
+import { type OpenedMember, type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
 import { PEER_CALL, PeerCalls } from "./peer-rpc.ts";
 import { PeerVersions } from "./peer-versions.ts";
@@ -138,17 +138,14 @@ export class Replica {
     timings: Timings,
     aborted: Promise<void>,
   ): Promise<Replica> {
-    const { dir, machine, listed } = await openMember(world, options, aborted);
-    return new Replica(world, options, timings, dir, machine, listed);
+    return new Replica(world, options, timings, await openMember(world, options, aborted));
   }
 
   private constructor(
     world: OwnedWorld,
     options: CheckedReplicaOptions,
     timings: Timings,
-    dir: DataDir,
-    machine: StateMachine,
-    listed: readonly Member[],
+    { dir, machine, listed, publishedUrls }: OpenedMember,
   ) {
     const { memberId, clusterId, incarnation } = dir.identity;
     const { tickMs, electionTimeoutMs, listenPeerUrl } = options;
@@ -185,7 +182,8 @@ export class Replica {
     });
     this.#raft = this.#makeRaft(electionTicks, machine.applied.index);
     this.#applier = new Applier(machine, world.clock, this.#applierHost(), world.applierPacing);
-    this.#mesh = listenPeerUrl === undefined ? undefined : new PeerMesh(this.#meshOptions(listenPeerUrl));
+    this.#mesh =
+      listenPeerUrl === undefined ? undefined : new PeerMesh(this.#meshOptions(listenPeerUrl, publishedUrls));
     const core = { ...common, raft: this.#raft, wal: dir.wal, applier: this.#applier, mesh: this.#mesh };
     this.#driver = new Driver(
       {
@@ -779,7 +777,7 @@ export class Replica {
     });
   }
 
-  #meshOptions(listenUrl: string): PeerMeshOptions {
+  #meshOptions(listenUrl: string, publishedUrls: readonly string[]): PeerMeshOptions {
     const { clock, log } = this.#world;
     const { secret, allowedOrigins = [] } = this.#options;
     const { id, peerClusterId: clusterId, incarnation } = this;
@@ -789,6 +787,13 @@ export class Replica {
       self: { id, clusterId, incarnation },
       listenUrl,
       advertiseUrl: this.#options.advertisePeerUrl,
+      // An operator may have recorded another address (`member update`). One that this member has published itself does
+      // not count, because it may have moved since. With the autopilot, the others know the advertised address anyway.
+      otherUrls: () => {
+        if (this.#world.addressOf !== undefined) return [];
+        const recorded = this.machine.members().find((member) => member.id === id)?.peerUrls ?? [];
+        return recorded.filter((url) => !publishedUrls.includes(url));
+      },
       allowedOrigins,
       secret,
       maxFrameBytes: 64 << 20,

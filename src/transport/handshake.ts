@@ -18,17 +18,17 @@
  * sends a query to learn its own id, so the ids in its frames are ignored. They name no member for the purposes "client"
  * (peer-client.ts) and "autopilot" (autopilot/links.ts) either.
  *
- * With a secret, these two purposes are bound to the dialled address instead: `to` is a digest of it. Otherwise a
- * machine at that address could relay the handshake to a real member. If it is not the advertised address, the accepting
- * side sends a redirect instead of the welcome, and closes the connection. The dialling side follows one redirect.
+ * With a secret, the proof also covers a digest of the dialled address. Otherwise a machine at a member's old address
+ * could relay the handshake to the new one. If the address is not its own, the accepting side sends a redirect instead of
+ * the welcome, and closes the connection. The dialling side follows one redirect.
  *
- * The other purposes are bound to no address, and no proof covers the connection. So only TLS stops a relay of those, or
- * an attacker on the network path (docs/reference/limits.md#dialled-addresses).
+ * No proof covers the connection. So only TLS stops an attacker on the network path
+ * (docs/reference/limits.md#dialled-addresses).
  *
  *   frame     := "QRTP" version (2 bytes) kind (1 byte) body
  *   open      := purpose (1) secret? (1) cluster (8) from (8) to (8) incarnation (8) maxFrameBytes (4) nonce (16)
  *   challenge := secret? (1) cluster (8) from (8) incarnation (8) maxFrameBytes (4) nonce (16)
- *   proof     := 32 bytes
+ *   proof     := HMAC(secret, "dialling" open challenge digest), digest (32 bytes, or none without a secret)
  *   welcome   := 32 bytes, hello
  *   redirect  := HMAC(secret, "redirecting" open challenge url), url
  *   hello     := bytes       ready := nothing
@@ -41,7 +41,7 @@
  * the ids from that frame in its challenge, because only then does the dialling side send its proof. It rejects after
  * the proof, and gives no proof itself.
  */
-import { concatBytes, decodeUtf8, encodeUtf8, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { badConfig, ERRORS, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, type MemberId, memberId } from "../base/ids.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
@@ -61,6 +61,7 @@ const MAGIC = encodeUtf8("QRTP");
 const KIND = { open: 1, challenge: 2, proof: 3, welcome: 4, hello: 5, ready: 6, redirect: 7 } as const;
 const HEAD = 7;
 const PROOF = 32;
+const DIGEST = 32;
 const NONCE = 16;
 
 /** The order is part of the protocol. */
@@ -90,14 +91,16 @@ export interface HandshakeOptions {
   /** Called when the other side is authenticated. Return an error to reject it. */
   readonly admit: (peer: Peer) => StoreError | undefined;
   readonly otherCluster?: OtherCluster | undefined;
-  /** The advertised address of the accepting side. Undefined while it is not known. */
-  readonly ownUrl?: (() => string | undefined) | undefined;
+  /** The addresses at which the accepting side may be dialled. Redirects name the first. Empty while it is starting. */
+  readonly ownUrls?: (() => readonly string[]) | undefined;
 }
 
-/** Whom the dialling side expects: a member, or whoever advertises the dialled address. */
-type Dial =
-  | { readonly purpose: Purpose; readonly target: MemberId }
-  | { readonly purpose: "client" | "autopilot"; readonly url: string };
+interface Dial {
+  readonly purpose: Purpose;
+  readonly url: string;
+  /** The member that must respond. Only messages and streams need it. */
+  readonly target?: MemberId;
+}
 
 /** For a member that must know whether members of another cluster dial it. */
 export interface OtherCluster {
@@ -133,7 +136,7 @@ export class Handshake {
   readonly connection: Connection;
   readonly #o: HandshakeOptions;
   readonly #events: HandshakeEvents;
-  readonly #target: MemberId | undefined;
+  readonly #dials: Dial | undefined;
   readonly #key: Uint8Array;
   readonly #timer: Timer;
   #purpose: Purpose;
@@ -154,7 +157,7 @@ export class Handshake {
     this.connection = connection;
     this.#o = options;
     this.#events = events;
-    this.#target = dials !== undefined && "target" in dials ? dials.target : undefined;
+    this.#dials = dials;
     this.#purpose = dials?.purpose ?? "messages";
     this.#key = encodeUtf8(`quorate-peer/${options.secret ?? ""}`);
     this.#expects = dials === undefined ? "open" : "challenge";
@@ -163,7 +166,7 @@ export class Handshake {
     );
     connection.onFrame = (frame) => this.#onFrame(frame);
     connection.onClose = (reason) => this.#end(errorFromCloseReason(reason), "the other side");
-    if (dials !== undefined) this.#sendOpen("url" in dials ? this.#digest(dials.url) : dials.target);
+    if (dials !== undefined) this.#sendOpen(dials.target ?? 0n);
   }
 
   /** The other side is not authenticated yet. */
@@ -229,9 +232,10 @@ export class Handshake {
         this.#readChallenge(frame, view);
         return;
       case "proof":
-        requireLength(frame, HEAD + PROOF);
-        this.#verify("dialling", frame.subarray(HEAD, HEAD + PROOF));
-        if (this.#isBoundToAddress) this.#checkAddress();
+        requireLength(frame, HEAD + PROOF + (this.#isBoundToAddress ? DIGEST : 0));
+        this.#verify("dialling", frame.subarray(HEAD, HEAD + PROOF), frame.subarray(HEAD + PROOF));
+        // Another cluster is rejected at any address, and gets no redirect, which would be a proof.
+        if (this.#isBoundToAddress && this.#mismatch === undefined) this.#checkAddress(frame.subarray(HEAD + PROOF));
         this.#trust();
         if (this.#mismatch !== undefined) {
           this.reject(this.#mismatch);
@@ -280,27 +284,26 @@ export class Handshake {
 
   /** Without a secret, anyone could forge a proof or a redirect. */
   get #isBoundToAddress(): boolean {
-    return this.#o.secret !== undefined && (this.#purpose === "client" || this.#purpose === "autopilot");
+    return this.#o.secret !== undefined;
   }
 
-  /** It has only 64 bits. But it is keyed, so nobody without the secret can search for a collision. */
-  #digest(url: string): bigint {
-    return viewOf(this.#o.hmac(this.#key, encodeUtf8(`address ${normalizeAddress(url)}`))).getBigUint64(0);
+  /** A digest has a fixed length, so any address fits into `UNPROVEN_BYTES_MAX`. */
+  #digest(url: string): Uint8Array {
+    return this.#o.hmac(this.#key, encodeUtf8(`address ${normalizeAddress(url)}`));
   }
 
   /**
-   * Throws unless the other side has dialled the advertised address. The listen address does not count: behind a proxy
-   * or NAT, it may belong to someone else in the other side's network.
+   * Throws unless the other side has dialled one of `ownUrls`. The listen address does not count: behind a proxy or NAT,
+   * it may belong to someone else in the other side's network.
    */
-  #checkAddress(): void {
-    const own = this.#o.ownUrl?.();
-    if (own === undefined) throw new StoreError("UNAVAILABLE", { message: "this member is starting" });
+  #checkAddress(digest: Uint8Array): void {
+    const all = this.#o.ownUrls?.() ?? [];
+    if (all.length === 0) throw new StoreError("UNAVAILABLE", { message: "this member is starting" });
     // On another machine, the same loopback address belongs to another process.
-    if (isLoopbackUrl(own) && !isLoopbackUrl(`ws://${this.connection.remote}`)) {
-      throw badConfig(`this member advertises ${own}, which is only for its own machine`);
-    }
-    if (viewOf(this.#open).getBigUint64(HEAD + 18) === this.#digest(own)) return;
-    const url = encodeUtf8(own);
+    const own = isLoopbackUrl(`ws://${this.connection.remote}`) ? all : all.filter((url) => !isLoopbackUrl(url));
+    if (own[0] === undefined) throw badConfig(`this member advertises ${all[0]}, which is only for its own machine`);
+    if (own.some((url) => equalBytes(digest, this.#digest(url)))) return;
+    const url = encodeUtf8(own[0]);
     this.#send(KIND.redirect, concatBytes([this.#prove("redirecting", url), url]));
     throw new StoreError("UNAVAILABLE", { message: "redirected to the advertised address" });
   }
@@ -378,15 +381,17 @@ export class Handshake {
     requireLength(frame, HEAD + 45);
     if (this.#hasIds) this.#checkCluster(clusterId(view.getBigUint64(HEAD + 1)));
     const from = memberId(view.getBigUint64(HEAD + 9));
-    if (this.#hasIds && from !== this.#target) {
+    const { target, url } = this.#dials!;
+    if (this.#hasIds && from !== target) {
       throw new StoreError("MEMBER_MISMATCH", {
-        message: `member ${formatId(from)} responded, not ${formatId(this.#target!)}`,
+        message: `member ${formatId(from)} responded, not ${formatId(target!)}`,
       });
     }
     this.#checkSecret(frame[HEAD]!);
     this.#setPeer(from, view, HEAD + 17);
     this.#challenge = frame.slice();
-    this.#send(KIND.proof, this.#prove("dialling"));
+    const digest = this.#isBoundToAddress ? this.#digest(url) : NOTHING;
+    this.#send(KIND.proof, concatBytes([this.#prove("dialling", digest), digest]));
     this.#expects = "welcome";
   }
 
@@ -417,12 +422,12 @@ export class Handshake {
     });
   }
 
-  #prove(side: Side, url: Uint8Array = NOTHING): Uint8Array {
-    return this.#o.hmac(this.#key, concatBytes([encodeUtf8(side), this.#open, this.#challenge, url]));
+  #prove(side: Side, address: Uint8Array = NOTHING): Uint8Array {
+    return this.#o.hmac(this.#key, concatBytes([encodeUtf8(side), this.#open, this.#challenge, address]));
   }
 
-  #verify(side: Side, proof: Uint8Array, url?: Uint8Array): void {
-    const expected = this.#prove(side, url);
+  #verify(side: Side, proof: Uint8Array, address?: Uint8Array): void {
+    const expected = this.#prove(side, address);
     // Compare in constant time. Otherwise the timing would reveal the first difference to an attacker.
     let difference = expected.length ^ proof.length;
     for (let i = 0; i < expected.length; i++) difference |= expected[i]! ^ (proof[i] ?? 0);

@@ -36,8 +36,10 @@ export interface PeerMeshOptions {
   readonly secret?: string | undefined;
   /** Where this member listens. Absent: it only dials. */
   readonly listenUrl?: string | undefined;
-  /** The address that clients must dial. Default: the one that `listen` returns. */
+  /** The address that others dial. Default: the one that `listen` returns. */
   readonly advertiseUrl?: string | undefined;
+  /** Further addresses of this member. With a secret, a connection to any other address is redirected. */
+  readonly otherUrls?: () => readonly string[];
   readonly allowedOrigins: readonly string[];
   readonly maxFrameBytes: number;
   /** Milliseconds between two pings. A peer that is silent for three pings is considered down. Default 1,000. */
@@ -486,6 +488,7 @@ export class PeerMesh {
     purpose: Purpose,
     done: (proven: Peer, connection: Connection) => void,
     failed: (error: StoreError) => void,
+    isRedirected = false,
   ): void {
     const { network, maxFrameBytes } = this.#o;
     network.dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS, untrustedBytes: UNPROVEN_DIAL_BYTES_MAX }).then(
@@ -495,7 +498,12 @@ export class PeerMesh {
           failed(new StoreError("STOPPED"));
           return;
         }
+        const onRedirect = (advertised: string): void => {
+          this.#handshakes.delete(handshake);
+          this.#connect(target, advertised, purpose, done, failed, true);
+        };
         const events = {
+          onRedirect: isRedirected ? undefined : onRedirect,
           onDone: (proven: Peer) => {
             this.#handshakes.delete(handshake);
             done(proven, connection);
@@ -509,7 +517,7 @@ export class PeerMesh {
           },
         };
         const options = this.#handshakeOptions((proven) => this.#rejectionOf(proven, this.#o.self.id < proven.id));
-        const handshake = new Handshake(connection, options, events, { target, purpose });
+        const handshake = new Handshake(connection, options, events, { target, purpose, url });
         this.#handshakes.add(handshake);
       },
       (error: unknown) => failed(asStoreError(error)),
@@ -559,8 +567,11 @@ export class PeerMesh {
 
   #handshakeOptions(admit: (proven: Peer) => StoreError | undefined): ConstructorParameters<typeof Handshake>[1] {
     const { self, clock, random, hmac, secret, maxFrameBytes, hello, onHello, handshakeMs = HANDSHAKE_MS } = this.#o;
-    const ownUrl = (): string | undefined => this.#o.advertiseUrl ?? this.#listener?.url;
-    const own = { timeoutMs: handshakeMs, admit, ownUrl, otherCluster: this.#o.otherCluster };
+    const ownUrls = (): string[] =>
+      this.#listener === undefined
+        ? []
+        : [this.#o.advertiseUrl ?? this.#listener.url, ...(this.#o.otherUrls?.() ?? [])];
+    const own = { timeoutMs: handshakeMs, admit, ownUrls, otherCluster: this.#o.otherCluster };
     return { self, clock, random, hmac, secret, maxFrameBytes, hello, onHello, ...own };
   }
 

@@ -75,6 +75,7 @@ const churn = (id: string, what: string, edit: Edit, options: Omit<ChurnOptions,
 });
 
 const ROUTER = "test/robustness/simulation/router.test.ts";
+const DIALLED_ADDRESS = "test/unit/transport/dialled-address.test.ts";
 
 // Deduplication would mask these mutants, so their clients write without sequence numbers.
 const PLAIN = { seconds: 20, exactlyOnce: false } as const;
@@ -2030,4 +2031,16 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "decide", find: "voters.length > policy.voters;", replace: "true;" },
     { severity: "survivable", faults: ["SIGTERM of all"] },
   ),
+  {
+    id: "dial-any-address",
+    what: "a handshake is admitted at any dialled address",
+    edits: [{ in: "#checkAddress", find: "equalBytes(digest, this.#digest(url))", replace: "true" }],
+    probe: { kind: "rule", file: DIALLED_ADDRESS, name: "for Raft messages and snapshot streams" },
+  },
+  {
+    id: "dial-old-address",
+    what: "a member that has moved admits the address that it published before",
+    edits: [{ in: "#meshOptions", find: "!publishedUrls.includes(url)", replace: "true" }],
+    probe: { kind: "rule", file: DIALLED_ADDRESS, name: "is not admitted once the member has moved" },
+  },
 ];

@@ -6,8 +6,8 @@ import type { Logger } from "../../platform/log.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Bootstrap, ReplicaWorld } from "../../replica/options.ts";
+import { recordOwnUrl } from "../../replica/own-address.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { recordOwnUrl } from "./own-address.ts";
 
 const ATTEMPT_TIMEOUT_MS = 5_000;
 

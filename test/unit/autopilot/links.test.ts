@@ -35,7 +35,7 @@ test("the handshake of the command gives the right to bootstrap, and that of a r
   const options = { ...other, ...limits, ...handlers, self, secret: undefined };
   await world.settle(
     new Promise((onDone, onFailed) => {
-      new Handshake(connection, options, { onDone, onFailed }, { target: self.id, purpose: "autopilot" });
+      new Handshake(connection, options, { onDone, onFailed }, { url, purpose: "autopilot" });
     }),
   );
   await world.runFor(100);

@@ -1,16 +1,21 @@
-/** The handshakes of clients and of the autopilot are bound to the dialled address. */
+/** With a secret, each peer handshake is bound to the dialled address. */
 import { describe, expect, test, vi } from "vitest";
 import { Links, requestBootstrap } from "../../../src/autopilot/links.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { SimulatedCluster } from "../../../src/testing/cluster.ts";
+import { clusterId, memberId } from "../../../src/base/ids.ts";
+import type { ServerOptions } from "../../../src/server/options.ts";
+import { Server } from "../../../src/server/server.ts";
+import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { isHandshakeFrame } from "../../../src/transport/handshake.ts";
 import { peerClientDialer } from "../../../src/transport/peer-client.ts";
+import { PeerMesh } from "../../../src/transport/peers.ts";
 
 const secret = "the cluster secret";
 const LIMITS = { maxFrameBytes: 1 << 20, timeoutMs: 1_000 };
 const REPLICA = "ws://replica:7401";
 const RELAY = "ws://relay:1";
+const PROOF = 3;
 const WELCOME = 4;
 const REDIRECT = 7;
 
@@ -30,7 +35,7 @@ async function relay(world: SimulatedWorld, url: string, target: string, change 
         };
         return callee;
       });
-      caller.onFrame = (frame) => void dialled.then((callee) => callee.send(frame));
+      caller.onFrame = (frame) => void dialled.then((callee) => callee.send(change(frame)));
       caller.onClose = (reason) => void dialled.then((callee) => callee.close(reason));
     },
   });
@@ -53,7 +58,42 @@ async function waitingReplica(advertiseUrl?: string) {
   return { world, onBootstrap, bootstrap: (url: string) => world.settle(requestBootstrap(command, url)) };
 }
 
+function meshOf(world: SimulatedWorld, name: string, id: number): PeerMesh {
+  const ignore = (): void => {};
+  return new PeerMesh({
+    ...{ ...world.host(name).boot(), ...LIMITS, secret, listenUrl: `ws://${name}:7401`, allowedOrigins: [] },
+    ...{ hello: () => new Uint8Array(0), onHello: async () => {}, onQuery: ignore, onStream: ignore },
+    ...{ onMessage: ignore, onUp: ignore, onDown: ignore, onRoundTrip: ignore },
+    self: { id: memberId(id), clusterId: clusterId(1), incarnation: 1 },
+  });
+}
+
+/** Member 2 has moved. Member 1 knows only its old address, where a relay runs now. */
+async function movedMember(change?: (frame: Uint8Array) => Uint8Array) {
+  const world = new SimulatedWorld({ seed: 1 });
+  const [mesh, moved] = [meshOf(world, "other", 1), meshOf(world, "replica", 2)];
+  await world.settle(moved.listen());
+  const seen = await relay(world, RELAY, REPLICA, change);
+  moved.setPeers([{ id: memberId(1), urls: [] }]);
+  return { world, mesh, seen, meet: () => mesh.setPeers([{ id: memberId(2), urls: [RELAY] }]) };
+}
+
 describe("a relay is not admitted, and the dialling side connects to the advertised address", () => {
+  test("for Raft messages and snapshot streams", async () => {
+    const { world, mesh, seen, meet } = await movedMember();
+    meet();
+    expect(await world.until(() => mesh.connected(memberId(2)), 500)).toBe(true);
+    expect(seen).toEqual({ connections: 1, wasAdmitted: false });
+    await world.settle(mesh.openStream(memberId(2)));
+    expect(seen).toEqual({ connections: 2, wasAdmitted: false });
+  });
+
+  test("for a query of the member list", async () => {
+    const { world, mesh, seen } = await movedMember();
+    await world.settle(mesh.openQuery(RELAY));
+    expect(seen).toEqual({ connections: 1, wasAdmitted: false });
+  });
+
   test("for a link of the autopilot", async () => {
     const { world } = await waitingReplica();
     const seen = await relay(world, RELAY, REPLICA);
@@ -92,6 +132,47 @@ test("an advertised address works through a mapped port, in any spelling", async
   expect(seen).toEqual({ connections: 2, wasAdmitted: true });
 });
 
+describe("the address that the cluster has recorded for a member", () => {
+  async function recordedMember(advertisePeerUrl: string) {
+    const world = new SimulatedWorld({ seed: 1 });
+    const seen = await relay(world, RELAY, REPLICA);
+    const listenClientUrl = "ws://replica:7400";
+    const open = (more: Partial<ServerOptions>): Promise<Server> => {
+      const options = { name: "replica", secret, listenPeerUrl: REPLICA, listenClientUrl, ...more };
+      return world.settle(Server.open(world.host("replica").boot(), { ...options, bootstrap: { kind: "alone" } }));
+    };
+    const server = await open({ advertisePeerUrl });
+    await world.runFor(1_000);
+    const restart = async (more: Partial<ServerOptions>): Promise<Server> => {
+      await world.settle(server.close({ transferLeadership: false }));
+      world.host("replica").kill("process");
+      return open(more);
+    };
+    const mesh = meshOf(world, "other", 1);
+    const { members } = await simulatedClient(world, "operator", [listenClientUrl]);
+    return { world, seen, id: server.id, members, restart, query: () => world.settle(mesh.openQuery(RELAY)) };
+  }
+
+  test("is admitted after `member update`, although the member still advertises another", async () => {
+    const advertisePeerUrl = "ws://gone:1";
+    const { world, seen, id, members, restart, query } = await recordedMember(advertisePeerUrl);
+    await world.settle(members.update(id, [RELAY]));
+    await query();
+    await restart({ advertisePeerUrl });
+    await query();
+    expect(seen).toEqual({ connections: 2, wasAdmitted: true });
+  });
+
+  test("is not admitted once the member has moved, even before it can record its new address", async () => {
+    const { world, seen, id, members, restart, query } = await recordedMember(RELAY);
+    await world.settle(members.add(["ws://absent:1"]));
+    const moved = await restart({});
+    await query();
+    expect(moved.members().find((member) => member.id === id)?.peerUrls).toEqual([RELAY]);
+    expect(seen).toEqual({ connections: 1, wasAdmitted: false });
+  });
+});
+
 test("a relay at the loopback address of another machine does not pass for an advertised loopback address", async () => {
   const loopback = "ws://127.0.0.1:1";
   const { world, bootstrap } = await waitingReplica(loopback);
@@ -106,6 +187,16 @@ test("a relay cannot change the address in a redirect", async () => {
     frame[6] === REDIRECT ? Uint8Array.of(...frame, ...encodeUtf8("/other")) : frame,
   );
   await expect(bootstrap(RELAY)).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+});
+
+test("a relay cannot change the dialled address in a proof", async () => {
+  // The relay could have seen this digest in an earlier handshake.
+  const { hmac } = new SimulatedWorld({ seed: 1 }).host("any").boot();
+  const digest = hmac(encodeUtf8(`quorate-peer/${secret}`), encodeUtf8(`address ${REPLICA}`));
+  const { world, mesh } = await movedMember((frame) =>
+    frame[6] === PROOF ? Uint8Array.of(...frame.subarray(0, -digest.length), ...digest) : frame,
+  );
+  await expect(world.settle(mesh.openQuery(RELAY))).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
 });
 
 test("a second redirect is not followed", async () => {

@@ -66,6 +66,7 @@ class HandshakePair {
         note.hellos.push(new TextDecoder().decode(bytes));
       },
       admit: () => undefined,
+      ownUrls: () => ["ws://b:1"],
       ...(side === "a" ? this.#a : this.#b),
     };
   }
@@ -120,7 +121,7 @@ class HandshakePair {
       for (const each of change(frame.slice(), "got")) tapped.onFrame(each);
     };
     connection.onClose = (reason) => tapped.onClose(reason);
-    new Handshake(tapped, this.options("a"), this.#events(this.a), { target, purpose });
+    new Handshake(tapped, this.options("a"), this.#events(this.a), { target, purpose, url: "ws://b:1" });
     await this.run(2_000);
     return this;
   }
@@ -179,6 +180,16 @@ describe("Handshake", () => {
       `${head(4)}${"ee".repeat(32)}${Buffer.from("hello of b").toString("hex")}`,
       head(6),
     ]);
+  });
+
+  test("golden bytes of a proof with a secret, which has the digest of the dialled address", async () => {
+    const { sent, got } = await new HandshakePair({ secret: "s" }, { secret: "s" }).meet();
+    const hmac = (data: Uint8Array | string): Buffer => createHmac("sha256", "quorate-peer/s").update(data).digest();
+    const digest = hmac("address ws://b:1");
+    const proof = hmac(Buffer.concat([Buffer.from("dialling"), sent[0]!, got[0]!, digest]));
+    expect(Buffer.from(sent[1]!).toString("hex"), FROZEN).toBe(
+      `51525450000103${proof.toString("hex")}${digest.toString("hex")}`,
+    );
   });
 
   const rejections: readonly (readonly [string, Changes, Changes, bigint, string, RegExp])[] = [
@@ -299,7 +310,7 @@ describe("Handshake", () => {
       "messages",
       (frame, direction) => {
         if (direction === "sent" && frame[6] === 3) proof = frame.slice();
-        if (direction === "got" && frame[6] === 4) frame.set(proof!.subarray(7), 7);
+        if (direction === "got" && frame[6] === 4) frame.set(proof!.subarray(7, 7 + 32), 7);
         return [frame];
       },
     );

@@ -803,7 +803,7 @@ describe("PeerMesh: untrusted peers and corrupt frames", () => {
           admit: () => undefined,
         },
         { onDone: () => resolve(), onFailed: reject },
-        { target: target.id, purpose: "messages" },
+        { target: target.id, purpose: "messages", url: urlOf(target.name) },
       );
     });
     await meshWorld.world.settle(done);

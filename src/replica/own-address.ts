@@ -2,10 +2,10 @@
  * Persists the peer URLs that this member has published for itself. If the cluster has a different URL, an operator has
  * set it (`member update`), and a restart must not undo that.
  */
-import type { Disk } from "../../platform/disk.ts";
-import type { Logger } from "../../platform/log.ts";
-import { readTextFile, writeTextFile } from "../../storage/text-file.ts";
-import { isSameAddress } from "../../transport/address.ts";
+import type { Disk } from "../platform/disk.ts";
+import type { Logger } from "../platform/log.ts";
+import { readTextFile, writeTextFile } from "../storage/text-file.ts";
+import { isSameAddress } from "../transport/address.ts";
 
 const FILE = "peer-urls";
 
@@ -39,7 +39,7 @@ export async function recordOwnUrl(
   await writeOwnUrls(disk, [url]);
 }
 
-async function readOwnUrls(disk: Disk): Promise<readonly string[] | undefined> {
+export async function readOwnUrls(disk: Disk): Promise<readonly string[] | undefined> {
   return (await readTextFile(disk, FILE))?.split("\n");
 }
 
