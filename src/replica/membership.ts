@@ -4,7 +4,7 @@
  * cluster of two (M14).
  */
 import { StoreError } from "../base/errors.ts";
-import { formatId, type MemberId } from "../base/ids.ts";
+import { formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { encodeConfState } from "../raft/codec.ts";
@@ -15,6 +15,7 @@ import type { Raft } from "../raft/raft.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import { parseReachableAddress } from "../transport/address.ts";
+import type { Peer } from "../transport/handshake.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import { CONF_KEY, confOf } from "./loading.ts";
 
@@ -59,6 +60,20 @@ export class Membership {
   /** Whether to reject connections from this peer, because it was removed. */
   rejects(peer: MemberId): boolean {
     return this.#unwritten === 0 && this.#o.machine().removedMembers.has(peer);
+  }
+
+  /**
+   * Whether this unknown peer may have been added while this member was down. If all other members were replaced since,
+   * only such a peer can send the changes, and may need this member's vote to do so (thesis 4.1; M16).
+   */
+  mayHaveMissed({ id, incarnation }: Peer): boolean {
+    const { self, machine } = this.#o;
+    if (incarnation === 0 || machine().removedMembers.has(id)) return false;
+    const { voters } = this.conf;
+    // A founder without a log may have lost its data, and a lone voter misses no change. To both, the peer may belong
+    // to another cluster.
+    if (machine().clusterId === NO_CLUSTER) return !voters.includes(self);
+    return voters.some((voter) => voter !== self);
   }
 
   /** `change` is undefined if the state machine rejected it. */

@@ -840,6 +840,7 @@ export class Replica {
         onProven: (peer) => this.#secondCluster.dialled(peer),
       },
       onUnknown: (peer) => this.#secondCluster.dialled(peer),
+      admitsUnknown: (peer) => this.soft.leader === undefined && this.#membership.mayHaveMissed(peer),
       isRemoved: (peer) => this.#membership.rejects(peer),
       onRemoved: () => this.#removal.removed("informed"),
     };

@@ -57,9 +57,11 @@ export interface PeerMeshOptions {
   readonly onRoundTrip: (peer: MemberId, ms: number) => void;
   /**
    * A member that is not among the peers has connected, and has proved that it belongs to this cluster. It is rejected,
-   * unless this call makes it a peer.
+   * unless this call makes it a peer, or `admitsUnknown` returns true.
    */
   readonly onUnknown?: (peer: Peer) => void;
+  /** Whether to accept such a member all the same. It is then a peer until its connection closes, or it is removed. */
+  readonly admitsUnknown?: (peer: Peer) => boolean;
   /** If absent, a member of another cluster is rejected before it can prove anything. */
   readonly otherCluster?: OtherCluster;
   /** Whether a member was removed. A removed member never comes back. */
@@ -184,6 +186,8 @@ export interface PeerTraffic {
 }
 
 interface KnownPeer extends PeerTraffic {
+  /** False if only `admitsUnknown` has made it a peer. */
+  isListed: boolean;
   urls: readonly string[];
   /** The address to try next. */
   nextUrl: number;
@@ -259,7 +263,8 @@ export class PeerMesh {
     this.#startTicker();
     const listed = new Set(peers.map(({ id }) => id));
     for (const peer of [...this.#peers.values()]) {
-      if (listed.has(peer.id)) continue;
+      peer.isListed ||= listed.has(peer.id);
+      if (listed.has(peer.id) || (!peer.isListed && this.#o.isRemoved?.(peer.id) !== true)) continue;
       // Flush the queue: the last message may notify the peer that it was removed.
       if (peer.link !== undefined) this.#flushPeer(peer.link);
       this.#drop(peer, "MEMBER_REMOVED: not a member of this cluster any more");
@@ -271,23 +276,7 @@ export class PeerMesh {
       let peer = this.#peers.get(id);
       let overdueMs = FIRST_DIAL_DELAY_MS;
       if (peer === undefined) {
-        peer = {
-          id,
-          sentBytes: 0,
-          receivedBytes: 0,
-          sendFailures: 0,
-          stalls: 0,
-          urls,
-          nextUrl: 0,
-          link: undefined,
-          dialling: false,
-          onRequestedStream: undefined,
-          timer: undefined,
-          failures: 0,
-          wasRejected: false,
-          lastFailure: "",
-        };
-        this.#peers.set(id, peer);
+        peer = this.#add(id, urls);
       } else if (peer.urls.length === urls.length && peer.urls.every((url, i) => url === urls[i])) {
         continue;
       } else {
@@ -298,6 +287,24 @@ export class PeerMesh {
       }
       this.#scheduleDial(peer, this.#o.self.id < id ? 0 : overdueMs);
     }
+  }
+
+  #add(id: MemberId, urls: readonly string[] | undefined): KnownPeer {
+    const peer: KnownPeer = {
+      ...{ id, sentBytes: 0, receivedBytes: 0, sendFailures: 0, stalls: 0 },
+      isListed: urls !== undefined,
+      urls: urls ?? [],
+      nextUrl: 0,
+      link: undefined,
+      dialling: false,
+      onRequestedStream: undefined,
+      timer: undefined,
+      failures: 0,
+      wasRejected: false,
+      lastFailure: "",
+    };
+    this.#peers.set(id, peer);
+    return peer;
   }
 
   /**
@@ -591,6 +598,7 @@ export class PeerMesh {
           message: `member ${formatId(proven.id)} was removed from the cluster`,
         });
       }
+      if (proven.purpose === "messages" && this.#o.admitsUnknown?.(proven) === true) return undefined;
       // The peer may have been added a moment ago, and this member may not know that yet. The peer retries.
       return new StoreError("MEMBER_NOT_FOUND", {
         message: `member ${formatId(proven.id)} is not known to ${formatId(this.#o.self.id)} (not yet added, or removed)`,
@@ -625,13 +633,14 @@ export class PeerMesh {
 
   #install(proven: Peer, connection: Connection, regular: boolean): void {
     const rejection = this.#rejectionOf(proven, regular);
-    const peer = this.#peers.get(proven.id);
-    if (rejection !== undefined || peer === undefined || this.#closed !== undefined) {
+    const before = this.#peers.get(proven.id);
+    if (rejection !== undefined || this.#closed !== undefined) {
       release(connection, `${rejection?.code ?? "STOPPED"}: ${rejection?.message ?? "this member is closing"}`);
-      if (peer !== undefined) this.#scheduleRetry(peer);
+      if (before !== undefined) this.#scheduleRetry(before);
       return;
     }
-    this.#drop(peer, "replaced by a newer connection");
+    if (before !== undefined) this.#drop(before, "replaced by a newer connection");
+    const peer = this.#peers.get(proven.id) ?? this.#add(proven.id, undefined);
     peer.timer?.cancel();
     peer.timer = undefined;
     const number = new Uint8Array(NUMBER_BYTES);
@@ -761,7 +770,8 @@ export class PeerMesh {
     peer.link = undefined;
     peer.failures = this.#o.clock.now() - link.since >= BACKOFF_RESET_MS ? 0 : peer.failures + 1;
     this.#o.onDown(peer.id, reason);
-    this.#scheduleRetry(peer);
+    if (peer.isListed) this.#scheduleRetry(peer);
+    else this.#peers.delete(peer.id);
   }
 
   #logFailure(peer: KnownPeer, url: string, error: StoreError): void {

@@ -2043,4 +2043,10 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "#meshOptions", find: "!publishedUrls.includes(url)", replace: "true" }],
     probe: { kind: "rule", file: DIALLED_ADDRESS, name: "is not admitted once the member has moved" },
   },
+  {
+    id: "unknown-peer-rejected",
+    what: "a member without a leader rejects the members that were added while it was down",
+    edits: [{ in: "Membership.mayHaveMissed", find: "voters.some((voter) => voter !== self)", replace: "false" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/membership.test.ts", name: "that it does not know" },
+  },
 ];

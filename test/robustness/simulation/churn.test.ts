@@ -13,6 +13,13 @@ test.for<ChurnOptions>([
   expect(Math.max(...Object.values(report.faults))).toBeGreaterThan(0);
 });
 
+test("a voter that has missed the swaps of all other voters catches up (seed 451016986)", {
+  timeout: 300_000,
+}, async () => {
+  const { verdicts } = await simulateChurn({ seed: 451_016_986 });
+  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+});
+
 test("the same seed gives the same run", async () => {
   const options = { seed: 6, nodes: 3, severity: "survivable", faults: ["kill during a swap"], seconds: 3 } as const;
   const first = await simulateChurn(options);

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { MemberId } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { MembersResult } from "../../../src/protocol/responses.ts";
+import type { MembersResult, Result } from "../../../src/protocol/responses.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
@@ -319,5 +319,55 @@ describe("memberUpdate", () => {
     expect(await world.until(() => places().length > 2, 60_000)).toBe(true);
     expect(places().slice(0, 3)).toEqual([peerUrls[0], old, peerUrls[0]]);
     server.kill();
+  });
+});
+
+describe("a voter that was down while all other members were replaced", () => {
+  async function outlived(seed: number) {
+    const { world, cluster } = await started(seed, 5);
+    const away = cluster.names[0]!;
+    const running = new Map(cluster.servers);
+    const kill = (name: string): void => {
+      cluster.kill(name, "process");
+      running.get(name)!.kill();
+      running.delete(name);
+    };
+    const send = async (request: Request): Promise<Result> => {
+      const leader = () => [...running.values()].find((server) => server.status().role === "leader");
+      expect(await world.until(() => leader() !== undefined, 30_000)).toBe(true);
+      return (await world.settle(leader()!.handle(request, { timeoutMs: 10_000 }))).result;
+    };
+    kill(away);
+    for (const [old, { id, peerClusterId: clusterId }] of [...running]) {
+      kill(old);
+      await send({ kind: "memberRemove", id });
+      const name = `new-${old}`;
+      const listenPeerUrl = `ws://${name}:7401`;
+      const { member, members } = (await send({ kind: "memberAdd", peerUrls: [listenPeerUrl] })) as MembersResult;
+      const bootstrap = { kind: "join", id: member!.id, clusterId, members, skipWaitForPeers: true } as const;
+      const opening = Server.open(world.host(name).boot(), { name, bootstrap, listenPeerUrl });
+      running.set(name, await world.settle(opening));
+      await world.runFor(1_000);
+    }
+    const catchUp = async (): Promise<void> => {
+      cluster.start(away);
+      const knowsAll = (): boolean => cluster.server(away)?.members().filter(isNew).length === 4;
+      expect(await world.until(knowsAll, 20_000)).toBe(true);
+      await world.settle(cluster.server(away)!.handle(put, call));
+      expect(cluster.failures).toEqual([]);
+    };
+    return { running, kill, catchUp };
+  }
+  const isNew = ({ name }: { readonly name: string }): boolean => name.startsWith("new-");
+
+  test("catches up from a leader that it does not know", async () => {
+    await (await outlived(218)).catchUp();
+  });
+
+  test("votes for a candidate that it does not know", async () => {
+    const { running, kill, catchUp } = await outlived(220);
+    const isLeader = (name: string): number => Number(running.get(name)!.status().role === "leader");
+    for (const name of [...running.keys()].sort((a, b) => isLeader(b) - isLeader(a)).slice(0, 2)) kill(name);
+    await catchUp();
   });
 });

@@ -332,6 +332,31 @@ describe("PeerMesh: connecting", () => {
     expect(await meshWorld.together(one, two, 1_200)).toBe(true);
   });
 
+  test("an admitted unknown member stays a peer until its connection closes, or it is removed", async () => {
+    const meshWorld = new MeshWorld();
+    const view = { admits: true, isRemoved: false };
+    const one = await meshWorld.start("m1");
+    const two = await meshWorld.start("m2", { admitsUnknown: () => view.admits, isRemoved: () => view.isRemoved });
+    one.mesh.setPeers(listOf(two));
+    expect(await meshWorld.together(one, two, 1_200)).toBe(true);
+    view.admits = false;
+    two.mesh.setPeers([]);
+    expect(two.mesh.connected(one.id)).toBe(true);
+
+    one.mesh.setPeers([]);
+    await meshWorld.run(100);
+    one.mesh.setPeers(listOf(two));
+    expect(await meshWorld.together(one, two, 1_200)).toBe(false);
+    expect(two.mesh.traffic).toEqual([]);
+
+    view.admits = true;
+    expect(await meshWorld.together(one, two, 1_200)).toBe(true);
+    view.isRemoved = true;
+    two.mesh.setPeers([]);
+    await meshWorld.run(100);
+    expect(one.events.at(-1)).toMatch(/^down m2 MEMBER_REMOVED: /);
+  });
+
   test("a removed member gets its queued messages, is disconnected, and stays out", async () => {
     const meshWorld = new MeshWorld();
     const { one, two } = await meshWorld.connected();

@@ -216,7 +216,8 @@ export class Fleet implements FaultControls {
   /** Starts replicas until enough of them may vote. */
   refill(): void {
     for (const name of this.missing) this.create(name);
-    while (this.kept.length < this.options.voters) this.create();
+    // Of two replicas with one name, only one may vote.
+    while (new Set(this.kept.map(({ name }) => name)).size < this.options.voters) this.create();
   }
 
   /** The listed names without a pod. */
