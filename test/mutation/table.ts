@@ -2034,13 +2034,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "dial-any-address",
     what: "a handshake is admitted at any dialled address",
-    edits: [{ in: "#checkAddress", find: "equalBytes(digest, this.#digest(url))", replace: "true" }],
+    edits: [{ in: "Handshake.#checkAddress", find: "equalBytes(digest, this.#digest(url))", replace: "true" }],
     probe: { kind: "rule", file: DIALLED_ADDRESS, name: "for Raft messages and snapshot streams" },
   },
   {
     id: "dial-old-address",
     what: "a member that has moved admits the address that it published before",
-    edits: [{ in: "#meshOptions", find: "!publishedUrls.includes(url)", replace: "true" }],
+    edits: [{ in: "Replica.#meshOptions", find: "!publishedUrls.includes(url)", replace: "true" }],
     probe: { kind: "rule", file: DIALLED_ADDRESS, name: "is not admitted once the member has moved" },
   },
   {
