@@ -17,7 +17,7 @@ import { enableUsers } from "../../support/users.ts";
 import { ROOT } from "./contents.ts";
 
 /** Every later build works with the members, clients and data of this one. */
-const FROZEN_COMMIT = "fa28a240";
+const FROZEN_COMMIT = "a5cff06b";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 const folder = temporaryDir(afterAll);
