@@ -37,6 +37,7 @@ const RECHECK_MS = 1_000;
 const RECHECK_ALIVE_MS = 3_000;
 const WARN_AFTER_MS = 5_000;
 const NO_HOLDER = "another process has the data directory, and does not say where the voters are";
+const HOLDER_CHANGES = "another process is opening or closing the data directory";
 
 /** Opens the replica, or a standby if another process has the directory. Throws the other errors of `open`. */
 export async function openOrStandBy(options: StandbyOptions): Promise<LocalReplica> {
@@ -150,8 +151,10 @@ class Standby implements LocalReplica {
   #follow(holder: NonNullable<Holder>): void {
     const { clusterId, leader, members, voterUrls } = holder;
     // A holder that closes or starts is no outage: calls use the other voters, or wait for the next holder.
-    const isChanging = holder.reason === "closing" || holder.reason === "starting";
-    const reason = isChanging && (this.#state.isReady || leader !== undefined) ? undefined : holder.reason;
+    let { reason } = holder;
+    if (reason === "starting" || isLeaving(holder)) {
+      reason = this.#state.isReady || leader !== undefined ? undefined : HOLDER_CHANGES;
+    }
     const role = (clusterId ?? this.#state.clusterId) === undefined ? "waiting" : "spare";
     this.#state = { ...this.#state, role, isReady: reason === undefined, reason, leader, voterUrls };
     if (clusterId !== undefined) this.#state = { ...this.#state, clusterId, members };
@@ -200,7 +203,11 @@ class Standby implements LocalReplica {
 
 /** Whether another live process has written the file, and is not closing. */
 function isStaying(holder: Holder): boolean {
-  return holder !== undefined && holder.pid !== process.pid && holder.reason !== "closing" && isAlive(holder.pid);
+  return holder !== undefined && holder.pid !== process.pid && !isLeaving(holder) && isAlive(holder.pid);
+}
+
+function isLeaving({ reason }: NonNullable<Holder>): boolean {
+  return reason === "closing" || reason === "closed";
 }
 
 function isAlive(pid: number): boolean {

@@ -123,6 +123,14 @@ describe("a node whose directory is in use", () => {
     expect(await second.client().getText("a", { timeoutMs: WAIT.timeout })).toBe("1");
   });
 
+  test.each(["closing", "closed"])("does not report itself as %s when the other process is", async (reason) => {
+    const dir = temporaryDir();
+    await open({ dir, autopilot: false });
+    const record = { format: 1, pid: process.pid, reason, members: [], voterUrls: [] };
+    writeFileSync(join(dir, "lock/replica"), JSON.stringify(record));
+    expect((await open({ dir })).status.reason).toBe("another process is opening or closing the data directory");
+  });
+
   test("waits until the port is free too", async () => {
     const [dir, port] = [temporaryDir(), await freeBlock(1)];
     const first = await open({ dir });
