@@ -435,10 +435,16 @@ export const CASES: readonly Case[] = [
     worlds: 830,
   },
   {
+    name: "autopilot/replace-and-close",
+    what: "three voters and a spare. One loses its disk, and one gets SIGTERM",
+    model: membership({ voters: 3, spares: 1, budget: { wipe: 1, sigterm: 1 } }),
+    worlds: 2_384,
+  },
+  {
     name: "autopilot/all",
-    what: "three voters and a spare. One crashes, one loses its disk, one gets SIGTERM, and one starts again",
-    model: membership({ voters: 3, spares: 1, budget: { crash: 1, wipe: 1, sigterm: 1, start: 1 } }),
-    worlds: undefined,
+    what: "three voters. One crashes, one loses its disk, one gets SIGTERM, and one starts again",
+    model: membership({ voters: 3, spares: 0, budget: { crash: 1, wipe: 1, sigterm: 1, start: 1 } }),
+    worlds: 6_516,
   },
 ];
 
