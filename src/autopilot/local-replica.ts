@@ -15,7 +15,7 @@ export function followReplica(router: Router, replica: LocalReplica): void {
   };
   replica.onChange(update);
   update();
-  void replica.stopped.then((error) => (error === undefined ? undefined : router.close()));
+  void replica.stopped.then((error) => (error === undefined ? undefined : router.stop()));
 }
 
 export async function closeReplica(router: Router, replica: LocalReplica, options: CloseOptions): Promise<void> {

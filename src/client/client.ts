@@ -573,9 +573,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         await this.#waitWithDeadline(request, registrations.add(register), deadline, signal, last);
       } catch (error) {
         last = error;
-        // Retry: this call may still have time left after the registration has timed out.
-        const isFull = StoreError.is(error, "TOO_MANY_CONNECTIONS");
-        const isRetryable = (mayReconnect(error) && !isFull) || mayRetry({ kind: "register" }, error, 0, 0);
+        // Retry: this call may still have time left after the registration has timed out. But an embedded member that
+        // has stopped does not come back.
+        const isFinal = StoreError.is(error, this.#route.size > 0 ? "TOO_MANY_CONNECTIONS" : "STOPPED");
+        const isRetryable = (mayReconnect(error) && !isFinal) || mayRetry({ kind: "register" }, error, 0, 0);
         if (this.#closed || signal?.aborted === true || !isRetryable) throw error;
         const delayMs = backoffMs(attempts, 1, this.#random.next());
         if (this.#clock.now() + delayMs >= deadline) throw error;

@@ -11,6 +11,7 @@ import type { ClientChannel } from "../transport/client-channel.ts";
 import type { PeerDial } from "../transport/peer-client.ts";
 import { closedError, Endpoints } from "./endpoints.ts";
 import type { ClientObserver } from "./events.ts";
+import { rejectYielding } from "./loops.ts";
 import type { Route } from "./route.ts";
 
 /**
@@ -32,10 +33,12 @@ export interface RouteHost {
   readonly listener: ClientObserver | undefined;
   readonly outlivesMember: boolean;
   readonly routing: Routing;
-  /** Defined unless `routing` is "remote". */
+  /** Defined unless `routing` is "remote", or the node has failed. */
   readonly member: ChannelSource | undefined;
   /** The node has stopped, so no call leaves the process any more. */
   readonly hasStopped: boolean;
+  /** The node has stopped with a fatal error, and may have no member. */
+  readonly hasFailed: boolean;
   readonly dial: PeerDial;
   /** The peer URLs of the voters. */
   readonly peerUrls: readonly string[];
@@ -138,6 +141,7 @@ export class NodeRoute implements Route {
   }
 
   #localChannel(): Channel {
+    if (this.#host.hasFailed) return stoppedChannel(this.#host.clock);
     if (this.#local === undefined) {
       const member = this.#host.member!;
       this.#local = { member, channel: member.channel(this.#user === undefined ? undefined : { name: this.#user }) };
@@ -196,4 +200,17 @@ export class NodeRoute implements Route {
       this.#scheduleSearch();
     });
   }
+}
+
+/** Responds as a member that has stopped. */
+function stoppedChannel(clock: Clock): Channel {
+  return {
+    call: () => rejectYielding(clock, new StoreError("STOPPED")),
+    watch(receiver) {
+      const timer = clock.after(0, () => receiver.ended(new StoreError("STOPPED")));
+      return { request() {}, consumed() {}, close: () => timer.cancel() };
+    },
+    closed: Promise.resolve(),
+    close() {},
+  };
 }

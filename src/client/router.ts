@@ -73,7 +73,7 @@ export class Router {
     const { clock, random, listener, outlivesMember } = options;
     this.#host = {
       ...{ clock, random, listener, outlivesMember },
-      ...{ routing: "remote", member: undefined, hasStopped: false, peerUrls: [] },
+      ...{ routing: "remote", member: undefined, hasStopped: false, hasFailed: false, peerUrls: [] },
       dial: (url, dialing) => this.#dial(url, dialing),
     };
   }
@@ -127,6 +127,15 @@ export class Router {
     return revoking.length === 0 ? undefined : Promise.all(revoking);
   }
 
+  /** Call this after a fatal error. Revokes the sessions through the voters. Later calls fail with `STOPPED`. */
+  async stop(): Promise<void> {
+    const revoking = this.revokeSessions();
+    if (revoking !== undefined) await revoking;
+    this.#host.hasStopped = true;
+    this.#host.hasFailed = true;
+    this.#update();
+  }
+
   /** Closes all clients. The calls of a client that is created later fail. */
   async close(): Promise<void> {
     await this.revokeSessions();
@@ -142,7 +151,8 @@ export class Router {
   }
 
   #routing(): Routing {
-    const { member, hasStopped } = this.#host;
+    const { member, hasStopped, hasFailed } = this.#host;
+    if (hasFailed) return "local";
     if (member === undefined) return "remote";
     if (hasStopped) return "local";
     const { clusterId } = member;

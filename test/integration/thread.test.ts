@@ -182,9 +182,7 @@ describe("the databases close before the thread ends", () => {
       const end = await ended(how);
       expect(end).toMatchObject({ code: 0, openAtEnd: 0, stderr: expect.stringContaining("is stopping: a bug") });
       const message = "quorate: a bug in the worker";
-      // The autopilot closes its clients when it fails.
-      const later = how.endsWith("autopilot") ? "CANCELLED" : "STOPPED";
-      expect(JSON.parse(end.stdout)).toEqual({ code: "INTERNAL", message, isRangeError: true, later });
+      expect(JSON.parse(end.stdout)).toEqual({ code: "INTERNAL", message, isRangeError: true, later: "STOPPED" });
     },
   );
 

@@ -213,6 +213,24 @@ describe("the client of a node", () => {
     await expect(world.settle(client.get("a"))).rejects.toThrow("this node knows no voter of its cluster yet");
   });
 
+  test("releases its locks after a fatal error, and then fails each call and watch with STOPPED", async () => {
+    const { world, router, admin } = await started(14);
+    const client = router.client();
+    await world.settle(acquireLock(client, "lock"));
+    await world.settle(router.stop());
+    expect((await world.settle(admin.get("lock/", { prefix: true }))).kvs).toEqual([]);
+    for (const stopped of [client, router.client()]) {
+      for (const call of [() => stopped.get("a"), () => stopped.put("a", "1"), () => stopped.watch("a").opened()]) {
+        await expect(world.settle<unknown>(call(), 100)).rejects.toMatchObject({
+          code: "STOPPED",
+          outcome: "rejected",
+        });
+      }
+    }
+    await world.settle(router.close());
+    await expect(world.settle(client.get("a"))).rejects.toMatchObject({ code: "CANCELLED" });
+  });
+
   test("releases its locks when the router closes", async () => {
     const { world, router, admin } = await started(13);
     const client = router.client();
