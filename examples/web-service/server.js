@@ -11,14 +11,13 @@ import { inFile, inKubernetes } from "./bootstrap.js";
 const { env } = process;
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
 
-// The set-up of quorate. Without these variables, the replica is a cluster of one. `closeTimeoutMs` is below the platform's
-// 30 seconds between SIGTERM and SIGKILL.
+// The set-up of quorate. Without these variables, the replica is a cluster of one.
 const bootstrap = env.ID_FILE ? inFile(env.ID_FILE) : env.ID_CONFIGMAP && inKubernetes(env.ID_CONFIGMAP);
 const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
   listenPeerUrl: env.PEER_URL,
   secret: env.QUORATE_SECRET,
-  autopilot: { discovery: env.DISCOVERY, bootstrap, closeTimeoutMs: 20_000 },
+  autopilot: { discovery: env.DISCOVERY, bootstrap },
   thread: true,
 });
 const client = node.client();

@@ -703,7 +703,8 @@ export class Autopilot {
     if (this.#closing === undefined) return;
     const { deadline, transferLeadership = true } = this.#closing;
     const isOverdue = this.#clock.now() >= deadline;
-    const isHopeless = view?.leader === undefined && this.#lostQuorum(view?.members ?? [], peers) !== undefined;
+    const isHopeless =
+      view?.leader === undefined && this.#lostQuorum(view?.members ?? server.members(), peers) !== undefined;
     const hasOlderLeader = view?.leader !== undefined && view.leader !== server.id && !this.#addresses.has(view.leader);
     if (!isOverdue && !isHopeless && !hasOlderLeader && verdict?.released.includes(server.id) !== true) return;
     if (isOverdue && server.isRunning && this.#settings.closeTimeoutMs !== 0) {

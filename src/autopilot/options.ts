@@ -36,7 +36,7 @@ export interface AutopilotOptions {
    * to five. A new cluster and a swap do not wait. Default 10,000.
    */
   readonly stabilizationMs?: number | undefined;
-  /** Milliseconds for which `close()` waits until a spare has taken over this replica's vote. Default 3,000. */
+  /** Milliseconds for which `close()` waits until a spare has taken over this replica's vote. Default 20,000. */
   readonly closeTimeoutMs?: number | undefined;
 }
 
@@ -75,7 +75,8 @@ export const AUTOPILOT_DEFAULTS = {
   voters: 3,
   swapAfterMs: 30_000,
   stabilizationMs: 10_000,
-  closeTimeoutMs: 3_000,
+  // Fits the 30 s that Kubernetes grants. If a platform kills the process sooner, that is no worse than giving up.
+  closeTimeoutMs: 20_000,
 } as const;
 
 /** The options below the shell, which has turned DNS names into a function. */

@@ -324,8 +324,22 @@ describe("close", () => {
     await put("a", "2");
   });
 
+  test("a learner that has no state yet does not wait for voters that are gone", async () => {
+    const { world, replicas, close, stateOf, until } = await started(45, [...THREE, "d"]);
+    const [spare] = replicas.withRole("spare");
+    const { voters } = replicas;
+    void replicas.close(voters[0]!);
+    await until(() => stateOf(spare!).role === "joining", 1_000);
+    for (const voter of voters) replicas.kill(voter);
+    const startedAt = world.clock.now();
+    await close(spare!);
+    expect(world.clock.now() - startedAt).toBeLessThan(1_000);
+  });
+
   test("gives up on a spare that cannot catch up after closeTimeoutMs", async () => {
-    const { world, replicas, close, warnings, put } = await started(44, [...THREE, "d"]);
+    const { world, replicas, close, warnings, put } = await started(44, [...THREE, "d"], ({ platform }) => ({
+      autopilot: { ...platform, closeTimeoutMs: 3_000 },
+    }));
     world.host(replicas.withRole("spare")[0]!).disk.stall(true);
     const [voter, other] = replicas.voters;
     await close(voter!);
@@ -335,9 +349,7 @@ describe("close", () => {
 });
 
 test("a learner that is slow to move to its thread keeps its place, and takes over from a closing voter", async () => {
-  const { world, replicas, start, ready } = await started(49, THREE, ({ platform }) => ({
-    autopilot: { ...platform, closeTimeoutMs: 20_000 },
-  }));
+  const { world, replicas, start, ready } = await started(49, THREE);
   await start(["d", "e"], { handoverMs: 3_000 });
   await ready();
   await world.settle(replicas.close(THREE.find((host) => host !== replicas.leader)!), 30_000);

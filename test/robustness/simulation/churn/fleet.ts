@@ -55,6 +55,7 @@ interface FleetOptions {
   readonly founders: number;
   readonly swapAfterMs: number;
   readonly stabilizationMs: number;
+  readonly closeTimeoutMs: number | undefined;
   readonly server: Partial<ServerOptions>;
   readonly log: (host: string) => Logger;
   readonly note: (note: string, member: string, detail: string) => void;
@@ -122,11 +123,11 @@ export class Fleet implements FaultControls {
     const pod = this.pods.get(host);
     if (pod === undefined || pod.isDoomed || pod.process !== undefined) return;
     if (this.running.some(({ url }) => url === pod.url)) return;
-    const { bootstrap, voters, swapAfterMs, stabilizationMs, note, launch } = this.options;
+    const { bootstrap, voters, swapAfterMs, stabilizationMs, closeTimeoutMs, note, launch } = this.options;
     const process: Process = { exited: deferred(), application: undefined, member: undefined, isClosing: false };
     pod.process = process;
     note("boot", host, pod.url);
-    const autopilot = { voters, swapAfterMs, stabilizationMs };
+    const autopilot = { voters, swapAfterMs, stabilizationMs, closeTimeoutMs };
     const hooks = { discovery: () => this.#discover(), bootstrap: (id: string) => this.#store(pod, process, id) };
     const own =
       bootstrap === "list" ? { peers: listOf(this.founders), autopilot } : { autopilot: { ...autopilot, ...hooks } };

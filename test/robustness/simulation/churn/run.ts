@@ -77,6 +77,8 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   const fleet: Fleet = new Fleet(world, {
     ...{ bootstrap, voters, note, founders: voters + draw(undefined, 0, 0, 1, 2) },
     ...{ swapAfterMs: draw(undefined, 2_000, 5_000, 30_000), stabilizationMs: draw(undefined, 0, 1_000, 10_000) },
+    // The default outlasts the grace period, so the platform kills a voter that is still waiting.
+    closeTimeoutMs: seed % 2 === 0 ? 3_000 : undefined,
     server: { trailingEntries, trailingBytes: trailingEntries * 200, flushIntervalMs: randomInt(shape, 50, 2_000) },
     log: (host) => logInto(events, (message, detail) => note(message, host, detail)),
     launch: (host, replica) => applications.launch(host, replica),
