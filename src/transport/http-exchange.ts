@@ -62,6 +62,16 @@ export interface HttpExchange {
   abort(): void;
 }
 
+const ignore = (): void => {};
+
+/**
+ * Call this when the response ends. The exchange stays in memory until its caller reads. Its callbacks would keep all that
+ * the handler has decoded, which is no longer charged.
+ */
+export function releaseHandler(exchange: HttpExchange): void {
+  exchange.onData = exchange.onEnd = exchange.onAbort = exchange.onWritable = ignore;
+}
+
 export interface HttpResponse {
   readonly status: number;
   readonly contentType: string;

@@ -119,6 +119,14 @@ export class MemoryAccount {
   #hasAuthenticated = false;
   #isClosed = false;
   #origin: Origin | undefined;
+  /** Like `buffer`, for requests that have not arrived completely. `bytes` is their total. */
+  readonly incomplete: { bytes: number; buffer(bytes: number): void } = {
+    bytes: 0,
+    buffer: (bytes) => {
+      this.incomplete.bytes += bytes;
+      this.buffer(bytes);
+    },
+  };
 
   constructor(pools: Pools, onEvicted: () => void, address: string) {
     this.#pools = pools;

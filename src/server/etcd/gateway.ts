@@ -80,7 +80,7 @@ export class Gateway {
   }
 
   #unary(exchange: HttpExchange, handler: Unary<unknown, unknown>, caller: Caller): void {
-    const body = new PartialMessage(exchange.account);
+    const body = new PartialMessage(exchange.account.incomplete);
     let isAborted = false;
     let cancellation: AbortController | undefined;
     const fail = (error: unknown, request?: Request): void => {
@@ -162,7 +162,7 @@ export class Gateway {
   #stream(exchange: HttpExchange, handler: Streaming<unknown, unknown>, caller: Caller): void {
     let isClosed = false;
     let headersSent = false;
-    const pending = new PartialMessage(exchange.account);
+    const pending = new PartialMessage(exchange.account.incomplete);
     const begin = (status: number): void => {
       if (!headersSent) exchange.respond(status, headersFor(exchange));
       headersSent = true;

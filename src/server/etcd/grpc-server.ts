@@ -74,7 +74,9 @@ export class GrpcListener {
 
   #deframer(caller: Caller): MessageDeframer {
     const { service, maxMessageBytes } = this.#options;
-    return new MessageDeframer(maxMessageBytes, caller.account, (length) => admitRequest(service, caller, length));
+    return new MessageDeframer(maxMessageBytes, caller.account.incomplete, (length) =>
+      admitRequest(service, caller, length),
+    );
   }
 
   #unary(exchange: HttpExchange, handler: Unary<unknown, unknown>, caller: Caller): void {

@@ -10,6 +10,7 @@ import { SYSTEM_USER } from "../../protocol/identity.ts";
 import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import {
   type HttpExchange,
+  type HttpRequest,
   type HttpResponse,
   sendResponse,
   serveReads,
@@ -43,6 +44,16 @@ async function read(service: Service, serializable: boolean, timeoutMs = service
 const MIN_RENDER_INTERVAL_MS = 20;
 /** The memory that one of these requests takes while it waits. */
 const HTTP_REQUEST_COST = 4 * REQUEST_OVERHEAD;
+/** The memory for each character of its path and headers. A parsed query has two strings for each parameter. */
+const CHARACTER_COST = 16;
+
+function costOf({ path, headers }: HttpRequest): number {
+  const characters = Object.entries(headers).reduce(
+    (sum, [name, value]) => sum + name.length + value.length,
+    path.length,
+  );
+  return HTTP_REQUEST_COST + CHARACTER_COST * characters;
+}
 
 export class HealthEndpoints {
   readonly #service: Service;
@@ -60,19 +71,20 @@ export class HealthEndpoints {
 
   serve(exchange: HttpExchange): void {
     const { account } = exchange;
-    if (!account.hasCapacity(HTTP_REQUEST_COST)) {
+    const cost = costOf(exchange.request);
+    if (!account.hasCapacity(cost)) {
       sendResponse(exchange, textResponse(429, "too many requests\n"));
       return;
     }
     serveReads(exchange, async (path) => {
       // A probe may wait for a leader long after its caller has disconnected.
-      account.hold(HTTP_REQUEST_COST);
+      account.hold(cost);
       try {
         const response = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthResponse(path, this.#service));
         if (/^\/health(\?|$)/.test(path)) this.#counts[response.status === 200 ? "healthy" : "unhealthy"] += 1;
         return response;
       } finally {
-        account.hold(-HTTP_REQUEST_COST);
+        account.hold(-cost);
       }
     });
   }

@@ -8,6 +8,12 @@ import type { Service } from "../service.ts";
 import type { Caller, GrpcHandler } from "./handlers.ts";
 
 /**
+ * The most bytes of incomplete requests on an unauthenticated connection. One read can complete them all, and they are
+ * then decoded in one event loop iteration.
+ */
+const INCOMPLETE_BYTES_MAX = 64 << 10;
+
+/**
  * Builds the `Caller` from a call's headers. Gateway clients prefix the header names with `grpc-metadata-`. Throws if
  * the call is rejected.
  */
@@ -40,7 +46,8 @@ export function callerOf(
 export function admitRequest(service: Service, { identity, account, isKeepAlive }: Caller, length: number): void {
   if (length > UNAUTHENTICATED_REQUEST_BYTES && !service.isAuthenticated(identity)) throw unauthenticated(identity);
   if (isKeepAlive && length <= KEEP_ALIVE_BYTES && !account.isUnauthenticated) return;
-  if (!account.hasCapacity(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
+  const hasTooMany = account.isUnauthenticated && account.incomplete.bytes > INCOMPLETE_BYTES_MAX;
+  if (hasTooMany || !account.hasCapacity(REQUEST_OVERHEAD)) throw new StoreError("TOO_MANY_REQUESTS");
 }
 
 /**

@@ -1,6 +1,6 @@
 /** An HTTP/2 stream: one request and its response. */
 import { EMPTY } from "../../base/bytes.ts";
-import type { Headers, HttpExchange, HttpRequest } from "../http-exchange.ts";
+import { type Headers, type HttpExchange, type HttpRequest, releaseHandler } from "../http-exchange.ts";
 import type { MemoryAccount } from "../memory-budget.ts";
 import { CODE } from "./frames.ts";
 
@@ -111,6 +111,7 @@ export class Http2Stream implements HttpExchange {
     this.respond(200, {});
     this.trailers = trailers;
     this.#owner.finished(this);
+    releaseHandler(this);
     this.#owner.changed(this, 0);
   }
 

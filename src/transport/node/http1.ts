@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { setImmediate } from "../../platform/node/real-time.ts";
-import { type Headers, type HttpExchange, type HttpRequest, noHeaders } from "../http-exchange.ts";
+import { type Headers, type HttpExchange, type HttpRequest, noHeaders, releaseHandler } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 
 /** Backpressure: if this many received bytes are not consumed yet, the sender has to wait. */
@@ -106,6 +106,7 @@ export class Http1Exchange implements HttpExchange {
   end(): void {
     if (this.#isOver) return;
     this.#isOver = true;
+    releaseHandler(this);
     this.#response.end();
     // Read the rest of the request, because the next request on this connection comes after it.
     this.#incoming.resume();
@@ -114,6 +115,7 @@ export class Http1Exchange implements HttpExchange {
   abort(): void {
     if (this.#isOver) return;
     this.#isOver = true;
+    releaseHandler(this);
     this.#response.destroy();
   }
 

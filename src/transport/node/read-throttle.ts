@@ -5,6 +5,7 @@
  */
 import type { Duplex } from "node:stream";
 import type { Clock, Timer } from "../../platform/clock.ts";
+import { nextTick } from "../../platform/node/real-time.ts";
 
 const PIECE_BYTES = 2_048;
 /** After this many milliseconds of work, the throttle rests, so that its work stays within its share of the time. */
@@ -15,13 +16,19 @@ const TIME_SHARE = 0.25;
  * check.
  */
 const SHORT_BYTES = 4_096;
+/**
+ * With this high-water mark, a socket that waits for its turn buffers only one read. The mark counts bytes, but each
+ * chunk takes about 200 more, and a caller can send each byte as a chunk.
+ */
+const ONE_CHUNK = 1;
 
-/** Node's HTTP server sets `_paused` while pipelined responses are not read. It throws if it gets more data then. */
 type Source = Pick<
   Duplex,
-  "on" | "off" | "removeAllListeners" | "read" | "readableLength" | "destroy" | "destroyed"
+  "on" | "off" | "removeAllListeners" | "read" | "readableLength" | "readableHighWaterMark" | "destroy" | "destroyed"
 > & {
+  /** Node's HTTP server sets this while pipelined responses are not read. It throws if it gets more data then. */
   readonly _paused?: boolean;
+  readonly _readableState?: { highWaterMark: number };
 };
 
 /** While it is full, its socket is not read. The socket must emit "readable" afterwards. */
@@ -34,6 +41,8 @@ interface Throttled {
   readonly address: string;
   readonly onReadable: () => void;
   readonly consumer: Consumer | undefined;
+  /** The socket's own value, for when it is no longer throttled. */
+  readonly highWaterMark: number;
   readBytes: number;
 }
 
@@ -42,6 +51,11 @@ interface Queues {
   readonly short: Set<Throttled>;
   readonly long: Set<Throttled>;
   isShortNext: boolean;
+}
+
+/** Node.js has no public way to change the mark of an open socket. */
+function setHighWaterMark({ _readableState: state }: Source, bytes: number): void {
+  if (state !== undefined) state.highWaterMark = bytes;
 }
 
 export class ReadThrottle {
@@ -70,8 +84,10 @@ export class ReadThrottle {
       address,
       consumer,
       onReadable: () => this.#enqueue(throttled),
+      highWaterMark: socket.readableHighWaterMark,
       readBytes: 0,
     };
+    setHighWaterMark(socket, ONE_CHUNK);
     this.#sockets.set(socket, throttled);
     socket.on("readable", throttled.onReadable);
     this.#enqueue(throttled);
@@ -84,6 +100,7 @@ export class ReadThrottle {
     const queues = this.#queues.get(throttled.address);
     queues?.short.delete(throttled);
     queues?.long.delete(throttled);
+    setHighWaterMark(socket, throttled.highWaterMark);
     socket.off("readable", throttled.onReadable);
     // Drop what was not read. The WebSocket library would handle all of it at once when the socket closes.
     if (socket.destroyed) socket.removeAllListeners("data").read(socket.readableLength);
@@ -103,7 +120,9 @@ export class ReadThrottle {
     this.#clock.defer(this.#run);
   }
 
-  readonly #run = (): void => {
+  readonly #run = (): void => void this.#work();
+
+  async #work(): Promise<void> {
     const startedAt = this.#clock.now() - this.#workedMs;
     while (this.#workedMs < SLICE_MS) {
       const throttled = this.#next();
@@ -112,12 +131,16 @@ export class ReadThrottle {
         return;
       }
       this.#read(throttled);
+      // Measure the work that the piece has deferred too. An HTTP/1.1 request is decoded only in a later tick. The first
+      // wait ends after all ticks, and the second one after all promise reactions.
+      await new Promise<void>((resolve) => nextTick(resolve));
+      await new Promise<void>((resolve) => nextTick(resolve));
       this.#workedMs = this.#clock.now() - startedAt;
     }
     // A pause of the whole process must not look like work.
     this.#rest = this.#clock.after(this.#restFactor * Math.min(this.#workedMs, 50 * SLICE_MS), this.#run);
     this.#workedMs = 0;
-  };
+  }
 
   #next(): Throttled | undefined {
     for (const [address, queues] of this.#queues) {
@@ -142,6 +165,8 @@ export class ReadThrottle {
     throttled.readBytes += bytes;
     // Only a read without a size notices the end of the stream.
     socket.read(bytes < socket.readableLength ? bytes : undefined);
+    // A read raises the mark to its size.
+    if (this.#sockets.has(socket)) setHighWaterMark(socket, ONE_CHUNK);
     if (this.#isExempt(socket)) this.delete(socket);
     else if (socket.readableLength > 0 && this.#sockets.has(socket)) this.#enqueue(throttled);
   }

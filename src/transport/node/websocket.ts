@@ -66,7 +66,7 @@ const HANDSHAKES_PER_ITERATION = 4;
 const TLS_TIME_SHARE = 0.75;
 /** The maximum number of WebSocket pings per second on an unauthenticated connection. Each pong costs a system call. */
 const PINGS_MAX = 16;
-/** The memory overhead of a received chunk that is buffered in the library. */
+/** The memory overhead of a received chunk, or of a fragment of a message, that is buffered in the library. */
 const CHUNK_OVERHEAD = 256;
 /** How long a request may take to arrive, and how long the caller may stop reading its response. */
 const REQUEST_MS = 10_000;
@@ -334,14 +334,23 @@ class WebSocketConnection implements Connection {
   #charge(): void {
     let bytes = 0;
     let isComplete = false;
+    let charged: ArrayBufferLike | undefined;
     this.#socket.on("message", () => {
       isComplete = true;
     });
     // This runs after the library has handled the chunk.
     this.#stream.on("data", (chunk: Buffer) => {
-      bytes = isComplete ? 0 : bytes + chunk.length + CHUNK_OVERHEAD;
+      if (isComplete) {
+        bytes = 0;
+        charged = undefined;
+      } else {
+        bytes += CHUNK_OVERHEAD;
+        // A chunk retains its whole buffer, which the next chunks may share.
+        if (charged !== chunk.buffer) bytes += chunk.buffer.byteLength;
+        charged = chunk.buffer;
+      }
       isComplete = false;
-      this.#arriving?.set(bytes);
+      this.#arriving?.set(bytes + CHUNK_OVERHEAD * fragmentsOf(this.#socket));
     });
     this.#stream.on("drain", () => this.#unsent?.wrote(0, this.bufferedBytes));
     this.#socket.on("ping", (data) => {
@@ -420,6 +429,13 @@ class WebSocketConnection implements Connection {
     if (reason.length > 0) return closeReason(reason.toString("utf8"));
     return CLOSE_TEXTS[code] ?? `closed with code ${code}`;
   }
+}
+
+/** How many fragments of an incomplete message the library keeps. It reports them in no other way. */
+function fragmentsOf(
+  socket: WebSocket & { readonly _receiver?: { readonly _fragments?: readonly unknown[] } },
+): number {
+  return socket._receiver?._fragments?.length ?? 0;
 }
 
 class WebSocketListener implements Listener {

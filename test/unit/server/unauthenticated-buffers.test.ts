@@ -1,0 +1,178 @@
+/**
+ * What an unauthenticated caller has sent earlier must not cost more later than it was charged: neither memory that stays,
+ * nor work that a few last bytes start (docs/reference/limits.md).
+ */
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { connect } from "node:net";
+import { Duplex, Readable } from "node:stream";
+import { setImmediate } from "node:timers/promises";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { WebSocket } from "ws";
+import { deferred } from "../../../src/base/deferred.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
+import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
+import { MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import type { ListenOptions } from "../../../src/transport/network.ts";
+import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { openNode } from "../../support/node.ts";
+import { enableUsers } from "../../support/users.ts";
+
+async function listen(options: Partial<ListenOptions>): Promise<string> {
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, ...options },
+  });
+  onTestFinished(() => listener.close());
+  return listener.url;
+}
+
+function http2Session(url: string) {
+  const session = connectHttp2(httpUrl(url)).on("error", () => {});
+  onTestFinished(() => void session.destroy());
+  return session;
+}
+
+test.each(["1.1", "2"])("an exchange of HTTP/%s releases its handler when the response ends", async (version) => {
+  const accepted = deferred<HttpExchange>();
+  const url = await listen({ onRequest: (exchange) => accepted.resolve(exchange) });
+  if (version === "2")
+    http2Session(url)
+      .request({ ":path": "/" })
+      .on("error", () => {});
+  else {
+    const socket = connect(Number(new URL(url).port), "127.0.0.1").on("error", () => {});
+    onTestFinished(() => void socket.destroy());
+    socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+  }
+  const exchange = await accepted.promise;
+  const handler = (): void => {};
+  exchange.onData = exchange.onEnd = exchange.onAbort = exchange.onWritable = handler;
+  exchange.respond(200, {});
+  exchange.end();
+  expect([exchange.onData, exchange.onEnd, exchange.onAbort, exchange.onWritable]).not.toContain(handler);
+});
+
+/** Returns the charged bytes while a message has these fragments, and after its end. */
+async function chargesOf(fragments: number): Promise<[number, number]> {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const received = deferred<unknown>();
+  const url = await listen({ budget, onConnection: (connection) => void (connection.onFrame = received.resolve) });
+  const socket = new WebSocket(url);
+  onTestFinished(() => socket.terminate());
+  const [[{ socket: stream }]] = await Promise.all([once(socket, "upgrade"), once(socket, "open")]);
+  // All frames arrive as one chunk.
+  stream.cork();
+  for (let i = 0; i < fragments; i++) socket.send(Uint8Array.of(1), { fin: false });
+  socket.ping();
+  stream.uncork();
+  await once(socket, "pong");
+  const during = budget.bytes;
+  socket.send(Uint8Array.of(1));
+  await received.promise;
+  return [during, budget.bytes];
+}
+
+test("each fragment of a WebSocket message is charged until the message is complete", async () => {
+  const [[few], [many, after]] = [await chargesOf(1), await chargesOf(21)];
+  expect(many - few).toBeGreaterThanOrEqual(20 * 256);
+  expect(after).toBe(0);
+});
+
+test("a chunk of a WebSocket message is charged with the whole buffer that it retains", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const on = vi.spyOn(Readable.prototype, "on");
+  onTestFinished(() => on.mockRestore());
+  const socket = new WebSocket(await listen({ budget }));
+  onTestFinished(() => socket.terminate());
+  const [[{ socket: stream }]] = await Promise.all([once(socket, "upgrade"), once(socket, "open")]);
+  const accepted = on.mock.contexts.find((each) => Reflect.get(each as object, "remotePort") === stream.localPort);
+  // Node.js joins small chunks in a shared buffer.
+  (accepted as Readable).push(Buffer.alloc(4_096, 0x82).subarray(0, 1));
+  await expect.poll(() => budget.bytes, { timeout: 5_000 }).toBeGreaterThan(4_096);
+});
+
+test("a throttled socket buffers one chunk, until it is exempt", async () => {
+  let isExempt = false;
+  const throttle = new ReadThrottle(new NodeClock(), () => isExempt);
+  onTestFinished(() => throttle.close());
+  const socket = new Duplex({ read() {} });
+  const { readableHighWaterMark } = socket;
+  throttle.add(socket, "host");
+  for (const length of [1, 100, 1]) {
+    expect(socket.push(Buffer.alloc(length))).toBe(false);
+    await once(socket, "data");
+  }
+  isExempt = true;
+  socket.push(Buffer.alloc(1));
+  await once(socket, "data");
+  expect(socket.readableHighWaterMark).toBe(readableHighWaterMark);
+});
+
+test.each([
+  ["a tick", (work: () => void) => process.nextTick(() => process.nextTick(work))],
+  ["a promise", (work: () => void) => void Promise.resolve().then().then(work)],
+])("the throttle counts the work that a piece defers with %s", async (_, defer) => {
+  const clock = new NodeClock();
+  let now = 0;
+  vi.spyOn(clock, "now").mockImplementation(() => now);
+  const throttle = new ReadThrottle(clock, () => false);
+  onTestFinished(() => throttle.close());
+  let pieces = 0;
+  for (let i = 0; i < 3; i++) {
+    const socket = new Duplex({ read() {} });
+    throttle.add(socket, "host");
+    socket.on("data", () => {
+      pieces += 1;
+      // Longer than a slice.
+      defer(() => void (now += 50));
+    });
+    socket.push("x");
+  }
+  await setImmediate();
+  expect(pieces).toBe(1);
+});
+
+test.each([
+  ["the gateway", "/v3/kv/put", {}, Buffer.from(JSON.stringify({ key: "YQ==" }).padEnd(8_000))],
+  [
+    "gRPC",
+    "/etcdserverpb.KV/Put",
+    { "content-type": "application/grpc" },
+    // A put with a key of 7,990 bytes.
+    Buffer.concat([framePrefix(7_993), Buffer.of(0x0a, 0xb6, 0x3e), Buffer.alloc(7_990)]),
+  ],
+])("an unauthenticated connection has at most 64 KiB of incomplete requests: %s", async (_, path, headers, body) => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const session = http2Session(node.clientUrl!);
+  const rejectedOf = async (count: number): Promise<number> => {
+    const calls = Array.from({ length: count }, () =>
+      session.request({ ":method": "POST", ":path": path, ...headers }).on("error", () => {}),
+    );
+    const responses = Promise.all(calls.map((call) => once(call.resume(), "response")));
+    await Promise.all(calls.map((call) => new Promise((resolve) => call.write(body.subarray(0, -1), resolve))));
+    await new Promise((resolve) => session.ping(resolve));
+    for (const call of calls) if (!call.closed) call.end(body.subarray(-1));
+    return (await responses).filter(([head]) => head[":status"] === 429 || head["grpc-status"] === "8").length;
+  };
+  expect([await rejectedOf(7), await rejectedOf(9), await rejectedOf(7)]).toEqual([0, expect.toBeOneOf([1, 2]), 0]);
+});
+
+test("a probe that waits is charged for its path and its headers", async () => {
+  const session = http2Session((await openNode()).clientUrl!);
+  const hold = vi.spyOn(MemoryAccount.prototype, "hold");
+  onTestFinished(() => hold.mockRestore());
+  const costOf = async (headers: Record<string, string>): Promise<number> => {
+    hold.mockClear();
+    await once(session.request({ ":path": "/readyz?", ...headers }).resume(), "response");
+    const [[charged], [released]] = hold.mock.calls as [[number], [number]];
+    expect(released).toBe(-charged);
+    return charged;
+  };
+  const plain = await costOf({});
+  expect(await costOf({ ":path": "/readyz?verbose" })).toBe(plain + 16 * "verbose".length);
+  expect(await costOf({ name: "value" })).toBe(plain + 16 * "namevalue".length);
+});
