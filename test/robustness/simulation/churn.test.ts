@@ -16,7 +16,12 @@ test.for<ChurnOptions>([
 test("a voter that has missed the swaps of all other voters catches up (seed 451016986)", {
   timeout: 300_000,
 }, async () => {
-  const { verdicts } = await simulateChurn({ seed: 451_016_986 });
+  // The faults that this seed drew when it found the bug.
+  const faults = [
+    ...["scale out", "scale in", "rolling deploy", "rolling restart", "long outage", "leave", "exchanged addresses"],
+    ...["rollback to the founders", "lying discovery", "failing discovery", "leader isolation", "slow links"],
+  ];
+  const { verdicts } = await simulateChurn({ seed: 451_016_986, faults });
   expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
 });
 
