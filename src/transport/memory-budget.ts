@@ -113,7 +113,8 @@ export class MemoryBudget {
 /** The memory of one connection. */
 export class MemoryAccount {
   readonly #pools: Pools;
-  readonly #onEvicted: () => void;
+  /** Undefined after `close`. It keeps the socket, and requests in flight keep this account. */
+  #onEvicted: (() => void) | undefined;
   #bufferedBytes = 0;
   #heldBytes = 0;
   #hasAuthenticated = false;
@@ -200,6 +201,7 @@ export class MemoryAccount {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.#onEvicted = undefined;
     const { all, unauthenticated } = this.#pools;
     for (const pool of this.#hasAuthenticated ? [all] : [all, unauthenticated]) {
       pool.open.delete(this);
@@ -211,8 +213,9 @@ export class MemoryAccount {
   }
 
   evict(): void {
+    const onEvicted = this.#onEvicted;
     this.close();
-    this.#onEvicted();
+    onEvicted?.();
   }
 
   #charge(bytes: number): void {

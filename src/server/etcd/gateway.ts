@@ -10,7 +10,7 @@ import { JsonObjectSplitter } from "../../protocol/etcd/json.ts";
 import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Headers, HttpExchange } from "../../transport/http-exchange.ts";
-import { requestCost } from "../../transport/memory-costs.ts";
+import { callCost } from "../../transport/memory-costs.ts";
 import { admitResponse, grpcErrorForCaller } from "./errors.ts";
 import type { GrpcOptions } from "./grpc-server.ts";
 import {
@@ -105,7 +105,7 @@ export class Gateway {
         const request = handler.method.request.fromJson(bytes);
         if (handler.isLongRunning?.(request) === true) cancellation = new AbortController();
         const own = handler.nativeRequest?.(request);
-        const cost = requestCost(own, bytes.length);
+        const cost = callCost(exchange, own, bytes.length);
         exchange.account.hold(cost);
         try {
           const response = await handler.handle(request, caller, cancellation?.signal);

@@ -12,7 +12,7 @@ import {
 import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Headers, HttpExchange } from "../../transport/http-exchange.ts";
-import { requestCost } from "../../transport/memory-costs.ts";
+import { callCost } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
 import { admitResponse, grpcErrorForCaller } from "./errors.ts";
 import {
@@ -122,7 +122,7 @@ export class GrpcListener {
         }
         if (handler.isLongRunning?.(request) === true) cancellation = new AbortController();
         const responding = handler.handle(request, caller, cancellation?.signal);
-        const cost = requestCost(own, bytes.length);
+        const cost = callCost(exchange, own, bytes.length);
         exchange.account.hold(cost);
         responding.then(
           (value) => {

@@ -10,13 +10,12 @@ import { SYSTEM_USER } from "../../protocol/identity.ts";
 import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import {
   type HttpExchange,
-  type HttpRequest,
   type HttpResponse,
   sendResponse,
   serveReads,
   textResponse,
 } from "../../transport/http-exchange.ts";
-import { REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
+import { headCost, REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
 
 const TEXT = "text/plain; charset=utf-8";
@@ -44,16 +43,6 @@ async function read(service: Service, serializable: boolean, timeoutMs = service
 const MIN_RENDER_INTERVAL_MS = 20;
 /** The memory that one of these requests takes while it waits. */
 const HTTP_REQUEST_COST = 4 * REQUEST_OVERHEAD;
-/** The memory for each character of its path and headers. A parsed query has two strings for each parameter. */
-const CHARACTER_COST = 16;
-
-function costOf({ path, headers }: HttpRequest): number {
-  const characters = Object.entries(headers).reduce(
-    (sum, [name, value]) => sum + name.length + value.length,
-    path.length,
-  );
-  return HTTP_REQUEST_COST + CHARACTER_COST * characters;
-}
 
 export class HealthEndpoints {
   readonly #service: Service;
@@ -71,7 +60,7 @@ export class HealthEndpoints {
 
   serve(exchange: HttpExchange): void {
     const { account } = exchange;
-    const cost = costOf(exchange.request);
+    const cost = HTTP_REQUEST_COST + headCost(exchange.request);
     if (!account.hasCapacity(cost)) {
       sendResponse(exchange, textResponse(429, "too many requests\n"));
       return;

@@ -43,7 +43,11 @@ function keepAlive(service: Service): Streaming<LeaseKeepAliveRequest, Response>
     open(call) {
       let last: Promise<unknown> = Promise.resolve();
       let inFlight = 0;
+      let hasEnded = false;
       const end = (error?: unknown): void => {
+        // All requests behind a failed one fail in the same turn.
+        if (hasEnded) return;
+        hasEnded = true;
         leader?.close();
         call.end(error);
       };

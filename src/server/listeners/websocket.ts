@@ -394,6 +394,8 @@ class SocketSession {
     this.#closed = true;
     this.#connection.onFrame = () => {};
     this.#writer = undefined;
+    // Requests in flight keep this session, and are not charged for its token.
+    this.#identity = ANONYMOUS;
     for (const { cancel } of this.#calls.values()) cancel?.abort();
     this.#calls.clear();
     this.#retry?.cancel();

@@ -6,6 +6,7 @@
 import { concatBytes, get32 } from "../../base/bytes.ts";
 import type { HttpExchange } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount, unlimitedAccount } from "../memory-budget.ts";
+import { UNAUTHENTICATED_EXCHANGE_BYTES } from "../memory-costs.ts";
 import { BACKLOG_BYTES_MAX } from "../network.ts";
 import {
   CODE,
@@ -51,11 +52,6 @@ const WINDOW_BYTES_MAX = 2 ** 31 - 1;
  * streams. If the settings announced a limit, a client that reached it would wait forever, and get no error.
  */
 const STREAM_OVERHEAD = 2_048;
-/**
- * A stream of an unauthenticated connection is charged more. When connections close, all their streams are aborted in
- * one event loop iteration, so there must be few.
- */
-const UNAUTHENTICATED_STREAM_BYTES = 16_384;
 /** The memory of a queued control frame, or of a fragment of a header block, besides its own bytes. */
 const FRAME_OVERHEAD = 256;
 /** The maximum size of a request's headers, as in Node.js for HTTP/1.1. */
@@ -361,7 +357,7 @@ export class Http2Connection implements StreamOwner {
       remote: this.#o.remote,
       certificateName: this.#o.certificateName,
     } as const;
-    const cost = size + (this.account.isUnauthenticated ? UNAUTHENTICATED_STREAM_BYTES : STREAM_OVERHEAD);
+    const cost = size + (this.account.isUnauthenticated ? UNAUTHENTICATED_EXCHANGE_BYTES : STREAM_OVERHEAD);
     const stream = new Http2Stream(this, id, request, cost);
     stream.missingBytes = contentLength;
     this.#streams.set(id, stream);

@@ -26,7 +26,9 @@ export interface StreamOwner {
 export class Http2Stream implements HttpExchange {
   readonly id: number;
   readonly request: HttpRequest;
-  readonly #owner: StreamOwner;
+  readonly account: MemoryAccount;
+  /** Undefined after `discard`. A handler that still waits keeps this stream, and must not keep the connection. */
+  #owner: StreamOwner | undefined;
   /** The memory charged to the connection's account for this stream, besides its response. */
   readonly cost: number;
   /** The handler has ended the response, or knows that the stream is aborted. */
@@ -67,6 +69,7 @@ export class Http2Stream implements HttpExchange {
 
   constructor(owner: StreamOwner, id: number, request: HttpRequest, cost: number) {
     this.#owner = owner;
+    this.account = owner.account;
     this.#pieceOverhead = owner.account.chunkOverhead;
     this.id = id;
     this.request = request;
@@ -77,23 +80,19 @@ export class Http2Stream implements HttpExchange {
     return !this.isFinished && this.bufferedBytes < QUEUE_BYTES;
   }
 
-  get account(): MemoryAccount {
-    return this.#owner.account;
-  }
-
   get capacityBytes(): number {
-    return this.#owner.capacityBytes;
+    return this.#owner?.capacityBytes ?? 0;
   }
 
   consumed(bytes: number): void {
-    this.#owner.consumed(this, Math.min(bytes, this.heldBytes));
+    this.#owner?.consumed(this, Math.min(bytes, this.heldBytes));
   }
 
   respond(status: number, headers: Headers): void {
     if (this.isFinished || this.#hasResponded) return;
     this.#hasResponded = true;
     this.head = { status, headers };
-    this.#owner.changed(this, 0);
+    this.#owner?.changed(this, 0);
   }
 
   write(bytes: Uint8Array): void {
@@ -103,22 +102,22 @@ export class Http2Stream implements HttpExchange {
     this.account.buffer(bytes.length + this.#pieceOverhead);
     this.bufferedBytes += bytes.length;
     this.#wasFull ||= this.bufferedBytes >= QUEUE_BYTES;
-    this.#owner.changed(this, bytes.length);
+    this.#owner?.changed(this, bytes.length);
   }
 
   end(trailers?: Headers): void {
     if (this.isFinished) return;
     this.respond(200, {});
     this.trailers = trailers;
-    this.#owner.finished(this);
+    this.#owner?.finished(this);
     releaseHandler(this);
-    this.#owner.changed(this, 0);
+    this.#owner?.changed(this, 0);
   }
 
   abort(): void {
     if (this.isFinished) return;
-    this.#owner.finished(this);
-    this.#owner.reset(this, CODE.internal);
+    this.#owner?.finished(this);
+    this.#owner?.reset(this, CODE.internal);
   }
 
   /** Dequeues `bytes` bytes, and passes them to `put`. */
@@ -144,9 +143,10 @@ export class Http2Stream implements HttpExchange {
     }
   }
 
-  /** Drops the queued bytes. */
+  /** Drops the queued bytes, because the connection has removed this stream. */
   discard(): void {
     this.take(this.bufferedBytes, ignore);
+    this.#owner = undefined;
   }
 
   /** Whether to call `onWritable` now. After the queue was full, this is true only once. */

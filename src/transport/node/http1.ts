@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import { setImmediate } from "../../platform/node/real-time.ts";
 import { type Headers, type HttpExchange, type HttpRequest, noHeaders, releaseHandler } from "../http-exchange.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
+import { UNAUTHENTICATED_EXCHANGE_BYTES } from "../memory-costs.ts";
 
 /** Backpressure: if this many received bytes are not consumed yet, the sender has to wait. */
 const WINDOW_BYTES = 1 << 20;
@@ -15,8 +16,9 @@ export class Http1Exchange implements HttpExchange {
   readonly account: MemoryAccount;
   readonly #head: BufferGauge;
   readonly #unsent: BufferGauge;
-  readonly #incoming: IncomingMessage;
-  readonly #response: ServerResponse;
+  /** Both are undefined after `closed`. A handler that still waits keeps this exchange, and must not keep the socket. */
+  #incoming: IncomingMessage | undefined;
+  #response: ServerResponse | undefined;
   #isOver = false;
   #heldBytes = 0;
   /** Node.js has no limit, and a connection has only one exchange at a time. */
@@ -36,7 +38,8 @@ export class Http1Exchange implements HttpExchange {
     const { method = "", url = "/", headers, rawHeaders } = incoming;
     this.account = account;
     this.#head = new BufferGauge(account);
-    this.#head.set(rawHeaders.reduce((sum, text) => sum + text.length + 32, EXCHANGE_OVERHEAD + url.length));
+    const overhead = account.isUnauthenticated ? UNAUTHENTICATED_EXCHANGE_BYTES : EXCHANGE_OVERHEAD;
+    this.#head.set(rawHeaders.reduce((sum, text) => sum + text.length + 32, overhead + url.length));
     this.#unsent = new BufferGauge(account);
     this.#incoming = incoming;
     this.#response = response;
@@ -68,61 +71,62 @@ export class Http1Exchange implements HttpExchange {
   closed(): void {
     this.#head.set(0);
     this.#unsent.set(0);
+    this.#incoming = this.#response = undefined;
     if (this.#isOver) return;
     this.#isOver = true;
     this.onAbort();
   }
 
   get writable(): boolean {
-    return !this.#isOver && !this.#response.writableNeedDrain;
+    return !this.#isOver && this.#response?.writableNeedDrain === false;
   }
 
   get bufferedBytes(): number {
-    return this.#response.writableLength;
+    return this.#response?.writableLength ?? 0;
   }
 
   consumed(bytes: number): void {
     this.#heldBytes -= bytes;
-    if (this.#heldBytes < WINDOW_BYTES && this.#incoming.isPaused()) this.#incoming.resume();
+    if (this.#heldBytes < WINDOW_BYTES && this.#incoming?.isPaused() === true) this.#incoming?.resume();
   }
 
   respond(status: number, headers: Headers): void {
     if (this.#isOver) return;
-    this.#response.writeHead(status, headers);
+    this.#response?.writeHead(status, headers);
     // If the first part of the body comes in this event loop iteration, the headers are sent with it. Otherwise send
     // them alone: the first part may take long.
     setImmediate(() => {
-      if (!this.#isOver) this.#response.flushHeaders();
+      if (!this.#isOver) this.#response?.flushHeaders();
     });
   }
 
   write(bytes: Uint8Array): void {
     if (this.#isOver) return;
-    const before = this.#response.writableLength;
-    this.#response.write(bytes);
-    this.#unsent.wrote(before, this.#response.writableLength);
+    const before = this.bufferedBytes;
+    this.#response?.write(bytes);
+    this.#unsent.wrote(before, this.bufferedBytes);
   }
 
   end(): void {
     if (this.#isOver) return;
     this.#isOver = true;
     releaseHandler(this);
-    this.#response.end();
+    this.#response?.end();
     // Read the rest of the request, because the next request on this connection comes after it.
-    this.#incoming.resume();
+    this.#incoming?.resume();
   }
 
   abort(): void {
     if (this.#isOver) return;
     this.#isOver = true;
     releaseHandler(this);
-    this.#response.destroy();
+    this.#response?.destroy();
   }
 
   #receive(chunk: Uint8Array): void {
     if (this.#isOver) return;
     this.#heldBytes += chunk.length;
-    if (this.#heldBytes >= WINDOW_BYTES) this.#incoming.pause();
+    if (this.#heldBytes >= WINDOW_BYTES) this.#incoming?.pause();
     this.onData(chunk);
   }
 }

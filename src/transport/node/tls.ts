@@ -5,8 +5,8 @@
 
 import { constants, X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
-import { isIP, type Socket } from "node:net";
-import {
+import { createConnection, isIP, type Socket } from "node:net";
+import tls, {
   type ConnectionOptions,
   connect,
   createSecureContext,
@@ -21,8 +21,9 @@ import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
 import { KnownAddresses } from "../known-addresses.ts";
-import type { CiphertextStream } from "./ciphertext.ts";
+import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { lookup } from "./lookup.ts";
+import { ReadThrottle } from "./read-throttle.ts";
 
 const clock = new NodeClock();
 
@@ -44,6 +45,8 @@ const SERVER_AUTH_OID = "1.3.6.1.5.5.7.3.1";
 const PROTOCOLS = ["h2", "http/1.1"];
 /** A renegotiation is a handshake that the limits for handshakes would not see. */
 const NO_RENEGOTIATION = { secureOptions: constants.SSL_OP_NO_RENEGOTIATION };
+/** With finite-field Diffie-Hellman, the server chooses how much work the client has. Bun and Deno do not offer it. */
+const DIALLING_CIPHERS = HAS_CIPHERTEXT_STREAMS ? { ciphers: `${tls.DEFAULT_CIPHERS}:!kDHE` } : {};
 
 /** Paths of PEM files. */
 export interface TlsFiles {
@@ -116,7 +119,7 @@ export class CertificateFiles {
       if (pem.ca !== undefined && authorities === 0) throw new Error(`no certificate in ${trustedCaFile}`);
       if (authorities < (pem.ca?.match(PEM_START)?.length ?? 0))
         throw new Error(`${trustedCaFile} has a truncated certificate`);
-      const context = createSecureContext(pem);
+      const context = createSecureContext({ ...pem, ...DIALLING_CIPHERS });
       if (expiresAt !== undefined && expiresAt < clock.wallNow()) {
         this.#log.warn({ file: certFile }, "the certificate has expired: the other side will reject it");
       }
@@ -268,7 +271,7 @@ export class TlsAcceptor {
   /** Counts received bytes. Returns a reason if the handshake may not have them. */
   #charge(handshake: TlsHandshake, bytes: number): string | undefined {
     const total = handshake.bytes + bytes;
-    if (total > TLS_HANDSHAKE_BYTES_MAX) return `the TLS handshake has more than ${TLS_HANDSHAKE_BYTES_MAX} bytes`;
+    if (total > TLS_HANDSHAKE_BYTES_MAX) return tooLong(TLS_HANDSHAKE_BYTES_MAX);
     if (total > SHORT_HANDSHAKE_BYTES && this.#requiresClientCert && !this.#known.has(handshake.host)) {
       let free = TLS_HANDSHAKE_BYTES_MAX - total;
       const now = clock.now();
@@ -335,6 +338,10 @@ function reasonOf(error: Error): string {
   return `the TLS handshake failed: ${reason}`;
 }
 
+function tooLong(maxBytes: number): string {
+  return `the TLS handshake has more than ${maxBytes} bytes`;
+}
+
 /** Undefined if the other side is gone. */
 function addressesOf({ remoteAddress, remotePort, localAddress }: Socket): string | undefined {
   return remoteAddress === undefined ? undefined : `${remoteAddress} ${remotePort} ${localAddress}`;
@@ -359,6 +366,10 @@ export interface TlsOptions {
 
 export class Tls {
   readonly #o: TlsOptions;
+  /** Reads the handshakes of `connectUntrusted`. */
+  readonly #throttle = new ReadThrottle(clock, () => false);
+  /** The dialled addresses whose long handshake has failed lately, with the time of that failure. */
+  readonly #failedAt = new Map<string, number>();
 
   constructor(options: TlsOptions) {
     this.#o = options;
@@ -371,17 +382,56 @@ export class Tls {
       : new TlsAcceptor(rules, forMembers, this.#o.handshakeMs ?? HANDSHAKE_MS, http2);
   }
 
-  readonly connect = ({ host = "", port, ALPNProtocols }: ConnectionOptions): TLSSocket => {
+  readonly connect = ({ host = "", port, ALPNProtocols, socket }: ConnectionOptions): TLSSocket => {
     const { context } = this.#o.dialling.current;
     return connect({
       ...(port === undefined ? {} : { port }),
       ...(ALPNProtocols === undefined ? {} : { ALPNProtocols }),
+      ...(socket === undefined ? {} : { socket }),
       host,
       lookup,
       secureContext: context,
       rejectUnauthorized: this.#o.verifies !== false,
       // TLS allows no IP address as the server's name. Node.js still compares the address with the certificate.
       servername: isIP(host) === 0 ? host : "",
+    });
+  };
+
+  /**
+   * Like `connect`, for an address that may belong to anyone. Node.js verifies the server's whole chain in one turn, also
+   * an untrusted one. So the handshake is limited and throttled like that of a caller.
+   */
+  readonly connectUntrusted = ({ host = "", port = 0 }: ConnectionOptions): TLSSocket => {
+    if (!HAS_CIPHERTEXT_STREAMS) return this.connect({ host, port });
+    const plain = createConnection({ host, port, lookup, noDelay: true, allowHalfOpen: true });
+    const stream = new CiphertextStream(plain);
+    const secure = this.connect({ host, socket: stream });
+    secure.allowHalfOpen = false;
+    stream.lendTo(secure);
+    const address = `${host} ${port}`;
+    for (const [each, at] of this.#failedAt)
+      if (clock.now() - at >= LONG_HANDSHAKE_PENALTY_MS) this.#failedAt.delete(each);
+    const isPenalized = this.#failedAt.has(address);
+    const maxBytes = isPenalized ? SHORT_HANDSHAKE_BYTES : TLS_HANDSHAKE_BYTES_MAX;
+    let bytes = 0;
+    const count = ({ length }: Buffer): void => {
+      bytes += length;
+      if (bytes > maxBytes) plain.destroy(Object.assign(new Error(tooLong(maxBytes)), { code: "ERR_TLS_LIMIT" }));
+    };
+    const lift = (): void => this.#throttle.delete(plain.off("data", count));
+    // Before TLS gets the bytes, because the last piece of a chain starts all the work.
+    plain.prependListener("data", count);
+    plain.on("error", (error) => secure.destroy(error));
+    plain.once("connect", () => secure.emit("connect")).once("close", lift);
+    this.#throttle.add(plain, host, stream);
+    const onFailure = (): void => {
+      if (bytes > SHORT_HANDSHAKE_BYTES && !isPenalized) this.#failedAt.set(address, clock.now());
+    };
+    // A timeout closes the socket without an error.
+    secure.once("error", onFailure).once("close", onFailure);
+    return secure.once("secureConnect", () => {
+      secure.off("error", onFailure).off("close", onFailure);
+      lift();
     });
   };
 }

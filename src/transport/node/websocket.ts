@@ -163,7 +163,8 @@ export class WebSocketNetwork implements Network {
     const { host, port, secure, path } = parseAddress(url);
     const target = formatAddress(host, port, secure) + path;
     // `connectReading` cannot be used with TLS, where Node.js must decrypt the bytes first.
-    const connect = secure ? this.#tls?.connect : connectReading;
+    const connectSecurely = limits === undefined ? this.#tls?.connect : this.#tls?.connectUntrusted;
+    const connect = secure ? connectSecurely : connectReading;
     const connectAndRecord = (to: TcpNetConnectOpts): Socket => {
       const socket: Socket = connect!(to);
       limits?.countBytes(socket);
@@ -280,9 +281,10 @@ class WebSocketConnection implements Connection {
   readonly path: string | undefined;
   readonly certificateName: string | undefined;
   readonly hasCertificate: boolean;
-  readonly #socket: WebSocket;
   readonly #backlogBytes: number;
-  readonly #stream: Socket;
+  /** Undefined once the socket has closed. A request that still waits keeps this object, and must not keep the buffers. */
+  #open: { readonly socket: WebSocket; readonly stream: Socket } | undefined;
+  #finalReceivedBytes = 0;
   account: MemoryAccount | undefined;
   #unsent: BufferGauge | undefined;
   #arriving: BufferGauge | undefined;
@@ -290,10 +292,10 @@ class WebSocketConnection implements Connection {
   #halfClosedTicks = 0;
   #ended = false;
   #error: Error | undefined;
-  onFrame: (frame: Uint8Array) => void = () => {};
-  onClose: (reason: string) => void = () => {};
-  trust: () => void = () => {};
-  useBudget: (budget: MemoryBudget) => void = () => {};
+  onFrame: (frame: Uint8Array) => void = ignore;
+  onClose: (reason: string) => void = ignore;
+  trust: () => void = ignore;
+  useBudget: (budget: MemoryBudget) => void = ignore;
 
   constructor(
     socket: WebSocket,
@@ -304,8 +306,7 @@ class WebSocketConnection implements Connection {
     account?: MemoryAccount,
   ) {
     this.path = path;
-    this.#socket = socket;
-    this.#stream = stream;
+    this.#open = { socket, stream };
     this.remote = remote;
     this.certificateName = certificateNameOf(stream);
     this.hasCertificate = hasCertificate(stream);
@@ -315,13 +316,16 @@ class WebSocketConnection implements Connection {
       this.#error ??= error;
     });
     socket.on("close", (code, reason) => {
+      this.#finalReceivedBytes = stream.bytesRead;
+      this.#open = undefined;
+      this.trust = this.useBudget = ignore;
       if (this.#ended) return;
       this.#ended = true;
       this.onClose(this.#describe(code, reason));
     });
     if (account === undefined) return;
     this.setAccount(account);
-    this.#charge();
+    this.#charge(socket, stream);
   }
 
   setAccount(account: MemoryAccount): void {
@@ -331,15 +335,15 @@ class WebSocketConnection implements Connection {
   }
 
   /** Charges the message that is arriving, and the bytes queued for sending. Responds to pings. */
-  #charge(): void {
+  #charge(socket: WebSocket, stream: Socket): void {
     let bytes = 0;
     let isComplete = false;
     let charged: ArrayBufferLike | undefined;
-    this.#socket.on("message", () => {
+    socket.on("message", () => {
       isComplete = true;
     });
     // This runs after the library has handled the chunk.
-    this.#stream.on("data", (chunk: Buffer) => {
+    stream.on("data", (chunk: Buffer) => {
       if (isComplete) {
         bytes = 0;
         charged = undefined;
@@ -350,15 +354,15 @@ class WebSocketConnection implements Connection {
         charged = chunk.buffer;
       }
       isComplete = false;
-      this.#arriving?.set(bytes + CHUNK_OVERHEAD * fragmentsOf(this.#socket));
+      this.#arriving?.set(bytes + CHUNK_OVERHEAD * fragmentsOf(socket));
     });
-    this.#stream.on("drain", () => this.#unsent?.wrote(0, this.bufferedBytes));
-    this.#socket.on("ping", (data) => {
+    stream.on("drain", () => this.#unsent?.wrote(0, this.bufferedBytes));
+    socket.on("ping", (data) => {
       if (this.account?.isUnauthenticated === true && ++this.#pings > PINGS_MAX && !this.#ended)
         this.destroy(TOO_MANY_PINGS);
       if (this.#ended) return;
       const before = this.bufferedBytes;
-      this.#socket.pong(data);
+      socket.pong(data);
       this.#unsent?.wrote(before, this.bufferedBytes);
     });
   }
@@ -367,29 +371,30 @@ class WebSocketConnection implements Connection {
   tick(): void {
     this.#pings = 0;
     // After the other side's FIN, the library waits without a timeout until the queued bytes are sent.
-    if (this.#stream.readableEnded && ++this.#halfClosedTicks > 1) this.#socket.terminate();
+    if (this.#open?.stream.readableEnded === true && ++this.#halfClosedTicks > 1) this.#open.socket.terminate();
     if (this.bufferedBytes === 0) this.#unsent?.set(0);
   }
 
   get bufferedBytes(): number {
-    return this.#socket.bufferedAmount;
+    return this.#open?.socket.bufferedAmount ?? 0;
   }
 
   get receivedBytes(): number {
-    return this.#stream.bytesRead;
+    return this.#open?.stream.bytesRead ?? this.#finalReceivedBytes;
   }
 
   send(frame: Uint8Array): void {
-    if (this.#ended || this.#socket.readyState !== WebSocket.OPEN) return;
-    const before = this.#socket.bufferedAmount;
+    if (this.#ended || this.#open?.socket.readyState !== WebSocket.OPEN) return;
+    const { socket, stream } = this.#open;
+    const before = socket.bufferedAmount;
     if (before > this.#backlogBytes) {
       // Do not close with a close frame, which would have to wait behind these bytes.
       this.destroy(`more than ${this.#backlogBytes} bytes are queued for sending`);
       return;
     }
-    if (frame.length > SHORT_FRAME_BYTES) this.#socket.send(frame);
-    else this.#stream.write(withHead(frame, this.path === undefined));
-    this.#unsent?.wrote(before, this.#socket.bufferedAmount);
+    if (frame.length > SHORT_FRAME_BYTES) socket.send(frame);
+    else stream.write(withHead(frame, this.path === undefined));
+    this.#unsent?.wrote(before, socket.bufferedAmount);
   }
 
   close(reason: string): void {
@@ -399,14 +404,14 @@ class WebSocketConnection implements Connection {
   /** Closes immediately, and drops the queued bytes. */
   destroy(reason: string): void {
     this.close(reason);
-    this.#socket.terminate();
+    this.#open?.socket.terminate();
   }
 
   #close(code: number, reason: string): void {
     if (this.#ended) return;
     this.#ended = true;
     const text = closeReason(reason);
-    this.#socket.close(code, text);
+    this.#open?.socket.close(code, text);
     clock.defer(() => this.onClose(text));
   }
 

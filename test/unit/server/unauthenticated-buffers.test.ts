@@ -2,11 +2,14 @@
  * What an unauthenticated caller has sent earlier must not cost more later than it was charged: neither memory that stays,
  * nor work that a few last bytes start (docs/reference/limits.md).
  */
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
 import { Duplex, Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { deferred } from "../../../src/base/deferred.ts";
@@ -53,6 +56,54 @@ test.each(["1.1", "2"])("an exchange of HTTP/%s releases its handler when the re
   exchange.respond(200, {});
   exchange.end();
   expect([exchange.onData, exchange.onEnd, exchange.onAbort, exchange.onWritable]).not.toContain(handler);
+});
+
+test.each(["WebSocket", "1.1", "2"])(
+  "a request that outlives its connection does not keep the socket: %s",
+  async (kind) => {
+    setFlagsFromString("--expose-gc");
+    const collect = runInNewContext("gc") as () => void;
+    // A handler that waits keeps this object, and through it the account.
+    const accepted = deferred<object>();
+    const url = await listen({ onRequest: accepted.resolve, onConnection: accepted.resolve });
+    const port = Number(new URL(url).port);
+    let socket: WeakRef<object> | undefined;
+    const onSocket = (message: unknown): void => {
+      socket = new WeakRef((message as { socket: object }).socket);
+    };
+    subscribe("net.server.socket", onSocket);
+    onTestFinished(() => void unsubscribe("net.server.socket", onSocket));
+    const client = connect(port, "127.0.0.1").on("error", () => {});
+    const createConnection = () => client;
+    if (kind === "1.1") client.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    else if (kind === "WebSocket") new WebSocket(url, { createConnection }).on("error", () => {});
+    else {
+      connectHttp2(httpUrl(url), { createConnection })
+        .on("error", () => {})
+        .request({ ":path": "/" })
+        .on("error", () => {});
+    }
+    const kept = await accepted.promise;
+    expect(socket?.deref()).toBeDefined();
+    client.destroy();
+    const isKept = (): boolean => {
+      collect();
+      return socket?.deref() !== undefined;
+    };
+    await expect.poll(isKept, { timeout: 5_000 }).toBe(false);
+    expect(kept).toHaveProperty("account.bytes", 0);
+  },
+);
+
+test("a request over HTTP/1.1 counts as much as a stream, because they too end together", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const accepted = deferred<HttpExchange>();
+  const url = await listen({ budget, onRequest: accepted.resolve });
+  const socket = connect(Number(new URL(url).port), "127.0.0.1").on("error", () => {});
+  onTestFinished(() => void socket.destroy());
+  socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+  await accepted.promise;
+  expect(budget.bytes).toBeGreaterThan(16 << 10);
 });
 
 /** Returns the charged bytes while a message has these fragments, and after its end. */
@@ -159,6 +210,27 @@ test.each([
     return (await responses).filter(([head]) => head[":status"] === 429 || head["grpc-status"] === "8").length;
   };
   expect([await rejectedOf(7), await rejectedOf(9), await rejectedOf(7)]).toEqual([0, expect.toBeOneOf([1, 2]), 0]);
+});
+
+test.each([
+  ["the gateway", "/v3/auth/authenticate", {}, Buffer.from("{}")],
+  ["gRPC", "/etcdserverpb.Auth/Authenticate", { "content-type": "application/grpc" }, framePrefix(0)],
+])("a login that waits is charged for its headers: %s", async (_, path, headers, body) => {
+  const node = await openNode();
+  await enableUsers(node.client());
+  const session = http2Session(node.clientUrl!);
+  const hold = vi.spyOn(MemoryAccount.prototype, "hold");
+  onTestFinished(() => hold.mockRestore());
+  const costOf = async (more: Record<string, string>): Promise<number> => {
+    hold.mockClear();
+    const call = session.request({ ":method": "POST", ":path": path, ...headers, ...more });
+    await once(call.end(body).resume(), "response");
+    const [[charged], [released]] = hold.mock.calls as [[number], [number]];
+    expect(released).toBe(-charged);
+    return charged;
+  };
+  const plain = await costOf({});
+  expect(await costOf({ name: "value" })).toBe(plain + 16 * "namevalue".length);
 });
 
 test("a probe that waits is charged for its path and its headers", async () => {

@@ -365,6 +365,83 @@ describe("the work of decrypting", () => {
   });
 });
 
+describe("a dialled address that may belong to anyone", () => {
+  const UNTRUSTED = { ...LIMITS, untrustedBytes: 1 << 20 };
+
+  test("may send 32 KiB in its handshake, which TLS gets in small pieces", async () => {
+    const { pem } = context(certs.member);
+    const pushed = vi.spyOn(CiphertextStream.prototype, "push");
+    onTestFinished(() => pushed.mockRestore());
+    const dial = async (kib: number): Promise<Connection> => {
+      // Copies of the CA's certificate make the chain long.
+      const certFile = `${certs.dir}/chain-${kib}.crt`;
+      writeFileSync(certFile, pem.cert + pem.ca!.repeat((kib << 10) / new X509Certificate(pem.ca!).raw.length));
+      const { listener } = await serve({ ...certs.member, certFile });
+      return secureNetwork(certs.member).dial(listener.url, UNTRUSTED);
+    };
+    expect(await failure(dial(36))).toMatchObject({
+      code: "TLS_FAILED",
+      message: expect.stringContaining("the TLS handshake has more than 32768 bytes"),
+    });
+    expect(Math.max(...pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0))).toBe(2_048);
+    (await dial(28)).close("done");
+  });
+
+  test("gets only 8 KiB for 5 s after a longer handshake has failed", async () => {
+    const { pem } = context(foreign.member);
+    const certFile = `${foreign.dir}/chain.crt`;
+    writeFileSync(certFile, pem.cert + pem.ca!.repeat((9 << 10) / new X509Certificate(pem.ca!).raw.length));
+    const { listener } = await serve({ ...foreign.member, certFile });
+    const network = secureNetwork(certs.member);
+    const now = vi.spyOn(NodeClock.prototype, "now");
+    onTestFinished(() => now.mockRestore());
+    const reasonAt = async (ms: number): Promise<string> => {
+      // The clock must run, or the throttle would rest for ever.
+      now.mockImplementation(() => performance.now() + ms);
+      return (await failure(network.dial(listener.url, UNTRUSTED))).message;
+    };
+    expect(await reasonAt(0)).toContain("not signed by a trusted CA");
+    expect(await reasonAt(0)).toContain("more than 8192 bytes");
+    expect(await reasonAt(5_000)).toContain("not signed by a trusted CA");
+  });
+
+  test("has no such limits after the handshake, and its reason for closing arrives", async () => {
+    const { listener, connections } = await serve(certs.member);
+    const connection = await secureNetwork(certs.member).dial(listener.url, UNTRUSTED);
+    const sizes: number[] = [];
+    connection.onFrame = ({ length }) => sizes.push(length);
+    const closed = new Promise((resolve) => {
+      connection.onClose = resolve;
+    });
+    connections[0]!.send(new Uint8Array(200_000));
+    connections[0]!.close("done");
+    expect([await closed, sizes]).toEqual(["done", [200_000]]);
+  });
+
+  test("fails like any other if its certificate is not trusted, or if nothing listens there", async () => {
+    const { listener } = await serve(foreign.member);
+    const dial = () => failure(secureNetwork(certs.member).dial(listener.url, UNTRUSTED));
+    expect((await dial()).message).toContain("not signed by a trusted CA");
+    await listener.close();
+    expect((await dial()).message).toContain("ECONNREFUSED");
+  });
+
+  test("is offered no key exchange whose cost it could choose", async () => {
+    const server = createServer();
+    const port = await listen(server);
+    const dialled = failure(secureNetwork(certs.member).dial(`wss://127.0.0.1:${port}`, UNTRUSTED));
+    const [socket] = (await once(server, "connection")) as [Socket];
+    const [hello] = (await once(socket, "data")) as [Buffer];
+    socket.destroy();
+    await dialled;
+    // The list of cipher suites follows the session id (RFC 8446, section 4.1.2).
+    const at = 44 + hello[43]!;
+    const suites = Array.from({ length: hello.readUInt16BE(at) / 2 }, (_, i) => hello.readUInt16BE(at + 2 + 2 * i));
+    const [ecdhe, dhe] = [0xc02f, 0x009e];
+    expect([suites.includes(ecdhe), suites.includes(dhe)]).toEqual([true, false]);
+  });
+});
+
 test("an empty write completes without reaching the stream below TLS", async () => {
   const lent = vi.spyOn(CiphertextStream.prototype, "lendTo");
   onTestFinished(() => lent.mockRestore());
@@ -404,11 +481,16 @@ describe("a client rejects a member", () => {
     await vi.waitFor(() => expect(logs).toContain(line), 5_000);
   });
 
-  test("whose certificate is for other names", async () => {
-    const { port } = await serve(certs.member, { url: "wss://127.0.0.2:0" });
-    const error = await failure(secureNetwork(certs.client).dial(`wss://127.0.0.2:${port}`, LIMITS));
-    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("127.0.0.2") });
-  });
+  test.each([undefined, 1 << 20])(
+    "whose certificate is for other names (untrusted bytes: %s)",
+    async (untrustedBytes) => {
+      const { port } = await serve(certs.member, { url: "wss://127.0.0.2:0" });
+      const error = await failure(
+        secureNetwork(certs.client).dial(`wss://127.0.0.2:${port}`, { ...LIMITS, untrustedBytes }),
+      );
+      expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("127.0.0.2") });
+    },
+  );
 });
 
 describe("certificate rotation on disk", () => {
