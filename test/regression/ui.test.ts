@@ -1,5 +1,4 @@
 /** The web UI in a real browser, in the situations from docs/internals/exploratory-testing.md. */
-import { execFileSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { connect, createServer as createProxy, type Socket } from "node:net";
@@ -42,8 +41,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     // As the setting "Block all cookies" writes it.
     const blocked = { profile: { default_content_setting_values: { cookies: 2 } } };
     writeFileSync(join(profile, "Default/Preferences"), JSON.stringify(blocked));
-    const executablePath = execFileSync("which", [BROWSER!], { encoding: "utf8" }).trim();
-    const own = await chromium.launchPersistentContext(profile, { executablePath });
+    const own = await chromium.launchPersistentContext(profile, { executablePath: BROWSER!, args: ["--disable-gpu"] });
     onTestFinished(() => own.close());
     const page = await own.newPage();
     await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/shop/price`);

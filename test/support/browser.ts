@@ -3,10 +3,14 @@ import { spawnSync } from "node:child_process";
 import { type Browser, type BrowserContextOptions, type BrowserServer, chromium, type Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 
-/** `undefined` if none is installed. Its tests are then skipped. */
-export const BROWSER: string | undefined = ["chromium", "chromium-browser", "google-chrome"].find(
-  (name) => spawnSync(name, ["--version"], { stdio: "ignore" }).status === 0,
-);
+/** The path of the first of these programs that works. */
+function find(...names: readonly string[]): string | undefined {
+  const found = names.find((name) => spawnSync(name, ["--version"], { stdio: "ignore" }).status === 0);
+  return found && spawnSync("which", [found], { encoding: "utf8" }).stdout.trim();
+}
+
+/** The path of Chromium. `undefined` if none is installed. Its tests are then skipped. */
+export const BROWSER: string | undefined = find("chromium", "chromium-browser", "google-chrome");
 
 /** CI must have one. Call it in each file that skips tests without a browser. */
 export function requireBrowser(): void {
@@ -27,10 +31,12 @@ export function sharedBrowser(): SharedBrowser {
   let browser: Browser;
   beforeAll(async () => {
     if (BROWSER === undefined) return;
-    const executablePath = spawnSync("which", [BROWSER], { encoding: "utf8" }).stdout.trim();
+    // The same engine without the browser's own user interface. With it, and without an emulated GPU, the tests take half
+    // the CPU time.
+    const executablePath = find("chromium-headless-shell") ?? BROWSER;
     // Any load from another machine fails. `stranger.example` resolves to this one.
     const hosts = "MAP stranger.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1";
-    const args = ["--disable-dev-shm-usage", `--host-resolver-rules=${hosts}`];
+    const args = ["--disable-dev-shm-usage", "--disable-gpu", `--host-resolver-rules=${hosts}`];
     server = await chromium.launchServer({ executablePath, args });
     browser = await chromium.connect(server.wsEndpoint());
   });

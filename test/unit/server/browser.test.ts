@@ -1,17 +1,14 @@
 /**
  * Cross-origin requests: a page on another origin, in a real browser, tries to write through a member's JSON gateway.
  */
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { createServer } from "node:http";
 import { expect, test } from "vitest";
 import type { Node } from "../../../src/node/node.ts";
+import { BROWSER } from "../../support/browser.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { listen } from "../../support/listen.ts";
 import { openNode } from "../../support/node.ts";
-
-const BROWSER = ["chromium", "chromium-browser", "google-chrome"].find(
-  (name) => spawnSync(name, ["--version"], { stdio: "ignore" }).status === 0,
-);
 
 /**
  * With `no-cors` and a plain text body, the browser sends no preflight. It sends the request and hides the response.
