@@ -161,6 +161,7 @@ export class ClientSessions {
   readonly #sharedEvents = new SharedEvents();
   readonly #rejections: RejectionLog;
   #ticker: Timer | undefined;
+  #isWaitingForBootstrap = false;
   isClosed = false;
 
   constructor(service: SocketHost, options: SessionOptions) {
@@ -207,10 +208,21 @@ export class ClientSessions {
       this.#sharedEvents,
       this.#rejections,
       guard,
+      this.#waitForBootstrap,
       () => this.#sessions.delete(session),
     );
     this.#sessions.add(session);
   }
+
+  /** One reaction serves all sessions. The promise would keep one for each hello, also after its connection has closed. */
+  readonly #waitForBootstrap = (bootstrapped: Promise<void>): void => {
+    if (this.#isWaitingForBootstrap) return;
+    this.#isWaitingForBootstrap = true;
+    void bootstrapped.then(() => {
+      this.#isWaitingForBootstrap = false;
+      for (const session of this.#sessions) session.onBootstrapped();
+    });
+  };
 
   /** Sends the responses that are ready, then closes every connection. */
   disconnect(reason: string): void {
@@ -316,6 +328,7 @@ class SocketSession {
   readonly #account: MemoryAccount;
   readonly #rejections: RejectionLog;
   readonly #guard: UiGuard | undefined;
+  readonly #waitForBootstrap: (bootstrapped: Promise<void>) => void;
   readonly #ended: () => void;
   #stamp!: Stamp;
   /** Not a `NumberMap`: the client chooses the numbers, and some numbers would make such a map slow. */
@@ -327,8 +340,8 @@ class SocketSession {
   #callBytes = 0;
   #isHandshakeDone = false;
   #knowsLeader = false;
-  /** The client connected before the cluster was bootstrapped. */
-  #isEarly = false;
+  /** The version in a hello that came before the cluster was bootstrapped. */
+  #earlyVersion: number | undefined;
   /** A frame is being read, so more requests may follow. */
   #isReading = false;
   /** The weight of the messages so far in this frame. */
@@ -350,6 +363,7 @@ class SocketSession {
     sharedEvents: SharedEvents,
     rejections: RejectionLog,
     guard: UiGuard | undefined,
+    waitForBootstrap: (bootstrapped: Promise<void>) => void,
     ended: () => void,
   ) {
     this.#guard = guard;
@@ -360,6 +374,7 @@ class SocketSession {
     this.#service = service;
     this.#limits = limits;
     this.#sharedEvents = sharedEvents;
+    this.#waitForBootstrap = waitForBootstrap;
     this.#ended = ended;
     connection.onFrame = this.#onFrame;
     connection.onClose = () => this.#end();
@@ -368,7 +383,7 @@ class SocketSession {
   /** Counts ticks rather than time, so that clients do not look idle after a pause of this process. */
   tick(): void {
     this.#idleTicks += 1;
-    if (!this.#isHandshakeDone && this.#isEarly && this.#idleTicks > EARLY_TICKS) {
+    if (!this.#isHandshakeDone && this.#earlyVersion !== undefined && this.#idleTicks > EARLY_TICKS) {
       this.close("this member is new, and is still waiting for its peers");
     } else if (!this.#isHandshakeDone && this.#idleTicks > this.#limits.handshakeTicks)
       this.close("handshake timed out");
@@ -488,11 +503,13 @@ class SocketSession {
     const { bootstrapped } = this.#service;
     if (bootstrapped === undefined) this.#sendHello(version);
     else {
-      this.#isEarly = true;
-      void bootstrapped.then(() => {
-        if (!this.#closed && !this.#isHandshakeDone) this.#sendHello(version);
-      });
+      this.#earlyVersion ??= version;
+      this.#waitForBootstrap(bootstrapped);
     }
+  }
+
+  onBootstrapped(): void {
+    if (!this.#isHandshakeDone && this.#earlyVersion !== undefined) this.#sendHello(this.#earlyVersion);
   }
 
   get #isAuthenticated(): boolean {

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -96,6 +96,20 @@ describe("the hello", () => {
     begun.resolve();
     await rig.until(() => raw.messages.length === 1);
     expect(decodeServerHello(raw.messages[0]!, 1)).toMatchObject(STAMP);
+  });
+
+  test("waits for the bootstrap with one reaction for all connections, because a promise keeps each one", async () => {
+    const begun = deferred<void>();
+    const rig = await Rig.open({ bootstrapped: begun.promise });
+    const then = vi.spyOn(begun.promise, "then");
+    const raws = [await rig.raw(), await rig.raw()];
+    const silent = await rig.raw();
+    for (const raw of raws) raw.send(hello(), hello());
+    await rig.world.runFor(100);
+    expect(then).toHaveBeenCalledTimes(1);
+    begun.resolve();
+    await rig.world.runFor(100);
+    expect([...raws, silent].map(({ messages }) => messages.length)).toEqual([1, 1, 0]);
   });
 
   test("is not sent if the cluster does not bootstrap, and the client learns why before its timeout", async () => {
