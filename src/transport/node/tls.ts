@@ -43,10 +43,20 @@ const PEM_START = /-----BEGIN CERTIFICATE-----/g;
 /** The extended key usage "server authentication". The certificates of members have it, and those of clients do not. */
 const SERVER_AUTH_OID = "1.3.6.1.5.5.7.3.1";
 const PROTOCOLS = ["h2", "http/1.1"];
-/** A renegotiation is a handshake that the limits for handshakes would not see. */
-const NO_RENEGOTIATION = { secureOptions: constants.SSL_OP_NO_RENEGOTIATION };
+/**
+ * Before 3.5, OpenSSL's default groups include finite fields of up to 8,192 bits, whose key exchange takes a hundred times
+ * as long. The newer default has no large ones, and has a post-quantum group. So it stays, like an application's own list.
+ */
+const HAS_LARGE_GROUPS =
+  HAS_CIPHERTEXT_STREAMS && /^3\.[0-4]\./.test(process.versions.openssl) && tls.DEFAULT_ECDH_CURVE === "auto";
+/** Limits the work that the other side can ask for, whichever side has dialled. */
+const BOUNDED_WORK = {
+  // A renegotiation is a handshake that the limits for handshakes would not see.
+  secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
+  ...(HAS_LARGE_GROUPS ? { ecdhCurve: "X25519:P-256:P-384:P-521" } : {}),
+};
 /** With finite-field Diffie-Hellman, the server chooses how much work the client has. Bun and Deno do not offer it. */
-const DIALLING_CIPHERS = HAS_CIPHERTEXT_STREAMS ? { ciphers: `${tls.DEFAULT_CIPHERS}:!kDHE` } : {};
+const DIALLING_LIMITS = HAS_CIPHERTEXT_STREAMS ? { ...BOUNDED_WORK, ciphers: `${tls.DEFAULT_CIPHERS}:!kDHE` } : {};
 
 /** Paths of PEM files. */
 export interface TlsFiles {
@@ -119,7 +129,7 @@ export class CertificateFiles {
       if (pem.ca !== undefined && authorities === 0) throw new Error(`no certificate in ${trustedCaFile}`);
       if (authorities < (pem.ca?.match(PEM_START)?.length ?? 0))
         throw new Error(`${trustedCaFile} has a truncated certificate`);
-      const context = createSecureContext({ ...pem, ...DIALLING_CIPHERS });
+      const context = createSecureContext({ ...pem, ...DIALLING_LIMITS });
       if (expiresAt !== undefined && expiresAt < clock.wallNow()) {
         this.#log.warn({ file: certFile }, "the certificate has expired: the other side will reject it");
       }
@@ -184,7 +194,7 @@ export class TlsAcceptor {
     this.#used = credentials.current;
     this.#server = createServer({
       ...this.#used.pem,
-      ...NO_RENEGOTIATION,
+      ...BOUNDED_WORK,
       ALPNProtocols: PROTOCOLS.filter((protocol) => http2 || protocol !== "h2"),
       requestCert: requiresClientCert,
       // `#rejectionOf` checks the certificate instead, so that the other side gets a reason.
@@ -215,7 +225,7 @@ export class TlsAcceptor {
     const loaded = this.#credentials.current;
     if (loaded !== this.#used) {
       this.#used = loaded;
-      this.#server.setSecureContext({ ...loaded.pem, ...NO_RENEGOTIATION });
+      this.#server.setSecureContext({ ...loaded.pem, ...BOUNDED_WORK });
     }
     const addresses = addressesOf(plain);
     if (addresses === undefined) {
@@ -400,6 +410,9 @@ export class Tls {
   /**
    * Like `connect`, for an address that may belong to anyone. Node.js verifies the server's whole chain in one turn, also
    * an untrusted one. So the handshake is limited and throttled like that of a caller.
+   *
+   * An unverified certificate proves nothing, and later records can cost much work without giving any data. Then the
+   * throttle stays until the caller emits "trusted" on the socket.
    */
   readonly connectUntrusted = ({ host = "", port = 0 }: ConnectionOptions): TLSSocket => {
     if (!HAS_CIPHERTEXT_STREAMS) return this.connect({ host, port });
@@ -431,7 +444,9 @@ export class Tls {
     secure.once("error", onFailure).once("close", onFailure);
     return secure.once("secureConnect", () => {
       secure.off("error", onFailure).off("close", onFailure);
-      lift();
+      plain.off("data", count);
+      if (this.#o.verifies === false) secure.once("trusted", lift);
+      else lift();
     });
   };
 }

@@ -261,7 +261,8 @@ class UntrustedServerLimits {
     this.onExceeded = (reason) => connection.destroy(reason);
     socket.on("ping", this.#onPing);
     connection.trust = () => {
-      this.#stream?.off("data", this.#onData);
+      // For `Tls.connectUntrusted`.
+      this.#stream?.off("data", this.#onData).emit("trusted");
       socket.off("ping", this.#onPing);
     };
   }

@@ -6,7 +6,7 @@ import { connect as http2Connect } from "node:http2";
 import { request } from "node:https";
 import { syncBuiltinESMExports } from "node:module";
 import { createServer, type Socket, connect as tcpConnect } from "node:net";
-import { type TLSSocket, connect as tlsConnect } from "node:tls";
+import { createServer as createTlsServer, type TLSSocket, connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Logger, silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -14,7 +14,7 @@ import { sendResponse, textResponse } from "../../../src/transport/http-exchange
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection, Listener, ListenOptions } from "../../../src/transport/network.ts";
 import { CiphertextStream } from "../../../src/transport/node/ciphertext.ts";
-import { CertificateFiles, type TlsFiles } from "../../../src/transport/node/tls.ts";
+import { CertificateFiles, Tls, type TlsFiles } from "../../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { CertificateFolder, EXPIRED_DAYS, secureNetwork } from "../../support/certificates.ts";
 import { failure } from "../../support/failure.ts";
@@ -320,39 +320,39 @@ describe("handshakes that never complete", () => {
   });
 });
 
-describe("the work of decrypting", () => {
-  /** Sends a frame to the first connection of the listener. Returns the largest piece that TLS got of it. */
-  async function largestPiece(from: Connection, { connections }: Served): Promise<number> {
-    const pushed = vi.spyOn(CiphertextStream.prototype, "push");
-    const frame = Uint8Array.from({ length: 200_000 }, (_, i) => i % 251);
-    const arrived = await new Promise<Uint8Array>((resolve) => {
-      connections[0]!.onFrame = resolve;
-      from.send(frame);
-    });
-    const sizes = pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0);
-    pushed.mockRestore();
-    expect(Buffer.compare(arrived, frame)).toBe(0);
-    return Math.max(...sizes);
-  }
+/** Sends a frame. Returns the largest piece that TLS got of it. */
+async function largestPiece(from: Connection, to: Connection): Promise<number> {
+  const pushed = vi.spyOn(CiphertextStream.prototype, "push");
+  const frame = Uint8Array.from({ length: 200_000 }, (_, i) => i % 251);
+  const arrived = await new Promise<Uint8Array>((resolve) => {
+    to.onFrame = resolve;
+    from.send(frame);
+  });
+  const sizes = pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0);
+  pushed.mockRestore();
+  expect(Buffer.compare(arrived, frame)).toBe(0);
+  return Math.max(...sizes);
+}
 
+describe("the work of decrypting", () => {
   test("TLS gets small pieces on the peer port, until the other side is trusted", async () => {
     const served = await serve(certs.member, { isForPeers: true });
     const connection = await secureNetwork(certs.member).dial(served.listener.url, LIMITS);
     expect(served.connections[0]!.remote).toMatch(/^127\.0\.0\.1:[1-9]/);
-    expect(await largestPiece(connection, served)).toBe(2_048);
+    expect(await largestPiece(connection, served.connections[0]!)).toBe(2_048);
     served.connections[0]!.trust?.();
-    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+    expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
   });
 
   test("TLS gets small pieces while authentication is enabled and the client is unauthenticated", async () => {
     let isAuthEnabled = false;
     const served = await serve(certs.member, { budget: new MemoryBudget(1 << 30, () => isAuthEnabled) });
     const connection = await secureNetwork(certs.client).dial(served.listener.url, LIMITS);
-    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+    expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
     isAuthEnabled = true;
-    await expect.poll(() => largestPiece(connection, served), { timeout: 30_000 }).toBe(2_048);
+    await expect.poll(() => largestPiece(connection, served.connections[0]!), { timeout: 30_000 }).toBe(2_048);
     served.connections[0]!.account!.authenticate();
-    expect(await largestPiece(connection, served)).toBeGreaterThan(2_048);
+    expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
   });
 
   test("a renegotiation is rejected", async () => {
@@ -362,6 +362,24 @@ describe("the work of decrypting", () => {
     await once(socket, "secureConnect");
     const result = await new Promise((resolve) => socket.on("error", resolve).resume().renegotiate({}, resolve));
     expect(result).toMatchObject({ code: "ERR_SSL_NO_RENEGOTIATION" });
+  });
+
+  // A system's openssl.cnf may exclude these groups too. `OPENSSL_CONF=/dev/null` tests OpenSSL's own default.
+  test("a caller cannot choose a large finite-field group, also after new certificates were loaded", async () => {
+    const own = await CertificateFolder.make();
+    onTestFinished(() => own.remove());
+    const { port } = await serve(own.member);
+    const accepts = (ecdhCurve: string): Promise<boolean> => {
+      const socket = tlsConnect({ port, host: "127.0.0.1", ecdhCurve, ...context(own.client).pem });
+      onTestFinished(() => void socket.destroy());
+      return new Promise((resolve) =>
+        socket.on("secureConnect", () => resolve(true)).on("error", () => resolve(false)),
+      );
+    };
+    const accepted = () => Promise.all(["X25519", "P-256", "P-384", "ffdhe4096"].map(accepts));
+    expect(await accepted()).toEqual([true, true, true, false]);
+    await own.renew();
+    expect(await accepted()).toEqual([true, true, true, false]);
   });
 });
 
@@ -439,6 +457,32 @@ describe("a dialled address that may belong to anyone", () => {
     const suites = Array.from({ length: hello.readUInt16BE(at) / 2 }, (_, i) => hello.readUInt16BE(at + 2 + 2 * i));
     const [ecdhe, dhe] = [0xc02f, 0x009e];
     expect([suites.includes(ecdhe), suites.includes(dhe)]).toEqual([true, false]);
+  });
+
+  test("cannot choose a large finite-field group in TLS 1.3", async () => {
+    const server = createTlsServer({ ...context(certs.member).pem, ecdhCurve: "ffdhe4096" }, (socket) => socket.end());
+    const url = `wss://127.0.0.1:${await listen(server)}`;
+    expect(await failure(secureNetwork(certs.member).dial(url, UNTRUSTED))).toMatchObject({ code: "TLS_FAILED" });
+  });
+
+  test("cannot start a renegotiation, which would be a handshake without limits", async () => {
+    const server = createTlsServer({ ...context(certs.member).pem, maxVersion: "TLSv1.2" });
+    const dialled = failure(secureNetwork(certs.member).dial(`wss://127.0.0.1:${await listen(server)}`, UNTRUSTED));
+    const [socket] = (await once(server, "secureConnection")) as [TLSSocket];
+    await once(socket, "data");
+    const result = await new Promise((resolve) => socket.on("error", resolve).renegotiate({}, resolve));
+    socket.destroy();
+    await dialled;
+    expect(result).toMatchObject({ code: "ERR_SSL_NO_RENEGOTIATION" });
+  });
+
+  test("is read in small pieces until it is trusted, if its certificate is not verified", async () => {
+    const { listener, connections } = await serve(certs.member);
+    const tls = new Tls({ dialling: new CertificateFiles(certs.member, silent), verifies: false });
+    const connection = await new WebSocketNetwork({ tls }).dial(listener.url, UNTRUSTED);
+    expect(await largestPiece(connections[0]!, connection)).toBe(2_048);
+    connection.trust?.();
+    expect(await largestPiece(connections[0]!, connection)).toBeGreaterThan(2_048);
   });
 });
 
