@@ -36,7 +36,11 @@ export function isSticky(core: CoreState): boolean {
 export function tick(core: CoreState): void {
   core.electionElapsed += 1;
   if (core.role === "leader") tickLeader(core);
-  else if (core.electionElapsed >= core.electionTimeout) campaign(core, false);
+  else if (core.electionElapsed >= core.electionTimeout) {
+    // A learner cannot campaign, and would otherwise report a dead leader forever (M11).
+    core.setLeader(undefined);
+    campaign(core, false);
+  }
 }
 
 function tickLeader(core: CoreState): void {

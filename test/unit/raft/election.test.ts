@@ -81,6 +81,17 @@ describe("the election timer", () => {
     }
   });
 
+  test("makes a learner forget a silent leader, until that leader's next message (M11)", () => {
+    const core = new Core({ conf: conf([2, 3], { learners: [1] }) }).step(2, heartbeat(1));
+    const leader = (): unknown => core.raft.status().leader;
+    const known = leader();
+    expect(known).toBeDefined();
+    core.tick(40);
+    expect(leader()).toBeUndefined();
+    core.step(2, heartbeat(1));
+    expect(leader()).toBe(known);
+  });
+
   test("starts no campaign while a snapshot is being installed (E3, N12)", () => {
     const core = new Core().step(2, install(1, [5, 1]));
     core.tick(40);
