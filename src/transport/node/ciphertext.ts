@@ -11,8 +11,9 @@ export const HAS_CIPHERTEXT_STREAMS: boolean = !("bun" in process.versions || "d
 
 export class CiphertextStream extends Duplex {
   readonly plain: Socket;
-  /** TLS takes no more for now. A throttle must not read `plain` until that emits "readable" again. */
-  isFull = false;
+  #isInputFull = false;
+  /** A write waits, because the other side does not read. */
+  #isOutputFull = false;
 
   constructor(plain: Socket) {
     super({ readableHighWaterMark: 1 });
@@ -20,11 +21,19 @@ export class CiphertextStream extends Duplex {
     plain.on("data", (chunk: Buffer) => {
       // An earlier listener may have rejected this chunk.
       if (plain.destroyed || this.push(chunk)) return;
-      this.isFull = true;
+      this.#isInputFull = true;
       plain.pause();
     });
     plain.on("end", () => this.push(null));
     plain.on("close", () => this.destroy());
+  }
+
+  /**
+   * A throttle must not read `plain` until that emits "readable" again. TLS responds to some records itself, and Node.js
+   * queues these responses without a limit. So TLS gets no input while its output waits.
+   */
+  get isFull(): boolean {
+    return this.#isInputFull || this.#isOutputFull;
   }
 
   /**
@@ -51,21 +60,31 @@ export class CiphertextStream extends Duplex {
   }
 
   override _read(): void {
-    if (!this.isFull) return;
-    this.isFull = false;
+    if (!this.#isInputFull) return;
+    this.#isInputFull = false;
     this.plain.resume().emit("readable");
   }
 
   /** A failed write closes `plain`, and so this stream. */
   override _write(chunk: Buffer, _: BufferEncoding, done: () => void): void {
-    this.plain.write(chunk, () => done());
+    this.plain.write(chunk, () => this.#onWritten(done));
+    this.#isOutputFull = this.plain.writableLength > 0;
   }
 
   override _writev(chunks: { chunk: Buffer }[], done: () => void): void {
     this.plain.cork();
     for (const [i, { chunk }] of chunks.entries())
-      this.plain.write(chunk, i === chunks.length - 1 ? () => done() : undefined);
+      this.plain.write(chunk, i === chunks.length - 1 ? () => this.#onWritten(done) : undefined);
     this.plain.uncork();
+    this.#isOutputFull = this.plain.writableLength > 0;
+  }
+
+  #onWritten(done: () => void): void {
+    if (this.#isOutputFull) {
+      this.#isOutputFull = false;
+      this.plain.emit("readable");
+    }
+    done();
   }
 
   override _final(done: () => void): void {

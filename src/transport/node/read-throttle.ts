@@ -160,7 +160,12 @@ export class ReadThrottle {
   #read(throttled: Throttled): void {
     const { socket } = throttled;
     if (socket._paused === true && socket.readableLength > 0) socket.destroy();
-    if (socket.destroyed || throttled.consumer?.isFull === true) return;
+    if (socket.destroyed) return;
+    if (throttled.consumer?.isFull === true) {
+      // The consumer may be full at each turn, which must not keep an exempt socket throttled.
+      if (this.#isExempt(socket)) this.delete(socket);
+      return;
+    }
     const bytes = Math.min(socket.readableLength, PIECE_BYTES);
     throttled.readBytes += bytes;
     // Only a read without a size notices the end of the stream.

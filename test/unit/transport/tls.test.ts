@@ -355,6 +355,36 @@ describe("the work of decrypting", () => {
     expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
   });
 
+  test.each([false, true])("TLS gets no input while its output waits, unless trusted (%s)", async (isTrusted) => {
+    const served = await serve(certs.member, { isForPeers: true });
+    const network = secureNetwork(certs.member);
+    const secured = vi.spyOn(CiphertextStream.prototype, "lendTo");
+    onTestFinished(() => secured.mockRestore());
+    const caller = await network.dial(served.listener.url, { ...LIMITS, untrustedBytes: 1 << 30 });
+    caller.trust?.();
+    // The dialling side makes its stream first.
+    const [callerStream, portStream] = secured.mock.contexts as CiphertextStream[];
+    const other = await network.dial(served.listener.url, LIMITS);
+    const [toCaller, toOther] = served.connections as [Connection, Connection];
+    callerStream!.plain.pause();
+    // More than the buffers of the operating system take.
+    for (let i = 0; i < 32; i++) toCaller.send(new Uint8Array(1 << 20));
+    const frames: Uint8Array[] = [];
+    toCaller.onFrame = (frame) => frames.push(frame);
+    // The sockets of one address take turns, so a long frame of the other caller shows that this one has had its turns.
+    const takeTurns = () => largestPiece(other, toOther);
+    await expect.poll(() => portStream!.plain.writableLength, { timeout: 30_000 }).toBeGreaterThan(0);
+    await takeTurns();
+    if (isTrusted) toCaller.trust?.();
+    caller.send(Uint8Array.of(1));
+    if (!isTrusted) {
+      await takeTurns();
+      expect(frames).toEqual([]);
+      callerStream!.plain.resume();
+    }
+    await expect.poll(() => frames, { timeout: 30_000 }).toEqual([Uint8Array.of(1)]);
+  });
+
   test("a renegotiation is rejected", async () => {
     const { port } = await serve(certs.member);
     const socket = tlsConnect({ port, host: "127.0.0.1", maxVersion: "TLSv1.2", ...context(certs.client).pem });
