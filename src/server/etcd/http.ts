@@ -110,9 +110,17 @@ export class HealthEndpoints {
   }
 }
 
+/**
+ * Decodes only the escapes of ASCII characters, which are all that the probes need. Node.js takes about 10 µs for each
+ * parameter that is not valid UTF-8, and header compression lets a caller repeat a long query for a few bytes.
+ */
+export function parametersOf(query: string): URLSearchParams {
+  return new URLSearchParams(query.replaceAll(/%(?![0-7][\da-f])/gi, "%25"));
+}
+
 export async function healthResponse(path: string, service: Service): Promise<HttpResponse> {
   const [route = "", query = ""] = path.split("?", 2);
-  const parameters = new URLSearchParams(query);
+  const parameters = parametersOf(query);
   if (route === "/health") return health(parameters, service);
   if (route === "/metrics")
     return { status: 200, contentType: "text/plain; version=0.0.4; charset=utf-8", body: await service.metricsText() };
