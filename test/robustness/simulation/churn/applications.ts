@@ -51,13 +51,8 @@ export class Applications {
   readonly #pauses: Pause[] = [];
   #launches = 0;
 
-  /** `onCommit` gets the time at which a write was sent, when it is acknowledged. */
-  constructor(
-    world: SimulatedWorld,
-    workload: string,
-    history: History<RunRecord>,
-    onCommit: (sentAt: number) => void,
-  ) {
+  /** `onPut` is called when a put is sent. The function that it returns is called when the put is acknowledged. */
+  constructor(world: SimulatedWorld, workload: string, history: History<RunRecord>, onPut: () => () => void) {
     this.#world = world;
     this.#workload = workload;
     this.#history = history;
@@ -69,10 +64,11 @@ export class Applications {
       const { host, client, calls } = serving[randomInt(random, 0, serving.length - 1)]!;
       const exit = deferred<never>();
       const sentAt = clock.now();
+      const onAcknowledged = request.kind === "put" ? onPut() : undefined;
       calls.add(exit);
       try {
         const response = await Promise.race([client.request(request, options), exit.promise]);
-        if (request.kind === "put") onCommit(sentAt);
+        onAcknowledged?.();
         return response;
       } catch (error) {
         this.failed.push(`${request.kind} on ${host} at ${sentAt.toFixed(0)} ms: ${String(error)}`);

@@ -70,9 +70,14 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   const note = (what: string, host: string, detail: string): void => history.note(clock.now(), what, host, detail);
   const events: Record<string, number> = {};
   const withoutQuorum: string[] = [];
-  const applications = new Applications(world, workload, history, (sentAt) => {
+  const applications = new Applications(world, workload, history, () => {
+    const sentAt = clock.now();
+    // A voter may exit between the commit and the response. Then only this observation has seen the quorum.
     fleet.observe();
-    if (fleet.quorumAt < sentAt) withoutQuorum.push(`a put that was sent at ${sentAt.toFixed(1)} ms`);
+    return () => {
+      fleet.observe();
+      if (fleet.quorumAt < sentAt) withoutQuorum.push(`a put that was sent at ${sentAt.toFixed(1)} ms`);
+    };
   });
   const fleet: Fleet = new Fleet(world, {
     ...{ bootstrap, voters, note, founders: voters + draw(undefined, 0, 0, 1, 2) },
