@@ -69,6 +69,8 @@ export default defineConfig({
     // Real-process tests wait for elections on a shared two-core machine; the bound only ends a hang.
     testTimeout: 120_000,
     hookTimeout: 120_000,
+    // The default of one second is less than a process may take to start.
+    expect: { poll: { timeout: 60_000 } },
     pool: "forks",
     // Keeps compiled modules in `node_modules`. The next run then takes three seconds of processor time less.
     experimental: { fsModuleCache: true },

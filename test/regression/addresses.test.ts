@@ -21,7 +21,7 @@ async function advertisedUrls(
     const mine = members.find(({ id }) => id === node.id)!;
     expect(mine.clientUrls).toEqual([node.clientUrl]);
     return mine;
-  });
+  }, 60_000);
 }
 
 describe("the client port", () => {

@@ -135,7 +135,7 @@ describe("a ConfigWatcher", () => {
     await client.delete("flags/", { prefix: true });
     await client.put("flags/z", "true");
     for await (const _ of watch) break;
-    await vi.waitFor(() => expect([...current]).toEqual([["z", true]]));
+    await vi.waitFor(() => expect([...current]).toEqual([["z", true]]), 60_000);
     expect([await next(), await next(), await next()]).toEqual(["absent a", "absent b", "value z"]);
   });
 
