@@ -27,7 +27,7 @@ import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
-import { lostQuorum } from "../server/services/quorum-loss.ts";
+import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { formatAddress, isSameAddress, parseAddress, parseListenAddress } from "../transport/address.ts";
 import { mayVote, type Policy, type Shutdown } from "./decide.ts";
@@ -549,6 +549,7 @@ export class Autopilot {
         isForming: isNew && this.#gatesClients,
         status: { ...result.status, otherClusters: others },
       },
+      votersOutgoing: isJoint(conf) ? conf.votersOutgoing : undefined,
     };
   }
 
@@ -704,7 +705,7 @@ export class Autopilot {
     const { deadline, transferLeadership = true } = this.#closing;
     const isOverdue = this.#clock.now() >= deadline;
     const isHopeless =
-      view?.leader === undefined && this.#lostQuorum(view?.members ?? server.members(), peers) !== undefined;
+      view?.leader === undefined && this.#lostQuorum(view ?? { members: server.members() }, peers) !== undefined;
     const hasOlderLeader = view?.leader !== undefined && view.leader !== server.id && !this.#addresses.has(view.leader);
     if (!isOverdue && !isHopeless && !hasOlderLeader && verdict?.released.includes(server.id) !== true) return;
     if (isOverdue && server.isRunning && this.#settings.closeTimeoutMs !== 0) {
@@ -714,11 +715,11 @@ export class Autopilot {
     void server.close({ transferLeadership: transferLeadership && this.#settings.closeTimeoutMs === 0 });
   }
 
-  #lostQuorum(members: readonly Member[], peers: readonly Report[]): string | undefined {
+  #lostQuorum(configuration: Configuration, peers: readonly Report[]): string | undefined {
     const replica = this.#member?.server.replica;
-    const isUp = ({ id }: Member): boolean =>
+    const isUp = (id: MemberId): boolean =>
       id === replica?.id || replica?.connectedSince(id) !== undefined || peers.some((peer) => peer.id === id);
-    return members.length === 0 ? undefined : lostQuorum(members, isUp)?.text;
+    return lostQuorum(configuration, isUp)?.text;
   }
 
   #publishState(survey: Survey): void {
@@ -745,7 +746,7 @@ export class Autopilot {
     const server = !hasState || isForming || (this.#closing !== undefined && staying.length > 0) ? undefined : running;
 
     this.#hasSettled ||= votes || verdict?.settled.includes(this.#id) === true;
-    const reason = this.#whyNotReady(survey, members, votes ? member.leader().member : view?.leader);
+    const reason = this.#whyNotReady(survey, votes ? member.leader().member : view?.leader);
     const hasNewServer = server !== this.server;
     this.server = server;
     this.#setState(
@@ -763,7 +764,7 @@ export class Autopilot {
     );
   }
 
-  #whyNotReady({ peers, view }: Survey, members: readonly Member[], leader: MemberId | undefined): string | undefined {
+  #whyNotReady({ peers, view }: Survey, leader: MemberId | undefined): string | undefined {
     if (this.#closing !== undefined) return "closing";
     if (leader !== undefined) {
       if (this.#formed !== undefined) return "the new cluster is adding its voters";
@@ -785,7 +786,7 @@ export class Autopilot {
       if (other === undefined) return `${text}. ${LOST_QUORUM_HINT}`;
       return `${text}. To join cluster ${formatId(other.id)} instead, start this replica with an empty directory`;
     }
-    const lost = this.#lostQuorum(members, peers);
+    const lost = this.#lostQuorum(view, peers);
     return lost === undefined ? "there is no leader" : `${lost}${detail}. ${LOST_QUORUM_HINT}`;
   }
 

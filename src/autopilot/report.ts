@@ -25,6 +25,8 @@ export interface ClusterView {
   readonly removed: readonly MemberId[];
   /** Set by the leader. */
   readonly verdict?: Verdict | undefined;
+  /** Set in a joint configuration: the voters before the swap. */
+  readonly votersOutgoing?: readonly MemberId[] | undefined;
 }
 
 /** The result of the leader's last decision. */
@@ -83,6 +85,7 @@ const REPORT: Field<Report> = tuple<Report>({
           status: autopilotStatus,
         }),
       ),
+      votersOutgoing: optional(listOf(member)),
     }),
   ),
 });

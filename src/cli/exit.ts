@@ -87,7 +87,9 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
   // A member that was added but never started has no name, only an address.
   if (name.includes("://"))
     return "start the new member as `quorate member add` printed. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
-  return `restart it on its host, with its old data directory: \`systemctl start quorate\`, or \`quorate server --name ${name} --config FILE\`; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
+  // A removed member has only a description.
+  const flag = `--name ${name.includes(" ") ? "NAME" : name}`;
+  return `restart it on its host, with its old data directory: \`systemctl start quorate\`, or \`quorate server ${flag} --config FILE\`; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
 }
 
 /** The error's message, with hints added to etcd's authentication errors, which do not say what to do. */

@@ -6,7 +6,7 @@ import { ERRORS, type ErrorCode, malformedRequest, StoreError } from "../../base
 import { type Revision, revision, type Term } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
-import { Header, type Member, type ResponseHeader } from "../../protocol/key-value.ts";
+import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
@@ -85,8 +85,10 @@ export class Responder {
   explainError(error: unknown): unknown {
     if (!StoreError.is(error) || !LEADERLESS.has(error.code) || "missingMembers" in error.details) return error;
     const replica = this.#replica;
-    const isUp = ({ id }: Member): boolean => id === replica.id || replica.connectedSince(id) !== undefined;
-    const missing = lostQuorum(replica.machine.members(), isUp);
+    const missing = lostQuorum(
+      { members: replica.machine.members(), votersOutgoing: replica.conf.votersOutgoing },
+      (id) => id === replica.id || replica.connectedSince(id) !== undefined,
+    );
     if (missing === undefined) return error;
     const { code, outcome } = error;
     const message = `${ERRORS[code].message}: ${missing.text}`;

@@ -1,3 +1,4 @@
+import { formatId, type MemberId } from "../../base/ids.ts";
 import type { Member } from "../../protocol/key-value.ts";
 
 export interface LostQuorum {
@@ -7,16 +8,30 @@ export interface LostQuorum {
   readonly names: readonly string[];
 }
 
-/** Describes a lost quorum. Undefined if the members that are up form a quorum. */
-export function lostQuorum(members: readonly Member[], isUp: (member: Member) => boolean): LostQuorum | undefined {
-  const voters = members.filter(({ isLearner }) => !isLearner).sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
-  const up = voters.filter(isUp).map(nameOf);
-  const names = voters.filter((member) => !isUp(member)).map(nameOf);
-  const lacking = Math.floor(voters.length / 2) + 1 - up.length;
-  if (lacking <= 0) return undefined;
-  const responding = `${up.length} of ${voters.length} members ${up.length === 1 ? "responds" : "respond"}`;
-  const who = up.length === 0 ? "" : ` (${up.join(", ")})`;
-  return { text: `${responding}${who}. There is no quorum until ${needed(lacking, names)}`, names };
+/** The members, as one of them knows them. */
+export interface Configuration {
+  readonly members: readonly Member[];
+  /** The old voters of a joint configuration. One that is being removed is no longer among `members`. */
+  readonly votersOutgoing?: readonly MemberId[] | undefined;
+}
+
+/** Describes a lost quorum. Undefined if the members that are up form one, also among the old voters (M3). */
+export function lostQuorum(
+  { members, votersOutgoing = [] }: Configuration,
+  isUp: (id: MemberId) => boolean,
+): LostQuorum | undefined {
+  const describe = (ids: readonly MemberId[], noun: string): LostQuorum | undefined => {
+    const namesOf = (some: readonly MemberId[]): string[] => some.map((id) => nameOf(id, members)).sort();
+    const up = namesOf(ids.filter(isUp));
+    const names = namesOf(ids.filter((id) => !isUp(id)));
+    const lacking = Math.floor(ids.length / 2) + 1 - up.length;
+    if (ids.length === 0 || lacking <= 0) return undefined;
+    const responding = `${up.length} of ${ids.length} ${noun} ${up.length === 1 ? "responds" : "respond"}`;
+    const who = up.length === 0 ? "" : ` (${up.join(", ")})`;
+    return { text: `${responding}${who}. There is no quorum until ${needed(lacking, names)}`, names };
+  };
+  const voters = members.flatMap(({ id, isLearner }) => (isLearner ? [] : [id]));
+  return describe(voters, "members") ?? describe(votersOutgoing, "old voters");
 }
 
 function needed(count: number, names: readonly string[]): string {
@@ -28,7 +43,9 @@ function listed(names: readonly string[], word: string): string {
   return names.length < 2 ? names.join() : `${names.slice(0, -1).join(", ")} ${word} ${names.at(-1)}`;
 }
 
-/** A member that was added but never started has no name. */
-function nameOf({ name, peerUrls }: Member): string {
-  return name || (peerUrls[0] ?? "an unstarted member");
+function nameOf(id: MemberId, members: readonly Member[]): string {
+  const member = members.find((each) => each.id === id);
+  if (member === undefined) return `the removed member ${formatId(id)}`;
+  // A member that was added but never started has no name.
+  return member.name || (member.peerUrls[0] ?? "an unstarted member");
 }

@@ -4,9 +4,10 @@
  */
 import { describe, expect, test } from "vitest";
 import { type Newcomer, type Peer, startupStep } from "../../../src/autopilot/startup.ts";
-import { clusterId } from "../../../src/base/ids.ts";
+import { clusterId, formatId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
+import { isJoint } from "../../../src/raft/membership.ts";
 import { Server } from "../../../src/server/server.ts";
 import { FIVE, listed, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { peerUrlOf, type ReplicaOptions, SECRET, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
@@ -272,6 +273,48 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
         .sort(),
     ).toEqual(FOUR.filter((name) => name !== outgoing));
     expect(await get(spare)).toBe("1");
+  });
+
+  /** Kills the leader and the outgoing voter in the joint configuration. Only the new voters still have a quorum. */
+  async function interruptedSwap() {
+    const rig = await started(15, FOUR);
+    const { replicas, until } = rig;
+    const [outgoing, staying] = followersOf(rig) as [string, string];
+    const leader = replicas.leader!;
+    const survivors = [staying, replicas.withRole("spare")[0]!];
+    const memberOf = (host: string) => replicas.get(host).autopilot.member;
+    const outgoingId = formatId(memberOf(outgoing)!.id);
+    void replicas.close(outgoing);
+    await until(() => survivors.every((host) => memberOf(host) && isJoint(memberOf(host)!.replica.conf)), 1_000);
+    for (const host of [leader, outgoing]) replicas.kill(host);
+    return { ...rig, leader, outgoing, outgoingId, survivors };
+  }
+
+  test("if the old voters lose their quorum during a swap, every replica and every call says so", async () => {
+    const { world, replicas, start, stateOf, close, leader, outgoingId, survivors } = await interruptedSwap();
+    await start(["e"]);
+    await world.runFor(5_000);
+    const text = `1 of 3 old voters responds (${survivors[0]}). There is no quorum until ${leader} or the removed member ${outgoingId} runs`;
+    for (const host of [...survivors, "e"]) expect(stateOf(host).reason).toContain(text);
+    const put = replicas.get(survivors[0]!).client.put("key", "2", { timeoutMs: 2_000 });
+    await expect(world.settle(put)).rejects.toThrow(text);
+    // No swap can happen, so a voter does not wait for one.
+    await close(survivors[0]!);
+  });
+
+  test.for([
+    { where: "its old address", restarts: false, moves: false },
+    { where: "its old address, after all have restarted", restarts: true, moves: false },
+    { where: "a new address", restarts: false, moves: true },
+    { where: "a new address, after all have restarted", restarts: true, moves: true },
+  ])("the outgoing voter completes that swap from $where", async ({ restarts, moves }) => {
+    const { world, replicas, start, ready, get, outgoing, survivors } = await interruptedSwap();
+    await world.runFor(3_000);
+    for (const host of restarts ? survivors : []) replicas.kill(host);
+    if (restarts) await start(survivors);
+    await start([outgoing], moves ? { listenPeerUrl: peerUrlOf("elsewhere") } : {});
+    await ready(10_000);
+    expect(await get(outgoing)).toBe("1");
   });
 
   test("a step that was decided for other voters is rejected", async () => {
