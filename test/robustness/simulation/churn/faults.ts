@@ -33,7 +33,7 @@ const GENERAL: readonly FaultKind[] = [
   ...(["partition", "one-way partition", "partial partition", "bridge", "flapping links", "leader isolation"] as const),
   ...(["loss", "duplication", "reordering", "slow links", "pause", "leader pause", "disk stall"] as const),
   ...(["kill", "kill of several", "power loss", "power loss of all", "torn write", "leadership transfer"] as const),
-  ...(["fast clock", "slow clock", "clock jump"] as const),
+  ...(["fast clock", "slow clock", "clock jump", "disk full"] as const),
 ];
 type ChurnFault = (typeof GRACEFUL | typeof ROUGH | typeof WITH_HOOK)[number];
 

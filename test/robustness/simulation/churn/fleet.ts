@@ -1,6 +1,7 @@
 /** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
 import type { CloseOptions } from "../../../../src/autopilot/autopilot.ts";
 import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
+import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
@@ -88,6 +89,8 @@ export class Fleet implements FaultControls {
   /** Runs in each call of the hook, before and after it stores the id. */
   inHook: ((pod: Pod, hasWon: boolean) => Promise<void>) | undefined;
   readonly #random: RandomSource;
+  /** The hosts whose disks have ever been full. */
+  readonly #filled = new Set<string>();
   readonly #lost = new Set<MemberId>();
   readonly #partitions: (readonly [string, string])[] = [];
   #appliedIndex = -1;
@@ -138,7 +141,8 @@ export class Fleet implements FaultControls {
         void replica.autopilot.stopped.then((error) => error && pod.process === process && this.kill(host, "process"));
       },
       (error) => {
-        this.replicas.failures.push(`${host} did not start: ${String(error)}`);
+        const code = StoreError.is(error) ? error.code : "no code";
+        this.replicas.failures.push(`${host}: ${code} at the start: ${messageOf(error)}`);
         this.kill(host, "process");
       },
     );
@@ -367,9 +371,15 @@ export class Fleet implements FaultControls {
     drift.jumpWall(jumpMs);
   }
 
-  /** `Nemesis.stop` frees every disk, but no fault of a churn run fills one. */
-  fillDisk(_host: string, isFull: boolean): void {
-    if (isFull) unsupported();
+  fillDisk(host: string, isFull: boolean): void {
+    if (isFull) this.#filled.add(host);
+    this.world.host(host).disk.fillUp(isFull ? randomInt(this.#random, 0, 2_000) : undefined);
+  }
+
+  /** The errors with which replicas have stopped, unless a full disk explains them. */
+  get failures(): readonly string[] {
+    const excuses = [...this.#filled].map((host) => `${host}: DISK_FULL `);
+    return this.replicas.failures.filter((failure) => !excuses.some((excuse) => failure.startsWith(excuse)));
   }
 
   readonly compact: () => never = unsupported;

@@ -144,7 +144,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
       added > ADDS_PER_PROCESS * processes ? [`${added} learners were added`] : [],
     ),
     "hash agreement": fleet.hashes.verdict(),
-    "no member fails": unless(fleet.replicas.failures),
+    "no member fails": unless(fleet.failures),
     "errors are named": unless(applications.unexpected.map(String)),
   });
   // These checks must know the write of every revision.
