@@ -21,6 +21,7 @@ import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
 import { KnownAddresses } from "../known-addresses.ts";
+import { certificateOf } from "./certificate-name.ts";
 import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { lookup } from "./lookup.ts";
 import { ReadThrottle } from "./read-throttle.ts";
@@ -307,7 +308,8 @@ export class TlsAcceptor {
 
   #rejectionOf(socket: TLSSocket): string | undefined {
     if (!this.#requiresClientCert) return undefined;
-    const certificate = socket.getPeerCertificate();
+    const certificate = certificateOf(socket);
+    if (certificate === undefined) return "the certificate cannot be read";
     if (Object.keys(certificate).length === 0) return "a certificate is required";
     if (!socket.authorized) return CERTIFICATE_ERRORS[String(socket.authorizationError)] ?? UNTRUSTED_CA;
     if (this.#forMembers && certificate.ext_key_usage?.includes(SERVER_AUTH_OID) !== true) {

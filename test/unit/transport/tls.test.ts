@@ -6,7 +6,7 @@ import { connect as http2Connect } from "node:http2";
 import { request } from "node:https";
 import { syncBuiltinESMExports } from "node:module";
 import { createServer, type Socket, connect as tcpConnect } from "node:net";
-import { createServer as createTlsServer, type TLSSocket, connect as tlsConnect } from "node:tls";
+import { createServer as createTlsServer, TLSSocket, connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Logger, silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -172,6 +172,27 @@ describe("a rejected client learns why, and the log has one line", () => {
       message: expect.stringContaining("the server does not use TLS"),
     });
     expect(logs).toEqual(["warn rejected a connection: this port does not use TLS"]);
+  });
+
+  test.each([
+    ["throws", () => JSON.parse("")],
+    ["returns null", () => null],
+  ])("with a certificate for which Node.js %s", async (_, read) => {
+    const { listener, port, logs } = await serve(certs.member);
+    const { getPeerCertificate } = TLSSocket.prototype;
+    const reading = vi.spyOn(TLSSocket.prototype, "getPeerCertificate");
+    onTestFinished(() => reading.mockRestore());
+    reading.mockImplementation(function (this: TLSSocket, isDetailed) {
+      return this.remotePort !== port ? read() : getPeerCertificate.call(this, isDetailed);
+    });
+    const reason = "the certificate cannot be read";
+    const untrusted = secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile });
+    expect((await failure(untrusted.dial(listener.url, LIMITS))).message).toContain(reason);
+    const session = http2Connect(`https://127.0.0.1:${port}`, context(certs.client).pem);
+    onTestFinished(() => void session.destroy());
+    const [body] = await once(session.request({ ":path": "/" }), "data");
+    expect(String(body)).toContain(reason);
+    expect(logs[0]).toBe(`warn rejected a connection: ${reason}`);
   });
 
   test("with a client certificate at the peer port", async () => {
