@@ -51,10 +51,7 @@ export class Http2Socket {
     });
     socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
     socket.on("error", () => {});
-    // Not a `Buffer`, whose `slice` shares memory.
-    socket.on("data", (chunk: Buffer) =>
-      guarded(() => this.#connection.receive(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length))),
-    );
+    socket.on("data", (chunk: Buffer) => guarded(() => this.#receive(chunk)));
     socket.on("drain", this.#flushLater);
     socket.on("end", () => socket.destroy());
     socket.on("close", () => this.#connection.fail(CODE.none, "connection lost"));
@@ -92,6 +89,14 @@ export class Http2Socket {
     this.reject(reason);
     this.#flush();
     this.#socket.destroy();
+  }
+
+  #receive(chunk: Buffer): void {
+    // Not a `Buffer`, whose `slice` shares memory.
+    const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
+    // A socket does not flow while a `ReadThrottle` reads it. The throttle reads the rest when the socket is next in line.
+    const left = this.#connection.receive(bytes, this.#socket.readableFlowing === false);
+    if (left > 0) this.#socket.unshift(chunk.subarray(-left));
   }
 
   /**

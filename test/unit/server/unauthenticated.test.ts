@@ -19,6 +19,7 @@ import { Host } from "../../../src/testing/world.ts";
 import { FROM_CLIENT, FROM_SERVER, FrameWriter, RESPONSE_HEADER } from "../../../src/transport/client-wire.ts";
 import { decodeFrame } from "../../../src/transport/frame.ts";
 import { type HttpExchange, serveReads } from "../../../src/transport/http-exchange.ts";
+import { FLAG, frameOf, header, PREFACE, settingsFrame, TYPE } from "../../../src/transport/http2/frames.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import { TlsAcceptor } from "../../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
@@ -302,9 +303,9 @@ test("an unauthenticated request does not keep its frame in memory", async () =>
 });
 
 /** Connects to a new listener that passes its requests to `onRequest`. */
-async function httpSocket(onRequest: (exchange: HttpExchange) => void): Promise<Socket> {
+async function httpSocket(onRequest: (exchange: HttpExchange) => void, budget?: MemoryBudget): Promise<Socket> {
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest },
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest, budget },
   });
   const socket = connect(Number(new URL(listener.url).port), "127.0.0.1").on("error", () => {});
   onTestFinished(() => {
@@ -313,6 +314,48 @@ async function httpSocket(onRequest: (exchange: HttpExchange) => void): Promise<
   });
   return socket;
 }
+
+/** Begins three HTTP/2 requests, ends two and resets one, all in one write. Returns the events of each read. */
+async function eventsPerRead(budget: MemoryBudget, hasToken: boolean): Promise<string[][]> {
+  const reads: string[][] = [];
+  let isReading = false;
+  const note = (event: string): void => {
+    if (!isReading) {
+      reads.push([]);
+      queueMicrotask(() => void (isReading = false));
+    }
+    isReading = true;
+    reads.at(-1)!.push(event);
+  };
+  const socket = await httpSocket((exchange) => {
+    if (hasToken) exchange.account.authenticate();
+    note("begin");
+    exchange.onEnd = () => note("end");
+    exchange.onAbort = () => note("abort");
+  }, budget);
+  const begin = (id: number): Uint8Array => {
+    // POST http /
+    const frame = Uint8Array.of(...new Uint8Array(9), 0x83, 0x86, 0x84);
+    header(frame, 0, 3, TYPE.headers, FLAG.endHeaders, id);
+    return frame;
+  };
+  const end = (id: number): Uint8Array => frameOf(TYPE.data, FLAG.endStream, id);
+  const frames = [settingsFrame([]), begin(1), begin(3), begin(5), end(5), end(1), frameOf(TYPE.reset, 0, 3, 0)];
+  socket.write(Buffer.concat([Buffer.from(PREFACE), ...frames]));
+  await expect.poll(() => reads.flat().length, { timeout: 30_000 }).toBe(6);
+  return reads;
+}
+
+test("one read of an unauthenticated HTTP/2 connection serves one stream", async () => {
+  const reads = await eventsPerRead(new MemoryBudget(1 << 30, () => true), false);
+  expect(reads).toEqual([["begin"], ["begin"], ["begin", "end"], ["end"], ["abort"]]);
+});
+
+test("one read serves all HTTP/2 streams after a valid token, and without authentication", async () => {
+  const rest = ["begin", "begin", "end", "end", "abort"];
+  expect((await eventsPerRead(new MemoryBudget(1 << 30, () => true), true)).at(-1)!.slice(-5)).toEqual(rest);
+  expect(await eventsPerRead(new MemoryBudget(1 << 30), false)).toEqual([["begin", ...rest]]);
+});
 
 const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n";
 
