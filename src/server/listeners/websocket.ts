@@ -144,8 +144,8 @@ const HELLO_BYTES_MAX = 4_096;
 const FRAME_MESSAGES_MAX = 32_768;
 /** The weight of a message on an unauthenticated connection. */
 const UNAUTHENTICATED_WEIGHT = 32;
-/** The same for a message with a token, whose signature may take milliseconds to verify. */
-const TOKEN_WEIGHT = 4_096;
+/** The most tokens on an unauthenticated connection. A signature may take milliseconds to verify, and a client sends one. */
+const UNAUTHENTICATED_TOKENS_MAX = 8;
 /** The maximum bytes of calls that are decoded from one unauthenticated frame. Transactions are slow to validate. */
 const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 
@@ -348,6 +348,7 @@ class SocketSession {
   #frameWeight = 0;
   /** The bytes of the unauthenticated calls so far in this frame. */
   #unauthenticatedBytes = 0;
+  #unauthenticatedTokens = 0;
   #idleTicks = 0;
   /** The identity that the client has authenticated as. */
   #identity: Identity;
@@ -440,8 +441,7 @@ class SocketSession {
     // An earlier message of this frame may have closed the connection.
     if (this.#closed) return;
     const type = message[0];
-    if (!this.#account.isUnauthenticated) this.#frameWeight += 1;
-    else this.#frameWeight += type === FROM_CLIENT.login ? TOKEN_WEIGHT : UNAUTHENTICATED_WEIGHT;
+    this.#frameWeight += this.#account.isUnauthenticated ? UNAUTHENTICATED_WEIGHT : 1;
     if (this.#frameWeight > FRAME_MESSAGES_MAX) throw new RangeError("too many messages");
     if (!this.#isHandshakeDone) {
       if (type !== FROM_CLIENT.hello) throw new RangeError("the first message is not a hello");
@@ -475,6 +475,8 @@ class SocketSession {
         return;
       case FROM_CLIENT.login:
         if (message.length > LOGIN_BYTES_MAX) throw new RangeError("a malformed authentication frame");
+        if (this.#account.isUnauthenticated && ++this.#unauthenticatedTokens > UNAUTHENTICATED_TOKENS_MAX)
+          throw new RangeError("too many tokens");
         // With an invalid token, the next request fails.
         this.#identity = { token: decodeUtf8(message.subarray(1)) };
         this.#updateAuthentication();

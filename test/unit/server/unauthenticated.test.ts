@@ -269,16 +269,17 @@ test("at most 64 KiB of an unauthenticated frame are decoded", async () => {
   expect(await errorsOfFrame(Array(9).fill(PUT))).toEqual(["TOO_MANY_REQUESTS", ...Array(8).fill("UNAUTHENTICATED")]);
 });
 
-test("an unauthenticated frame has at most 8 tokens", async () => {
+test.each([1, 9])("an unauthenticated connection may send 8 tokens, with up to %i in a frame", async (perFrame) => {
   const node = await openNode();
   await enableUsers(node.client());
   const resultOf = async (tokens: number): Promise<string> => {
     const limits = { maxFrameBytes: 1 << 20, timeoutMs: 30_000 };
     const connection = await new WebSocketNetwork().dial(node.clientUrl!, limits);
     onTestFinished(() => connection.close("the test is over"));
-    const [hello, logins, ping] = [new FrameWriter(64), new FrameWriter(64), new FrameWriter(64)];
+    const [hello, ping] = [new FrameWriter(64), new FrameWriter(64)];
+    const logins = Array.from({ length: Math.ceil(tokens / perFrame) }, () => new FrameWriter(64));
     hello.plain(FROM_CLIENT.hello, encodeClientHello());
-    for (let i = 0; i < tokens; i++) logins.plain(FROM_CLIENT.login, Uint8Array.of(97 + i));
+    for (let i = 0; i < tokens; i++) logins[Math.floor(i / perFrame)]!.plain(FROM_CLIENT.login, Uint8Array.of(97 + i));
     ping.plain(FROM_CLIENT.ping);
     await new Promise((resolve) => {
       connection.onFrame = resolve;
@@ -287,11 +288,11 @@ test("an unauthenticated frame has at most 8 tokens", async () => {
     return new Promise((resolve) => {
       connection.onClose = resolve;
       connection.onFrame = (frame) => decodeFrame(frame, ([type]) => type === FROM_SERVER.pong && resolve("pong"));
-      connection.send(logins.finish());
+      for (const frame of logins) connection.send(frame.finish());
       connection.send(ping.finish());
     });
   };
-  expect([await resultOf(8), await resultOf(9)]).toEqual(["pong", expect.stringContaining("too many messages")]);
+  expect([await resultOf(8), await resultOf(9)]).toEqual(["pong", expect.stringContaining("too many tokens")]);
 });
 
 test("an unauthenticated request does not keep its frame in memory", async () => {
