@@ -22,6 +22,11 @@ import { CONF_KEY, confOf } from "./loading.ts";
 /** As in etcd, an address must have a port. */
 export const hasPort = (url: string): boolean => /^\w+:\/\/[^/]*:\d+(\/|$)/.test(url);
 
+/** As in DNS. Parsing an international host name takes quadratic time, and URLs are checked before authentication. */
+const HOST_LENGTH_MAX = 253;
+/** For a URL with a port. */
+const hasShortHost = (url: string): boolean => url.split("/", 3)[2]!.replace(/:\d+$/, "").length <= HOST_LENGTH_MAX;
+
 export interface MembershipOptions {
   readonly self: MemberId;
   readonly log: Logger;
@@ -136,7 +141,8 @@ export class Membership {
 
 /** Throws `MEMBER_BAD_URLS`. A bad address would isolate a member from its cluster. */
 export function checkPeerUrls(urls: readonly string[]): void {
-  if (urls.length === 0 || !urls.every(hasPort)) throw new StoreError("MEMBER_BAD_URLS");
+  if (urls.length === 0 || !urls.every((url) => hasPort(url) && hasShortHost(url)))
+    throw new StoreError("MEMBER_BAD_URLS");
   try {
     for (const url of urls) parseReachableAddress(url);
   } catch (cause) {

@@ -4,7 +4,8 @@
  *
  * - Above three quarters of the limit, new requests are rejected, except on connections that hold little.
  * - Above the limit, the connection that holds most is closed. So clients that do not read cannot lock others out.
- * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit.
+ * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit. There, the
+ *   address that holds most loses a connection, because a flood can make each of its connections smaller than any other.
  * - Requests in flight outlive their connection, so closing it frees nothing. Each address gets only a part of that
  *   sixteenth for them. An address that has authenticated before may send a few requests even if it is exhausted.
  */
@@ -31,9 +32,12 @@ class Pool {
   openBytes = 0;
   /** Requests of closed connections that are still in flight. Closing another connection would not free these bytes. */
   closedBytes = 0;
+  readonly #rankOf: (account: MemoryAccount) => number;
 
-  constructor(limit: number) {
+  /** Above the limit, the largest of the accounts with the highest rank is evicted. */
+  constructor(limit: number, rankOf: (account: MemoryAccount) => number = () => 0) {
     this.limit = limit;
+    this.#rankOf = rankOf;
   }
 
   admits(accountBytes: number, more: number, otherBytes: number): boolean {
@@ -44,10 +48,16 @@ class Pool {
 
   enforce(): void {
     while (this.openBytes > this.limit) {
-      let largest: MemoryAccount | undefined;
-      for (const account of this.open) if (largest === undefined || account.bytes > largest.bytes) largest = account;
-      if (largest === undefined) return;
-      largest.evict();
+      let victim: MemoryAccount | undefined;
+      let highest = -1;
+      for (const account of this.open) {
+        const rank = this.#rankOf(account);
+        if (rank < highest || (rank === highest && account.bytes <= victim!.bytes)) continue;
+        victim = account;
+        highest = rank;
+      }
+      if (victim === undefined) return;
+      victim.evict();
     }
   }
 }
@@ -56,6 +66,8 @@ class Pool {
 interface Origin {
   readonly address: string;
   accounts: number;
+  /** The bytes of the accounts that are open. */
+  openBytes: number;
   heldBytes: number;
 }
 
@@ -75,7 +87,7 @@ export class MemoryBudget {
   readonly #pools: Pools;
 
   constructor(limitBytes: number = CLIENT_MEMORY_BYTES, isAuthEnabled: () => boolean = () => false) {
-    const unauthenticated = new Pool(limitBytes * UNAUTHENTICATED_SHARE);
+    const unauthenticated = new Pool(limitBytes * UNAUTHENTICATED_SHARE, (account) => account.addressRank);
     const all = new Pool(limitBytes);
     this.#pools = { all, unauthenticated, origins: new Map(), known: this.known, isAuthEnabled, readBytes: 0 };
   }
@@ -134,7 +146,7 @@ export class MemoryAccount {
     this.#onEvicted = onEvicted;
     pools.all.open.add(this);
     pools.unauthenticated.open.add(this);
-    this.#origin = pools.origins.get(address) ?? { address, accounts: 0, heldBytes: 0 };
+    this.#origin = pools.origins.get(address) ?? { address, accounts: 0, openBytes: 0, heldBytes: 0 };
     this.#origin.accounts += 1;
     pools.origins.set(address, this.#origin);
   }
@@ -146,6 +158,13 @@ export class MemoryAccount {
   /** Authentication is enabled, and this connection has not authenticated yet. */
   get isUnauthenticated(): boolean {
     return !this.#hasAuthenticated && this.#pools.isAuthEnabled();
+  }
+
+  /** The bytes of all open unauthenticated connections of this address. 0 for a known address that holds little. */
+  get addressRank(): number {
+    const { unauthenticated, known } = this.#pools;
+    const { address, openBytes } = this.#origin!;
+    return openBytes <= unauthenticated.limit * SMALL_SHARE && known.has(address) ? 0 : openBytes;
   }
 
   /** The memory overhead of a chunk that is queued for sending. An attacker can make each chunk retain a whole slab. */
@@ -161,6 +180,7 @@ export class MemoryAccount {
     known.add(this.#origin!.address);
     unauthenticated.open.delete(this);
     unauthenticated.openBytes -= this.bytes;
+    this.#origin!.openBytes -= this.bytes;
     this.#leaveOrigin();
   }
 
@@ -208,6 +228,7 @@ export class MemoryAccount {
       pool.openBytes -= this.bytes;
       pool.closedBytes += this.#heldBytes;
     }
+    if (this.#origin !== undefined) this.#origin.openBytes -= this.bytes;
     this.#bufferedBytes = 0;
     if (this.#heldBytes === 0) this.#leaveOrigin();
   }
@@ -226,7 +247,10 @@ export class MemoryAccount {
       return;
     }
     all.openBytes += bytes;
-    if (!this.#hasAuthenticated) unauthenticated.openBytes += bytes;
+    if (!this.#hasAuthenticated) {
+      unauthenticated.openBytes += bytes;
+      this.#origin!.openBytes += bytes;
+    }
     if (bytes <= 0) return;
     if (this.isUnauthenticated) unauthenticated.enforce();
     all.enforce();

@@ -96,3 +96,16 @@ test("a dialled address may send 16 pings before its proof", async () => {
   await open({ ...OWN, autopilot: { discovery: [url] } });
   expect(await closed).toBe("too many pings");
 });
+
+test.each([
+  ["a reason", "400 Bad Request\r\nquorate-refusal: TLS_FAILED\r\nquorate-reason: "],
+  ["a redirect", "302 Found\r\nLocation: "],
+  ["an unknown status", "599 "],
+])("an error, which is logged at each attempt, quotes 200 characters of %s from a dialled address", async (_, head) => {
+  const server = createServer((socket) => socket.resume().end(`HTTP/1.1 ${head}${"~".repeat(201)}\r\n\r\n`));
+  onTestFinished(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const url = `ws://127.0.0.1:${portOf(server.address())}`;
+  const dialling = new WebSocketNetwork().dial(url, { maxFrameBytes: 100, timeoutMs: 30_000 });
+  await expect(dialling).rejects.toThrow(/ ~{200}(?!~)/);
+});

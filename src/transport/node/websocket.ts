@@ -93,6 +93,8 @@ const NORMAL = 1_000;
 const REJECTION_HEADER = "quorate-refusal";
 /** Another header, with the reason for `TLS_FAILED`. */
 const REASON_HEADER = "quorate-reason";
+/** An error quotes this many characters of a server's text. A dialled address may belong to anyone, and errors are logged. */
+const QUOTED_LENGTH_MAX = 200;
 const TOO_MANY_CONNECTIONS = "TOO_MANY_CONNECTIONS";
 const TOO_MANY_BYTES = "too many bytes received before authentication";
 const TOO_MANY_PINGS = "too many pings";
@@ -211,7 +213,7 @@ export class WebSocketNetwork implements Network {
         request.destroy();
         const rejection = response.headers[REJECTION_HEADER];
         if (rejection === TLS_FAILED) {
-          reject(tlsFailed(url, String(response.headers[REASON_HEADER])));
+          reject(tlsFailed(url, quoted(response.headers[REASON_HEADER])));
           return;
         }
         if (rejection === TOO_MANY_CONNECTIONS || rejection === FORBIDDEN_ORIGIN) {
@@ -219,8 +221,8 @@ export class WebSocketNetwork implements Network {
           return;
         }
         const { statusCode = 0, statusMessage, headers } = response;
-        const onward = headers.location === undefined ? "" : `, which redirects to ${headers.location}`;
-        const statusText = `${statusCode} ${STATUS_CODES[statusCode] ?? statusMessage}${onward}`;
+        const onward = headers.location === undefined ? "" : `, which redirects to ${quoted(headers.location)}`;
+        const statusText = `${statusCode} ${STATUS_CODES[statusCode] ?? quoted(statusMessage)}${onward}`;
         const message = `quorate: could not connect to ${url}: a server or proxy responded with ${statusText} (docs/operations/proxies.md)`;
         reject(new StoreError("UNAVAILABLE", { message, details: { httpStatus: statusCode } }));
       });
@@ -1066,6 +1068,10 @@ function zeroMask(mask: Buffer): void {
   mask[1] = 0;
   mask[2] = 0;
   mask[3] = 0;
+}
+
+function quoted(text: unknown): string {
+  return String(text).slice(0, QUOTED_LENGTH_MAX);
 }
 
 function codeOf(error: unknown): string | undefined {

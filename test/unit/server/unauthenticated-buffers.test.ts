@@ -16,6 +16,7 @@ import { deferred } from "../../../src/base/deferred.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
+import { checkPeerUrls } from "../../../src/replica/membership.ts";
 import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
 import { MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { ListenOptions } from "../../../src/transport/network.ts";
@@ -247,4 +248,20 @@ test("a probe that waits is charged for its path and its headers", async () => {
   const plain = await costOf({});
   expect(await costOf({ ":path": "/readyz?verbose" })).toBe(plain + 16 * "verbose".length);
   expect(await costOf({ name: "value" })).toBe(plain + 16 * "namevalue".length);
+});
+
+test("above the unauthenticated share, the address that holds most loses its largest connection", () => {
+  const budget = new MemoryBudget(16 * 1_000, () => true);
+  const evicted: string[] = [];
+  const open = (address: string, bytes: number): void =>
+    budget.open(() => evicted.push(`${address} ${bytes}`), address).buffer(bytes);
+  for (const bytes of [100, 200, 150, 150, 100, 150, 150]) open("flood", bytes);
+  open("scraper", 300);
+  expect(evicted).toEqual(["flood 200", "flood 150"]);
+});
+
+test("the host name of a peer URL, which is parsed before authentication, has at most 253 characters", () => {
+  const check = (length: number) => () => checkPeerUrls([`ws://${"a".repeat(length)}:1/${"path".repeat(100)}`]);
+  expect(check(253)).not.toThrow();
+  expect(check(254)).toThrow(expect.objectContaining({ code: "MEMBER_BAD_URLS" }));
 });

@@ -45,6 +45,19 @@ test("a known address may send a few requests while others have exhausted the un
   expect(open("known").hasCapacity(1)).toBe(false);
 });
 
+test("a known address that holds up to 1/64 of the unauthenticated share loses a connection last", () => {
+  const budget = new MemoryBudget(16 * 6_400, () => true);
+  const evicted: string[] = [];
+  const open = (address: string) => budget.open(() => evicted.push(address), address);
+  open("known").authenticate();
+  for (let i = 0; i < 128; i++) open(`flood ${i}`).buffer(50);
+  const account = open("known");
+  account.buffer(100);
+  expect(evicted).toEqual(["flood 0", "flood 1"]);
+  account.buffer(1);
+  expect(evicted.at(-1)).toBe("known");
+});
+
 describe.runIf(HAS_LOOPBACK_RANGE)("connections from many addresses", () => {
   const DIAL = { maxFrameBytes: 100, timeoutMs: 30_000 };
   const PEER_PORT = { isForPeers: true, maxUntrusted: 2 };
