@@ -206,6 +206,8 @@ export class FirstStartModel implements Model {
   readonly #o: Options;
   readonly #machines = new Numbered<Machine>();
   readonly #logs = new Numbered<readonly Entry[]>();
+  /** By the members that the sender has seen, or `undefined` if it has no data. */
+  readonly #hellos = new Map<string | undefined, Hello>();
   readonly #starts = new Part(() => new LiveStart());
 
   constructor(options: Options) {
@@ -499,8 +501,16 @@ export class FirstStartModel implements Model {
     return this.#membersOf(world, directory).map(({ id, peerUrls: urls }) => ({ id, urls }));
   }
 
+  /** The member's hello, as its peer decodes it. */
   #helloOf({ directory }: Machine): Hello {
-    return { holdsData: directory !== undefined, seenMembers: directory?.seenMembers ?? [], clusterId: NO_CLUSTER };
+    const key = directory?.seenMembers.join();
+    let hello = this.#hellos.get(key);
+    if (hello === undefined) {
+      const seenMembers = directory?.seenMembers ?? [];
+      hello = decodeHello(encodeHello({ holdsData: directory !== undefined, seenMembers, clusterId: NO_CLUSTER }));
+      this.#hellos.set(key, hello);
+    }
+    return hello;
   }
 
   /** Member i receives what member j remembers. */
@@ -510,9 +520,8 @@ export class FirstStartModel implements Model {
     i: number,
     peer: MemberId,
     j: number,
-    said: Hello = this.#helloOf(all[j]!),
+    hello: Hello = this.#helloOf(all[j]!),
   ): void {
-    const hello = decodeHello(encodeHello(said));
     const { directory } = all[i]!;
     if (directory === undefined) this.#toStart(world, all, i, { kind: "heard", peer, hello });
     else if (isNewlySeen(new Set(directory.seenMembers), peer, hello)) {

@@ -47,6 +47,9 @@ const FREE = ["write", "apply", "push", "receive"] as const;
 const KINDS = [...LIMITED, ...FREE, "forget"] as const;
 type Limited = (typeof LIMITED)[number];
 type Kind = (typeof KINDS)[number];
+/** The index of each kind in `KINDS`. The largest case asks a billion times, which is too often for `indexOf`. */
+const KIND = Object.fromEntries(KINDS.map((kind, at) => [kind, at])) as Readonly<Record<Kind, number>>;
+const eventOf = (kind: number, n: number, arg: number): number => kind + 16 * (n + 8 * arg);
 
 export interface RaftCase {
   readonly voters: number;
@@ -115,7 +118,6 @@ interface View {
 
 interface Member {
   readonly node: SimNode;
-  readonly view: View;
   readonly steps: Map<number, Step>;
 }
 
@@ -193,6 +195,8 @@ function print(x: unknown): string {
   return `(${text})`;
 }
 
+const withBigInts = (_: string, value: unknown): unknown => (typeof value === "bigint" ? `${value}` : value);
+
 interface OpenInflights {
   _last_inflights: number[];
   _size_inflights: number[];
@@ -235,6 +239,10 @@ export class RaftModel implements Model {
   /** The engine for all members. Each step loads the one affected member into it. */
   readonly #group: Group;
   readonly #members = new Numbered<Member>();
+  /** Many states of members have the same view. Sharing them keeps the search within the CPU's cache. */
+  readonly #views = new Numbered<View>();
+  /** By the number of a member's state. */
+  readonly #viewOf: View[] = [];
   readonly #messages = new Numbered<InFlightMessage>();
   readonly #entries = new Numbered<Entry>();
   readonly #pasts = new Numbered<Past>();
@@ -259,7 +267,7 @@ export class RaftModel implements Model {
     for (let n = voters + 1; n <= this.#count; n++) first.join(BigInt(n) as MemberId);
     this.#group = new Group({ ...plain, oracle: this.#ear });
     const nodes = [...first.nodes.values()].map((node) => this.#intern(node));
-    const { view } = this.#members.all[nodes[0]!]!;
+    const view = this.#viewOf[nodes[0]!]!;
     const led = options.fresh === true ? 0 : 1 << view.term;
     const committedIn = String.fromCharCode(view.term).repeat(view.log.length);
     const past = { led, committed: view.log, committedIn, states: [], readBounds: [] };
@@ -273,7 +281,11 @@ export class RaftModel implements Model {
 
   #intern(node: SimNode): number {
     canonicalize(node);
-    return this.#members.of(print(node), () => ({ node, view: this.#view(node), steps: new Map() }));
+    return this.#members.of(print(node), () => {
+      const view = this.#view(node);
+      this.#viewOf.push(this.#views.all[this.#views.of(JSON.stringify(view, withBigInts), () => view)]!);
+      return { node, steps: new Map() };
+    });
   }
 
   #view({ raft, disk, writing, queue, machine }: SimNode): View {
@@ -299,12 +311,12 @@ export class RaftModel implements Model {
     };
   }
 
-  #step(world: World, n: number, kind: Kind, arg: number): Step {
+  #step(world: World, n: number, kind: number, arg: number): Step {
     const { steps } = this.#members.all[world[FIRST + n]!]!;
-    const key = arg * KINDS.length + KINDS.indexOf(kind);
+    const key = arg * KINDS.length + kind;
     let step = steps.get(key);
     if (step === undefined) {
-      step = this.#run(world[FIRST + n]!, n, kind, arg);
+      step = this.#run(world[FIRST + n]!, n, KINDS[kind]!, arg);
       steps.set(key, step);
     }
     return step;
@@ -312,8 +324,8 @@ export class RaftModel implements Model {
 
   #run(at: number, n: number, kind: Kind, arg: number): Step {
     const group = this.#group;
-    const { node: old, view } = this.#members.all[at]!;
-    const node = copy(old);
+    const view = this.#viewOf[at]!;
+    const node = copy(this.#members.all[at]!.node);
     const { id } = node;
     group.nodes.clear();
     group.nodes.set(id, node);
@@ -337,7 +349,7 @@ export class RaftModel implements Model {
       out.push(this.#letter(n + 1, Number(to), packet, false));
     }
     const next = this.#intern(node);
-    const now = this.#members.all[next]!.view;
+    const now = this.#viewOf[next]!;
     const reads = [...group.reads].flatMap(([ref, { index }]) => (index === undefined ? [] : [{ ref, index }]));
     const plain =
       reads.length === 0 &&
@@ -418,62 +430,78 @@ export class RaftModel implements Model {
 
   events(world: World): number[] {
     const events: number[] = [];
-    const rest = FIRST + this.#count;
-    const views = Array.from({ length: this.#count }, (_, n) => this.#members.all[world[FIRST + n]!]!.view);
-    const add = (kind: Kind, n: number, arg: number): void => {
-      events.push(KINDS.indexOf(kind) + 16 * (n + 8 * arg));
-    };
-    const left = (kind: Limited): boolean => {
-      const at = LIMITED.indexOf(kind);
-      return usedOf(world, at) < this.#limits[at]!;
-    };
+    const count = this.#count;
+    const rest = FIRST + count;
+    const views = this.#viewsOf(world);
     const { calm = false } = this.#o;
-    const isSlow = (n: number): boolean => ((world[SLOW]! >> n) & 1) === 1;
-    const busy = calm
-      ? views.findIndex(({ writes, applies, holds }, n) => ((writes > 0 || applies) && !isSlow(n)) || holds)
-      : -1;
-    const isUnchanged = !calm || (busy < 0 && (world.length === rest || world[rest]! < 0));
-    views.forEach(({ writes, applies, holds }, n) => {
-      if (calm && n !== busy && !isSlow(n)) return;
-      if (writes > 0) add("write", n, 0);
-      if (applies) add("apply", n, 0);
-      if (holds) add("push", n, 0);
-      if (calm && !isSlow(n) && left("delay")) add("delay", n, 0);
-    });
+    const mayDelay = calm && this.#isLeft(world, KIND.delay);
+    let busy = -1;
+    for (let n = 0; n < count; n++) {
+      const { writes, applies, holds } = views[n]!;
+      const isSlow = ((world[SLOW]! >> n) & 1) === 1;
+      if (calm && busy < 0 && (((writes > 0 || applies) && !isSlow) || holds)) busy = n;
+      if (calm && n !== busy && !isSlow) continue;
+      if (writes > 0) events.push(eventOf(KIND.write, n, 0));
+      if (applies) events.push(eventOf(KIND.apply, n, 0));
+      if (holds) events.push(eventOf(KIND.push, n, 0));
+      if (mayDelay && !isSlow) events.push(eventOf(KIND.delay, n, 0));
+    }
     for (let at = rest; at < world.length; at++) {
       const isLate = world[at]! < 0;
       if ((at > rest && world[at] === world[at - 1]) || (calm && !isLate && (busy >= 0 || at > rest))) continue;
-      const letter = this.#letterAt(world, at);
-      add("receive", letter.to - 1, at);
-      if (calm && !isLate && left("delay")) add("delay", letter.to - 1, at);
-      if (left("duplicate") && letter.packet.data === undefined) add("duplicate", letter.to - 1, at);
+      const { to, packet } = this.#letterAt(world, at);
+      events.push(eventOf(KIND.receive, to - 1, at));
+      if (mayDelay && !isLate) events.push(eventOf(KIND.delay, to - 1, at));
+      if (this.#isLeft(world, KIND.duplicate) && packet.data === undefined)
+        events.push(eventOf(KIND.duplicate, to - 1, at));
     }
-    if (left("cut")) for (let id = 0; id <= this.#count; id++) if (id !== world[PARTITIONED]) add("cut", 0, id);
-    const isRestless = (n: number): boolean => this.#o.restless?.includes(n + 1) ?? true;
-    if (left("crash"))
-      views.forEach(({ writes }, n) => {
-        if (isRestless(n)) for (let durable = 0; durable <= writes; durable++) add("crash", n, durable);
-      });
-    const refs = usedOf(world, LIMITED.indexOf("read")) + 1;
-    if (left("read"))
-      views.forEach(({ follows }, n) => {
-        if (follows) add("read", n, refs);
-      });
+    if (this.#isLeft(world, KIND.cut)) {
+      for (let id = 0; id <= count; id++) if (id !== world[PARTITIONED]) events.push(eventOf(KIND.cut, 0, id));
+    }
+    if (this.#isLeft(world, KIND.crash)) {
+      for (let n = 0; n < count; n++) {
+        if (!this.#isRestless(n)) continue;
+        for (let durable = 0; durable <= views[n]!.writes; durable++) events.push(eventOf(KIND.crash, n, durable));
+      }
+    }
+    if (this.#isLeft(world, KIND.read)) {
+      const ref = usedOf(world, KIND.read) + 1;
+      for (let n = 0; n < count; n++) if (views[n]!.follows) events.push(eventOf(KIND.read, n, ref));
+    }
+    const isUnchanged = !calm || (busy < 0 && (world.length === rest || world[rest]! < 0));
     if (!isUnchanged) return events;
-    views.forEach(({ leads, applied, base }, n) => {
-      if (left("release") && applied > base) add("release", n, 0);
+    for (let n = 0; n < count; n++) {
+      const { leads, applied, base } = views[n]!;
+      if (this.#isLeft(world, KIND.release) && applied > base) events.push(eventOf(KIND.release, n, 0));
       if (!leads) {
-        if (left("campaign") && isRestless(n)) add("campaign", n, 0);
-        return;
+        if (this.#isLeft(world, KIND.campaign) && this.#isRestless(n)) events.push(eventOf(KIND.campaign, n, 0));
+        continue;
       }
-      if (left("tick")) add("tick", n, 0);
-      if (left("propose")) add("propose", n, usedOf(world, LIMITED.indexOf("propose")) + 1);
-      if (left("change")) for (let i = 0; i < this.#o.changes!.length; i++) add("change", n, i);
-      for (const kind of ["transfer", "unreachable"] as const) {
-        if (left(kind)) for (let id = 1; id <= this.#count; id++) if (id !== n + 1) add(kind, n, id);
+      if (this.#isLeft(world, KIND.tick)) events.push(eventOf(KIND.tick, n, 0));
+      if (this.#isLeft(world, KIND.propose)) events.push(eventOf(KIND.propose, n, usedOf(world, KIND.propose) + 1));
+      if (this.#isLeft(world, KIND.change)) {
+        for (let i = 0; i < this.#o.changes!.length; i++) events.push(eventOf(KIND.change, n, i));
       }
-    });
+      for (const kind of [KIND.transfer, KIND.unreachable]) {
+        if (!this.#isLeft(world, kind)) continue;
+        for (let id = 1; id <= count; id++) if (id !== n + 1) events.push(eventOf(kind, n, id));
+      }
+    }
     return events;
+  }
+
+  #isLeft(world: World, kind: number): boolean {
+    return usedOf(world, kind) < this.#limits[kind]!;
+  }
+
+  #isRestless(n: number): boolean {
+    return this.#o.restless?.includes(n + 1) ?? true;
+  }
+
+  #viewsOf(world: World): View[] {
+    const views: View[] = [];
+    for (let n = 0; n < this.#count; n++) views.push(this.#viewOf[world[FIRST + n]!]!);
+    return views;
   }
 
   after(world: World, event: number): number[] | undefined {
@@ -481,9 +509,9 @@ export class RaftModel implements Model {
     const n = (event >> 4) % 8;
     const arg = event >> 7;
     const rest = FIRST + this.#count;
-    const next = world.slice(0, rest);
-    const at = LIMITED.indexOf(kind as Limited);
-    if (at >= 0) next[USED]! += 1 << (2 * at);
+    const next: number[] = [];
+    for (let i = 0; i < rest; i++) next.push(world[i]!);
+    if (event % 16 < LIMITED.length) next[USED]! += 1 << (2 * (event % 16));
     if (kind === "cut") {
       next[PARTITIONED] = arg;
       for (let i = rest; i < world.length; i++) {
@@ -494,12 +522,12 @@ export class RaftModel implements Model {
     }
     if (kind === "delay") {
       if (arg === 0) next[SLOW]! |= 1 << n;
-      const letters = world.slice(rest).map((letter, i) => (rest + i === arg ? ~letter : letter));
-      const late = letters.filter((letter) => letter < 0).sort((a, b) => a - b);
-      return [...next, ...letters.filter((letter) => letter >= 0), ...late];
+      for (let i = rest; i < world.length; i++) if (i !== arg) next.push(world[i]!);
+      if (arg > 0) this.#delay(next, world[arg]!);
+      return next;
     }
     const arrives = kind === "receive" || kind === "duplicate";
-    const step = this.#step(world, n, kind, arrives ? numberOf(world[arg]!) : arg);
+    const step = this.#step(world, n, event % 16, arrives ? numberOf(world[arg]!) : arg);
     if (step.broken !== undefined) throw new Error(step.broken);
     const link = arrives && world[arg]! >= 0 ? this.#letterAt(world, arg).link : -1;
     for (let i = rest; i < world.length; i++) {
@@ -510,7 +538,7 @@ export class RaftModel implements Model {
       next.push(world[i]!);
     }
     if (kind === "campaign") {
-      for (let m = 0; m < this.#count; m++) if (m !== n) next[FIRST + m] = this.#step(world, m, "forget", 0).next;
+      for (let m = 0; m < this.#count; m++) if (m !== n) next[FIRST + m] = this.#step(world, m, KIND.forget, 0).next;
     }
     const isIdle = step.next === world[FIRST + n] && step.out.length === 0 && step.reads.length === 0;
     if (isIdle && !arrives && kind !== "read" && kind !== "crash") return undefined;
@@ -521,11 +549,11 @@ export class RaftModel implements Model {
   #apply(world: World, next: number[], n: number, step: Step, kind: Kind, arg: number): void {
     if (step.broken !== undefined) throw new Error(step.broken);
     next[FIRST + n] = step.next;
-    const { writes, applies } = this.#members.all[step.next]!.view;
+    const { writes, applies } = this.#viewOf[step.next]!;
     if (writes === 0 && !applies) next[SLOW]! &= ~(1 << n);
     for (const letter of step.out) this.#send(next, letter);
     if (step.plain && kind !== "read") return;
-    const before = this.#members.all[world[FIRST + n]!]!.view;
+    const before = this.#viewOf[world[FIRST + n]!]!;
     next[PAST] = this.#checkInvariants(next, n, before, kind === "crash", kind === "read" ? arg : 0, step.reads);
   }
 
@@ -540,6 +568,13 @@ export class RaftModel implements Model {
       world[at] = before;
     }
     world[at] = number;
+  }
+
+  /** Adds a delayed message. These are sorted too. */
+  #delay(world: number[], number: number): void {
+    let at = world.length;
+    for (; world[at - 1]! < 0 && world[at - 1]! > ~number; at--) world[at] = world[at - 1]!;
+    world[at] = ~number;
   }
 
   #letterAt(world: World, at: number): InFlightMessage {
@@ -559,7 +594,7 @@ export class RaftModel implements Model {
     read: number,
     reads: Step["reads"],
   ): number {
-    const views = Array.from({ length: this.#count }, (_, i) => this.#members.all[world[FIRST + i]!]!.view);
+    const views = this.#viewsOf(world);
     const now = views[n]!;
     const id = n + 1;
     let { led, committed, committedIn, states, readBounds: floors } = this.#pasts.all[world[PAST]!]!;
@@ -642,9 +677,10 @@ export class RaftModel implements Model {
       letter === undefined
         ? `${kind}${arg === 0 ? "" : ` ${arg}`}`
         : `${kind}s from n${letter.from}: ${letter.ended ? "the snapshot has arrived" : printMessage(letter.packet.message)}`;
-    const step = this.#step(world, n, kind, arrives ? numberOf(world[arg]!) : arg);
+    const step = this.#step(world, n, event % 16, arrives ? numberOf(world[arg]!) : arg);
     if (step.broken !== undefined) return `n${n + 1} ${what} => ${step.broken}`;
-    const { node, view } = this.#members.all[step.next]!;
+    const { node } = this.#members.all[step.next]!;
+    const view = this.#viewOf[step.next]!;
     const { role } = node.raft.status();
     const terms = [...view.log].map((_, i) => this.#termOf(view.log, i));
     return `n${n + 1} ${what} => ${role} of ${view.term}, log ${terms.join(" ")}, commit ${view.commit}${view.writes > 0 ? ", writing" : ""}`;

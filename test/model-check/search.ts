@@ -156,40 +156,39 @@ class Numbers {
  * twenty. The search then misses what only one of them leads to.
  */
 class Seen {
-  #low = new Uint32Array(1 << 12);
-  #high = new Uint32Array(1 << 12);
+  /** The two halves of a hash are neighbours, so that a lookup costs one cache miss. */
+  #halves = new Int32Array(1 << 13);
   count = 0;
 
   /** Returns whether the world is new. */
   add(world: World): boolean {
-    let a = 0x9e3779b9;
-    let b = 0x85ebca6b;
+    let a = 0x9e3779b9 | 0;
+    let b = 0x85ebca6b | 0;
     for (const part of world) {
       a = Math.imul(a ^ part, 0xcc9e2d51);
       a ^= a >>> 15;
       b = Math.imul(b + part, 0x1b873593) ^ (b >>> 13);
     }
-    if (this.count * 2 >= this.#low.length) this.#grow();
+    if (this.count * 4 >= this.#halves.length) this.#grow();
     // 0 marks a free place, so the lowest bit is always set.
-    const isNew = this.#put((a ^ (b >>> 7)) >>> 0, (b | 1) >>> 0);
+    const isNew = this.#put(a ^ (b >>> 7), b | 1);
     if (isNew) this.count += 1;
     return isNew;
   }
 
   #grow(): void {
-    const [low, high] = [this.#low, this.#high];
-    this.#low = new Uint32Array(low.length * 2);
-    this.#high = new Uint32Array(low.length * 2);
-    for (let i = 0; i < low.length; i++) if (high[i] !== 0) this.#put(low[i]!, high[i]!);
+    const old = this.#halves;
+    this.#halves = new Int32Array(old.length * 2);
+    for (let at = 0; at < old.length; at += 2) if (old[at + 1] !== 0) this.#put(old[at]!, old[at + 1]!);
   }
 
   #put(low: number, high: number): boolean {
-    const mask = this.#low.length - 1;
-    let at = low & mask;
-    for (; this.#high[at] !== 0; at = (at + 1) & mask)
-      if (this.#high[at] === high && this.#low[at] === low) return false;
-    this.#low[at] = low;
-    this.#high[at] = high;
+    const halves = this.#halves;
+    const mask = halves.length - 1;
+    let at = (low << 1) & mask;
+    for (; halves[at + 1] !== 0; at = (at + 2) & mask) if (halves[at + 1] === high && halves[at] === low) return false;
+    halves[at] = low;
+    halves[at + 1] = high;
     return true;
   }
 }
