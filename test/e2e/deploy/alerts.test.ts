@@ -124,8 +124,12 @@ test.skipIf(!hasPromtool)(
   "QuorateNoBackup fires a day after the last backup, or after the first day without one",
   () => {
     const page = (at: number): string => `quorate_last_backup_timestamp_seconds ${at}\n`;
+    // Only this rule, because `promtool` would evaluate all the others too for each of 7,000 minutes.
+    const rules = join(root, "backup.yml");
+    const [head, ...all] = readFileSync(RULES, "utf8").split(/^(?= +- alert: )/m);
+    writeFileSync(rules, head + all.filter((rule) => rule.includes("alert: QuorateNoBackup\n")).join(""));
     const after = (hours: number, pageAt: (minute: number) => string): Scrapes => {
-      const scrapes = new Scrapes();
+      const scrapes = new Scrapes([rules]);
       for (let i = 0; i < hours * 60; i++) scrapes.add(new Map([["n1", pageAt(i)]]));
       return scrapes;
     };
