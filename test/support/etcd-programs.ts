@@ -58,6 +58,8 @@ const python = (file: string, needs: string) => (): readonly string[] => {
  * less.
  */
 const FAST_BUILD_FLAGS = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"];
+/** Go then needs no C compiler. Its own compiler collects garbage less often, which saves a fifth. */
+const BUILD_ENV = ["CGO_ENABLED=0", "GOGC=400"];
 
 /** Builds a program of the folder `go`. Gives the binary. */
 export function buildGo(folder: string): string {
@@ -65,8 +67,7 @@ export function buildGo(folder: string): string {
   mkdirSync(CACHE, { recursive: true });
   fetch("go", "-C", join(HERE, "go"), "mod", "download");
   const args = ["-C", join(HERE, "go"), "-buildvcs=false", ...FAST_BUILD_FLAGS, "-o", binary, `./${folder}`];
-  // Go then needs no C compiler.
-  run("env", "CGO_ENABLED=0", "go", "build", ...args);
+  run("env", ...BUILD_ENV, "go", "build", ...args);
   return binary;
 }
 
@@ -80,7 +81,7 @@ function buildModule(name: "etcd" | "control-plane" | "h2spec", main: string = "
   fetch("go", "-C", sources, "mod", "download");
   // Several tests may build it at the same time, and start what the others have built.
   const own = `${binary}-${process.pid}`;
-  run("env", "CGO_ENABLED=0", "go", "build", "-C", sources, "-buildvcs=false", ...FAST_BUILD_FLAGS, "-o", own, main);
+  run("env", ...BUILD_ENV, "go", "build", "-C", sources, "-buildvcs=false", ...FAST_BUILD_FLAGS, "-o", own, main);
   renameSync(own, binary);
   copyFileSync(versions, done);
   return binary;
