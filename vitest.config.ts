@@ -1,6 +1,7 @@
 import { execFileSync } from "node:child_process";
 import { delimiter, resolve } from "node:path";
 import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
+import { SHORT_RUN } from "./scripts/v8-flags.ts";
 
 /**
  * Files with a process of their own: they change or measure their whole process, or take longest. The others share a few processes, because a
@@ -30,23 +31,32 @@ const LONG_ALONE = [
   "test/regression/{fake-timers,replica-divergence,restart}.test.ts",
   "test/integration/untyped-callers.test.ts",
   "test/robustness/simulation/seeds.test.ts",
-  "test/mutation/model-check.test.ts",
   "test/{robustness/jepsen/jepsen,unit/testing/linearizability-search}.test.ts",
 ];
+const MODEL_CHECKS = ["test/mutation/model-check.test.ts"];
+const NOT_SHORT_SHARED = [...ALONE, ...LONG, ...LONG_ALONE, ...MODEL_CHECKS];
+
+/** The largest model check reads hundreds of megabytes at random. With huge pages from glibc, it takes a third less CPU time. */
+const HUGE_PAGES = { GLIBC_TUNABLES: "glibc.malloc.hugetlb=1" };
 
 const project = (
   name: string,
   isolate: boolean,
   include: string[],
   exclude: string[] = [],
-): TestProjectInlineConfiguration => ({ extends: true, test: { name, isolate, include, exclude } });
+  env: Record<string, string> = {},
+): TestProjectInlineConfiguration => ({ extends: true, test: { name, isolate, include, exclude, env } });
 
 // vitest begins with the project whose name sorts first: files with a process of their own take longest.
 const short = [
   project("short, alone", true, ALONE),
-  project("short, shared", false, ["{test,bench}/**/*.test.ts"], [...ALONE, ...LONG, ...LONG_ALONE]),
+  project("short, shared", false, ["{test,bench}/**/*.test.ts"], NOT_SHORT_SHARED),
 ];
-const long = [project("long, alone", true, LONG_ALONE), project("long, shared", false, LONG, LONG_ALONE)];
+const long = [
+  project("long (model checks)", true, MODEL_CHECKS, [], HUGE_PAGES),
+  project("long, alone", true, LONG_ALONE),
+  project("long, shared", false, LONG, LONG_ALONE),
+];
 
 /** `--changed`: after an edit nobody wants to wait. Of the files that vitest finds for it, those of the folders with a change run. */
 const isAfterEdit = process.argv.some((word) => word.startsWith("--changed"));
@@ -55,7 +65,7 @@ function afterEdit(): TestProjectInlineConfiguration[] {
   const folders = [...status.matchAll(/^.. (?:.* -> )?(?:src|test\/unit)\/([^/\n]+)\//gm)].map(([, folder]) => folder);
   if (folders.length === 0) return short;
   const include = [...new Set(folders)].map((folder) => `test/unit/${folder}/**/*.test.ts`);
-  return [project("changed", false, include, [...ALONE, ...LONG, ...LONG_ALONE])];
+  return [project("changed", false, include, NOT_SHORT_SHARED)];
 }
 
 // Node.js reads these certificates at each start, which takes longer than all else there. Tests start many processes, and none needs them.
@@ -72,6 +82,7 @@ export default defineConfig({
     // The default of one second is less than a process may take to start.
     expect: { poll: { timeout: 60_000 } },
     pool: "forks",
+    execArgv: [...SHORT_RUN],
     // Keeps compiled modules in `node_modules`. The next run then takes three seconds of processor time less.
     experimental: { fsModuleCache: true },
     // chai's proxies find misspelt assertions, and the types do that too. Without them `expect` takes a third less, and some tests call it a

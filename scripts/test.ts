@@ -11,6 +11,7 @@ import { cpus, tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { RUN_TS } from "./run-ts-flags.ts";
+import { SHORT_RUN } from "./v8-flags.ts";
 
 /** The part of vitest's JSON report that is counted. */
 interface Report {
@@ -46,12 +47,26 @@ let passed = 0;
 
 function node(title: string, args: readonly string[]): boolean {
   console.log(`\n== ${title}`);
-  return spawnSync(process.execPath, args, { cwd: root, stdio: "inherit" }).status === 0;
+  return spawnSync(process.execPath, [...SHORT_RUN, ...args], { cwd: root, stdio: "inherit" }).status === 0;
 }
 
 function check(title: string, args: readonly string[]): void {
   if (node(title, args)) passed += 1;
   else failures.push(title);
+}
+
+/** Starts a check that runs beside others. The returned function waits for it, and prints its output. */
+function startCheck(title: string, args: readonly string[]): () => Promise<void> {
+  const child = spawn(process.execPath, args, { cwd: root, stdio: ["ignore", "pipe", "pipe"] });
+  const output: Buffer[] = [];
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (data: Buffer) => output.push(data));
+  const closed = once(child, "close");
+  return async () => {
+    const [code] = await closed;
+    process.stdout.write(`\n== ${title}\n${Buffer.concat(output)}`);
+    if (code === 0) passed += 1;
+    else failures.push(title);
+  };
 }
 
 /** The CPU time of all cores since boot, in milliseconds. */
@@ -119,24 +134,22 @@ if (!isRest) {
   check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
 }
 if (isAll || isRest) {
-  check("unused files, exports and dependencies", ["node_modules/knip/bin/knip.js", "--no-progress"]);
-  check("documentation site", ["node_modules/typedoc/bin/typedoc"]);
-  check("API reports", ["--import", "tsx", "scripts/api-report.ts", "--check"]);
+  // In parallel, because each uses only one core.
+  const checks = [
+    startCheck("unused files, exports and dependencies", [
+      ...SHORT_RUN,
+      "node_modules/knip/bin/knip.js",
+      "--no-progress",
+    ]),
+    startCheck("documentation site", [...SHORT_RUN, "node_modules/typedoc/bin/typedoc"]),
+    startCheck("API reports", [...SHORT_RUN, "--import", "tsx", "scripts/api-report.ts", "--check"]),
+  ];
+  for (const finish of checks) await finish();
 }
-// Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts). Its output is
-// printed after theirs.
-const guard =
-  isAll || isRest
-    ? spawn(process.execPath, [...RUN_TS, "bench/micro/main.ts"], { cwd: root, stdio: ["ignore", "pipe", "inherit"] })
-    : undefined;
+// Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts).
+const finishGuard = isAll || isRest ? startCheck("microbenchmarks", [...RUN_TS, "bench/micro/main.ts"]) : undefined;
 suites();
-if (guard !== undefined) {
-  console.log("\n== microbenchmarks");
-  guard.stdout.pipe(process.stdout);
-  const [code] = await once(guard, "close");
-  if (code === 0) passed += 1;
-  else failures.push("microbenchmarks");
-}
+await finishGuard?.();
 
 console.log("");
 for (const name of skipped) console.log(`skipped: ${name}`);
