@@ -82,8 +82,9 @@ export class KeyRecords {
     const { words, bytes } = this.#slabs[address >>> SLAB_BITS]!;
     const at = address & WORD;
     const from = 4 * (at + HEAD) + start;
-    const name = new Uint8Array(Math.max(0, Math.min(words[at + 1]!, end) - start));
-    for (let i = 0; i < name.length; i++) name[i] = bytes[from + i]!;
+    const length = Math.max(0, Math.min(words[at + 1]!, end) - start) >>> 0;
+    const name = new Uint8Array(length);
+    for (let i = 0; i < length; i++) name[i] = bytes[from + i]!;
     return name;
   }
 
@@ -137,7 +138,10 @@ export class KeyRecords {
 
   /** Whether the key currently exists. */
   isLive(key: number): boolean {
-    return this.versionOf(key, this.countOf(key) - 1) !== 0;
+    const address = this.#addresses.get(key);
+    const { words } = this.#slabs[address >>> SLAB_BITS]!;
+    const at = address & WORD;
+    return getWide(words, recordsAt(words, at) + RECORD * (words[at + 2]! - 1) + VERSION) !== 0;
   }
 
   /** The length of the stored record, so that a compaction need not read it. */
@@ -157,9 +161,8 @@ export class KeyRecords {
     const count = this.countOf(key);
     if (count > 0) {
       const last = this.mainOf(key, count - 1);
-      const lastSub = this.subOf(key, count - 1);
-      if (main < last || (main === last && sub <= lastSub)) {
-        fail("kv-order", `record ${main}.${sub} does not follow ${last}.${lastSub}`);
+      if (main < last || (main === last && sub <= this.subOf(key, count - 1))) {
+        fail("kv-order", `record ${main}.${sub} does not follow ${last}.${this.subOf(key, count - 1)}`);
       }
     }
     if (capacityFor(count + 1) > capacityFor(count)) this.#rewrite(key, 0, count + 1);
@@ -200,8 +203,7 @@ export class KeyRecords {
   #wide(key: number, record: number, field: number): number {
     const address = this.#addresses.get(key);
     const { words } = this.#slabs[address >>> SLAB_BITS]!;
-    const at = recordsAt(words, address & WORD) + RECORD * record + field;
-    return words[at]! * 0x1_0000_0000 + words[at + 1]!;
+    return getWide(words, recordsAt(words, address & WORD) + RECORD * record + field);
   }
 
   #word(key: number, record: number, field: number): number {
@@ -286,11 +288,15 @@ export class KeyRecords {
 
 /** A power of two, so that the entry of a key with many writes is rarely copied. */
 function capacityFor(records: number): number {
-  return records <= 1 ? 1 : 2 ** (32 - Math.clz32(records - 1));
+  return records <= 1 ? 1 : 1 << (32 - Math.clz32(records - 1));
+}
+
+function wordsFor(bytes: number): number {
+  return (bytes + 3) >>> 2;
 }
 
 function sizeOf(nameLength: number, records: number): number {
-  return HEAD + Math.ceil(nameLength / 4) + RECORD * capacityFor(records);
+  return HEAD + wordsFor(nameLength) + RECORD * capacityFor(records);
 }
 
 function sizeAt(words: Uint32Array, at: number): number {
@@ -298,7 +304,11 @@ function sizeAt(words: Uint32Array, at: number): number {
 }
 
 function recordsAt(words: Uint32Array, at: number): number {
-  return at + HEAD + Math.ceil(words[at + 1]! / 4);
+  return at + HEAD + wordsFor(words[at + 1]!);
+}
+
+function getWide(words: Uint32Array, at: number): number {
+  return words[at]! * 0x1_0000_0000 + words[at + 1]!;
 }
 
 function putWide(words: Uint32Array, at: number, value: number): void {

@@ -10,6 +10,7 @@ export interface ReplicaObserver {
   start?(): void;
   /** The first entry of a new term was applied. So everything that earlier leaders have committed is applied too. */
   onTermApplied?(): void;
+  /** An observer may change this property at any time, but must have it when the replica starts. */
   onApplied?: ((applied: Applied) => void) | undefined;
   /** The role, the term or the leader changed. */
   onRoleChange?(soft: SoftState): void;

@@ -28,6 +28,8 @@ export class StateHash {
   b: number;
   /** The buffer that was hashed last. Records share buffers, so most of them need no new view. */
   #memory: DataView = NOTHING;
+  /** The buffer of `#memory`. Each read of the property `buffer` is a call into the engine. */
+  #buffer: ArrayBufferLike = NOTHING.buffer;
 
   constructor(a = 0, b = 0) {
     this.a = a | 0;
@@ -71,7 +73,8 @@ export class StateHash {
 
   /** Hashes two words in each step. Returns the index of the first remaining byte: up to 7 remain. */
   #long(bytes: Uint8Array, from: number): number {
-    if (this.#memory.buffer !== bytes.buffer) this.#memory = new DataView(bytes.buffer);
+    const { buffer } = bytes;
+    if (buffer !== this.#buffer) [this.#buffer, this.#memory] = [buffer, new DataView(buffer)];
     const memory = this.#memory;
     const end = bytes.byteOffset + bytes.length - 8;
     let at = bytes.byteOffset + from;

@@ -106,7 +106,7 @@ export class LockService implements ReplicaObserver {
    */
   readonly #unconfirmed = new Map<string, { token: Revision | undefined }>();
   /** Unset while `#unconfirmed` is empty, so that other writes pay nothing for it. */
-  onApplied: ReplicaObserver["onApplied"];
+  onApplied: ReplicaObserver["onApplied"] = undefined;
   #isStopped = false;
 
   constructor(options: LockServiceOptions) {
