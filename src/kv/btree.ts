@@ -33,6 +33,10 @@ const LONG_NAME = 1_000;
  */
 const DIGITS = 5;
 const BASE = 257;
+/** A leaf with at most this many live keys is sparse. A range picks them out, and does not sort the leaf. */
+const SPARSE_LIVE_MAX = 4;
+/** Bounds the work of one page in sparse leaves, because the caller's budget counts only the keys of the page. */
+const SPARSE_CHECKS_MAX = 1_024;
 
 /** What a node knows of all keys in its subtree. */
 class Subtree {
@@ -55,8 +59,6 @@ class Leaf extends Subtree {
   count = 0;
   /** The number of leading keys that are sorted. */
   ordered = 0;
-  /** A live key of this leaf, or 0. The queue of a busy lock is one live key among many deleted ones. */
-  oneLive = 0;
 
   constructor(shared: Uint8Array) {
     super();
@@ -91,7 +93,6 @@ class Leaf extends Subtree {
     if (this.live < this.count) moved = upper.keys.subarray(0, moved).filter((key) => records.isLive(key)).length;
     upper.changeLive(moved, this.liveSince);
     this.live -= moved;
-    this.oneLive = 0;
     this.count = cut;
     this.ordered = Math.min(this.ordered, cut);
     return upper;
@@ -144,6 +145,8 @@ interface Scan {
   readonly isCounting: boolean;
   readonly keys: number[];
   counted: number;
+  /** The keys that were checked in sparse leaves. */
+  checked: number;
 }
 
 export class BTree {
@@ -167,8 +170,6 @@ export class BTree {
     let node = this.#root;
     for (; !(node instanceof Leaf); node = node.children[node.childOf(name)]!) node.changeLive(delta, main);
     node.changeLive(delta, main);
-    if (delta > 0) node.oneLive = key;
-    else if (node.oneLive === key) node.oneLive = 0;
   }
 
   remove(key: number): void {
@@ -181,7 +182,7 @@ export class BTree {
    * keys that are not live at that revision.
    */
   page(low: Uint8Array, high: Uint8Array | undefined, max: number, liveAt: number = -1): number[] {
-    const scan: Scan = { max, liveAt, isCounting: false, keys: [], counted: 0 };
+    const scan: Scan = { max, liveAt, isCounting: false, keys: [], counted: 0, checked: 0 };
     this.#collect(this.#root, low, high, scan);
     return scan.keys;
   }
@@ -196,7 +197,7 @@ export class BTree {
     max: number,
     liveAt: number,
   ): Pick<Scan, "keys" | "counted"> {
-    const scan: Scan = { max, liveAt, isCounting: true, keys: [], counted: 0 };
+    const scan: Scan = { max, liveAt, isCounting: true, keys: [], counted: 0, checked: 0 };
     this.#collect(this.#root, low, high, scan);
     return scan;
   }
@@ -205,7 +206,6 @@ export class BTree {
     node.changeLive(live, main);
     if (node instanceof Leaf) {
       this.#append(node, key, name);
-      if (live > 0) node.oneLive = key;
       return node.count < NODE_CAPACITY ? undefined : this.#splitLeaf(node);
     }
     const at = node.childOf(name);
@@ -293,10 +293,8 @@ export class BTree {
       return;
     }
     if (node instanceof Leaf) {
-      const { oneLive } = node;
-      if (node.live === 1 && oneLive !== 0 && scan.liveAt >= node.liveSince) {
-        const isAbove = low === undefined || this.#records.compareTo(oneLive, low) >= 0;
-        if (isAbove && (high === undefined || this.#records.compareTo(oneLive, high) < 0)) keys.push(oneLive);
+      if (node.live <= SPARSE_LIVE_MAX && scan.liveAt >= node.liveSince && scan.checked < SPARSE_CHECKS_MAX) {
+        this.#collectSparse(node, low, high, scan);
         return;
       }
       this.#sort(node);
@@ -310,6 +308,24 @@ export class BTree {
     for (let i = from; i <= to && keys.length < max; i++) {
       this.#collect(node.children[i]!, i === from ? low : undefined, i === to ? high : undefined, scan);
     }
+  }
+
+  /**
+   * The queue of a busy lock has a few live keys among many deleted ones. They are the newest, so they are usually at
+   * the end of the leaf, as long as it is not sorted.
+   */
+  #collectSparse(leaf: Leaf, low: Uint8Array | undefined, high: Uint8Array | undefined, scan: Scan): void {
+    const records = this.#records;
+    const found: number[] = [];
+    for (let i = leaf.count - 1, left = leaf.live; left > 0; i--, scan.checked++) {
+      const key = leaf.keys[i]!;
+      if (!records.isLive(key)) continue;
+      left -= 1;
+      const isAbove = low === undefined || records.compareTo(key, low) >= 0;
+      if (isAbove && (high === undefined || records.compareTo(key, high) < 0)) found.push(key);
+    }
+    if (found.length > 1) found.sort((a, b) => records.compare(a, b));
+    for (const key of found) if (scan.keys.length < scan.max) scan.keys.push(key);
   }
 
   #sort(leaf: Leaf): void {

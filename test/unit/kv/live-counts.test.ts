@@ -61,6 +61,23 @@ test(`counts and pages agree with a scan of all keys, at every revision (seed ${
   fc.assert(property, { seed, numRuns: 60 });
 });
 
+test("pages of any size find the few live keys among many deleted ones, in order", () => {
+  const keys = new KeyIndex(new Uint8Array(8));
+  const all = Array.from({ length: KEYS }, (_, i) => (i * 1_237) % KEYS);
+  for (const [sub, i] of all.entries()) keys.append(keys.add(bytes(nameOf(i))), 1, sub, 1, 1, 20);
+  for (const i of all) if (i % 70 !== 0) keys.append(keys.find(bytes(nameOf(i))), 2, i, 0, 0, 20);
+  for (const max of [1, 2, 5, Infinity]) {
+    for (let low = 0; low < KEYS; low += 350) {
+      const high = low + (max === Infinity ? 2_100 : 140);
+      const page = keys.page(bytes(nameOf(low)), bytes(nameOf(high)), max, 2);
+      const wanted = all.filter((i) => i % 70 === 0 && i >= low && i < high).sort((a, b) => a - b);
+      expect(page.filter((key) => keys.isLive(key)).map((key) => keys.nameOf(key))).toEqual(
+        wanted.slice(0, max).map((i) => bytes(nameOf(i))),
+      );
+    }
+  }
+});
+
 /** More than 256 full leaves, so that an inner node has split too. */
 const MANY = 70_000;
 const ALL = { kind: "range", key: bytes("k"), rangeEnd: bytes("l") } as const;
