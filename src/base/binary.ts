@@ -9,6 +9,12 @@ import type { Slab } from "./slab.ts";
 /** Scratch space for all 64-bit conversions. Creating a `DataView` for each would cost more than writing the number. */
 const id = new DataView(new ArrayBuffer(8));
 
+export function putInt64(bytes: Uint8Array, at: number, value: bigint): void {
+  id.setBigInt64(0, value);
+  put32(bytes, at, id.getInt32(0));
+  put32(bytes, at + 4, id.getInt32(4));
+}
+
 /** Runs `write` twice. The first pass only counts bytes, so that the array is allocated once, with the exact size. */
 export function encode<T>(write: (writer: ByteWriter, value: T) => void, value: T, slab?: Slab): Uint8Array {
   const counter = new Counter();
@@ -64,9 +70,8 @@ export class ByteWriter {
   }
 
   i64(value: bigint): void {
-    id.setBigInt64(0, value);
-    this.u32(id.getUint32(0));
-    this.u32(id.getUint32(4));
+    putInt64(this.#bytes, this.#at, value);
+    this.#at += 8;
   }
 
   counter(value: number): void {

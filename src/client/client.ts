@@ -405,7 +405,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /** @internal Throws `CANCELLED` synchronously if the signal has aborted. */
-  protected override send<Q extends Request>(
+  override send<Q extends Request>(
     request: Q,
     options: RequestOptions,
     priority?: Priority,

@@ -58,6 +58,8 @@ export interface ClientView {
   namespace(prefix: string | Uint8Array): ClientView;
   /** @internal Sends any request. */
   request<Q extends Request>(request: Q, options?: RequestOptions, priority?: Priority): Promise<Response<ResultOf<Q>>>;
+  /** @internal Like `request`, but the request must be valid, and must not be modified afterwards. */
+  send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>>;
   /** @internal */
   readonly host: ClientHost;
 }
@@ -109,7 +111,7 @@ export class Namespace extends Keys implements ClientView {
   }
 
   /** @internal */
-  protected override send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
+  override send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
     return this.request(request, options);
   }
 

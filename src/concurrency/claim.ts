@@ -188,7 +188,7 @@ class QueueEntry {
     const { names, value, ttl } = this.#options;
     try {
       const request = { kind: "enqueue", name: names[0]!, lease: this.#lease, ttl, value } as const;
-      const { revision, ttl: grantedTtl, isAlone } = (await this.#client.request(request)).result;
+      const { revision, ttl: grantedTtl, isAlone } = (await this.#client.send(request, {})).result;
       return { token: revision, revision, grantedTtl, counts: [isAlone ? 1 : Infinity] };
     } catch (error) {
       if (!isUnsupported(forCaller(error, "rejected"))) throw error;
@@ -347,7 +347,7 @@ export class Claim {
     const revoke = (createRevision?: Revision): Promise<number | undefined> =>
       context.retryWithoutSignal(async () => {
         try {
-          return (await client.request({ kind: "leaseRevoke", id, createRevision } as const)).result.matched;
+          return (await client.send({ kind: "leaseRevoke", id, createRevision } as const, {})).result.matched;
         } catch (error) {
           if (StoreError.is(error, "LEASE_NOT_FOUND")) return undefined;
           isUncertain ||= StoreError.is(error) && error.outcome !== "rejected";

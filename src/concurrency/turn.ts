@@ -95,7 +95,7 @@ async function poll({ session, queueKey, token, confirmation, context }: Turn): 
       locks.longPolls += Number(isLong);
       try {
         const request = { kind: "awaitTurn", name, lease, token, waitMs, serializable } as const;
-        const response = await client.request(request, { signal, timeoutMs: waitMs + timeoutMs });
+        const response = await client.send(request, { signal, timeoutMs: waitMs + timeoutMs });
         if (!serializable) confirmedAt = sentAt;
         return response;
       } finally {

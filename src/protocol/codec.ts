@@ -14,7 +14,7 @@ import {
 } from "../base/errors.ts";
 import { type ClusterId, type MemberId, revision as mintRevision, NO_LEASE } from "../base/ids.ts";
 import { cluster, keyValue, readKeyValue } from "./common-messages.ts";
-import { writeRequest, writeResponse } from "./fast-path.ts";
+import { writeRequest, writeResponse, writeResult } from "./fast-path.ts";
 import {
   count,
   type Field,
@@ -148,7 +148,7 @@ export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number 
  * this iteration of the event loop.
  */
 export function encodeResult(result: Result): Uint8Array {
-  return pack(RESULTS.write(result));
+  return writeResult(result) ?? pack(RESULTS.write(result));
 }
 
 /** Throws `RangeError` for malformed bytes. */

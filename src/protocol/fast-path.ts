@@ -1,6 +1,6 @@
 /**
- * The codec's fast path for plain puts and gets and their responses. It produces the same bytes as the tables in
- * request-table.ts. For a message with any other field, a function returns `undefined`, and the caller falls back to
+ * The codec's fast path for plain puts and gets, and for the responses to them and to revokes. It produces the same
+ * bytes as the tables in request-table.ts. For a message with any other field, a function returns `undefined`, and the caller falls back to
  * the table.
  */
 
@@ -15,6 +15,7 @@ import type { RangeResult, Result } from "./responses.ts";
 /** The wire numbers of these kinds. A request and its result have the same number. */
 const RANGE = 1;
 const PUT = 2;
+const LEASE_REVOKE_RESULT = 11;
 
 /** The maximum encoded size of a number, an id or a length. */
 const HEAD_BYTES = 9;
@@ -273,8 +274,7 @@ export function readRequest(
  * valid only until the next response is written.
  */
 export function writeResponse(at: number, raftTerm: number, result: Result): Uint8Array | undefined {
-  if (result.kind !== "range" && (result.kind !== "put" || result.prevKv !== undefined || result.ttl !== undefined))
-    return undefined;
+  if (result.kind !== "range" && !isShort(result)) return undefined;
   const packed = result instanceof PackedRange ? result.packed : undefined;
   let maxBytes = 8 + 5 * HEAD_BYTES;
   if (packed !== undefined) for (const { length } of packed) maxBytes += KEY_VALUE_BYTES + length;
@@ -286,11 +286,8 @@ export function writeResponse(at: number, raftTerm: number, result: Result): Uin
   responses.token(TOKEN.nil);
   responses.counter(at);
   responses.counter(raftTerm);
-  if (result.kind === "put") {
-    responses.token(TOKEN.array | 2);
-    responses.token(PUT);
-    responses.counter(result.revision);
-  } else {
+  if (result.kind !== "range") writeShort(responses, result);
+  else {
     responses.token(TOKEN.array | 5);
     responses.token(RANGE);
     responses.counter(result.revision);
@@ -301,6 +298,32 @@ export function writeResponse(at: number, raftTerm: number, result: Result): Uin
     else for (const one of packed) one.write(responses);
   }
   return responses.end();
+}
+
+/** Each member encodes the result of each write with a sequence number, to cache it. */
+export function writeResult(result: Result): Uint8Array | undefined {
+  if (!isShort(result)) return undefined;
+  writer.begin(3 + 2 * HEAD_BYTES);
+  writeShort(writer, result);
+  return writer.end();
+}
+
+type ShortResult = Extract<Result, { readonly kind: "put" | "leaseRevoke" }>;
+
+function isShort(result: Result): result is ShortResult {
+  return result.kind === "put" ? result.prevKv === undefined : result.kind === "leaseRevoke";
+}
+
+function writeShort(to: MsgpackWriter, result: ShortResult): void {
+  const isPut = result.kind === "put";
+  const last = isPut ? result.ttl : result.matched;
+  to.array(last === undefined ? 2 : isPut ? 4 : 3);
+  to.token(isPut ? PUT : LEASE_REVOKE_RESULT);
+  to.counter(result.revision);
+  if (last === undefined) return;
+  // The place of `prevKv`.
+  if (isPut) to.token(TOKEN.nil);
+  to.counter(last);
 }
 
 function writeKeyValue({ key, createRevision, modRevision, version, value, lease }: KeyValue): void {

@@ -253,7 +253,8 @@ class FieldTable<T extends object> {
       else if (field.isOptional === true) out.push(null);
       else throw new RangeError(`${name} is missing`);
     }
-    out.length = length;
+    // To assign `length` is a call into the engine.
+    while (out.length > length) out.pop();
     return out;
   }
 

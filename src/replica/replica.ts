@@ -124,7 +124,7 @@ export class Replica {
   #state: StateBackend;
   #lastAppliedTerm: Term;
   #observers: readonly ReplicaObserver[] = [];
-  /** The few that have `onApplied`. To look for it on all observers would cost each write 2 % of its CPU time. */
+  /** The few that have `onApplied`. Looking it up on a dozen classes for each write is slow. */
   #applyObservers: readonly ReplicaObserver[] = [];
   #serve!: Serve;
   #phase: "running" | "closing" | "ended" = "running";

@@ -2,7 +2,7 @@
  * The encoding of the state machine's records in the state database (docs/internals/file-format.md). Every value begins
  * with its format version. Integers are big-endian.
  */
-import { ByteReader, ByteWriter, encode } from "../base/binary.ts";
+import { ByteReader, ByteWriter, encode, putInt64 } from "../base/binary.ts";
 import { copyBytes, EMPTY, get32, LARGE_VALUE, put32, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { alarmedId, type ClusterId, clusterId, type LeaseId, type MemberId, NO_LEASE, revision } from "../base/ids.ts";
@@ -90,7 +90,7 @@ export function encodePut(kv: KeyValue, at: number = 0, slab?: Slab): Uint8Array
   writeCounter(bytes, at + 8, kv.version);
   at += 16;
   if (hasLease) {
-    viewOf(bytes).setBigInt64(at, kv.lease);
+    putInt64(bytes, at, kv.lease);
     at += 8;
   }
   bytes.set(kv.value, at);
@@ -303,8 +303,7 @@ export class StateRecords implements RecordStore {
 export function leaseKey(id: LeaseId): Uint8Array {
   const key = new Uint8Array(9);
   key[0] = KEY_SPACE.lease;
-  put32(key, 1, Number(id >> 32n));
-  put32(key, 5, Number(BigInt.asUintN(32, id)));
+  putInt64(key, 1, id);
   return key;
 }
 

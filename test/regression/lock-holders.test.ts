@@ -116,7 +116,7 @@ describe("when the key is deleted", () => {
 
 test("a short lock costs no watch and no read of its key, and leaves no listener on the caller's signal", async () => {
   const { stage, client } = await open(6);
-  const [watch, request] = [vi.spyOn(client, "watch"), vi.spyOn(client, "request")];
+  const [watch, request] = [vi.spyOn(client, "watch"), vi.spyOn(client, "send")];
   const { signal } = new AbortController();
   await stage.settle(withLock(client, "m", () => {}, { signal }));
   await stage.world.runFor(10_000);

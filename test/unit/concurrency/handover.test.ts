@@ -44,7 +44,7 @@ async function distantMembers() {
 
 /** The kinds of the client's requests from now on. */
 function recordRequests(client: Client): () => readonly Request["kind"][] {
-  const spy = vi.spyOn(client, "request");
+  const spy = vi.spyOn(client, "send");
   return () => spy.mock.calls.map(([{ kind }]) => kind);
 }
 
@@ -54,9 +54,9 @@ function intercept(
   kind: Request["kind"],
   instead: (send: () => Promise<unknown>) => Promise<unknown>,
 ): void {
-  const request = client.request.bind(client);
+  const request = client.send.bind(client);
   let isDone = false;
-  vi.spyOn(client, "request").mockImplementation(async (sent, ...rest) => {
+  vi.spyOn(client, "send").mockImplementation(async (sent, ...rest) => {
     if (isDone || sent.kind !== kind) return request(sent, ...rest);
     isDone = true;
     let sending: ReturnType<typeof request<typeof sent>> | undefined;
@@ -179,7 +179,7 @@ describe("a long queue", () => {
     const { client } = await stage.client();
     const holder = await stage.settle(acquireLock(client, "jobs"));
     client.host.sessions.locks.longPolls = Number.MAX_SAFE_INTEGER;
-    const request = vi.spyOn(client, "request");
+    const request = vi.spyOn(client, "send");
     const waiting = withLock(client, "jobs", () => "mine");
     await stage.world.runFor(2_000);
     await stage.settle(holder.release());
@@ -374,7 +374,7 @@ describe.each(["this release", "an older member", "etcd's API"] as const)("with 
   });
 
   scenario("a rejected first write is retried with another lease, which no late revoke can hit", async (client) => {
-    const request = vi.spyOn(client, "request").mockRejectedValueOnce(new StoreError("NO_LEADER"));
+    const request = vi.spyOn(client, "send").mockRejectedValueOnce(new StoreError("NO_LEADER"));
     await withLock(client, "jobs", () => {});
     const ops = request.mock.calls.flatMap(([one]): readonly Request[] => (one.kind === "txn" ? one.success : [one]));
     expect(new Set(ops.flatMap((op) => (op.kind === "put" || op.kind === "enqueue" ? [op.lease] : []))).size).toBe(2);

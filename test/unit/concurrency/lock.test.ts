@@ -135,9 +135,9 @@ test.each<[string, typeof withLeadership]>([
   const stage = await Stage.open(466);
   const { client, host } = await stage.client();
   const { network } = stage.world;
-  const request = client.request.bind(client);
+  const request = client.send.bind(client);
   // As with `timeoutMs: 1_000` in the options of the client.
-  vi.spyOn(client, "request").mockImplementation((sent, options) => request(sent, { timeoutMs: 1_000, ...options }));
+  vi.spyOn(client, "send").mockImplementation((sent, options) => request(sent, { timeoutMs: 1_000, ...options }));
   let runs = 0;
   const work = () => {
     for (const name of stage.cluster.names) network.cut(name, host.name);

@@ -6,13 +6,13 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import { encodeRequest } from "../../../src/protocol/codec.ts";
-import { writeRequest, writeResponse } from "../../../src/protocol/fast-path.ts";
+import { writeRequest, writeResponse, writeResult } from "../../../src/protocol/fast-path.ts";
 import { Messages } from "../../../src/protocol/fields.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import { MsgpackReader, pack } from "../../../src/protocol/msgpack.ts";
 import { REQUESTS, RESULTS } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { PutResult, RangeResult, Result } from "../../../src/protocol/responses.ts";
+import type { RangeResult, Result } from "../../../src/protocol/responses.ts";
 import { anyRequest } from "../../support/arbitraries.ts";
 import { testSeed } from "../../support/seed.ts";
 
@@ -45,9 +45,13 @@ const many = fc.constantFrom(15, 16, 17).map((count) => Array<KeyValue>(count).f
 const range: fc.Arbitrary<RangeResult> = fc
   .tuple(counter, fc.oneof({ weight: 5, arbitrary: few }, many), fc.boolean(), counter)
   .map(([at, kvs, more, count]) => ({ kind: "range", revision: revision(at), kvs, more, count }));
-const put: fc.Arbitrary<PutResult> = counter.map((at) => ({ kind: "put", revision: revision(at) }));
+const short: fc.Arbitrary<Result> = fc
+  .tuple(fc.boolean(), counter.map(revision), fc.option(counter, { nil: undefined, freq: 2 }))
+  .map(([isPut, at, n]) =>
+    isPut ? { kind: "put", revision: at, ttl: n } : { kind: "leaseRevoke", revision: at, matched: n },
+  );
 
-function expectAnswer(written: Uint8Array, at: number, raftTerm: number, result: RangeResult | PutResult): void {
+function expectAnswer(written: Uint8Array, at: number, raftTerm: number, result: Result): void {
   expect(Buffer.compare(written, pack([null, null, at, raftTerm, RESULTS.write(result)]))).toBe(0);
 }
 
@@ -67,7 +71,7 @@ function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, ta
 }
 
 test(`responses encode to the same bytes as with the tables (seed ${seed})`, () => {
-  const responses = fc.array(fc.tuple(counter, counter, fc.oneof(range, put)), { minLength: 1, maxLength: 10 });
+  const responses = fc.array(fc.tuple(counter, counter, fc.oneof(range, short)), { minLength: 1, maxLength: 10 });
   fc.assert(
     fc.property(responses, (given) => {
       for (const [at, raftTerm, result] of given) {
@@ -81,6 +85,11 @@ test(`responses encode to the same bytes as with the tables (seed ${seed})`, () 
   const kvs = [...lengths.map((size) => small(1, size)), ...Array<KeyValue>(70_000).fill(small(0, 0))];
   const long: RangeResult = { kind: "range", revision: revision(1), kvs, more: true, count: 1 };
   expectAnswer(writeResponse(1, 1, long)!, 1, 1, long);
+});
+
+test(`cached results encode to the same bytes as with the tables (seed ${seed})`, () => {
+  const isSame = (result: Result): boolean => Buffer.compare(writeResult(result)!, pack(RESULTS.write(result))) === 0;
+  fc.assert(fc.property(short, isSame), { seed, numRuns: 200 });
 });
 
 test("an encoded request is not overwritten by later ones", () => {
