@@ -1,7 +1,8 @@
 /**
  * Throttles unauthenticated sockets: reads them in small pieces, round robin, and for at most a quarter of the time.
  * Otherwise Node.js would handle up to 2 MiB from each socket in one iteration of the event loop. The round robin is by
- * address, so that a flood over many sockets does not delay the authentication of other machines.
+ * address, so that a flood over many sockets does not delay the authentication of other machines. Known addresses
+ * have their own round robin, with half of the time. Otherwise they would wait for each address of a flood, and time out.
  */
 import type { Duplex } from "node:stream";
 import type { Clock, Timer } from "../../platform/clock.ts";
@@ -11,6 +12,8 @@ const PIECE_BYTES = 2_048;
 /** After this many milliseconds of work, the throttle rests, so that its work stays within its share of the time. */
 const SLICE_MS = 2;
 const TIME_SHARE = 0.25;
+/** A pause of the whole process must not look like work. So a slice or a piece counts as at most this long. */
+const WORK_MS_MAX = 50 * SLICE_MS;
 /**
  * Until a socket has sent this much, it does not queue behind floods. That is enough for authentication or a health
  * check.
@@ -39,6 +42,7 @@ interface Consumer {
 interface Throttled {
   readonly socket: Source;
   readonly address: string;
+  readonly round: Round;
   readonly onReadable: () => void;
   readonly consumer: Consumer | undefined;
   /** The socket's own value, for when it is no longer throttled. */
@@ -53,6 +57,24 @@ interface Queues {
   isShortNext: boolean;
 }
 
+/** By address, in round-robin order. */
+type Round = Map<string, Queues>;
+
+function takeNext(round: Round): Throttled | undefined {
+  for (const [address, queues] of round) {
+    round.delete(address);
+    const isShort = queues.long.size === 0 || (queues.isShortNext && queues.short.size > 0);
+    queues.isShortNext = !isShort;
+    const queue = isShort ? queues.short : queues.long;
+    const [throttled] = queue;
+    if (throttled === undefined) continue;
+    queue.delete(throttled);
+    round.set(address, queues);
+    return throttled;
+  }
+  return undefined;
+}
+
 /** Node.js has no public way to change the mark of an open socket. */
 function setHighWaterMark({ _readableState: state }: Source, bytes: number): void {
   if (state !== undefined) state.highWaterMark = bytes;
@@ -61,19 +83,28 @@ function setHighWaterMark({ _readableState: state }: Source, bytes: number): voi
 export class ReadThrottle {
   readonly #clock: Clock;
   readonly #isExempt: (socket: Source) => boolean;
+  readonly #isKnown: (address: string) => boolean;
   readonly #restFactor: number;
   readonly #sockets = new Map<Source, Throttled>();
-  /** By address, in round-robin order. */
-  readonly #queues = new Map<string, Queues>();
+  readonly #known: Round = new Map();
+  readonly #others: Round = new Map();
+  /** How much more time the others have had than the known addresses, since both have been waiting. */
+  #owedMs = 0;
   #workedMs = 0;
   #isScheduled = false;
   #rest: Timer | undefined;
 
   /** A socket for which `isExempt` has become true is read at full speed again. */
-  constructor(clock: Clock, isExempt: (socket: object) => boolean, timeShare: number = TIME_SHARE) {
+  constructor(
+    clock: Clock,
+    isExempt: (socket: object) => boolean,
+    isKnown: (address: string) => boolean = () => false,
+    timeShare: number = TIME_SHARE,
+  ) {
     this.#restFactor = 1 / timeShare - 1;
     this.#clock = clock;
     this.#isExempt = isExempt;
+    this.#isKnown = isKnown;
   }
 
   /** While a stream has a listener for "readable", it emits "data" only when `read` is called. */
@@ -82,6 +113,7 @@ export class ReadThrottle {
     const throttled: Throttled = {
       socket,
       address,
+      round: this.#isKnown(address) ? this.#known : this.#others,
       consumer,
       onReadable: () => this.#enqueue(throttled),
       highWaterMark: socket.readableHighWaterMark,
@@ -97,7 +129,7 @@ export class ReadThrottle {
     const throttled = this.#sockets.get(socket);
     if (throttled === undefined) return;
     this.#sockets.delete(socket);
-    const queues = this.#queues.get(throttled.address);
+    const queues = throttled.round.get(throttled.address);
     queues?.short.delete(throttled);
     queues?.long.delete(throttled);
     setHighWaterMark(socket, throttled.highWaterMark);
@@ -112,8 +144,8 @@ export class ReadThrottle {
 
   #enqueue(throttled: Throttled): void {
     const isShort = throttled.readBytes + throttled.socket.readableLength <= SHORT_BYTES;
-    const queues = this.#queues.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortNext: true };
-    this.#queues.set(throttled.address, queues);
+    const queues = throttled.round.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortNext: true };
+    throttled.round.set(throttled.address, queues);
     if (!queues.short.has(throttled)) (isShort ? queues.short : queues.long).add(throttled);
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -135,26 +167,21 @@ export class ReadThrottle {
       // wait ends after all ticks, and the second one after all promise reactions.
       await new Promise<void>((resolve) => nextTick(resolve));
       await new Promise<void>((resolve) => nextTick(resolve));
-      this.#workedMs = this.#clock.now() - startedAt;
+      const workedMs = this.#clock.now() - startedAt;
+      const pieceMs = Math.min(workedMs - this.#workedMs, WORK_MS_MAX);
+      this.#owedMs += throttled.round === this.#known ? -pieceMs : pieceMs;
+      this.#workedMs = workedMs;
     }
-    // A pause of the whole process must not look like work.
-    this.#rest = this.#clock.after(this.#restFactor * Math.min(this.#workedMs, 50 * SLICE_MS), this.#run);
+    this.#rest = this.#clock.after(this.#restFactor * Math.min(this.#workedMs, WORK_MS_MAX), this.#run);
     this.#workedMs = 0;
   }
 
   #next(): Throttled | undefined {
-    for (const [address, queues] of this.#queues) {
-      this.#queues.delete(address);
-      const isShort = queues.long.size === 0 || (queues.isShortNext && queues.short.size > 0);
-      queues.isShortNext = !isShort;
-      const queue = isShort ? queues.short : queues.long;
-      const [throttled] = queue;
-      if (throttled === undefined) continue;
-      queue.delete(throttled);
-      this.#queues.set(address, queues);
-      return throttled;
-    }
-    return undefined;
+    const isKnownNext = this.#owedMs >= 0;
+    const throttled = takeNext(isKnownNext ? this.#known : this.#others);
+    if (throttled !== undefined) return throttled;
+    this.#owedMs = 0;
+    return takeNext(isKnownNext ? this.#others : this.#known);
   }
 
   #read(throttled: Throttled): void {

@@ -468,7 +468,8 @@ class WebSocketListener implements Listener {
   readonly #accounts = new Map<object, MemoryAccount>();
   /** Sockets that have not authenticated, while authentication is enabled. */
   readonly #unauthenticated: AddressQueue<Duplex>;
-  readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex));
+  readonly #isKnown = (address: string): boolean => (this.#members ?? this.#budget.known).has(address);
+  readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex), this.#isKnown);
   /** For HTTP/2 connections that are rejected, but may still send a request to get the reason. */
   readonly #rejectedThrottle = new ReadThrottle(clock, () => false);
   /** Sockets whose protocol is known. Only these can be throttled. */
@@ -487,6 +488,7 @@ class WebSocketListener implements Listener {
       const socket = this.#secured.get(plain);
       return socket !== undefined && this.#identified.has(socket) && this.#isExempt(socket);
     },
+    this.#isKnown,
     TLS_TIME_SHARE,
   );
   /**

@@ -1,11 +1,16 @@
 /** The capacity that is reserved for the addresses of members, and of clients that have authenticated before. */
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { Duplex } from "node:stream";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { WebSocket } from "ws";
+import { deferred } from "../../../src/base/deferred.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { AddressQueue } from "../../../src/transport/address-queue.ts";
 import { KnownAddresses } from "../../../src/transport/known-addresses.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection, ListenOptions } from "../../../src/transport/network.ts";
+import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { HAS_LOOPBACK_RANGE } from "../../support/loopback.ts";
 
@@ -58,6 +63,35 @@ test("a known address that holds up to 1/64 of the unauthenticated share loses a
   expect(evicted.at(-1)).toBe("known");
 });
 
+test.each([
+  [{ k: 1, o: 3 }, "kokkkokkkokooooo"],
+  [{ k: 3, o: 1 }, "koookoookookkkkk"],
+])("known addresses get half of the throttle's time, and no more: pieces of %o ms", async (costMs, expected) => {
+  const clock = new NodeClock();
+  let now = 0;
+  vi.spyOn(clock, "now").mockImplementation(() => now);
+  const isKnown = (address: string): boolean => address.startsWith("k");
+  // With all of the time, the throttle never rests.
+  const throttle = new ReadThrottle(clock, () => false, isKnown, 1);
+  onTestFinished(() => throttle.close());
+  const done = deferred<void>();
+  let order = "";
+  for (const kind of ["o", "k"] as const) {
+    for (let i = 0; i < 8; i++) {
+      const socket = new Duplex({ read() {} });
+      throttle.add(socket, `${kind}${i}`);
+      socket.on("data", () => {
+        now += costMs[kind];
+        order += kind;
+        if (order.length === expected.length) done.resolve();
+      });
+      socket.push("x");
+    }
+  }
+  await done.promise;
+  expect(order).toBe(expected);
+});
+
 describe.runIf(HAS_LOOPBACK_RANGE)("connections from many addresses", () => {
   const DIAL = { maxFrameBytes: 100, timeoutMs: 30_000 };
   const PEER_PORT = { isForPeers: true, maxUntrusted: 2 };
@@ -108,5 +142,30 @@ describe.runIf(HAS_LOOPBACK_RANGE)("connections from many addresses", () => {
     const url = await listen(new WebSocketNetwork(), { ...options, onConnection });
     await new WebSocketNetwork().dial(url, DIAL);
     expect(await evicted(url)).toBe("127.0.0.2");
+  });
+
+  test.each<[string, Partial<ListenOptions>]>([
+    ["a member", { isForPeers: true }],
+    ["a client", { budget: new MemoryBudget(1 << 30, () => true) }],
+  ])("are not read before %s at a known address", async (_, options) => {
+    const first = deferred<string>();
+    const connections: Connection[] = [];
+    const onConnection = (connection: Connection): void => {
+      connections.push(connection);
+      connection.onFrame = () => first.resolve(connection.remote);
+    };
+    const url = await listen(new WebSocketNetwork(), { ...options, onConnection });
+    await new WebSocketNetwork().dial(url, DIAL);
+    if (options.isForPeers === true) connections[0]!.trust?.();
+    else connections[0]!.account?.authenticate();
+    const sockets: WebSocket[] = [];
+    for (let i = 1; i <= 4; i++) {
+      const socket = new WebSocket(url, { localAddress: `127.0.0.${i}` });
+      onTestFinished(() => socket.terminate());
+      await once(socket, "open");
+      sockets.unshift(socket);
+    }
+    for (const socket of sockets) socket.send(Uint8Array.of(1));
+    expect(await first.promise).toMatch(/^127\.0\.0\.1:/);
   });
 });
