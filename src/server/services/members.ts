@@ -111,6 +111,13 @@ export class MemberService {
   async #promote(request: MemberPromoteRequest, { deadline, user }: Caller): Promise<MembersResult> {
     const { replica } = this.#o;
     const { id } = request;
+    if (replica.soft.role !== "leader" && user !== SYSTEM_USER) {
+      // The leader does not know the caller, and this member's users may be outdated, or still missing.
+      if (replica.soft.leader === undefined) throw new StoreError("NO_LEADER");
+      await replica.linearizable(deadline);
+      const denial = replica.machine.access.authorize(user, request);
+      if (denial !== undefined) throw denial;
+    }
     const { role, leader } = replica.soft;
     if (role !== "leader") {
       if (leader === undefined) throw new StoreError("NO_LEADER");

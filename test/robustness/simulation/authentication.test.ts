@@ -3,6 +3,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import type { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
+import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
@@ -120,4 +121,14 @@ test("a ConfigWatcher continues after its user is deleted and recreated", async 
   expect(await world.until(() => config.current === 2, 15_000)).toBe(true);
   const { value } = await world.settle(config.updates().next());
   expect(value).toMatchObject({ kind: "value", value: 2 });
+});
+
+test("a follower that does not know the users yet forwards no promotion without a login", async () => {
+  const scene = await new Scene(3, "quorate").ready();
+  const { world, cluster } = scene;
+  await scene.users(["root"]);
+  const follower = cluster.server(cluster.names.find((name) => name !== cluster.leader)!)!;
+  expect(follower.isAuthenticated(ANONYMOUS)).toBe(true);
+  const promoting = follower.handle({ kind: "memberPromote", id: follower.id }, { timeoutMs: 5_000 }, ANONYMOUS);
+  expect((await world.settle(failure(promoting))).code).toBe("UNAUTHENTICATED");
 });
