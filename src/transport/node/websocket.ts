@@ -47,6 +47,7 @@ import { Http1Exchange } from "./http1.ts";
 import { Http2Socket } from "./http2.ts";
 import { lookup } from "./lookup.ts";
 import { ReadThrottle } from "./read-throttle.ts";
+import { SendBuffers } from "./send-buffers.ts";
 import type { Tls, TlsAcceptor } from "./tls.ts";
 import { tlsFailed, tlsFailureOf } from "./tls-failure.ts";
 
@@ -472,6 +473,7 @@ class WebSocketListener implements Listener {
   readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex), this.#isKnown);
   /** For HTTP/2 connections that are rejected, but may still send a request to get the reason. */
   readonly #rejectedThrottle = new ReadThrottle(clock, () => false);
+  readonly #sendBuffers = new SendBuffers(clock);
   /** Sockets whose protocol is known. Only these can be throttled. */
   readonly #identified = new Set<Socket>();
   /** Sockets that wait for their TLS handshake. */
@@ -589,6 +591,7 @@ class WebSocketListener implements Listener {
       for (const connection of this.#sockets.values()) connection?.tick();
       // Authentication may have been enabled or disabled.
       for (const socket of this.#identified) this.#restrict(socket);
+      this.#sendBuffers.enforce();
     });
     const bound = server.address();
     const boundPort = typeof bound === "object" && bound !== null ? bound.port : port;
@@ -597,6 +600,7 @@ class WebSocketListener implements Listener {
 
   close(): Promise<void> {
     this.#closed ??= new Promise<void>((resolve) => {
+      this.#sendBuffers.close();
       const late = clock.after(CLOSE_MS, () => {
         for (const socket of this.#sockets.keys()) socket.destroy();
       });
@@ -667,11 +671,21 @@ class WebSocketListener implements Listener {
       this.#throttle.add(socket, hostOf(remote));
       const stream = this.#ciphertexts.get(socket);
       if (stream?.destroyed === false) this.#tlsThrottle.add(stream.plain, hostOf(remote), stream);
+      this.#countOutput(stream?.plain ?? socket);
     }
+  }
+
+  #countOutput(plain: Socket): void {
+    if (this.#closed !== undefined) return;
+    this.#sendBuffers.add(plain, remoteOf(plain), () => {
+      const socket = this.#secured.get(plain) ?? plain;
+      return this.#sockets.has(socket) && this.#isExempt(socket);
+    });
   }
 
   #accept(socket: Socket): void {
     this.#register(socket);
+    this.#countOutput(socket);
     const { maxUntrusted = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX, reservedFds = 0 } = this.#options;
     if (this.#untrusted.size > maxUntrusted) this.#drop(this.#untrustedByAddress.victim ?? socket);
     // Most file descriptors are reserved for authenticated clients.
@@ -947,6 +961,7 @@ class WebSocketListener implements Listener {
     const { remote, headers } = exchange.request;
     const { origin, host } = headers;
     const { onRequest } = this.#options;
+    this.#sendBuffers.enforce();
     const verdict = this.#checkUiRequest(exchange.request.path, origin, host);
     if (typeof verdict === "string") {
       this.#logForbidden(remote, `the HTTP request for ${host}`);
