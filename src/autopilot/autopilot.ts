@@ -845,11 +845,14 @@ function textOf(state: ReplicaState): string {
 
 /** With the autopilot, a removal is routine. */
 function withoutRemovalError(log: Logger): Logger {
+  const at =
+    (level: keyof Logger): Logger["warn"] =>
+    (fields, message) =>
+      log["code" in fields && fields.code === "MEMBER_REMOVED" ? "info" : level](fields, message);
   return {
     debug: (fields, message) => log.debug(fields, message),
-    info: (fields, message) => log.info(fields, message),
-    warn: (fields, message) => log.warn(fields, message),
-    error: (fields, message) =>
-      log["code" in fields && fields.code === "MEMBER_REMOVED" ? "info" : "error"](fields, message),
+    info: at("info"),
+    warn: at("warn"),
+    error: at("error"),
   };
 }
