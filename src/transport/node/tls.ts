@@ -15,6 +15,7 @@ import tls, {
   type Server,
   TLSSocket,
 } from "node:tls";
+import { isDeepStrictEqual } from "node:util";
 import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
@@ -83,6 +84,8 @@ export class CertificateFiles {
   #stamp: string;
   /** Why the newest files could not be used. */
   #loadError: string | undefined;
+  /** The last contents that were invalid. Any caller can cause a retry, and many CAs take tens of milliseconds to parse. */
+  #invalid: { readonly pem: LoadedCertificates["pem"]; readonly error: unknown } | undefined;
 
   /** Throws `BAD_CONFIG` if the files cannot be used. */
   constructor(files: TlsFiles, log: Logger) {
@@ -121,6 +124,7 @@ export class CertificateFiles {
       ...(keyFile === undefined ? {} : { key: read(keyFile) }),
       ...(trustedCaFile === undefined ? {} : { ca: read(trustedCaFile) }),
     };
+    if (this.#invalid !== undefined && isDeepStrictEqual(pem, this.#invalid.pem)) throw this.#invalid.error;
     try {
       const expiries = (pem.cert?.match(PEM) ?? []).map((each) => Date.parse(new X509Certificate(each).validTo));
       const expiresAt = expiries.length === 0 ? undefined : Math.min(...expiries);
@@ -139,7 +143,8 @@ export class CertificateFiles {
       const files = Object.values(this.#files).filter((file) => file !== undefined);
       const isMismatch = isError(error) && "reason" in error && error.reason === "key values mismatch";
       const reason = isMismatch ? `${keyFile} is not the key of ${certFile}` : textOf(error);
-      throw badConfig(`cannot use ${files.join(", ")}: ${reason}`, error);
+      this.#invalid = { pem, error: badConfig(`cannot use ${files.join(", ")}: ${reason}`, error) };
+      throw this.#invalid.error;
     }
   }
 

@@ -1,12 +1,12 @@
 /** TLS with real sockets: which connections are accepted, how others are rejected, and certificate rotation. */
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import fs, { copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import fs, { appendFileSync, copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect as http2Connect } from "node:http2";
 import { request } from "node:https";
 import { syncBuiltinESMExports } from "node:module";
 import { createServer, type Socket, connect as tcpConnect } from "node:net";
-import { createServer as createTlsServer, TLSSocket, connect as tlsConnect } from "node:tls";
+import nodeTls, { createServer as createTlsServer, TLSSocket, connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Logger, silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -644,6 +644,26 @@ test("a half-written CA file is not mistaken for a shorter list", async () => {
   expect(logs).toEqual(["the new certificates are invalid: keeping the previous ones"]);
   writeFileSync(file, second! + first!);
   expect(credentials.current).not.toBe(before);
+});
+
+test("invalid certificates are parsed once, and not for each handshake", () => {
+  const keyFile = `${certs.dir}/rotated.key`;
+  copyFileSync(certs.member.keyFile, keyFile);
+  const credentials = new CertificateFiles({ ...certs.member, keyFile }, silent);
+  const before = credentials.current;
+  copyFileSync(foreign.member.keyFile, keyFile);
+  const parse = vi.spyOn(nodeTls, "createSecureContext");
+  syncBuiltinESMExports();
+  try {
+    for (let i = 0; i < 3; i++) expect(credentials.current).toBe(before);
+    expect(parse).toHaveBeenCalledOnce();
+    copyFileSync(certs.member.keyFile, keyFile);
+    appendFileSync(keyFile, "\n");
+    expect(credentials.current).not.toBe(before);
+  } finally {
+    parse.mockRestore();
+    syncBuiltinESMExports();
+  }
 });
 
 test("retries files that could not be read, even if they are unchanged", () => {
