@@ -5,6 +5,7 @@
  */
 import type { Socket } from "node:net";
 import type { Clock, Timer } from "../../platform/clock.ts";
+import { descriptorLimit } from "../../platform/node/fd-limit.ts";
 import { setImmediate } from "../../platform/node/real-time.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
 import { HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
@@ -16,7 +17,7 @@ const SOCKET_BYTES_MAX = 4 << 20;
 const SMALL_BYTES = 16 << 10;
 /** After a graceful close, the other side has this long to read the last response. */
 const LINGER_MS = 30_000;
-/** Each socket that lingers keeps its file descriptor. */
+/** Each socket that lingers keeps its file descriptor. At most a sixteenth of the descriptors are used so. */
 const LINGERING_MAX = 32;
 const MEASURE_INTERVAL_MS = 20;
 
@@ -48,15 +49,23 @@ function closeHandle(handle: Handle, done?: () => void): void {
 
 export class SendBuffers {
   readonly #clock: Clock;
+  readonly #mayLinger: (socket: Socket) => boolean;
   readonly #limitBytes: number;
   /** The socket that has been idle longest comes first. Its reader has most likely received everything. */
   readonly #buffers = new Map<Socket, SendBuffer>();
   readonly #lingering = new AddressQueue<Socket>();
   #measuredAt = -Infinity;
 
-  constructor(clock: Clock, limitBytes: number = SEND_BUFFERS_BYTES_MAX) {
+  /** `mayLinger`: whether a closed socket may keep its file descriptor. */
+  constructor(clock: Clock, mayLinger: (socket: Socket) => boolean, limitBytes: number = SEND_BUFFERS_BYTES_MAX) {
     this.#clock = clock;
+    this.#mayLinger = mayLinger;
     this.#limitBytes = limitBytes;
+  }
+
+  /** How many closed sockets still have their file descriptors. */
+  get lingering(): number {
+    return this.#lingering.size;
   }
 
   /** Counts what is written to a TCP socket from now on, until `isExempt` is true. Does nothing on Bun and Deno. */
@@ -107,10 +116,11 @@ export class SendBuffers {
 
   #onClose(socket: Socket, handle: Handle, done: (() => void) | undefined): void {
     const buffer = this.#buffers.get(socket);
+    const isGraceful = socket.writableEnded && socket.writableLength === 0;
     if (buffer === undefined || bytesOf(buffer) <= SMALL_BYTES || buffer.isExempt()) {
       this.#buffers.delete(socket);
       closeHandle(handle, done);
-    } else if (!socket.writableEnded || socket.writableLength > 0) {
+    } else if (!isGraceful || (socket.writableFinished && !this.#mayLinger(socket))) {
       this.#buffers.delete(socket);
       handle.reset(done);
     } else {
@@ -119,7 +129,8 @@ export class SendBuffers {
       handle.unref();
       buffer.linger = this.#clock.after(LINGER_MS, () => this.#endLinger(socket));
       this.#lingering.add(socket, buffer.remote);
-      if (this.#lingering.size > LINGERING_MAX) this.#endLinger(this.#lingering.victim!);
+      if (!this.#mayLinger(socket)) this.#endLinger(socket);
+      if (this.lingering > Math.min(LINGERING_MAX, descriptorLimit() / 16)) this.#endLinger(this.#lingering.victim!);
       if (done !== undefined) setImmediate(done);
     }
   }

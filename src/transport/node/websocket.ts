@@ -473,7 +473,11 @@ class WebSocketListener implements Listener {
   readonly #throttle = new ReadThrottle(clock, (socket) => this.#isExempt(socket as Duplex), this.#isKnown);
   /** For HTTP/2 connections that are rejected, but may still send a request to get the reason. */
   readonly #rejectedThrottle = new ReadThrottle(clock, () => false);
-  readonly #sendBuffers = new SendBuffers(clock);
+  readonly #sendBuffers = new SendBuffers(
+    clock,
+    // The peer port sends no large responses, and its reserve is smaller than that of the client port.
+    (socket) => this.#options.isForPeers !== true && !this.#hasReservedDescriptor(socket),
+  );
   /** Sockets whose protocol is known. Only these can be throttled. */
   readonly #identified = new Set<Socket>();
   /** Sockets that wait for their TLS handshake. */
@@ -686,18 +690,19 @@ class WebSocketListener implements Listener {
   #accept(socket: Socket): void {
     this.#register(socket);
     this.#countOutput(socket);
-    const { maxUntrusted = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX, reservedFds = 0 } = this.#options;
+    const { maxUntrusted = Infinity, maxUnauthenticated = UNAUTHENTICATED_MAX } = this.#options;
     if (this.#untrusted.size > maxUntrusted) this.#drop(this.#untrustedByAddress.victim ?? socket);
     // Most file descriptors are reserved for authenticated clients.
-    if (this.#unauthenticated.size > Math.min(maxUnauthenticated, descriptorLimit() / 4)) {
+    if (
+      this.#unauthenticated.size > Math.min(maxUnauthenticated, descriptorLimit() / 4 - this.#sendBuffers.lingering)
+    ) {
       const victim = this.#unauthenticated.victim ?? socket;
       if (!this.#isExempt(victim)) this.#drop(victim);
     }
     if (!this.#sockets.has(socket)) return;
     // A new socket gets the lowest free descriptor. If that is a reserved one, the listener is at capacity.
-    const number = descriptorOf(socket) ?? 0;
     const { maxSockets = SOCKETS_MAX } = this.#options;
-    if (this.#sockets.size <= maxSockets && number < descriptorLimit() - reservedFds) return;
+    if (this.#sockets.size <= maxSockets && !this.#hasReservedDescriptor(socket)) return;
     // Free some capacity for the next attempt.
     for (const [untrusted, since] of this.#untrusted) {
       if (clock.now() - since < UNTRUSTED_MS) break;
@@ -707,7 +712,11 @@ class WebSocketListener implements Listener {
     else this.#drop(socket);
   }
 
-  /** Closes a socket for lack of capacity, and notifies the other side. The descriptor is free when this returns. */
+  #hasReservedDescriptor(socket: Socket): boolean {
+    return (descriptorOf(socket) ?? 0) >= descriptorLimit() - (this.#options.reservedFds ?? 0);
+  }
+
+  /** Closes a socket for lack of capacity, and notifies the other side. Frees its descriptor, unless it lingers. */
   #drop(socket: Duplex): void {
     const connection = this.#sockets.get(socket);
     // During its TLS handshake, a client cannot read the rejection, and would report that the port speaks no TLS.

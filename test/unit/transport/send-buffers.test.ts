@@ -25,9 +25,9 @@ async function silentClient(port: number): Promise<Socket> {
 const isReset = (client: Socket): Promise<boolean> =>
   new Promise((resolve) => client.write("x", (error) => resolve(error instanceof Error)));
 
-async function setUp(limitBytes?: number) {
+async function setUp(limitBytes?: number, mayLinger = true) {
   const clock = new VirtualClock();
-  const buffers = new SendBuffers(clock, limitBytes);
+  const buffers = new SendBuffers(clock, () => mayLinger, limitBytes);
   const server = createServer().listen(0, "127.0.0.1");
   onTestFinished(() => {
     buffers.close();
@@ -80,6 +80,15 @@ test("after a graceful close, the caller has 30 s to read", async () => {
   expect(await buffer(quick.client)).toHaveLength(LARGE);
   await pass(1);
   expect(await isReset(slow.client)).toBe(true);
+});
+
+test.for([true, false])("a socket with a reserved descriptor does not linger (finished: %s)", async (hasFinished) => {
+  const { send, pass } = await setUp(undefined, false);
+  const { client, socket, close } = await send(LARGE);
+  if (hasFinished) await once(socket.end(), "finish");
+  await close(true);
+  await pass(0);
+  expect(await isReset(client)).toBe(true);
 });
 
 test("at most 32 closed connections wait for their readers, and the address with most loses one", async () => {
