@@ -119,6 +119,9 @@ export class FirstStart {
       const initial = joinState({ id, clusterId, members });
       return isSame(this.#initial, initial) ? WAIT : { kind: "checkAgain", initial };
     } catch (error) {
+      // The cluster has added this member, but a peer without a leader may not know that yet.
+      const wasAdded = this.#initial.conf.voters.length === 0 && clusterId === this.#initial.clusterId;
+      if (wasAdded && StoreError.is(error, "BAD_CONFIG")) return this.onMemberListError(new StoreError("UNAVAILABLE"));
       return this.onMemberListError(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error }));
     }
   }
