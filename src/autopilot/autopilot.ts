@@ -24,6 +24,7 @@ import { type InitialState, initialStateOf, joinState, randomId } from "../repli
 import { hasPort } from "../replica/membership.ts";
 import { createMember } from "../replica/opening.ts";
 import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../replica/options.ts";
+import { isRemovalDurable } from "../replica/removal.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
@@ -166,6 +167,8 @@ export class Autopilot {
   #hasId = true;
   /** The data belongs to a removed member. */
   #isRemoved = false;
+  /** A quorum has persisted that removal, so the cluster never needs the member again (M17). */
+  #mayRetire = false;
   #member: { readonly server: Server; readonly executor: Executor } | undefined;
   #nextTask: Deferred<Task> | undefined;
   /** Why the replica is waiting. */
@@ -383,12 +386,13 @@ export class Autopilot {
       }
       if (this.#prepareSuccessor !== undefined) return await this.#handOver(this.#prepareSuccessor);
       await this.#runMember();
-      if (!this.#isRemoved || this.#isOver) return;
+      if (!this.#mayRetire || this.#isOver) return;
       log.info({ id: formatId(this.#id) }, "this member was removed: moving its data aside");
       await retireData(disk, this.#cluster!);
       this.#id = memberId(randomId(this.#world.random));
       this.#hasData = false;
       this.#isRemoved = false;
+      this.#mayRetire = false;
     }
   }
 
@@ -457,9 +461,10 @@ export class Autopilot {
     this.#update();
     const error = await server.stopped;
     this.#member = undefined;
-    this.#isRemoved ||= this.#cluster !== undefined && error?.code === "MEMBER_REMOVED";
+    this.#mayRetire ||= this.#cluster !== undefined && error?.code === "MEMBER_REMOVED";
+    this.#isRemoved ||= this.#mayRetire;
     // The member has logged its error.
-    if (!this.#isRemoved) this.#failure ??= error;
+    if (!this.#mayRetire) this.#failure ??= error;
     this.#update();
   }
 
@@ -695,9 +700,12 @@ export class Autopilot {
   #steerMember({ peers, view, verdict }: Survey): void {
     const { server, executor } = this.#member!;
     if (view?.leader !== server.id && verdict !== undefined) executor.steps = verdict.status.steps;
-    // Only another member's word counts: it may need this one to learn of the removal (M14).
-    this.#isRemoved ||= peers.some((peer) => peer.view?.removed.includes(server.id));
-    if (this.#isRemoved || this.#failure !== undefined) {
+    const reporters = peers.filter((peer) => peer.view?.removed.includes(server.id));
+    const ids = new Set(reporters.flatMap(({ id }) => id ?? []));
+    this.#isRemoved ||= reporters.length > 0;
+    // The voters that the member knows may all have been replaced, so use those that the reporters know.
+    this.#mayRetire ||= reporters.some(({ view }) => isRemovalDurable(votersOf(view!), ids));
+    if (this.#mayRetire || this.#failure !== undefined) {
       void server.close({ transferLeadership: false });
       return;
     }
@@ -832,6 +840,10 @@ function surveyOf(own: ClusterView | undefined, peers: readonly Report[]): Surve
     .filter((each) => each !== undefined)
     .sort((a, b) => b.term - a.term || rank(b) - rank(a));
   return { peers, view, verdict: view?.verdict };
+}
+
+function votersOf({ members }: ClusterView): readonly MemberId[] {
+  return members.flatMap(({ id, isLearner }) => (isLearner ? [] : [id]));
 }
 
 function asStoreError(cause: unknown): StoreError {

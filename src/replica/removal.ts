@@ -1,9 +1,7 @@
 /**
- * Member removal: when a removed member shuts down. It keeps running while the others may need it:
- * - It votes until the cluster has left a joint configuration, and leads until the others know of its removal
- *   (thesis 4.2.2; M8).
- * - In a cluster of two, only the removed member can notify the other one of the removal, and give it the vote that it
- *   needs to lead (M14).
+ * Member removal: when a removed member shuts down. It keeps running until a quorum of the other voters has persisted
+ * the removal (M17). Until then, they may need its vote, or need it to tell them that the removal is committed (thesis
+ * 4.2.2; M8, M14). That it has applied the removal proves nothing: the others may lose their commit index in a crash.
  *
  * There is no timeout, because the removed member may hold the last copy of the data. It logs what it waits for, and
  * clients can still take a snapshot of its state.
@@ -12,12 +10,22 @@ import { StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
-import { isVoter } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
+import { majority } from "../raft/quorum.ts";
 
 /** How often the removed member logs what it waits for. */
 const LOG_INTERVAL_MS = 60_000;
 const DELETE_HINT = "its directory can be deleted";
+
+/**
+ * Whether a removed member may stop. `otherVoters` are the latest voters that it knows, without itself. Each of the
+ * `reporters` has persisted the removal. If they are a quorum, every quorum that is left includes one of them.
+ */
+export function isRemovalDurable(otherVoters: readonly MemberId[], reporters: ReadonlySet<MemberId>): boolean {
+  // A new member knows no voters until it has the log, and no voter needs it.
+  if (otherVoters.length === 0) return reporters.size > 0;
+  return otherVoters.filter((id) => reporters.has(id)).length >= majority(otherVoters.length);
+}
 
 export interface RemovalOptions {
   readonly self: MemberId;
@@ -27,18 +35,14 @@ export interface RemovalOptions {
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
   readonly conf: () => ConfState;
-  readonly isLeader: () => boolean;
   readonly isRunning: () => boolean;
   readonly stop: (error: StoreError) => void;
 }
 
 export class Removal {
   readonly #o: RemovalOptions;
-  /**
-   * How this member learned of its removal. "applied": it applied the change from its log. "informed": another member
-   * reported it. Then the others know of the removal, and this member can shut down.
-   */
-  #removed: "no" | "applied" | "informed" = "no";
+  #isRemoved = false;
+  readonly #reporters = new Set<MemberId>();
   /** Reject all callers: this member is removed, and runs only because the others need it, or shuts down soon. */
   rejectsCallers: boolean = false;
   #nextLogAt = 0;
@@ -49,50 +53,51 @@ export class Removal {
 
   /** The error for callers while this member waits. `/readyz` shows its text. */
   rejection(): StoreError {
-    const isInformed = this.#removed === "informed";
     return this.#removedError(
-      isInformed ? DELETE_HINT : `it is still needed until ${this.#waitReason()}: leave it running`,
+      this.#isDurable ? DELETE_HINT : `it is still needed until ${this.#waitReason}: leave it running`,
     );
   }
 
-  /**
-   * Call this when this member has applied its removal, or when another member reports that it was removed. A member
-   * that was down at its removal never gets the entry, because the leader sends it no more entries.
-   */
-  removed(by: "applied" | "informed"): void {
-    const before = this.#removed;
-    if (before !== "informed") this.#removed = by;
-    // This member never gets the entry of its removal, so its data may be weeks old.
-    if (before === "no" && by === "informed") this.rejectsCallers = true;
-    if (before === "no") this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#maybeStop());
+  /** Call this when this member has applied its removal. */
+  removed(): void {
+    if (!this.#isRemoved) this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#maybeStop());
+    this.#isRemoved = true;
+  }
+
+  /** Call this when another member reports that it has persisted the removal of this one. */
+  reported(by: MemberId): void {
+    this.#reporters.add(by);
+    // The leader sends a removed member no more entries. So this member never gets the entry of its removal, and its
+    // data may be weeks old.
+    if (!this.#isRemoved) this.rejectsCallers = true;
+    this.removed();
+  }
+
+  get #otherVoters(): readonly MemberId[] {
+    return this.#o.conf().voters.filter((id) => id !== this.#o.self);
+  }
+
+  get #isDurable(): boolean {
+    return isRemovalDurable(this.#otherVoters, this.#reporters);
   }
 
   #maybeStop(): void {
-    const { self, clock, log, heartbeatIntervalMs, conf, isLeader, isRunning, stop } = this.#o;
+    const { clock, log, heartbeatIntervalMs, isRunning, stop } = this.#o;
     if (!isRunning()) return;
-    const { voters } = conf();
-    const isNeededByWal = isVoter(conf(), self) || isLeader() || voters.length < 2;
-    if (this.#removed === "informed" || !isNeededByWal) {
+    if (this.#isDurable) {
       stop(this.#removedError(DELETE_HINT));
       return;
     }
     this.rejectsCallers = true;
     if (clock.now() >= this.#nextLogAt) {
-      log.warn(
-        { voters: voters.map(formatId) },
-        `removed, but keeps running until ${this.#waitReason()} (docs/reference/guarantees.md)`,
-      );
+      log.warn({}, `removed, but keeps running until ${this.#waitReason} (docs/reference/guarantees.md)`);
       this.#nextLogAt = clock.now() + LOG_INTERVAL_MS;
     }
     clock.after(heartbeatIntervalMs, () => this.#maybeStop());
   }
 
-  #waitReason(): string {
-    const { self, conf } = this.#o;
-    const { voters } = conf();
-    if (isVoter(conf(), self)) return "the change that removed it is complete, which needs its vote";
-    if (voters.length < 2) return `member ${voters.map(formatId).join()}, the only voter left, knows of it`;
-    return "a quorum of the others knows of it";
+  get #waitReason(): string {
+    return `a quorum of the other voters (${this.#otherVoters.map(formatId).join(", ")}) has persisted the removal`;
   }
 
   #removedError(advice: string): StoreError {

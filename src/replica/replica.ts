@@ -180,7 +180,7 @@ export class Replica {
       mesh: () => this.#mesh,
       written: () => this.#driver.written(),
       onPeersChanged: () => this.#notifyPeersChanged(),
-      onRemoved: () => this.#removal.removed("applied"),
+      onRemoved: () => this.#removal.removed(),
     });
     this.#raft = this.#makeRaft(electionTicks, machine.applied.index);
     this.#applier = new Applier(machine, world.clock, this.#applierHost(), world.applierPacing);
@@ -217,7 +217,6 @@ export class Replica {
     this.#removal = new Removal({
       ...common,
       conf: () => this.conf,
-      isLeader: () => this.soft.role === "leader",
       stop: onFailure,
     });
   }
@@ -845,7 +844,7 @@ export class Replica {
       onUnknown: (peer) => this.#secondCluster.dialled(peer),
       admitsUnknown: (peer) => this.soft.leader === undefined && this.#membership.mayHaveMissed(peer),
       isRemoved: (peer) => this.#membership.rejects(peer),
-      onRemoved: () => this.#removal.removed("informed"),
+      onRemoved: (by) => this.#removal.reported(by),
     };
   }
 }

@@ -103,6 +103,44 @@ const ROWS: readonly Row[] = [
     worlds: 13_663,
   },
   {
+    name: "raft/swapped-follower",
+    what: "a follower is swapped for a new member, and stops as soon as it may; an election and two partitions",
+    options: {
+      voters: 3,
+      newcomers: 1,
+      calm: true,
+      changes: [change(remove(3), add(4))],
+      removes: 3,
+      budget: { change: 1, campaign: 1, cut: 2 },
+    },
+    worlds: 15_025,
+  },
+  {
+    name: "raft/swapped-leader",
+    what: "the same for the leader",
+    options: {
+      voters: 3,
+      newcomers: 1,
+      calm: true,
+      changes: [change(remove(1), add(4))],
+      removes: 1,
+      budget: { change: 1, campaign: 1, cut: 2 },
+    },
+    worlds: 20_011,
+  },
+  {
+    name: "raft/four-to-three",
+    what: "one of four voters is removed, and stops as soon as it may; an election and two partitions",
+    options: {
+      voters: 4,
+      calm: true,
+      changes: [change(remove(4))],
+      removes: 4,
+      budget: { change: 1, campaign: 1, cut: 2 },
+    },
+    worlds: 23_408,
+  },
+  {
     name: "raft/new-member",
     what: "a third member joins with a snapshot; two elections and a write, while members are partitioned twice",
     options: {

@@ -8,10 +8,12 @@
  */
 import type { MemberId } from "../../src/base/ids.ts";
 import type { Entry } from "../../src/raft/entry.ts";
+import { isVoter } from "../../src/raft/membership.ts";
 import type { ConfChange, ConfState } from "../../src/raft/membership-types.ts";
 import type { Message } from "../../src/raft/message.ts";
 import { majority } from "../../src/raft/quorum.ts";
 import type { PersistBatch } from "../../src/raft/ready.ts";
+import { isRemovalDurable } from "../../src/replica/removal.ts";
 import { Group, type Packet, type SimNode } from "../unit/raft/group.ts";
 import { Oracle } from "../unit/raft/oracle.ts";
 import { printMessage } from "../unit/raft/print.ts";
@@ -57,6 +59,8 @@ export interface RaftCase {
   readonly newcomers?: number;
   readonly budget: Partial<Record<Limited, number>>;
   readonly changes?: readonly Pick<ConfChange, "steps" | "transition">[];
+  /** The voter that the change removes. Once it may stop, the others must never need it again. */
+  readonly removes?: number;
   /** Only these members campaign and crash. Default: all. */
   readonly restless?: readonly number[];
   /** Begins without a leader. Default: member 1 leads, and all is quiet. */
@@ -195,6 +199,11 @@ function print(x: unknown): string {
   return `(${text})`;
 }
 
+function subsets<T>(items: readonly T[], size: number): T[][] {
+  if (size === 0) return [[]];
+  return items.flatMap((item, i) => subsets(items.slice(i + 1), size - 1).map((rest) => [item, ...rest]));
+}
+
 const withBigInts = (_: string, value: unknown): unknown => (typeof value === "bigint" ? `${value}` : value);
 
 interface OpenInflights {
@@ -247,6 +256,8 @@ export class RaftModel implements Model {
   readonly #entries = new Numbered<Entry>();
   readonly #pasts = new Numbered<Past>();
   readonly #limits: readonly number[];
+  /** The groups of member states that `#recovers` has accepted. */
+  readonly #recovered = new Set<string>();
 
   constructor(options: RaftCase) {
     this.#o = options;
@@ -552,9 +563,50 @@ export class RaftModel implements Model {
     const { writes, applies } = this.#viewOf[step.next]!;
     if (writes === 0 && !applies) next[SLOW]! &= ~(1 << n);
     for (const letter of step.out) this.#send(next, letter);
+    if (this.#o.removes !== undefined) this.#checkRemoval(next, this.#o.removes);
     if (step.plain && kind !== "read") return;
     const before = this.#viewOf[world[FIRST + n]!]!;
     next[PAST] = this.#checkInvariants(next, n, before, kind === "crash", kind === "read" ? arg : 0, step.reads);
+  }
+
+  /** If the removed member may stop, each quorum of the remaining voters must recover from a power loss without it. */
+  #checkRemoval(world: World, removed: number): void {
+    const states = Array.from({ length: this.#count }, (_, n) => world[FIRST + n]!);
+    const nodes = states.map((state) => this.#members.all[state]!.node);
+    const { id: self, machine } = nodes[removed - 1]!;
+    const others = nodes.filter(({ id }) => id !== self);
+    // As in src/replica/membership.ts, a member reports the removal once it has applied and persisted it.
+    const reporters = others.filter(
+      ({ machine: { conf }, disk: { entries, hardState } }) =>
+        conf.voters.length > 0 &&
+        !isVoter(conf, self) &&
+        entries.every(({ kind, index }) => kind !== "confChange" || index <= hardState.commit),
+    );
+    const known = machine.conf.voters.filter((id) => id !== self);
+    if (!isRemovalDurable(known, new Set(reporters.map(({ id }) => id)))) return;
+    for (const quorum of subsets(others, majority(others.length))) {
+      const key = quorum.map((node) => states[nodes.indexOf(node)]).join();
+      if (!this.#recovered.has(key) && !this.#recovers(nodes, quorum)) {
+        throw new Error(`M17: n${self} may stop, but n${quorum.map(({ id }) => id).join(" and n")} need it`);
+      }
+      this.#recovered.add(key);
+    }
+  }
+
+  /** Whether these members elect a leader after a power loss, while the others stay down. */
+  #recovers(nodes: readonly SimNode[], quorum: readonly SimNode[]): boolean {
+    const group = this.#group;
+    group.network = [];
+    for (const node of nodes) group.nodes.set(node.id, copy(node));
+    for (const { id } of nodes) group.crash(id);
+    for (const { id } of quorum) group.restart(id);
+    // An election may do no more than spread a commit index, so each member gets a second one.
+    for (const { id } of [...quorum, ...quorum]) {
+      group.settle();
+      if (group.leader() === undefined) group.act(id, (raft) => raft.campaign());
+    }
+    group.settle();
+    return group.leader() !== undefined;
   }
 
   /** Adds a message behind those of its connection. Connections are sorted, so that equal worlds look equal. */

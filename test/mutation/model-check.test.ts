@@ -23,6 +23,7 @@ const FOUND: Readonly<Record<string, readonly string[]>> = {
   "raft/read-rounds": ["r3-position-reused"],
   "raft/removal": ["r6-answers-alone"],
   "raft/replacement": ["m1-no-joint-phase", "m3-one-half"],
+  "raft/swapped-follower": ["pilot-stops-early"],
   "raft/removals": ["m9-campaign-unapplied"],
   "raft/late-apply-crash": ["q4-applied-jumps"],
   "raft/slow-disks": ["w5-no-clip"],

@@ -1910,6 +1910,18 @@ export const MUTANTS: readonly Mutant[] = [
     "hazard 3:",
   ),
   pilot(
+    "retires-early",
+    "a removed member moves its data aside after one report",
+    { in: "Autopilot.#steerMember", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
+    "keeps its data until a quorum",
+  ),
+  pilot(
+    "stops-early",
+    "a removed member stops after one report",
+    { in: "isRemovalDurable", find: "majority(otherVoters.length)", replace: "1" },
+    "keeps its data until a quorum",
+  ),
+  pilot(
     "replaces-alive",
     "a member that is alive is replaced by a replica with its name",
     {
