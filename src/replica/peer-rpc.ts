@@ -2,7 +2,7 @@
  * Peer RPC: requests that a member forwards to another one, usually the leader. They use the same connections as Raft's
  * messages. A message begins with the bytes `PEER_CALL` and `REQUEST`, `RESPONSE` or `ERROR`. Then follow:
  *
- *    request    call id: 4 bytes | timeout in ms: 4 bytes | request
+ *    request    call id: 4 bytes | flags: 2 bytes | timeout in ms: 2 bytes | request
  *    response   call id: 4 bytes | response
  *    error      call id: 4 bytes | error
  */
@@ -32,6 +32,8 @@ const RESPONSE = 1;
 const ERROR = 2;
 const REQUEST_HEADER = 10;
 const RESPONSE_HEADER = 6;
+/** The request is from an anonymous caller. The forwarding member may not know yet that authentication is enabled. */
+const ANONYMOUS_FLAG = 1;
 
 /** The maximum number of calls in flight in each direction. */
 const CALLS_MAX = 1 << 14;
@@ -45,7 +47,7 @@ export interface PeerCallsOptions {
   /** Returns false if the message was certainly not sent. */
   readonly send: (to: MemberId, message: Uint8Array) => boolean;
   /** Handles a request of another member, or rejects. */
-  readonly serve: (request: Request, deadline: number) => Promise<Result>;
+  readonly serve: (request: Request, deadline: number, isAnonymous: boolean) => Promise<Result>;
   readonly header: () => ResponseHeader;
 }
 
@@ -69,7 +71,12 @@ export class PeerCalls {
    * Throws the error of the other member. If no response arrives, throws `TIMEOUT`, `CONNECTION_LOST`, `LEADER_CHANGED`
    * or `STOPPED`. If nothing was sent, throws `NO_LEADER` or `TOO_MANY_REQUESTS`.
    */
-  async call<Q extends Request>(to: MemberId, request: Q, deadline: number): Promise<ResultOf<Q>> {
+  async call<Q extends Request>(
+    to: MemberId,
+    request: Q,
+    deadline: number,
+    isAnonymous: boolean = false,
+  ): Promise<ResultOf<Q>> {
     const timeoutMs = Math.max(1, Math.min(TIMEOUT_MS_MAX, Math.ceil(deadline - this.#o.clock.now())));
     const { result } = await new Promise<Response>((resolve, reject) => {
       const body = encodeRequest(request);
@@ -80,7 +87,8 @@ export class PeerCalls {
       message[0] = PEER_CALL;
       message[1] = REQUEST;
       view.setUint32(2, this.#firstNumber + call.number);
-      view.setUint32(6, timeoutMs);
+      view.setUint16(6, isAnonymous ? ANONYMOUS_FLAG : 0);
+      view.setUint16(8, timeoutMs);
       message.set(body, REQUEST_HEADER);
       if (this.#o.send(to, message)) return;
       this.#pending.end(call);
@@ -94,8 +102,9 @@ export class PeerCalls {
     const call = viewOf(message).getUint32(2);
     if (message[1] === REQUEST) {
       if (message.length < REQUEST_HEADER) return;
-      const ms = Math.min(TIMEOUT_MS_MAX, viewOf(message).getUint32(6));
-      void this.#serve(from, call, this.#o.clock.now() + ms, message.slice(REQUEST_HEADER));
+      const ms = Math.min(TIMEOUT_MS_MAX, viewOf(message).getUint16(8));
+      const isAnonymous = (viewOf(message).getUint16(6) & ANONYMOUS_FLAG) !== 0;
+      void this.#serve(from, call, this.#o.clock.now() + ms, isAnonymous, message.slice(REQUEST_HEADER));
       return;
     }
     const pending = this.#pending.get((call - this.#firstNumber) >>> 0);
@@ -124,7 +133,7 @@ export class PeerCalls {
     this.#pending.giveUpAll("STOPPED", {});
   }
 
-  async #serve(from: MemberId, call: number, deadline: number, body: Uint8Array): Promise<void> {
+  async #serve(from: MemberId, call: number, deadline: number, isAnonymous: boolean, body: Uint8Array): Promise<void> {
     let response: Uint8Array;
     let kind = RESPONSE;
     let isReadOnly = true;
@@ -133,7 +142,7 @@ export class PeerCalls {
       if (this.#serving > CALLS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
       const request = decodeRequest(body);
       isReadOnly = ruleOf(request, "changes") === "nothing";
-      const result = await this.#o.serve(request, deadline);
+      const result = await this.#o.serve(request, deadline, isAnonymous);
       response = encodeResponse({ header: this.#o.header(), result });
     } catch (error) {
       const known = StoreError.is(error) ? error : new StoreError("INTERNAL", { outcome: "unknown", cause: error });

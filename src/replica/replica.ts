@@ -84,7 +84,7 @@ export interface SubmitOptions extends ProposeOptions {
 type CheckedReplicaOptions = ReplicaOptions & typeof REPLICA_DEFAULTS;
 
 /** Handles a request of another member, or rejects. */
-type Serve = (request: Request, deadline: number) => Promise<Result>;
+type Serve = (request: Request, deadline: number, isAnonymous: boolean) => Promise<Result>;
 
 export class Replica {
   readonly id: MemberId;
@@ -390,8 +390,13 @@ export class Replica {
   }
 
   /** Sends a request to another member. See `PeerCalls.call` for the errors. */
-  callPeer<Q extends Request>(member: MemberId, request: Q, deadline: number): Promise<ResultOf<Q>> {
-    return this.#calls.call(member, request, deadline);
+  callPeer<Q extends Request>(
+    member: MemberId,
+    request: Q,
+    deadline: number,
+    isAnonymous?: boolean,
+  ): Promise<ResultOf<Q>> {
+    return this.#calls.call(member, request, deadline, isAnonymous);
   }
 
   /** Undefined if there is no connection. */
@@ -755,9 +760,9 @@ export class Replica {
         this.#mesh?.flush();
         return sent;
       },
-      serve: async (request, deadline) => {
+      serve: async (request, deadline, isAnonymous) => {
         if (!this.isRunning) throw new StoreError("STOPPED");
-        return this.#serve(request, deadline);
+        return this.#serve(request, deadline, isAnonymous);
       },
     });
   }

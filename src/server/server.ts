@@ -17,7 +17,7 @@ import type {
   WatchStreamOptions,
 } from "../protocol/channel.ts";
 import { REQUEST_OVERHEAD } from "../protocol/codec.ts";
-import { type Identity, SYSTEM_USER } from "../protocol/identity.ts";
+import { ANONYMOUS, type Identity, SYSTEM_USER, unauthenticated } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { Alarm, AutopilotStatus, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
@@ -205,7 +205,7 @@ export class Server implements Service {
 
   async #start(): Promise<void> {
     const observers = [...this.#observers, ...(this.#autopilot === undefined ? [] : [this.#autopilot.observer])];
-    await this.#replica.start(observers, (request, deadline) => this.#serve(request, deadline));
+    await this.#replica.start(observers, (...call) => this.#serve(...call));
     await this.#status.begin();
     if (!this.#replica.isRunning) throw new StoreError("STOPPED");
     await this.#listeners.open();
@@ -247,18 +247,19 @@ export class Server implements Service {
   /**
    * Handles a request from a peer: for something that only the leader knows, or for this member's stats or `hashKv`.
    */
-  #serve(request: Request, deadline: number): Promise<Result> {
+  #serve(request: Request, deadline: number, isAnonymous: boolean): Promise<Result> {
     switch (request.kind) {
       case "memberPromote":
         return this.#members.servePromote(request, deadline);
       case "stats":
+        if (isAnonymous && !this.isAuthenticated(ANONYMOUS)) return Promise.reject(unauthenticated(ANONYMOUS));
         return Promise.resolve(this.#stats.own(request));
       case "hashKv":
         return this.#hashKv(request.revision ?? 0, deadline);
       case "leaseKeepAlive":
       case "leaseTimeToLive":
       case "leases":
-        return this.#leases.serve(request, deadline);
+        return this.#leases.serve(request, deadline, isAnonymous);
       default:
         return Promise.reject(new StoreError("INVALID_REQUEST"));
     }

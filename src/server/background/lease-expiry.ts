@@ -14,7 +14,7 @@ import type { Lessor } from "../../lease/lessor.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
-import { ANONYMOUS } from "../../protocol/identity.ts";
+import { ANONYMOUS, unauthenticated } from "../../protocol/identity.ts";
 import type {
   LeaseGrantRequest,
   LeaseKeepAliveRequest,
@@ -149,10 +149,14 @@ export class LeaseExpirer implements ReplicaObserver {
     return { kind: "leaseGrant", id, ttl };
   }
 
-  async keepAlive(request: LeaseKeepAliveRequest, deadline: number): Promise<LeaseKeepAliveResult> {
+  async keepAlive(
+    request: LeaseKeepAliveRequest,
+    deadline: number,
+    isAnonymous: boolean = false,
+  ): Promise<LeaseKeepAliveResult> {
     let ttl = 0;
     try {
-      const response = await this.handle(request, deadline);
+      const response = await this.handle(request, deadline, isAnonymous);
       ttl = response.ttl;
       return response;
     } finally {
@@ -164,14 +168,18 @@ export class LeaseExpirer implements ReplicaObserver {
    * Serves the request as the leader, or forwards it to the leader. While there is no leader, retries until the
    * deadline.
    */
-  async handle<Q extends LeaderRequest>(request: Q, deadline: number): Promise<ResultOf<Q>> {
+  async handle<Q extends LeaderRequest>(
+    request: Q,
+    deadline: number,
+    isAnonymous: boolean = false,
+  ): Promise<ResultOf<Q>> {
     const { clock, replica } = this.#o;
     for (;;) {
       try {
         const { role, leader } = replica.soft;
-        if (role === "leader") return (await this.serve(request, deadline)) as ResultOf<Q>;
+        if (role === "leader") return (await this.serve(request, deadline, isAnonymous)) as ResultOf<Q>;
         if (leader === undefined) throw new StoreError("NO_LEADER");
-        return await replica.callPeer(leader, request, deadline);
+        return await replica.callPeer(leader, request, deadline, isAnonymous);
       } catch (error) {
         if (this.#stopped) throw new StoreError("STOPPED", { cause: error });
         if (!isRetryable(error)) throw error;
@@ -187,22 +195,23 @@ export class LeaseExpirer implements ReplicaObserver {
   serve(
     request: LeaderRequest,
     deadline: number,
+    isAnonymous: boolean = false,
   ): Promise<LeaseKeepAliveResult | LeaseTimeToLiveResult | LeasesResult> {
     switch (request.kind) {
       case "leaseKeepAlive":
-        return this.#keepAlive(request.id, deadline);
+        return this.#keepAlive(request.id, deadline, isAnonymous);
       case "leaseTimeToLive":
-        return this.#timeToLive(request.id, request.keys === true, deadline);
+        return this.#timeToLive(request.id, request.keys === true, deadline, isAnonymous);
       case "leases":
-        return this.#details(request, deadline);
+        return this.#details(request, deadline, isAnonymous);
     }
   }
 
-  async #keepAlive(id: LeaseId, deadline: number): Promise<LeaseKeepAliveResult> {
+  async #keepAlive(id: LeaseId, deadline: number, isAnonymous: boolean): Promise<LeaseKeepAliveResult> {
     const { clock, replica } = this.#o;
     const arrivedAt = clock.now();
     for (;;) {
-      const term = await this.#primaryTerm(deadline);
+      const term = await this.#primaryTerm(deadline, isAnonymous);
       const lease = replica.machine.lessor.lookup(id);
       if (lease === undefined) {
         // The grant may be committed but not yet applied here.
@@ -234,9 +243,14 @@ export class LeaseExpirer implements ReplicaObserver {
     }
   }
 
-  async #timeToLive(id: LeaseId, keys: boolean, deadline: number): Promise<LeaseTimeToLiveResult> {
+  async #timeToLive(
+    id: LeaseId,
+    keys: boolean,
+    deadline: number,
+    isAnonymous: boolean,
+  ): Promise<LeaseTimeToLiveResult> {
     const { clock, replica } = this.#o;
-    const term = await this.#primaryTerm(deadline);
+    const term = await this.#primaryTerm(deadline, isAnonymous);
     // etcd skips this round trip. But a new leader may have revoked or renewed the lease already.
     await replica.linearizable(deadline);
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
@@ -254,9 +268,10 @@ export class LeaseExpirer implements ReplicaObserver {
   async #details(
     { by, startAfter, limit = 0, user = ANONYMOUS }: LeasesRequest,
     deadline: number,
+    isAnonymous: boolean,
   ): Promise<LeasesResult> {
     const { clock, replica } = this.#o;
-    const term = await this.#primaryTerm(deadline);
+    const term = await this.#primaryTerm(deadline, isAnonymous);
     await replica.linearizable(deadline);
     const most = limit <= 0 ? DETAILS_MAX : Math.min(limit, DETAILS_MAX);
     const { lessor, access } = replica.machine;
@@ -301,13 +316,18 @@ export class LeaseExpirer implements ReplicaObserver {
     return { kind: "leases", leases, more: more || leases.length < first.length };
   }
 
-  /** Returns the term in which this member is the primary lessor. Throws `NOT_LEADER` if it is not. */
-  async #primaryTerm(deadline: number): Promise<Term> {
+  /**
+   * Returns the term in which this member is the primary lessor. Throws `NOT_LEADER` if it is not. Rejects an anonymous
+   * caller if authentication is enabled: a follower or a new leader may have admitted it with outdated users.
+   */
+  async #primaryTerm(deadline: number, isAnonymous: boolean): Promise<Term> {
+    const isRejected = (): boolean => isAnonymous && this.#o.replica.machine.users.isEnabled;
     const { role, term } = this.#o.replica.soft;
     if (role !== "leader") throw new StoreError("NOT_LEADER");
     // A new leader becomes the primary lessor once the first entry of its term is applied. The read waits for that
-    // entry.
-    if (this.#term !== term) await this.#o.replica.linearizable(deadline);
+    // entry. A rejection needs the read too, because authentication may just have been disabled.
+    if (this.#term !== term || isRejected()) await this.#o.replica.linearizable(deadline);
+    if (isRejected()) throw unauthenticated(ANONYMOUS);
     if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
     return term;
   }

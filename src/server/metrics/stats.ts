@@ -118,24 +118,24 @@ export class StatsCollector implements ReplicaObserver {
   }
 
   /** Returns the stats of all members, ordered by id. */
-  async all(request: StatsRequest): Promise<StatsResult> {
+  async all(request: StatsRequest, isAnonymous: boolean = false): Promise<StatsResult> {
     const { replica } = this.#o;
     const requests = replica.machine
       .members()
       .map((member) =>
-        member.id === replica.id ? this.own(request).members[0]! : this.#fetchPeerStats(member, request),
+        member.id === replica.id ? this.own(request).members[0]! : this.#fetchPeerStats(member, request, isAnonymous),
       );
     return { kind: "stats", members: await Promise.all(requests) };
   }
 
-  async #fetchPeerStats(member: Member, request: StatsRequest): Promise<WireStats> {
+  async #fetchPeerStats(member: Member, request: StatsRequest, isAnonymous: boolean): Promise<WireStats> {
     const { clock, replica } = this.#o;
     const deadline = clock.now() + RESPONSE_TIMEOUT_MS;
     for (;;) {
       const sentAt = clock.wallNow();
       try {
         if (replica.connectedSince(member.id) === undefined) throw new StoreError("CONNECTION_LOST");
-        const { members } = await replica.callPeer(member.id, { ...request, own: true }, deadline);
+        const { members } = await replica.callPeer(member.id, { ...request, own: true }, deadline, isAnonymous);
         const [stats] = members;
         if (stats === undefined) throw new StoreError("INTERNAL");
         const time = stats.now[stats.names.indexOf("time")] ?? sentAt;

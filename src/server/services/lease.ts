@@ -3,6 +3,7 @@ import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import type { LeaseId } from "../../base/ids.ts";
 import { runSlice, sortInSlices } from "../../kv/time-slicing.ts";
+import { ANONYMOUS } from "../../protocol/identity.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { LeaseExpirer } from "../background/lease-expiry.ts";
 import type { Handlers, Responder } from "./handlers.ts";
@@ -42,10 +43,10 @@ export function leaseHandlers({
       }
       // etcd's header has the revision before the renewal.
       const { revision } = replica.machine;
-      return responder.respond(await leases.keepAlive(request, deadline), revision);
+      return responder.respond(await leases.keepAlive(request, deadline, user === ANONYMOUS), revision);
     },
     leaseTimeToLive: async (request, call) => {
-      const result = await leases.handle(request, call.deadline);
+      const result = await leases.handle(request, call.deadline, call.user === ANONYMOUS);
       // The leader has sent the keys. Only this member knows the caller, so it checks the permissions.
       if (!replica.machine.access.mayReadKeys(call.user, result.keys)) throw new StoreError("PERMISSION_DENIED");
       const budget = { left: 0 };
@@ -58,7 +59,7 @@ export function leaseHandlers({
         throw malformedRequest("`startAfter` requires ordering by id");
       }
       // Only this member knows the caller, and only the leader knows the remaining TTLs.
-      return responder.respond(await leases.handle({ ...request, user }, deadline));
+      return responder.respond(await leases.handle({ ...request, user }, deadline, user === ANONYMOUS));
     },
     leaseList: async ({ onlyReadable }, { user }) => {
       const { access, lessor } = replica.machine;

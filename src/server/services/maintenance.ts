@@ -3,6 +3,7 @@
 import { malformedRequest } from "../../base/errors.ts";
 import { EVERY_MEMBER } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
+import { ANONYMOUS } from "../../protocol/identity.ts";
 import type { AlarmRequest, StatsRequest } from "../../protocol/requests.ts";
 import type { HashKvResult, Response, StatsResult } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
@@ -17,7 +18,10 @@ export interface MaintenanceOptions {
   readonly responder: Responder;
   readonly snapshots: SnapshotSessions;
   readonly memberStatus: MemberStatus;
-  readonly stats: { own(request: StatsRequest): StatsResult; all(request: StatsRequest): Promise<StatsResult> };
+  readonly stats: {
+    own(request: StatsRequest): StatsResult;
+    all(request: StatsRequest, isAnonymous: boolean): Promise<StatsResult>;
+  };
 }
 
 export function maintenanceHandlers({
@@ -40,9 +44,10 @@ export function maintenanceHandlers({
       await new Promise<void>((resolve) => clock.defer(resolve));
       return responder.respond(memberStatus.statusResult());
     },
-    stats: async (request) => {
+    stats: async (request, { user }) => {
       await new Promise<void>((resolve) => clock.defer(resolve));
-      return responder.respondWithoutRevision(request.own === true ? stats.own(request) : await stats.all(request));
+      const result = request.own === true ? stats.own(request) : await stats.all(request, user === ANONYMOUS);
+      return responder.respondWithoutRevision(result);
     },
   };
 }

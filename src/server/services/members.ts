@@ -5,7 +5,7 @@ import { type Clock, sleep } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Member } from "../../protocol/key-value.ts";
-import type { MemberAddRequest, MemberPromoteRequest } from "../../protocol/requests.ts";
+import type { MemberAddRequest, MemberPromoteRequest, Request } from "../../protocol/requests.ts";
 import type { MembersResult } from "../../protocol/responses.ts";
 import { randomId } from "../../replica/bootstrap.ts";
 import { checkPeerUrls } from "../../replica/membership.ts";
@@ -54,8 +54,11 @@ export class MemberService {
         return responder.respondWithoutRevision(await replica.changeMembers(command, steps, deadline, user));
       },
       memberPromote: async (request, call) => responder.respondWithoutRevision(await this.#promote(request, call)),
-      moveLeader: async ({ target }, { deadline }) => {
-        await this.#moveLeader(target, deadline);
+      moveLeader: async (request, call) => {
+        // A new leader may not have applied the current users yet, and no log entry checks this request.
+        const { role, term } = replica.soft;
+        if (role === "leader" && replica.machine.applied.term !== term) await this.#authorizeAfterRead(request, call);
+        await this.#moveLeader(request.target, call.deadline);
         return responder.respondWithoutRevision({ kind: "moveLeader" });
       },
     };
@@ -114,9 +117,7 @@ export class MemberService {
     if (replica.soft.role !== "leader" && user !== SYSTEM_USER) {
       // The leader does not know the caller, and this member's users may be outdated, or still missing.
       if (replica.soft.leader === undefined) throw new StoreError("NO_LEADER");
-      await replica.linearizable(deadline);
-      const denial = replica.machine.access.authorize(user, request);
-      if (denial !== undefined) throw denial;
+      await this.#authorizeAfterRead(request, { deadline, user });
     }
     const { role, leader } = replica.soft;
     if (role !== "leader") {
@@ -136,6 +137,13 @@ export class MemberService {
       }
     }
     return replica.changeMembers({ kind: "memberPromote", id }, [{ action: "addVoter", id }], deadline, user);
+  }
+
+  async #authorizeAfterRead(request: Request, { deadline, user }: Caller): Promise<void> {
+    const { replica } = this.#o;
+    await replica.linearizable(deadline);
+    const denial = replica.machine.access.authorize(user, request);
+    if (denial !== undefined) throw denial;
   }
 
   async #moveLeader(target: MemberId, deadline: number): Promise<void> {

@@ -1,11 +1,13 @@
 /** A member checks one password at a time. So after a restart, the users of a busy member queue for authentication. */
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import type { StoreError } from "../../../src/base/errors.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
+import { LeaseExpirer } from "../../../src/server/background/lease-expiry.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
@@ -131,4 +133,53 @@ test("a follower that does not know the users yet forwards no promotion without 
   expect(follower.isAuthenticated(ANONYMOUS)).toBe(true);
   const promoting = follower.handle({ kind: "memberPromote", id: follower.id }, { timeoutMs: 5_000 }, ANONYMOUS);
   expect((await world.settle(failure(promoting))).code).toBe("UNAUTHENTICATED");
+});
+
+describe("a member that does not know the users yet", () => {
+  const id = leaseId(7n);
+  const CALL = { timeoutMs: 5_000 };
+
+  async function outdated() {
+    const scene = await new Scene(3, "quorate").ready();
+    const { world, cluster } = scene;
+    const leader = cluster.server(cluster.leader!)!;
+    await world.settle(leader.handle({ kind: "leaseGrant", id, ttl: 60 }, CALL));
+    await scene.users(["root"]);
+    const follower = cluster.server(scene.followers[0]!)!;
+    expect(follower.isAuthenticated(ANONYMOUS)).toBe(true);
+    return { world, cluster, leader, follower };
+  }
+
+  test.for<Request>([{ kind: "leaseKeepAlive", id }, { kind: "leaseTimeToLive", id, keys: true }, { kind: "leases" }])(
+    "gets no lease from the leader for an anonymous caller: $kind",
+    async (request) => {
+      const { world, follower } = await outdated();
+      const calling = failure(follower.handle(request, CALL, ANONYMOUS));
+      // The follower may learn the users in the meantime, and then reject the response itself.
+      const served = vi.spyOn(LeaseExpirer.prototype, "serve");
+      onTestFinished(() => served.mockRestore());
+      expect((await world.settle(calling)).code).toBe("UNAUTHENTICATED");
+      expect(served.mock.settledResults).toMatchObject([{ type: "rejected" }]);
+    },
+  );
+
+  test("gets no stats from the leader for an anonymous caller", async () => {
+    const { world, leader, follower } = await outdated();
+    const called = vi.spyOn(follower.replica, "callPeer");
+    await world.settle(follower.handle({ kind: "stats" }, CALL, ANONYMOUS).catch(() => {}));
+    const at = called.mock.calls.findIndex(([member]) => member === leader.id);
+    expect(called.mock.settledResults[at]).toMatchObject({ value: { code: "UNAUTHENTICATED" } });
+  });
+
+  test("moves no leadership for an anonymous caller, right after its election", async () => {
+    const { world, cluster, leader } = await outdated();
+    cluster.kill(cluster.nameOf(leader.id)!, "process");
+    const find = () => [...cluster.servers.values()].find(({ replica }) => replica.soft.role === "leader");
+    await world.until(() => find() !== undefined, 30_000);
+    const elected = find()!;
+    expect(elected.isAuthenticated(ANONYMOUS)).toBe(true);
+    const { id: target } = [...cluster.servers.values()].find((server) => server !== elected)!;
+    const moving = elected.handle({ kind: "moveLeader", target }, CALL, ANONYMOUS);
+    expect((await world.settle(failure(moving))).code).toBe("UNAUTHENTICATED");
+  });
 });
