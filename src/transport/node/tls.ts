@@ -51,12 +51,25 @@ const PROTOCOLS = ["h2", "http/1.1"];
  */
 const HAS_LARGE_GROUPS =
   HAS_CIPHERTEXT_STREAMS && /^3\.[0-4]\./.test(process.versions.openssl) && tls.DEFAULT_ECDH_CURVE === "auto";
+/**
+ * `SSL_OP_NO_TX_CERTIFICATE_COMPRESSION` and `SSL_OP_NO_RX_CERTIFICATE_COMPRESSION`, which Node.js does not export. From 3.2
+ * on, OpenSSL may support RFC 8879. A short handshake could then hold a long chain, and the limits count only received bytes.
+ */
+const NO_CERTIFICATE_COMPRESSION = HAS_CIPHERTEXT_STREAMS ? 2 ** 32 + 2 ** 33 : 0;
 /** Limits the work that the other side can ask for, whichever side has dialled. */
 const BOUNDED_WORK = {
   // A renegotiation is a handshake that the limits for handshakes would not see.
-  secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
+  secureOptions: constants.SSL_OP_NO_RENEGOTIATION + NO_CERTIFICATE_COMPRESSION,
   ...(HAS_LARGE_GROUPS ? { ecdhCurve: "X25519:P-256:P-384:P-521" } : {}),
 };
+/** With `honorCipherOrder`, Node.js would add this option itself, and truncate all options to 32 bits. */
+const ACCEPTING_LIMITS = HAS_CIPHERTEXT_STREAMS
+  ? {
+      ...BOUNDED_WORK,
+      honorCipherOrder: false,
+      secureOptions: BOUNDED_WORK.secureOptions + constants.SSL_OP_CIPHER_SERVER_PREFERENCE,
+    }
+  : BOUNDED_WORK;
 /** With finite-field Diffie-Hellman, the server chooses how much work the client has. Bun and Deno do not offer it. */
 const DIALLING_LIMITS = HAS_CIPHERTEXT_STREAMS ? { ...BOUNDED_WORK, ciphers: `${tls.DEFAULT_CIPHERS}:!kDHE` } : {};
 
@@ -200,7 +213,7 @@ export class TlsAcceptor {
     this.#used = credentials.current;
     this.#server = createServer({
       ...this.#used.pem,
-      ...BOUNDED_WORK,
+      ...ACCEPTING_LIMITS,
       ALPNProtocols: PROTOCOLS.filter((protocol) => http2 || protocol !== "h2"),
       requestCert: requiresClientCert,
       // `#rejectionOf` checks the certificate instead, so that the other side gets a reason.
@@ -231,7 +244,7 @@ export class TlsAcceptor {
     const loaded = this.#credentials.current;
     if (loaded !== this.#used) {
       this.#used = loaded;
-      this.#server.setSecureContext({ ...loaded.pem, ...BOUNDED_WORK });
+      this.#server.setSecureContext({ ...loaded.pem, ...ACCEPTING_LIMITS });
     }
     const addresses = addressesOf(plain);
     if (addresses === undefined) {

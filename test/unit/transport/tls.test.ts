@@ -1,5 +1,5 @@
 /** TLS with real sockets: which connections are accepted, how others are rejected, and certificate rotation. */
-import { X509Certificate } from "node:crypto";
+import { constants, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import fs, { appendFileSync, copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect as http2Connect } from "node:http2";
@@ -535,6 +535,19 @@ describe("a dialled address that may belong to anyone", () => {
     connection.trust?.();
     expect(await largestPiece(connections[0]!, connection)).toBeGreaterThan(2_048);
   });
+});
+
+test("neither side accepts compressed certificates, and a port still chooses the cipher", async () => {
+  // Only some builds of OpenSSL can compress, so look at the options that reach it.
+  const native = Object.getPrototypeOf(nodeTls.createSecureContext().context) as { setOptions(bits: number): void };
+  const set = vi.spyOn(native, "setOptions");
+  onTestFinished(() => set.mockRestore());
+  await serve(certs.member);
+  const options = set.mock.calls.map(([bits]) => BigInt(bits));
+  expect(options.length).toBeGreaterThan(1);
+  // SSL_OP_NO_TX_CERTIFICATE_COMPRESSION and SSL_OP_NO_RX_CERTIFICATE_COMPRESSION
+  expect(options.map((bits) => bits >> 32n)).toEqual(options.map(() => 3n));
+  expect(options.at(-1)! & BigInt(constants.SSL_OP_CIPHER_SERVER_PREFERENCE)).not.toBe(0n);
 });
 
 test("an empty write completes without reaching the stream below TLS", async () => {
