@@ -23,6 +23,7 @@ export class NodeMetrics extends MetricsSink {
   readonly #delay = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
   /** Stats that are slow to read. They are refreshed after each sample, for the next one. */
   #system = { openFds: 0, diskFreeBytes: 0, diskBytes: 0 };
+  #isRefreshing = false;
   #processMetrics: Promise<ProcessMetrics> | undefined;
 
   constructor(options: NodeMetricsOptions = {}) {
@@ -54,7 +55,11 @@ export class NodeMetrics extends MetricsSink {
   }
 
   async #refreshSystemStats(): Promise<void> {
+    // Anyone may request the metrics. On a slow disk, these calls would fill the thread pool, which the WAL needs.
+    if (this.#isRefreshing) return;
+    this.#isRefreshing = true;
     const [openFds, disk] = await Promise.all([openDescriptors(), spaceAt(this.#o.dir)]);
+    this.#isRefreshing = false;
     this.#system = { openFds, ...disk };
   }
 

@@ -1,5 +1,5 @@
 /** HPACK, the header compression of HTTP/2 (RFC 7541). Malformed input throws `RangeError`. */
-import { toByteString } from "../../base/bytes.ts";
+import { EMPTY, toByteString } from "../../base/bytes.ts";
 import type { Headers } from "../http-exchange.ts";
 
 /** The connection-specific headers of HTTP/1.1. HTTP/2 forbids them. */
@@ -110,19 +110,28 @@ export class HpackDecoder {
   readonly #table: HeaderField[] = [];
   #tableBytes = 0;
   #tableMax = TABLE_BYTES;
-  #bytes: Uint8Array = new Uint8Array(0);
+  #bytes: Uint8Array = EMPTY;
   #at = 0;
   #end = 0;
 
   /** If this throws, the connection must be closed, because the table may now differ from the sender's. */
   decode(bytes: Uint8Array, from: number, to: number): HeaderField[] {
-    const fields: HeaderField[] = [];
     this.#bytes = bytes;
     this.#at = from;
     this.#end = to;
+    try {
+      return this.#fields();
+    } finally {
+      // The bytes may be a view of a large buffer, which no budget counts.
+      this.#bytes = EMPTY;
+    }
+  }
+
+  #fields(): HeaderField[] {
+    const fields: HeaderField[] = [];
     let isFirst = true;
-    while (this.#at < to) {
-      const byte = bytes[this.#at]!;
+    while (this.#at < this.#end) {
+      const byte = this.#bytes[this.#at]!;
       if (byte >= 0x80) {
         fields.push(this.#field(this.#integer(7)));
       } else if (byte >= 0x40) {
@@ -201,8 +210,11 @@ const NAME_INDEXES = new Map(STATIC.map(({ name }, i): [string, number] => [name
 /** The index of each status in the static table. */
 const STATUS_INDEXES = new Map(STATIC.flatMap(({ name, value }, i) => (name === ":status" ? [[value, i + 1]] : [])));
 
+/** An encoder keeps no larger buffer, because no budget counts it. An error message may quote a long request. */
+const ENCODER_BYTES = 512;
+
 export class HpackEncoder {
-  #bytes = new Uint8Array(256);
+  #bytes = new Uint8Array(ENCODER_BYTES);
   #at = 0;
   /**
    * The fields in the other side's dynamic table, by name and value, each with its position in insertion order. Only
@@ -239,7 +251,9 @@ export class HpackEncoder {
     if (status !== undefined) this.#field(":status", String(status));
     // Do not use `for ... in`: it would also yield what the application has added to `Object.prototype`.
     for (const name of Object.keys(headers)) if (!CONNECTION_HEADERS.has(name)) this.#field(name, headers[name]!);
-    return this.#bytes.subarray(0, this.#at);
+    const block = this.#bytes.subarray(0, this.#at);
+    if (this.#bytes.length > ENCODER_BYTES) this.#bytes = new Uint8Array(ENCODER_BYTES);
+    return block;
   }
 
   #field(name: string, value: string): void {

@@ -2,6 +2,7 @@
  * What an unauthenticated caller has sent earlier must not cost more later than it was charged: neither memory that stays,
  * nor work that a few last bytes start (docs/reference/limits.md).
  */
+import { createHook } from "node:async_hooks";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
@@ -13,11 +14,13 @@ import { runInNewContext } from "node:vm";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { deferred } from "../../../src/base/deferred.ts";
+import { NodeMetrics } from "../../../src/node/metrics.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { checkPeerUrls } from "../../../src/replica/membership.ts";
 import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
+import { HpackDecoder, HpackEncoder } from "../../../src/transport/http2/hpack.ts";
 import { MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { ListenOptions } from "../../../src/transport/network.ts";
 import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
@@ -264,4 +267,32 @@ test("the host name of a peer URL, which is parsed before authentication, has at
   const check = (length: number) => () => checkPeerUrls([`ws://${"a".repeat(length)}:1/${"path".repeat(100)}`]);
   expect(check(253)).not.toThrow();
   expect(check(254)).toThrow(expect.objectContaining({ code: "MEMBER_BAD_URLS" }));
+});
+
+test("header compression keeps neither its last input nor a large output", async () => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  const [encoder, decoder] = [new HpackEncoder(), new HpackDecoder()];
+  const pass = (): WeakRef<object>[] => {
+    const output = encoder.encode(200, { "grpc-message": "x".repeat(2_000) });
+    const input = output.slice();
+    decoder.decode(input, 0, input.length);
+    return [new WeakRef(input.buffer), new WeakRef(output.buffer)];
+  };
+  const buffers = pass();
+  await setImmediate();
+  collect();
+  expect(buffers.map((buffer) => buffer.deref() !== undefined)).toEqual([false, false]);
+  // Both are still in use.
+  pass();
+});
+
+test("scrapes queue no work in the thread pool while an earlier one waits there", () => {
+  const metrics = new NodeMetrics({ dir: "." });
+  onTestFinished(() => metrics.close());
+  const started: string[] = [];
+  const hook = createHook({ init: (_, type) => void started.push(type) }).enable();
+  metrics.process();
+  hook.disable();
+  expect(started.filter((type) => type.startsWith("FSREQ"))).toEqual([]);
 });
