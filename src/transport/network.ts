@@ -96,7 +96,7 @@ export interface ListenOptions {
   readonly untrustedBytes?: number;
   /**
    * Reserves this many file descriptors for the process. If only these are left, new connections are rejected with
-   * `TOO_MANY_CONNECTIONS`. Default 0.
+   * `TOO_MANY_CONNECTIONS`. Default: only those that every listener leaves for storage.
    */
   readonly reservedFds?: number;
   /**

@@ -125,8 +125,6 @@ const STALL_WINDOW_MS = 60_000;
  * The maximum number of incoming connections without proof of the secret. If one more arrives, the oldest is rejected.
  */
 const HALF_OPEN_MAX = 32;
-/** The file descriptors that peer connections leave free, because the member needs them for its own files. */
-const RESERVED_FDS = 24;
 /** A placeholder for the other member's id in `openQuery`, because the caller does not know the real id. */
 const UNKNOWN_MEMBER = memberId(1);
 
@@ -212,7 +210,6 @@ export function peerListenOptions(
     url,
     maxFrameBytes,
     untrustedBytes: HANDSHAKE_BYTES_MAX,
-    reservedFds: RESERVED_FDS,
     maxUntrusted: HALF_OPEN_MAX,
     allowedOrigins,
     isForPeers: true,

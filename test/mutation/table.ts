@@ -2061,4 +2061,32 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Membership.mayHaveMissed", find: "voters.some((voter) => voter !== self)", replace: "false" }],
     probe: { kind: "rule", file: "test/robustness/simulation/membership.test.ts", name: "that it does not know" },
   },
+  {
+    id: "anonymous-forwarded",
+    what: "a member does not tell the leader that a caller is anonymous",
+    edits: [{ in: "PeerCalls.call", find: "isAnonymous ? ANONYMOUS_FLAG : 0", replace: "0" }],
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/authentication.test.ts",
+      name: "gets no lease from the leader",
+    },
+  },
+  {
+    id: "anonymous-move",
+    what: "a new leader moves the leadership with outdated users",
+    edits: [{ in: "MemberService.handlers", find: "replica.machine.applied.term !== term", replace: "false" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/authentication.test.ts", name: "moves no leadership" },
+  },
+  {
+    id: "unproven-pings",
+    what: "the peer port responds to all pings before the proof",
+    edits: [{ in: "WebSocketConnection.#charge", find: "!isExempt()", replace: "this.account?.isUnauthenticated" }],
+    probe: { kind: "rule", file: "test/unit/server/unauthenticated-buffers.test.ts", name: "16 pings in a second" },
+  },
+  {
+    id: "hpack-keeps-input",
+    what: "the header decoder keeps its last input",
+    edits: [{ in: "HpackDecoder.decode", find: "this.#bytes = EMPTY;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/server/unauthenticated-buffers.test.ts", name: "header compression keeps" },
+  },
 ];

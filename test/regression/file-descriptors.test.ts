@@ -1,8 +1,13 @@
 /** With a low file descriptor limit, clients and attackers cannot use up the descriptors that a member needs. */
 import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { readdir } from "node:fs/promises";
+import { connect as connectHttp2 } from "node:http2";
 import { connect as connectTcp, type Socket } from "node:net";
+import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
 import { type Client, connect } from "../../src/index.ts";
+import { httpUrl } from "../../src/protocol/urls.ts";
 import { isAlive, MAIN, temporaryDir } from "../support/cli.ts";
 
 const DESCRIPTORS = 128;
@@ -78,15 +83,16 @@ test("three members with 128 file descriptors survive 240 clients, and reject th
   await late.put("late", "v");
 });
 
-test("idle sockets, partial requests and upgrades without a handshake lock out no client and crash no member", async () => {
+async function server(): Promise<{ running: Limited; clientUrl: string; peerUrl: string }> {
   const running = quorate(
     ...["server", "--dir", temporaryDir(), "--json"],
     ...["--listen-client-urls", "ws://127.0.0.1:0", "--listen-peer-urls", "ws://127.0.0.1:0"],
   );
-  const { clientUrl, peerUrl } = JSON.parse(await running.line) as {
-    readonly clientUrl: string;
-    readonly peerUrl: string;
-  };
+  return { ...JSON.parse(await running.line), running };
+}
+
+test("idle sockets, partial requests and upgrades without a handshake lock out no client and crash no member", async () => {
+  const { running, clientUrl, peerUrl } = await server();
   const upgrade = [
     ...["GET / HTTP/1.1", "Host: 127.0.0.1", "Connection: Upgrade", "Upgrade: websocket"],
     ...["Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "", ""],
@@ -116,4 +122,28 @@ test("idle sockets, partial requests and upgrades without a handshake lock out n
   const { kvs } = await client.get("large");
   expect(kvs[0]?.version).toBe(20);
   expect(running.child.exitCode, running.stderr).toBe(null);
+});
+
+test("when clients hold all that they may, idle sockets on both ports leave 40 file descriptors for files", async () => {
+  const { running, clientUrl, peerUrl } = await server();
+  const isServed = async (): Promise<boolean> => {
+    const session = connectHttp2(httpUrl(clientUrl)).on("error", () => {});
+    onTestFinished(() => session.destroy());
+    return (await text(session.request({ ":path": "/version" })).catch(() => "")) !== "";
+  };
+  while (await isServed());
+  for (const url of [clientUrl, peerUrl]) {
+    const open = (): Socket => connectTcp(Number(new URL(url).port), "127.0.0.1").on("error", () => {});
+    const sockets = Array.from({ length: 32 }, open);
+    onTestFinished(() => {
+      for (const socket of sockets) socket.destroy();
+    });
+    await Promise.all(sockets.map((socket) => once(socket, "connect")));
+    // The member accepts sockets in order.
+    await new Promise((resolve) => open().resume().end().on("close", resolve));
+  }
+  // Only Linux lists them.
+  const open = await readdir(`/proc/${running.child.pid}/fd`).catch(() => []);
+  // The member may have a few files open for a moment.
+  expect(DESCRIPTORS - open.length).toBeGreaterThan(35);
 });

@@ -150,7 +150,7 @@ const UNAUTHENTICATED_TOKENS_MAX = 8;
 const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 
 /** File descriptors reserved for the member itself: for its WAL, its state, snapshots and peer connections. */
-export const RESERVED_FDS = 56;
+export const RESERVED_FDS = 72;
 
 /** Serves the client protocol on connections that a listener has accepted. */
 export class ClientSessions {

@@ -85,6 +85,11 @@ const UNTRUSTED_MS = 1_000;
  */
 const SURPLUS_MAX = 16;
 /**
+ * No accepted socket keeps one of the last file descriptors. Storage needs them: LevelDB fails for good if it cannot create
+ * a file in the background, so a retry would not help. Each of its databases has four files open.
+ */
+const STORAGE_FDS = 40;
+/**
  * Frames up to this length are written to the socket in one piece, bypassing the library. The library writes its own
  * frames immediately too, so the order is preserved. Bun replaces the library by one that does not use the socket.
  */
@@ -308,6 +313,7 @@ class WebSocketConnection implements Connection {
     backlogBytes: number,
     path?: string,
     account?: MemoryAccount,
+    isExempt: () => boolean = () => true,
   ) {
     this.path = path;
     this.#open = { socket, stream };
@@ -329,7 +335,7 @@ class WebSocketConnection implements Connection {
     });
     if (account === undefined) return;
     this.setAccount(account);
-    this.#charge(socket, stream);
+    this.#charge(socket, stream, isExempt);
   }
 
   setAccount(account: MemoryAccount): void {
@@ -339,7 +345,7 @@ class WebSocketConnection implements Connection {
   }
 
   /** Charges the message that is arriving, and the bytes queued for sending. Responds to pings. */
-  #charge(socket: WebSocket, stream: Socket): void {
+  #charge(socket: WebSocket, stream: Socket, isExempt: () => boolean): void {
     let bytes = 0;
     let isComplete = false;
     let charged: ArrayBufferLike | undefined;
@@ -362,8 +368,7 @@ class WebSocketConnection implements Connection {
     });
     stream.on("drain", () => this.#unsent?.wrote(0, this.bufferedBytes));
     socket.on("ping", (data) => {
-      if (this.account?.isUnauthenticated === true && ++this.#pings > PINGS_MAX && !this.#ended)
-        this.destroy(TOO_MANY_PINGS);
+      if (!this.#ended && !isExempt() && ++this.#pings > PINGS_MAX) this.destroy(TOO_MANY_PINGS);
       if (this.#ended) return;
       const before = this.bufferedBytes;
       socket.pong(data);
@@ -475,7 +480,7 @@ class WebSocketListener implements Listener {
   readonly #rejectedThrottle = new ReadThrottle(clock, () => false);
   readonly #sendBuffers = new SendBuffers(
     clock,
-    // The peer port sends no large responses, and its reserve is smaller than that of the client port.
+    // The peer port sends no large responses, and may use the reserve of the client port.
     (socket) => this.#options.isForPeers !== true && !this.#hasReservedDescriptor(socket),
   );
   /** Sockets whose protocol is known. Only these can be throttled. */
@@ -702,18 +707,19 @@ class WebSocketListener implements Listener {
     if (!this.#sockets.has(socket)) return;
     // A new socket gets the lowest free descriptor. If that is a reserved one, the listener is at capacity.
     const { maxSockets = SOCKETS_MAX } = this.#options;
-    if (this.#sockets.size <= maxSockets && !this.#hasReservedDescriptor(socket)) return;
+    const isForStorage = hasOneOfLast(STORAGE_FDS, socket);
+    if (this.#sockets.size <= maxSockets && !isForStorage && !this.#hasReservedDescriptor(socket)) return;
     // Free some capacity for the next attempt.
     for (const [untrusted, since] of this.#untrusted) {
       if (clock.now() - since < UNTRUSTED_MS) break;
       this.#drop(untrusted);
     }
-    if (this.#surplus.size < SURPLUS_MAX) this.#surplus.add(socket);
+    if (this.#surplus.size < SURPLUS_MAX && !isForStorage) this.#surplus.add(socket);
     else this.#drop(socket);
   }
 
   #hasReservedDescriptor(socket: Socket): boolean {
-    return (descriptorOf(socket) ?? 0) >= descriptorLimit() - (this.#options.reservedFds ?? 0);
+    return hasOneOfLast(this.#options.reservedFds ?? 0, socket);
   }
 
   /** Closes a socket for lack of capacity, and notifies the other side. Frees its descriptor, unless it lingers. */
@@ -898,6 +904,7 @@ class WebSocketListener implements Listener {
         this.#backlogBytes,
         request.url,
         this.#accounts.get(socket),
+        () => this.#sockets.has(socket) && this.#isExempt(socket),
       );
       this.#sockets.set(socket, connection);
       this.#limitUntrustedBytes(connection, socket);
@@ -1025,6 +1032,10 @@ class WebSocketListener implements Listener {
 function isWebSocketUpgrade({ headers }: IncomingMessage): boolean {
   const hasBody = headers["transfer-encoding"] !== undefined || Number(headers["content-length"] ?? 0) !== 0;
   return headers.upgrade?.toLowerCase() === "websocket" && !hasBody;
+}
+
+function hasOneOfLast(descriptors: number, socket: Socket): boolean {
+  return (descriptorOf(socket) ?? 0) >= descriptorLimit() - descriptors;
 }
 
 type Protocol = "http1" | "http2" | "tls";

@@ -296,3 +296,16 @@ test("scrapes queue no work in the thread pool while an earlier one waits there"
   hook.disable();
   expect(started.filter((type) => type.startsWith("FSREQ"))).toEqual([]);
 });
+
+test.for([false, true])("the peer port allows 16 pings in a second, unless trusted (%s)", async (isTrusted) => {
+  const url = await listen({ isForPeers: true, onConnection: (connection) => isTrusted && connection.trust?.() });
+  const socket = new WebSocket(url);
+  onTestFinished(() => socket.terminate());
+  await once(socket, "open");
+  // The one-second window may end between two pings.
+  for (let i = 1; i <= 33; i++) socket.ping(String(i));
+  const hasAllPongs = new Promise((resolve) => {
+    socket.on("pong", (data) => String(data) === "33" && resolve(true)).on("close", () => resolve(false));
+  });
+  expect(await hasAllPongs).toBe(isTrusted);
+});
