@@ -87,7 +87,8 @@ export default defineConfig({
     experimental: { fsModuleCache: true },
     // chai's proxies find misspelt assertions, and the types do that too. Without them `expect` takes a third less, and some tests call it a
     // hundred thousand times.
-    chaiConfig: { useProxy: false } as object,
+    // The summary of a failure has no diff (scripts/test.ts), so its message shows more of each value than the default 40 characters.
+    chaiConfig: { useProxy: false, truncateThreshold: 300 } as object,
     // Two more than CI has processors: many tests wait more than half of their time for elections, starts of processes and disks. `npm run
     // test:all` prints how busy the processors were, and `VITEST_MAX_WORKERS=3` tries another number.
     maxWorkers: 4,

@@ -10,6 +10,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { cpus, tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
+import { stripVTControlCharacters } from "node:util";
 import { RUN_TS } from "./run-ts-flags.ts";
 import { SHORT_RUN } from "./v8-flags.ts";
 
@@ -22,7 +23,11 @@ interface Report {
     readonly startTime: number;
     readonly endTime: number;
     readonly message?: string;
-    readonly assertionResults: readonly { readonly fullName: string; readonly status: string }[];
+    readonly assertionResults: readonly {
+      readonly fullName: string;
+      readonly status: string;
+      readonly failureMessages?: readonly string[] | null;
+    }[];
   }[];
 }
 
@@ -30,6 +35,9 @@ const root = fileURLToPath(new URL("..", import.meta.url));
 const USAGE = "usage: npm test -- [VITEST ARGUMENTS...]\n       npm run test:all -- [--rest] [VITEST ARGUMENTS...]";
 /** How many of the slowest files are named. */
 const SLOWEST = 10;
+/** CI keeps only the end of the output, so the summary of a failure is short. */
+const REASON_LINES = 4;
+const REASON_WIDTH = 700;
 
 const given = process.argv.slice(2);
 const forVitest = given.filter((argument) => argument !== "--all" && argument !== "--rest");
@@ -44,6 +52,14 @@ if (forVitest.includes("--help")) {
 const failures: string[] = [];
 const skipped: string[] = [];
 let passed = 0;
+
+/** The title, the first lines of the message, and the first stack frame in a test. The lines after the title begin with `  | `. */
+function withReason(title: string, message: string = ""): string {
+  const lines = stripVTControlCharacters(message).replaceAll(root, "").split("\n");
+  const reason = lines.filter((line) => line.trim() !== "" && !/^\s+at /.test(line)).slice(0, REASON_LINES);
+  const frame = lines.find((line) => /^\s+at .*\.test\.ts:/.test(line)) ?? [];
+  return [title, ...reason.concat(frame).map((line) => line.trim().slice(0, REASON_WIDTH))].join("\n  | ");
+}
 
 function node(title: string, args: readonly string[]): boolean {
   console.log(`\n== ${title}`);
@@ -65,7 +81,8 @@ function startCheck(title: string, args: readonly string[]): () => Promise<void>
     const [code] = await closed;
     process.stdout.write(`\n== ${title}\n${Buffer.concat(output)}`);
     if (code === 0) passed += 1;
-    else failures.push(title);
+    else
+      failures.push(withReason(title, `${Buffer.concat(output)}`.trim().split(/\n+/).slice(-REASON_LINES).join("\n")));
   };
 }
 
@@ -108,11 +125,12 @@ function count(report: Report): void {
   for (const suite of report.testResults) {
     const file = relative(root, suite.name);
     if (suite.status === "failed" && suite.assertionResults.every((test) => test.status !== "failed")) {
-      failures.push(`${file} (failed outside its tests)`);
+      failures.push(withReason(`${file} (failed outside its tests)`, suite.message));
     }
     for (const test of suite.assertionResults) {
       if (test.status === "passed") passed += 1;
-      else if (test.status === "failed") failures.push(`${file}: ${test.fullName}`);
+      else if (test.status === "failed")
+        failures.push(withReason(`${file}: ${test.fullName}`, test.failureMessages?.[0]));
       else skipped.push(`${file}: ${test.fullName}`);
     }
   }
