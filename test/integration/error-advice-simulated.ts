@@ -17,6 +17,7 @@ import { SimulatedCluster, SimulatedWorld } from "../../src/testing/index.ts";
 import type { ProcessWorld } from "../../src/testing/world.ts";
 import { connectChannel } from "../../src/transport/client-channel.ts";
 import { FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
+import { services } from "../support/queue-services.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
 
 /** One error, and what docs/reference/errors.md says to do about it. */
@@ -266,6 +267,21 @@ export const SIMULATED: Partial<Record<ErrorCode, AdviceCase<Stage>>> = {
     follow: async (at, error) => {
       at.cluster.heal();
       await putAgain(await at.client(), error);
+    },
+  },
+  // Simulated, because a busy member responds too late, and the caller then gets `TIMEOUT`.
+  DEADLINE_EXCEEDED: {
+    advice: "read the data first",
+    provoke: async (at) => {
+      const client = (later = await at.client());
+      await services(client).lock("held");
+      return services(client).lock("held", { lease: (await client.lease.grant(60)).id, timeoutMs: 100 });
+    },
+    follow: async () => {
+      const { kvs } = await later.get("held/", { prefix: true });
+      expect(kvs).toHaveLength(1);
+      await services(later).unlock(kvs[0]!.key);
+      await services(later).lock("held");
     },
   },
   CONNECTION_LOST: {

@@ -341,19 +341,6 @@ const CASES: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
     provoke: ({ client }) => client.request({ kind: "range", key: ANY_KEY, sortOrder: "up" as "ascend" }),
     follow: ({ client }) => client.request({ kind: "range", key: ANY_KEY, sortOrder: "ascend" }),
   },
-  DEADLINE_EXCEEDED: {
-    advice: "read the data first",
-    provoke: async ({ client }) => {
-      await services(client).lock("held");
-      return services(client).lock("held", { lease: (await client.lease.grant(60)).id, timeoutMs: 100 });
-    },
-    follow: async ({ client }) => {
-      const { kvs } = await client.get("held/", { prefix: true });
-      expect(kvs).toHaveLength(1);
-      await services(client).unlock(kvs[0]!.key);
-      await services(client).lock("held");
-    },
-  },
   UNAVAILABLE: {
     advice: "After `rejected`, retry",
     provoke: async () => {
