@@ -243,12 +243,24 @@ export async function requireRunning(client: Client, endpoints: readonly string[
   });
 }
 
-/** Warns if the quorum is lost. */
-export async function warnIfNoQuorum(client: Client, call: CallLimits): Promise<void> {
-  const error: unknown = await client.members.list(call).catch((error: unknown) => error);
-  if (StoreError.is(error) && "missingMembers" in error.details) {
-    process.stderr.write(`warning: ${reasonOf(error)}\n`);
+/** The timeout of each read of `warnIfNoQuorum`. */
+const QUORUM_PROBE_MS = 1_000;
+
+/**
+ * Warns if the quorum is lost for the whole timeout. A member names the missing members only when a read times out, and
+ * the client misses that response if it is late. So this sends several short reads instead of a long one.
+ */
+export async function warnIfNoQuorum(client: Client, { signal, timeoutMs }: CallLimits): Promise<void> {
+  const deadline = performance.now() + timeoutMs;
+  let lost: StoreError | undefined;
+  for (let leftMs = timeoutMs; leftMs > 0; leftMs = deadline - performance.now()) {
+    const probe = { signal, timeoutMs: Math.min(leftMs, QUORUM_PROBE_MS) };
+    const error: unknown = await client.members.list(probe).catch((error: unknown) => error);
+    if (!StoreError.is(error)) return;
+    if ("missingMembers" in error.details) lost = error;
+    else if (error.code !== "TIMEOUT" && error.code !== "DEADLINE_EXCEEDED") return;
   }
+  if (lost !== undefined) process.stderr.write(`warning: ${reasonOf(lost)}\n`);
 }
 
 /** Password prompts, by user name. */

@@ -510,13 +510,16 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
           const delayMs = backoffMs(attempts, size, this.#random.next());
           // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
           if (this.#clock.now() + delayMs >= deadline) throw error;
-          if (delayMs > 0) await this.#backoff(request, delayMs, deadline, signal);
           last = error;
+          if (delayMs > 0) await this.#backoff(request, delayMs, deadline, signal);
           this.#listener?.notify({ kind: "retry", request: request.kind, attempts, error });
         }
       }
     } catch (error) {
-      const failure = forCaller(finalError(error, wasUnknown));
+      // The member's last response may have come too late. The one before it has named the missing members too.
+      const isTimeout = StoreError.is(error, "TIMEOUT") || StoreError.is(error, "DEADLINE_EXCEEDED");
+      const best = isTimeout && !isInformative(error) && isInformative(last) ? forCaller(last, error.outcome) : error;
+      const failure = forCaller(finalError(best, wasUnknown));
       this.#recordFailure(request, this.#clock.now() - startedAt, attempts, failure);
       throw failure;
     } finally {

@@ -1,24 +1,37 @@
 /** After quorum loss, errors must name the missing members, not just report a timeout. */
-import { expect, test } from "vitest";
-import { type Client, connect, Node } from "../../src/index.ts";
+import { expect, onTestFinished, test } from "vitest";
+import { revision, term } from "../../src/base/ids.ts";
+import { type Client, connect, Node, type NodeOptions, StoreError } from "../../src/index.ts";
+import { NodeClock } from "../../src/platform/node/clock.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
-import { quorate, Running } from "../support/cli.ts";
+import { Header } from "../../src/protocol/key-value.ts";
+import { ClientListener } from "../../src/server/listeners/websocket.ts";
+import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
+import { quorate, start } from "../support/cli.ts";
+import { STAMP, serviceOf } from "../support/service.ts";
 
 const MISSING = "1 of 3 members responds (n2). There is no quorum until n1 or n3 runs";
 
-async function three(): Promise<readonly Node[]> {
+async function three(options: readonly NodeOptions[] = []): Promise<readonly Node[]> {
   const names = ["n1", "n2", "n3"];
   const port = await freeBlock(names.length);
   const peers = names.map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
   return Promise.all(
-    peers.map(({ name, peerUrl }) =>
-      Node.open({ name, peers, listenPeerUrl: peerUrl, listenClientUrl: "ws://127.0.0.1:0" }),
+    peers.map(({ name, peerUrl }, i) =>
+      Node.open({ name, peers, listenPeerUrl: peerUrl, listenClientUrl: "ws://127.0.0.1:0", ...options[i] }),
     ),
   );
 }
 
 test("without a quorum, calls and commands name the members that must be started", async () => {
-  const [n1, n2, n3] = await three();
+  const [n1, n2, n3] = await three([
+    // Another test's member could take the real port of a closed member, and would pass the health check.
+    { advertiseClientUrl: "ws://127.0.0.1:1" },
+    // By default a member responds at the caller's deadline, and on a busy machine the caller misses that response.
+    // test/robustness/simulation/quorum-loss.test.ts covers the default.
+    { requestTimeoutMs: 250 },
+    { advertiseClientUrl: "ws://127.0.0.1:3" },
+  ]);
   await using node = n2!;
   const endpoint = node.clientUrl!;
   await using remote = await connect({ endpoints: endpoint });
@@ -60,7 +73,7 @@ test("without a quorum, calls and commands name the members that must be started
     ["watch", "a"],
     ["elect", "--listen", "a"],
   ]) {
-    const running = new Running([...words, ...limits]);
+    const running = start([...words, ...limits]);
     await running.until(({ stderr }) => stderr.includes(MISSING));
     running.child.kill("SIGINT");
     await running.ended;
@@ -69,6 +82,26 @@ test("without a quorum, calls and commands name the members that must be started
   const health = ["endpoint", "health", "-w", "json", "--endpoints", endpoint];
   const { stdout } = await quorate([...health, "--command-timeout", "2s"]);
   expect(JSON.parse(stdout)).toMatchObject([{ health: false, error: "etcdserver: request timed out" }]);
+});
+
+test("a command warns of the lost quorum although it misses the member's first response", async () => {
+  let reads = 0;
+  const service = serviceOf(new NodeClock(), {
+    handle: async (request) => {
+      if (request.kind === "memberList" && request.linearizable !== true) {
+        const header = new Header(STAMP.clusterId, STAMP.memberId, revision(1), term(1));
+        return { header, result: { kind: "members", members: [] } };
+      }
+      if (++reads === 1) return new Promise(() => {});
+      throw new StoreError("TIMEOUT", { message: MISSING, details: { missingMembers: "n1, n3" } });
+    },
+  });
+  const listener = new ClientListener(service, {
+    ...{ network: new WebSocketNetwork(), url: "ws://127.0.0.1:0", allowedOrigins: [], maxFrameBytes: 2 << 20 },
+  });
+  onTestFinished(() => listener.close());
+  const watching = start(["watch", "a", "--endpoints", await listener.listen()]);
+  await watching.until(({ stderr }) => stderr.includes(MISSING));
 });
 
 test("commands give advice for a full store and for a missing member", async () => {
