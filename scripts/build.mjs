@@ -51,8 +51,11 @@ const PACKAGES = Object.keys(require("../package.json").dependencies);
 const NOT_BUNDLED = { "bn.js": "./scripts/not-bundled.cjs", "safe-regex2": "./scripts/not-bundled.cjs" };
 /** These modules take the place of larger ones in browsers. */
 const FOR_BROWSERS = {
-  "msgpackr/pack": "./src/protocol/small-packr.ts",
-  "@noble/hashes/sha2.js": "./src/browser/no-snapshots.ts",
+  name: "for-browsers",
+  setup({ onResolve }) {
+    onResolve({ filter: /^msgpackr\/pack$/ }, () => ({ path: join(root, "src/protocol/small-packr.ts") }));
+    onResolve({ filter: /^\.\/snapshot\.ts$/ }, () => ({ path: join(root, "src/browser/no-snapshots.ts") }));
+  },
 };
 /** Chunks with these libraries are compressed. Only the command line loads them, so no user's bundler has to read them. */
 const COMPRESSED = /^node_modules\/(@peculiar\/x509|pino|commander|cli-table3)\//;
@@ -65,7 +68,7 @@ const ENTRIES = { index: "src/index.ts", testing: "src/testing/index.ts" };
 const isFirst = process.argv.includes("--first");
 if (!existsSync(join(dist, isFirst ? "index.mjs" : digestOfSources()))) {
   if (isFirst && process.env.npm_command === "exec") later();
-  else if (isInstalled()) build();
+  else if (isInstalled()) await build();
   else install();
 }
 
@@ -124,7 +127,7 @@ function later() {
   writeFileSync(command, `#!/usr/bin/env node\n${code}`, { mode: 0o755 });
 }
 
-function build() {
+async function build() {
   const digest = digestOfSources();
   console.error("building quorate, which takes about ten seconds");
   removeAbandoned();
@@ -133,7 +136,7 @@ function build() {
     const folders = ["--outDir", fresh, "--declarationDir", join(fresh, "types")];
     run(process.execPath, [tsc, "-p", "tsconfig.build.json", ...folders]);
     chmodSync(join(fresh, "cli/main.js"), 0o755);
-    bundle();
+    await bundle();
     writeFileSync(join(fresh, digest), "");
     replace();
   } finally {
@@ -267,8 +270,8 @@ function writeLicences(inputs) {
   writeFileSync(join(fresh, "LICENSES.txt"), texts.join(`\n${"-".repeat(80)}\n\n`));
 }
 
-function bundle() {
-  const { buildSync, transformSync } = require("esbuild");
+async function bundle() {
+  const { build: buildWithPlugins, buildSync, transformSync } = require("esbuild");
   // esbuild splits only ES modules, so each chunk is converted to CommonJS afterwards. It would access each import
   // through a getter, which cost a put a tenth more CPU time. Constants cost nothing, and the chunks load faster.
   const constants = (text) =>
@@ -311,17 +314,17 @@ function bundle() {
     write(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
   }
 
-  const browser = buildSync({
+  const browser = await buildWithPlugins({
     ...{ absWorkingDir: root, bundle: true, platform: "browser", format: "esm", target: "es2022", logLevel: "error" },
     ...{ entryPoints: ["src/browser.ts"], write: false, minify: true, legalComments: "none", metafile: true },
-    alias: FOR_BROWSERS,
+    plugins: [FOR_BROWSERS],
   });
   const [client] = browser.outputFiles;
   const [, nameOfError] = /(\w+)=class \w+ extends Error\{name="StoreError"/.exec(client.text);
   writeFileSync(join(fresh, "client.mjs"), withoutLine(client.text, nameOfError));
   writeFileSync(join(fresh, "client.d.mts"), 'export * from "./types/browser.js";\n');
 
-  const inputs = [node, browser, page()].flatMap(({ metafile }) => Object.keys(metafile.inputs));
+  const inputs = [node, browser, await page()].flatMap(({ metafile }) => Object.keys(metafile.inputs));
   writeLicences(inputs);
 
   const isCommonJs = JSON.stringify({ type: "commonjs" });
@@ -337,15 +340,15 @@ function bundle() {
  * security policy, so the browser runs nothing else. The large script is split into parts that see each other's names,
  * because classic scripts share one scope.
  */
-function page() {
-  const { buildSync, transformSync } = require("esbuild");
+async function page() {
+  const { build: buildWithPlugins, transformSync } = require("esbuild");
   const source = (name) => readFileSync(join(root, "src/ui", name), "utf8");
   const small = (text, loader) =>
     transformSync(text, { loader, minifyWhitespace: true, minifySyntax: true }).code.trim();
-  const built = buildSync({
+  const built = await buildWithPlugins({
     ...{ absWorkingDir: root, bundle: true, platform: "browser", format: "esm", target: "es2022", logLevel: "error" },
     ...{ entryPoints: ["src/ui/main.tsx"], write: false, jsx: "automatic", jsxImportSource: "preact" },
-    ...{ minifyIdentifiers: true, minifySyntax: true, legalComments: "none", alias: FOR_BROWSERS, metafile: true },
+    ...{ minifyIdentifiers: true, minifySyntax: true, legalComments: "none", plugins: [FOR_BROWSERS], metafile: true },
   });
   const [bundled] = built.outputFiles;
   const parts = [""];

@@ -1,5 +1,7 @@
+import { LinkedList } from "./linked-list.ts";
+
 interface AbortCallbacks {
-  readonly callbacks: Set<() => void>;
+  readonly callbacks: LinkedList<() => void>;
   readonly listener: () => void;
 }
 
@@ -18,7 +20,7 @@ export class Cancellation {
   #createReason: (() => unknown) | undefined;
   #reason: unknown;
   #controller: AbortController | undefined;
-  #callbacks: Set<() => void> | undefined;
+  #callbacks: LinkedList<() => void> | undefined;
 
   get reason(): unknown {
     if (this.#createReason !== undefined) this.#reason = this.#createReason();
@@ -37,16 +39,14 @@ export class Cancellation {
     if (this.aborted) return;
     this.aborted = true;
     this.#createReason = createReason;
-    for (const callback of this.#callbacks ?? []) callback();
-    this.#callbacks = undefined;
+    this.#callbacks?.drain((callback) => callback());
     this.#controller?.abort(this.reason);
   }
 
   /** Use `onceAborted`. */
   subscribe(callback: () => void): () => void {
-    this.#callbacks ??= new Set();
-    this.#callbacks.add(callback);
-    return () => void this.#callbacks?.delete(callback);
+    this.#callbacks ??= new LinkedList();
+    return this.#callbacks.add(callback);
   }
 }
 
@@ -62,19 +62,17 @@ export function onceAborted(signal: Abortable | undefined, callback: () => void)
   }
   if (signal instanceof Cancellation) return signal.subscribe(callback);
   const { callbacks, listener } = callbacksBySignal.get(signal) ?? listenTo(signal);
-  callbacks.add(callback);
+  const remove = callbacks.add(callback);
   return () => {
-    if (!callbacks.delete(callback) || callbacks.size > 0) return;
+    if (!remove() || !callbacks.isEmpty) return;
     callbacksBySignal.delete(signal);
     signal.removeEventListener("abort", listener);
   };
 }
 
 function listenTo(signal: AbortSignal): AbortCallbacks {
-  const callbacks = new Set<() => void>();
-  const listener = (): void => {
-    for (const callback of callbacks) callback();
-  };
+  const callbacks = new LinkedList<() => void>();
+  const listener = (): void => callbacks.drain((callback) => callback());
   const made = { callbacks, listener };
   callbacksBySignal.set(signal, made);
   signal.addEventListener("abort", listener, { once: true });

@@ -12,12 +12,19 @@ export interface Deferred<T> extends Waiter<T> {
   readonly promise: Promise<T>;
 }
 
-export function deferred<T>(): Deferred<T> {
-  let resolve!: (value: T) => void;
-  let reject!: (reason: unknown) => void;
-  const promise = new Promise<T>((yes, no) => {
-    resolve = yes;
-    reject = no;
+/**
+ * A class, because V8 may pretenure an object literal: if many deferreds live long, as those of open watches do, it
+ * allocates all later ones in the old generation. Each of them then keeps its result alive until a full collection.
+ */
+class Resolvers<T> implements Deferred<T> {
+  resolve!: (value: T) => void;
+  reject!: (reason: unknown) => void;
+  readonly promise = new Promise<T>((resolve, reject) => {
+    this.resolve = resolve;
+    this.reject = reject;
   });
-  return { promise, resolve, reject };
+}
+
+export function deferred<T>(): Deferred<T> {
+  return new Resolvers();
 }

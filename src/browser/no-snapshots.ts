@@ -1,11 +1,11 @@
 /**
- * A stub that replaces "@noble/hashes/sha2.js" in the browser build (scripts/build.mjs), to make it smaller. Only
- * snapshots need this library, and a browser has no file to save them to.
+ * Replaces src/client/snapshot.ts in the browser build (scripts/build.mjs), to make it smaller. A browser has no file
+ * to save a snapshot to.
  */
 import { badConfig } from "../base/errors.ts";
 
-export const sha256 = {
-  create(): never {
+export class SnapshotStream {
+  constructor() {
     throw badConfig('for a snapshot, import `connect` from "quorate"');
-  },
-};
+  }
+}

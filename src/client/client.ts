@@ -5,7 +5,18 @@ import { deferred } from "../base/deferred.ts";
 import { badConfig, ERRORS, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, count, flag, integer, isObject, object, type Schema, schema, text } from "../base/validate.ts";
+import {
+  check,
+  count,
+  type Fields,
+  flag,
+  integer,
+  isObject,
+  object,
+  type Schema,
+  schema,
+  text,
+} from "../base/validate.ts";
 import { decodeMemberStats, type MemberStats } from "../health/stats.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
@@ -41,7 +52,7 @@ import {
   shouldFailOver,
 } from "./retry.ts";
 import type { Route } from "./route.ts";
-import { SNAPSHOT_OPTIONS, type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
+import { type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import { TtlWrites } from "./ttl-writes.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
@@ -82,6 +93,8 @@ const SNAPSHOT_CHUNK_TIMEOUT_MS = 30_000;
 const COMPACT_OPTIONS: Schema<NonNullable<Parameters<Client["compact"]>[1]>> = object({ ...CALL, physical: flag });
 const HASH_OPTIONS: Schema<NonNullable<Parameters<Client["hashKv"]>[1]>> = object({ ...CALL, revision: integer });
 const STATS_OPTIONS: Schema<NonNullable<Parameters<Client["stats"]>[0]>> = object({ ...CALL, pastMs: count });
+export const SNAPSHOT: Fields<SnapshotOptions> = { ...CALL, endpoint: text };
+const SNAPSHOT_OPTIONS: Schema<SnapshotOptions> = object(SNAPSHOT);
 const REQUEST: Schema<Request> = schema(
   "an object with a kind",
   (value) => isObject(value) && typeof value.kind === "string",

@@ -313,7 +313,7 @@ export function selection(
   return { key, rangeEnd: prefix ? prefixEnd(key) : ZERO };
 }
 
-type Mutable<T> = { -readonly [K in keyof T]: T[K] };
+export type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
 /** Omits options that are undefined. */
 export function rangeRequest(key: string | Uint8Array, options: GetOptions): RangeRequest {

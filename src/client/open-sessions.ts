@@ -3,6 +3,7 @@
  * would wait a whole TTL for its own locks.
  */
 import { deferred } from "../base/deferred.ts";
+import { LinkedList } from "../base/linked-list.ts";
 import type { Clock } from "../platform/clock.ts";
 
 /** The grace period for a function under a lock to return after its signal has aborted. */
@@ -20,28 +21,28 @@ export class OpenSessions {
   /** The state that the locks of these sessions share (concurrency/turn.ts). */
   readonly locks: { isOnEtcd: boolean; longPolls: number } = { isOnEtcd: false, longPolls: 0 };
   readonly #clock: Clock;
-  readonly #open = new Set<OpenSession>();
+  readonly #open = new LinkedList<OpenSession>();
   #revoking: Promise<void> | undefined;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  get size(): number {
-    return this.#open.size;
+  get isEmpty(): boolean {
+    return this.#open.isEmpty;
   }
 
   /** Returns a function that removes the session. */
   add(session: OpenSession): () => void {
-    this.#open.add(session);
-    return () => void this.#open.delete(session);
+    return this.#open.add(session);
   }
 
   /** Returns undefined if there is nothing to wait for. Safe to call twice. */
   revokeAll(): Promise<void> | undefined {
     if (this.isClosing) return this.#revoking;
     this.isClosing = true;
-    const open = [...this.#open];
+    const open: OpenSession[] = [];
+    this.#open.drain((session) => open.push(session));
     if (open.length === 0) return undefined;
     // Abort listeners may call this method reentrantly, so create the promise first.
     const revoked = deferred<void>();

@@ -3,12 +3,10 @@ import { unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
-import { type Fields, object, type Schema, text } from "../base/validate.ts";
 import type { Channel } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { SnapshotRequest } from "../protocol/requests.ts";
 import type { Response, SnapshotPartResult } from "../protocol/responses.ts";
-import { CALL } from "./kv.ts";
 
 /** Options of `client.snapshot()`. */
 export interface SnapshotOptions {
@@ -19,9 +17,6 @@ export interface SnapshotOptions {
   /** The timeout for each chunk, not for the whole snapshot, in milliseconds. Default 30,000. */
   readonly timeoutMs?: number | undefined;
 }
-
-export const SNAPSHOT: Fields<SnapshotOptions> = { ...CALL, endpoint: text };
-export const SNAPSHOT_OPTIONS: Schema<SnapshotOptions> = object(SNAPSHOT);
 
 /** The metadata of a snapshot. */
 export interface SnapshotInfo {

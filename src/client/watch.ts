@@ -13,7 +13,15 @@ import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ZERO } from "../protocol/range.ts";
 import type { WatchCreate, WireEvent, WireWatchResponse } from "../protocol/watch.ts";
 import { mayReconnect } from "./endpoints.ts";
-import { CALL, type RangeSelection, type RequestOptions, SELECTION, StoredKeyValue, selection } from "./kv.ts";
+import {
+  CALL,
+  type Mutable,
+  type RangeSelection,
+  type RequestOptions,
+  SELECTION,
+  StoredKeyValue,
+  selection,
+} from "./kv.ts";
 import { prefixed, strippedEvent } from "./prefix.ts";
 import { backoffMs, isWrongMember, shouldFailOver } from "./retry.ts";
 
@@ -465,12 +473,10 @@ function watchRequest(key: string | Uint8Array, options: WatchOptions): WatchCre
 }
 
 function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
-  return {
-    type,
-    kv: new StoredKeyValue(kv),
-    ...(prevKv === undefined ? {} : { prevKv: new StoredKeyValue(prevKv) }),
-    ...(expired === true ? { expired } : {}),
-  };
+  const event: Mutable<WatchEvent> = { type, kv: new StoredKeyValue(kv) };
+  if (prevKv !== undefined) event.prevKv = new StoredKeyValue(prevKv);
+  if (expired === true) event.expired = true;
+  return event;
 }
 
 /** The cancel reason that a member sends if the watch is not authorized, in etcd's format. */

@@ -6,6 +6,40 @@ export const MAX_TIMER_MS: number = 2 ** 31 - 1;
 /** If a callback is later than this, sockets are read first. */
 const LATE_MS = 5;
 
+/** A class, because each lock sets four timers, and closures would take several times the memory. */
+class NodeTimer implements Timer {
+  readonly #due: number;
+  readonly #callback: () => void;
+  #timeout: NodeJS.Timeout;
+  #afterIo: NodeJS.Immediate | undefined;
+
+  constructor(ms: number, callback: () => void) {
+    this.#due = now() + ms;
+    this.#callback = callback;
+    this.#timeout = this.#arm(ms);
+  }
+
+  cancel(): void {
+    clearTimeout(this.#timeout);
+    clearImmediate(this.#afterIo);
+  }
+
+  #arm(ms: number): NodeJS.Timeout {
+    return setTimeout(() => this.#fire(), Math.min(Math.ceil(ms), MAX_TIMER_MS));
+  }
+
+  #fire(): void {
+    // Node's timers may fire up to a millisecond early.
+    const left = this.#due - now();
+    const callback = this.#callback;
+    if (left > 0) this.#timeout = this.#arm(left);
+    else if (left > -LATE_MS) callback();
+    // Node.js runs timers before it reads sockets, and the response that the callback waits for may already have
+    // arrived.
+    else this.#afterIo = setImmediate(callback);
+  }
+}
+
 export class NodeClock implements Clock {
   now(): number {
     return now();
@@ -21,28 +55,7 @@ export class NodeClock implements Clock {
       const soon = setImmediate(callback);
       return { cancel: () => clearImmediate(soon) };
     }
-    const due = this.now() + ms;
-    let handle: NodeJS.Timeout;
-    let afterIo: NodeJS.Immediate | undefined;
-    const arm = (left: number): void => {
-      handle = setTimeout(fire, Math.min(Math.max(0, Math.ceil(left)), MAX_TIMER_MS));
-    };
-    const fire = (): void => {
-      // Node's timers may fire up to a millisecond early.
-      const left = due - this.now();
-      if (left > 0) arm(left);
-      else if (left > -LATE_MS) callback();
-      // Node.js runs timers before it reads sockets, and the response that the callback waits for may already have
-      // arrived.
-      else afterIo = setImmediate(callback);
-    };
-    arm(ms);
-    return {
-      cancel: () => {
-        clearTimeout(handle);
-        clearImmediate(afterIo);
-      },
-    };
+    return new NodeTimer(ms, callback);
   }
 
   every(ms: number, callback: () => void): Timer {

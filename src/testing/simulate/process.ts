@@ -192,7 +192,7 @@ export class Process implements SandboxHost {
     seams.openWatch = (...args) => this.#watch(openWatch(...args), args[0], args[2]);
     // Synchronous reads of an embedded member would bypass `send`.
     seams.handleNow = () => undefined;
-    this.#pending.add(() => client.host.sessions.size > 0);
+    this.#pending.add(() => !client.host.sessions.isEmpty);
     Object.assign(client.host, { onAcquired: (lock: AcquiredLock) => this.#acquired(lock) });
     return client;
   }
