@@ -188,7 +188,9 @@ export class ContenderWorkload extends Workload {
     note("turn begins", `${holder} token ${token}`);
     const over = (lost: boolean): void => {
       if (tenure.until !== Infinity) return;
-      Object.assign(tenure, { until: world.now(), deadline: session.deadline, lost });
+      // The holder's clock may have drifted from true time.
+      const deadline = session.deadline + (world.now() - clock.now());
+      Object.assign(tenure, { until: world.now(), deadline, lost });
       note(lost ? "turn lost" : "turn ends", `${holder} token ${token}`);
     };
     const forget = onceAborted(session.signal, () => over(true));

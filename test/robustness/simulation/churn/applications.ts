@@ -3,7 +3,7 @@ import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { StoreError } from "../../../../src/base/errors.ts";
 import { randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
-import { checkFencing, type Pause } from "../../../../src/testing/checkers/fencing.ts";
+import { type CommittedWrite, checkFencing, type Pause } from "../../../../src/testing/checkers/fencing.ts";
 import { OK, violation } from "../../../../src/testing/checkers/verdict.ts";
 import type { History } from "../../../../src/testing/history.ts";
 import type { SimulatedWorld } from "../../../../src/testing/world.ts";
@@ -25,6 +25,10 @@ const CLIENTS = 4;
 /** How long a contender may wait for the lock. It waits a whole TTL for each holder that crashed before it. */
 const PROGRESS_MS = 90_000;
 const CATCH_UP_MS = 30_000;
+/** A contender's lease that a drifting clock has measured is renewed or has expired after this long. */
+const AFTER_DRIFT_MS = 6_000;
+/** The conversion of a deadline to true time rounds. */
+const ROUNDING_MS = 1e-6;
 
 interface Instance {
   readonly host: string;
@@ -49,6 +53,8 @@ export class Applications {
   readonly #contenders: ContenderWorkload[] = [];
   readonly #watches: WatchWorkload[] = [];
   readonly #pauses: Pause[] = [];
+  /** When the clock of a host ran fast or slow. */
+  readonly #drifts: { readonly host: string; readonly from: number; until: number }[] = [];
   #launches = 0;
 
   /** `onPut` is called when a put is sent. The function that it returns is called when the put is acknowledged. */
@@ -148,6 +154,12 @@ export class Applications {
     }
   }
 
+  onClockRate(host: string, rate: number): void {
+    const now = this.#world.clock.now();
+    for (const drift of this.#drifts) if (drift.host === host) drift.until = Math.min(drift.until, now);
+    if (rate !== 1) this.#drifts.push({ host, from: now, until: Infinity });
+  }
+
   /** After the cluster has recovered: each replica's workload must make progress. Stops the workloads. */
   async checkProgress(client: Client): Promise<Verdicts> {
     const { clock } = this.#world;
@@ -160,7 +172,7 @@ export class Applications {
       await Promise.all(running.map(({ contender }) => contender?.stop()));
       return {
         "progress resumes": hasResumed ? OK : violation(`no lock within ${PROGRESS_MS} ms for ${hosts.join(", ")}`),
-        ...checkFencing({ ...this.#contention, committed: await committedWrites(client, "lock") }),
+        ...this.#checkFencing(await committedWrites(client, "lock")),
       };
     }
     if (this.#workload !== "watches") return {};
@@ -182,16 +194,25 @@ export class Applications {
 
   /** What can be checked without reading the store. */
   checkHolders(): Verdicts {
-    const { "one holder at a time": alone, "fencing tokens increase": tokens } = checkFencing({
-      ...this.#contention,
-      committed: [],
-    });
+    const { "one holder at a time": alone, "fencing tokens increase": tokens } = this.#checkFencing([]);
     return this.#workload === "lock" ? { "one holder at a time": alone!, "fencing tokens increase": tokens! } : {};
   }
 
-  get #contention() {
-    const tenures = this.#contenders.flatMap((each) => each.tenures);
-    return { tenures, writes: this.#contenders.flatMap(({ effects }) => effects), pauses: this.#pauses };
+  get #tenures() {
+    return this.#contenders.flatMap((each) => each.tenures);
+  }
+
+  /** A lease is only as exact as the clocks. While one drifts, only fencing protects the writes of a holder. */
+  #checkFencing(committed: readonly CommittedWrite[]): Verdicts {
+    const tenures = this.#tenures;
+    const writes = this.#contenders.flatMap(({ effects }) => effects);
+    const all = { tenures, writes, committed, pauses: this.#pauses, slackMs: ROUNDING_MS };
+    const timed = tenures.filter((tenure) =>
+      this.#drifts.every(({ from, until }) => tenure.until < from || tenure.from > until + AFTER_DRIFT_MS),
+    );
+    const inTime = checkFencing({ ...all, tenures: timed });
+    const names = ["one holder at a time", "a lost session is detected in time"];
+    return { ...checkFencing(all), ...Object.fromEntries(names.map((name) => [name, inTime[name]!])) };
   }
 
   get unexpected(): readonly unknown[] {
@@ -199,7 +220,7 @@ export class Applications {
   }
 
   get metrics(): Readonly<Record<string, number>> {
-    const { tenures } = this.#contention;
+    const tenures = this.#tenures;
     const locks = { acquisitions: tenures.length, lost: tenures.filter(({ lost }) => lost).length };
     return { processes: this.#launches, ...(this.#workload === "lock" ? locks : {}) };
   }

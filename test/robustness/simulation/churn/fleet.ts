@@ -61,6 +61,7 @@ interface FleetOptions {
   readonly log: (host: string) => Logger;
   readonly note: (note: string, member: string, detail: string) => void;
   readonly launch: (host: string, replica: SimulatedReplica) => Application;
+  readonly onClockRate: (host: string, rate: number) => void;
 }
 
 /** After SIGTERM, a platform waits this long before it kills the process. */
@@ -369,6 +370,7 @@ export class Fleet implements FaultControls {
     const { drift } = this.world.host(host);
     drift.rate = rate;
     drift.jumpWall(jumpMs);
+    this.options.onClockRate(host, rate);
   }
 
   fillDisk(host: string, isFull: boolean): void {

@@ -87,6 +87,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     server: { trailingEntries, trailingBytes: trailingEntries * 200, flushIntervalMs: randomInt(shape, 50, 2_000) },
     log: (host) => logInto(events, (message, detail) => note(message, host, detail)),
     launch: (host, replica) => applications.launch(host, replica),
+    onClockRate: (host, rate) => applications.onClockRate(host, rate),
   });
   const churn = new Churn(fleet, severity);
   const nemesis = new Nemesis({
