@@ -296,7 +296,8 @@ export class Autopilot {
   /** A voter first waits until a spare has taken over, for at most `closeTimeoutMs`. Idempotent. */
   async close(options: CloseOptions = {}): Promise<void> {
     if (this.#closing === undefined) {
-      const { closeTimeoutMs = AUTOPILOT_DEFAULTS.closeTimeoutMs } = this.#settings;
+      // No spare has to take over from a member that is removed already.
+      const closeTimeoutMs = this.#isRemoved ? 0 : (this.#settings.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs);
       this.#closing = { ...options, deadline: this.#clock.now() + closeTimeoutMs };
       this.#clock.after(closeTimeoutMs, this.#wake);
       this.#update();
@@ -716,7 +717,7 @@ export class Autopilot {
       view?.leader === undefined && this.#lostQuorum(view ?? { members: server.members() }, peers) !== undefined;
     const hasOlderLeader = view?.leader !== undefined && view.leader !== server.id && !this.#addresses.has(view.leader);
     if (!isOverdue && !isHopeless && !hasOlderLeader && verdict?.released.includes(server.id) !== true) return;
-    if (isOverdue && server.isRunning && this.#settings.closeTimeoutMs !== 0) {
+    if (isOverdue && server.isRunning && !this.#isRemoved && this.#settings.closeTimeoutMs !== 0) {
       this.#world.log.warn({ pending: verdict?.status.pending }, "closing before a spare has taken over");
     }
     // The executor has already tried to transfer the leadership, unless there was no time.

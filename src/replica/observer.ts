@@ -22,6 +22,8 @@ export interface ReplicaObserver {
   onPeerClient?(connection: Connection): void;
   /** A snapshot has replaced the whole state. */
   onSnapshotInstalled?(machine: StateMachine): void;
+  /** The member was removed, and gets no more entries. It may keep running for long, but rejects all callers. */
+  onRemoved?(): void;
   /** The member stops because of `error`. `stop` follows at once. */
   onFailure?(error: StoreError): void;
   /** No more proposals, writes or responses from now on. */

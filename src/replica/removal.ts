@@ -22,7 +22,7 @@ const DELETE_HINT = "its directory can be deleted";
  * `reporters` has persisted the removal. If they are a quorum, every quorum that is left includes one of them.
  */
 export function isRemovalDurable(otherVoters: readonly MemberId[], reporters: ReadonlySet<MemberId>): boolean {
-  // A new member knows no voters until it has the log, and no voter needs it.
+  // A new member knows no voters until it has the log.
   if (otherVoters.length === 0) return reporters.size > 0;
   return otherVoters.filter((id) => reporters.has(id)).length >= majority(otherVoters.length);
 }
@@ -36,6 +36,8 @@ export interface RemovalOptions {
   readonly heartbeatIntervalMs: number;
   readonly conf: () => ConfState;
   readonly isRunning: () => boolean;
+  /** Called once, when `rejectsCallers` becomes true. */
+  readonly onRejecting: () => void;
   readonly stop: (error: StoreError) => void;
 }
 
@@ -53,9 +55,8 @@ export class Removal {
 
   /** The error for callers while this member waits. `/readyz` shows its text. */
   rejection(): StoreError {
-    return this.#removedError(
-      this.#isDurable ? DELETE_HINT : `it is still needed until ${this.#waitReason}: leave it running`,
-    );
+    const advice = `it may be needed until ${this.#waitReason}: leave it running if they have no leader`;
+    return this.#removedError(this.#isDurable ? DELETE_HINT : advice);
   }
 
   /** Call this when this member has applied its removal. */
@@ -69,8 +70,14 @@ export class Removal {
     this.#reporters.add(by);
     // The leader sends a removed member no more entries. So this member never gets the entry of its removal, and its
     // data may be weeks old.
-    if (!this.#isRemoved) this.rejectsCallers = true;
+    if (!this.#isRemoved) this.#rejectCallers();
     this.removed();
+  }
+
+  #rejectCallers(): void {
+    if (this.rejectsCallers) return;
+    this.rejectsCallers = true;
+    this.#o.onRejecting();
   }
 
   get #otherVoters(): readonly MemberId[] {
@@ -88,7 +95,7 @@ export class Removal {
       stop(this.#removedError(DELETE_HINT));
       return;
     }
-    this.rejectsCallers = true;
+    this.#rejectCallers();
     if (clock.now() >= this.#nextLogAt) {
       log.warn({}, `removed, but keeps running until ${this.#waitReason} (docs/reference/guarantees.md)`);
       this.#nextLogAt = clock.now() + LOG_INTERVAL_MS;

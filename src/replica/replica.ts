@@ -217,6 +217,9 @@ export class Replica {
     this.#removal = new Removal({
       ...common,
       conf: () => this.conf,
+      onRejecting: () => {
+        for (const observer of this.#observers) observer.onRemoved?.();
+      },
       stop: onFailure,
     });
   }
@@ -299,12 +302,18 @@ export class Replica {
   }
 
   /**
-   * Throws `STOPPED` once the member closes. Throws `MEMBER_REMOVED` if the member was removed and keeps running only
-   * because the others need it. `evenIfRemoved` allows the request in that case.
+   * The error for new calls: `STOPPED` once the member closes, and `MEMBER_REMOVED` if the member was removed and keeps
+   * running only because the others may need it.
    */
+  get rejection(): StoreError | undefined {
+    if (this.#phase !== "running") return new StoreError("STOPPED");
+    return this.#removal.rejectsCallers ? this.#removal.rejection() : undefined;
+  }
+
+  /** Throws `rejection`. `evenIfRemoved` allows the request on a removed member. */
   requireRunning(evenIfRemoved: boolean = false): void {
-    if (this.#phase !== "running") throw new StoreError("STOPPED");
-    if (this.#removal.rejectsCallers && !evenIfRemoved) throw this.#removal.rejection();
+    const { rejection } = this;
+    if (rejection !== undefined && !(evenIfRemoved && this.isRunning)) throw rejection;
   }
 
   /**

@@ -292,8 +292,9 @@ export class Server implements Service {
   }
 
   watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {
-    if (this.isRunning) return this.#watches.open(sender, options, identity);
-    this.clock.defer(() => sender.ended(new StoreError("STOPPED")));
+    const rejection = this.#replica.rejection;
+    if (rejection === undefined) return this.#watches.open(sender, options, identity);
+    this.clock.defer(() => sender.ended(rejection));
     return { request() {}, resume() {}, close() {} };
   }
 

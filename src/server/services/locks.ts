@@ -259,6 +259,10 @@ export class LockService implements ReplicaObserver {
     if (call !== undefined) call.token = outcome.result.revision;
   }
 
+  onRemoved(): void {
+    this.end(new StoreError("MEMBER_REMOVED", { outcome: "unknown" }));
+  }
+
   /** Cancels all waiting calls. They can still delete their keys. */
   end(error: StoreError): void {
     for (const context of [...this.#waiting]) context.end(error);

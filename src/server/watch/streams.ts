@@ -246,6 +246,10 @@ export class Watches implements ReplicaObserver {
     return this.#header;
   }
 
+  onRemoved(): void {
+    this.end(new StoreError("MEMBER_REMOVED"));
+  }
+
   onFailure(cause: StoreError): void {
     this.end(new StoreError("STOPPED", { cause }));
   }

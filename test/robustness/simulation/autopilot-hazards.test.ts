@@ -317,26 +317,41 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
     expect(await get(outgoing)).toBe("1");
   });
 
-  test("the outgoing voter keeps its data until a quorum has persisted the end of the swap", async () => {
+  /** Only the leader has persisted the end of the swap, and has reported it. The other new voters are down. */
+  async function barelyCommittedSwap() {
     const rig = await started(15, FOUR, impatient);
-    const { world, replicas, start, until, ready, get, stateOf } = rig;
+    const { world, replicas, until, stateOf } = rig;
     const [outgoing, staying] = followersOf(rig) as [string, string];
     const leader = replicas.leader!;
     const others = [staying, replicas.withRole("spare")[0]!];
     const confOf = (host: string) => replicas.get(host).autopilot.member?.replica.conf;
     const heal = partition(rig, [outgoing], [leader, ...others]);
     await until(() => isJoint(confOf(leader)!), 4 * SWAP_AFTER_MS);
-    // Only the leader persists the commit, and reports the removal. Then it is lost for good.
     await until(() => !isJoint(confOf(leader)!), 1_000);
     for (const host of others) replicas.kill(host);
     heal();
     await until(() => stateOf(outgoing).role === "spare", 3_000);
     await world.runFor(3_000);
+    return { ...rig, leader, outgoing, others, confOf };
+  }
+
+  test("the outgoing voter keeps its data until a quorum has persisted the end of the swap", async () => {
+    const { replicas, start, until, ready, get, leader, outgoing, others, confOf } = await barelyCommittedSwap();
     replicas.kill(leader);
     await start(others);
     await until(() => others.every((host) => confOf(host) && isJoint(confOf(host)!)), 1_000);
     await ready(10_000);
     expect(await get(outgoing)).toBe("1");
+  });
+
+  test("that voter closes without waiting, and helps again after its restart", async () => {
+    const { world, replicas, start, ready, leader, outgoing, others } = await barelyCommittedSwap();
+    const begun = world.clock.now();
+    await world.settle(replicas.close(outgoing));
+    expect(world.clock.now() - begun).toBeLessThan(1_000);
+    replicas.kill(leader);
+    await start([outgoing, ...others]);
+    await ready(10_000);
   });
 
   test("a step that was decided for other voters is rejected", async () => {

@@ -82,6 +82,29 @@ describe("memberRemove", () => {
   });
 });
 
+test("a removed member that keeps running ends and rejects watches, so that they fail over", async () => {
+  const { world, cluster, leader } = await started(204, 5);
+  const [name, ...others] = cluster.names.filter((each) => each !== leader) as [string, ...string[]];
+  const removed = cluster.server(name)!;
+  const endpoints = [name, leader].map(SimulatedCluster.clientUrl);
+  const client = await simulatedClient(world, "watcher", endpoints, undefined, true, false);
+  const watch = client.watch("a", { requireLeader: false });
+  expect((await world.settle(watch.opened())).memberId).toBe(removed.id);
+  for (const other of others.slice(1)) {
+    cluster.partition(name, other);
+    cluster.partition(other, name);
+  }
+  await world.settle(cluster.server(leader)!.handle({ kind: "memberRemove", id: removed.id }, call));
+  await world.settle(cluster.server(leader)!.handle(put, call));
+  let events: number | undefined;
+  void watch.next().then(({ value }) => (events = value?.events.length));
+  await world.runFor(5_000);
+  expect([events, removed.replica.isStopped]).toEqual([1, false]);
+  const rejected = new Promise((ended) => removed.watch({ writable: true, send() {}, ended }, {}));
+  expect(await world.settle(rejected)).toMatchObject({ code: "MEMBER_REMOVED" });
+  await world.settle(client.close());
+});
+
 /** The remaining member must learn that the change which left it alone is committed (M14). */
 describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%s)", (membershipTransition) => {
   /** The remaining member serves alone, and the removed one stops. */
@@ -142,13 +165,15 @@ describe.each(["auto", "joint"] as const)("memberRemove from a cluster of two (%
           (error: Error) => error.message,
         ),
       );
-    expect(await refused(goes)).toMatch(/was removed from the cluster; it is still needed until .*: leave it running$/);
+    expect(await refused(goes)).toMatch(
+      /was removed from the cluster; it may be needed until .*: leave it running if they have no leader$/,
+    );
     // Also after a restart, because the change that it waits for is in its log.
     cluster.kill(leader, "power loss");
     cluster.start(leader);
     expect(await world.until(() => cluster.server(leader) !== undefined, 10_000)).toBe(true);
     await world.runFor(60_000);
-    expect(await refused(cluster.server(leader)!)).toMatch(/leave it running$/);
+    expect(await refused(cluster.server(leader)!)).toMatch(/leave it running if they have no leader$/);
     const endpoint = SimulatedCluster.clientUrl(leader);
     const client = await simulatedClient(world, "saver", [endpoint]);
     // A request without an explicit endpoint must not be served by this member.

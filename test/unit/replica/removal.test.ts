@@ -21,6 +21,7 @@ function removed(start: ConfState, reporter?: MemberId) {
     log: { ...silent, warn: (_, message) => void warned.push(message) },
     conf: () => start,
     isRunning: () => true,
+    onRejecting() {},
     stop: (error) => {
       ended = error;
     },
