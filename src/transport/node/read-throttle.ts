@@ -3,6 +3,10 @@
  * Otherwise Node.js would handle up to 2 MiB from each socket in one iteration of the event loop. The round robin is by
  * address, so that a flood over many sockets does not delay the authentication of other machines. Known addresses
  * have their own round robin, with half of the time. Otherwise they would wait for each address of a flood, and time out.
+ *
+ * The backlog of a throttled socket waits in the operating system's receive buffer, which grows with the bytes that were
+ * read from it (TCP autotuning). Node.js can neither measure nor limit that buffer. A limit for the rate would not bound
+ * it, because the caller controls the round-trip time. So only a few sockets that have received much may have a backlog.
  */
 import type { Duplex } from "node:stream";
 import type { Clock, Timer } from "../../platform/clock.ts";
@@ -24,6 +28,12 @@ const SHORT_BYTES = 4_096;
  * chunk takes about 200 more, and a caller can send each byte as a chunk.
  */
 const ONE_CHUNK = 1;
+/** Until a socket has received this much, its receive buffer stays near its initial size. */
+export const AUTOTUNING_BYTES: number = 32 << 10;
+/** A TLS handshake and a token fit into this. So a large first request authenticates before its backlog counts. */
+const LOGIN_BYTES = 64 << 10;
+/** The maximum number of sockets that have a backlog, and whose receive buffer may have grown. */
+const BACKLOGS_MAX = 8;
 
 type Source = Pick<
   Duplex,
@@ -31,6 +41,7 @@ type Source = Pick<
 > & {
   /** Node's HTTP server sets this while pipelined responses are not read. It throws if it gets more data then. */
   readonly _paused?: boolean;
+  readonly bytesRead?: number;
   readonly _readableState?: { highWaterMark: number };
 };
 
@@ -48,7 +59,13 @@ interface Throttled {
   /** The socket's own value, for when it is no longer throttled. */
   readonly highWaterMark: number;
   readBytes: number;
+  /** What the socket had passed on before it was throttled. */
+  readonly earlierBytes: number;
+  /** It had received more than `AUTOTUNING_BYTES` at the last tick. */
+  hasGrown: boolean;
 }
+
+const receivedBytesOf = ({ socket, earlierBytes }: Throttled): number => (socket.bytesRead ?? 0) - earlierBytes;
 
 /** The sockets of one address that have data. The two queues alternate. */
 interface Queues {
@@ -88,6 +105,8 @@ export class ReadThrottle {
   readonly #sockets = new Map<Source, Throttled>();
   readonly #known: Round = new Map();
   readonly #others: Round = new Map();
+  /** The sockets that count towards `BACKLOGS_MAX`, oldest first. Some may have been read since. */
+  readonly #backlogs = new Set<Throttled>();
   /** How much more time the others have had than the known addresses, since both have been waiting. */
   #owedMs = 0;
   #workedMs = 0;
@@ -118,6 +137,8 @@ export class ReadThrottle {
       onReadable: () => this.#enqueue(throttled),
       highWaterMark: socket.readableHighWaterMark,
       readBytes: 0,
+      earlierBytes: (socket.bytesRead ?? 0) - socket.readableLength,
+      hasGrown: false,
     };
     setHighWaterMark(socket, ONE_CHUNK);
     this.#sockets.set(socket, throttled);
@@ -129,6 +150,7 @@ export class ReadThrottle {
     const throttled = this.#sockets.get(socket);
     if (throttled === undefined) return;
     this.#sockets.delete(socket);
+    this.#backlogs.delete(throttled);
     const queues = throttled.round.get(throttled.address);
     queues?.short.delete(throttled);
     queues?.long.delete(throttled);
@@ -138,11 +160,35 @@ export class ReadThrottle {
     if (socket.destroyed) socket.removeAllListeners("data").read(socket.readableLength);
   }
 
+  /** Call this every second. During a flood, a socket can have a backlog for long before `LOGIN_BYTES` are read. */
+  tick(): void {
+    for (const throttled of this.#sockets.values()) {
+      if (throttled.hasGrown) this.#countBacklog(throttled);
+      throttled.hasGrown = receivedBytesOf(throttled) > AUTOTUNING_BYTES;
+    }
+  }
+
   close(): void {
     this.#rest?.cancel();
   }
 
+  /** Above the limit, closes the socket with the oldest backlog of the address that has most. */
+  #countBacklog(throttled: Throttled): void {
+    if (throttled.socket.readableLength === 0 || this.#backlogs.add(throttled).size <= BACKLOGS_MAX) return;
+    for (const each of this.#backlogs) {
+      const { socket } = each;
+      if (socket.readableLength === 0 || socket.destroyed || this.#isExempt(socket)) this.#backlogs.delete(each);
+    }
+    if (this.#backlogs.size <= BACKLOGS_MAX) return;
+    const all = [...this.#backlogs];
+    const shares = all.map(({ address }) => all.filter((other) => other.address === address).length);
+    const victim = all[shares.indexOf(Math.max(...shares))]!;
+    this.#backlogs.delete(victim);
+    victim.socket.destroy();
+  }
+
   #enqueue(throttled: Throttled): void {
+    if (receivedBytesOf(throttled) - throttled.socket.readableLength > LOGIN_BYTES) this.#countBacklog(throttled);
     const isShort = throttled.readBytes + throttled.socket.readableLength <= SHORT_BYTES;
     const queues = throttled.round.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortNext: true };
     throttled.round.set(throttled.address, queues);

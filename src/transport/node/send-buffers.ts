@@ -9,6 +9,7 @@ import { descriptorLimit } from "../../platform/node/fd-limit.ts";
 import { setImmediate } from "../../platform/node/real-time.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
 import { HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
+import { AUTOTUNING_BYTES } from "./read-throttle.ts";
 
 const SEND_BUFFERS_BYTES_MAX = 64 << 20;
 /** The largest send buffer of Linux and macOS, by default. */
@@ -59,7 +60,8 @@ export class SendBuffers {
   /** `mayLinger`: whether a closed socket may keep its file descriptor. */
   constructor(clock: Clock, mayLinger: (socket: Socket) => boolean, limitBytes: number = SEND_BUFFERS_BYTES_MAX) {
     this.#clock = clock;
-    this.#mayLinger = mayLinger;
+    // A socket that lingers is not read, so the caller could fill its receive buffer.
+    this.#mayLinger = (socket) => socket.bytesRead <= AUTOTUNING_BYTES && mayLinger(socket);
     this.#limitBytes = limitBytes;
   }
 

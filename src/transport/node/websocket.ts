@@ -600,6 +600,7 @@ class WebSocketListener implements Listener {
       for (const connection of this.#sockets.values()) connection?.tick();
       // Authentication may have been enabled or disabled.
       for (const socket of this.#identified) this.#restrict(socket);
+      for (const throttle of [this.#throttle, this.#rejectedThrottle, this.#tlsThrottle]) throttle.tick();
       this.#sendBuffers.enforce();
     });
     const bound = server.address();

@@ -91,6 +91,19 @@ test.for([true, false])("a socket with a reserved descriptor does not linger (fi
   expect(await isReset(client)).toBe(true);
 });
 
+test("a socket that has received more than 32 KiB does not linger, because its receive buffer may be large", async () => {
+  const { send, pass } = await setUp();
+  const all = [await send(LARGE), await send(LARGE)];
+  for (const [i, { client, socket, close }] of all.entries()) {
+    const bytes = (32 << 10) + i;
+    client.write(Buffer.alloc(bytes));
+    while (socket.bytesRead < bytes) await once(socket, "data");
+    await close(true);
+  }
+  await pass(0);
+  expect(await Promise.all(all.map(({ client }) => isReset(client)))).toEqual([false, true]);
+});
+
 test("at most 32 closed connections wait for their readers, and the address with most loses one", async () => {
   const { send, pass } = await setUp();
   const clients: Socket[] = [];
