@@ -34,6 +34,8 @@ export const AUTOTUNING_BYTES: number = 32 << 10;
 const LOGIN_BYTES = 64 << 10;
 /** The maximum number of sockets that have a backlog, and whose receive buffer may have grown. */
 const BACKLOGS_MAX = 8;
+/** A throttled socket buffers one chunk. That depends on the internals of Node.js, so a socket with much more is closed. */
+const BUFFERED_BYTES_MAX = 1 << 20;
 
 type Source = Pick<
   Duplex,
@@ -188,6 +190,10 @@ export class ReadThrottle {
   }
 
   #enqueue(throttled: Throttled): void {
+    if (throttled.socket.readableLength > BUFFERED_BYTES_MAX && !this.#isExempt(throttled.socket)) {
+      throttled.socket.destroy();
+      return;
+    }
     if (receivedBytesOf(throttled) - throttled.socket.readableLength > LOGIN_BYTES) this.#countBacklog(throttled);
     const isShort = throttled.readBytes + throttled.socket.readableLength <= SHORT_BYTES;
     const queues = throttled.round.get(throttled.address) ?? { short: new Set(), long: new Set(), isShortNext: true };

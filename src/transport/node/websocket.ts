@@ -930,6 +930,9 @@ class WebSocketListener implements Listener {
     }
     socket.unshift(Buffer.concat([Buffer.from(`${text}\r\n`, "latin1"), head]));
     this.#http.emit("connection", socket);
+    // The HTTP server has added its listeners again, and one of them reads the socket without backpressure. Node.js
+    // removes that one whenever somebody else listens for data.
+    socket.on("data", ignore).off("data", ignore);
   }
 
   /** Limits the bytes that an untrusted client may send. The library itself would buffer a whole frame. */

@@ -65,14 +65,18 @@ test("a socket no longer counts once it has authenticated, been read, or closed"
   expect(closedOf(sockets)).toEqual([7]);
 });
 
-test.for([
-  { port: "client", isAuthEnabled: true, isLimited: true },
-  { port: "client", isAuthEnabled: false, isLimited: false },
-  { port: "peer", isAuthEnabled: false, isLimited: true },
-])("a listener limits the backlogs of unauthenticated callers: %j", async ({ port, isAuthEnabled, isLimited }) => {
+test("a socket that buffers more than 1 MiB is closed", async () => {
+  const { add } = setUp();
+  const sockets = [add(0, 1 << 20), add(0, (1 << 20) + 1)];
+  await setImmediate();
+  expect(closedOf(sockets)).toEqual([1]);
+});
+
+/** Responds to each HTTP request once it has read the body. Returns the port. */
+async function listening({ isForPeers = false, isAuthEnabled = true } = {}): Promise<number> {
   const listener = await new WebSocketNetwork().listen({
     ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
-    isForPeers: port === "peer",
+    isForPeers,
     budget: new MemoryBudget(1 << 30, () => isAuthEnabled),
     onRequest(exchange) {
       exchange.onData = ({ length }) => exchange.consumed(length);
@@ -83,7 +87,16 @@ test.for([
     },
   });
   onTestFinished(() => listener.close());
-  const clients = Array.from({ length: 12 }, () => connect(Number(new URL(listener.url).port), "127.0.0.1"));
+  return Number(new URL(listener.url).port);
+}
+
+test.for([
+  { kind: "client", isAuthEnabled: true, isLimited: true },
+  { kind: "client", isAuthEnabled: false, isLimited: false },
+  { kind: "peer", isAuthEnabled: false, isLimited: true },
+])("a listener limits the backlogs of unauthenticated callers: %j", async ({ kind, isAuthEnabled, isLimited }) => {
+  const port = await listening({ isForPeers: kind === "peer", isAuthEnabled });
+  const clients = Array.from({ length: 12 }, () => connect(port, "127.0.0.1"));
   onTestFinished(() => clients.forEach((client) => void client.destroy()));
   await Promise.all(clients.map((client) => once(client, "connect")));
   const request = `POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${8 * LARGE}\r\n\r\n${"x".repeat(8 * LARGE)}`;
@@ -97,4 +110,17 @@ test.for([
   const served = (await Promise.all(results)).filter(Boolean).length;
   expect(served).toBeGreaterThanOrEqual(8);
   expect(served < clients.length).toBe(isLimited);
+});
+
+test("a connection keeps its backpressure after an upgrade was declined", async () => {
+  const client = connect(await listening(), "127.0.0.1").on("error", () => {});
+  onTestFinished(() => void client.destroy());
+  client.write("GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n");
+  await once(client, "data");
+  const request = (connection: string): string =>
+    `POST / HTTP/1.1\r\nHost: localhost\r\nConnection: ${connection}\r\nContent-Length: 2000\r\n\r\n${"x".repeat(2_000)}`;
+  client.write(request("keep-alive").repeat(799) + request("close"));
+  let text = "";
+  await new Promise((resolve) => client.on("data", (bytes) => (text += bytes)).on("close", resolve));
+  expect(text.match(/ 200 OK/g)).toHaveLength(800);
 });
