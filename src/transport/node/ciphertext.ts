@@ -37,8 +37,8 @@ export class CiphertextStream extends Duplex {
   }
 
   /**
-   * A TLS socket over a stream has no addresses and no TCP options. This gives it those of `plain`, and drops its empty
-   * writes.
+   * A TLS socket over a stream has no addresses and no TCP options. This gives it those of `plain`. It also drops its
+   * empty writes, and its input after `end()`.
    */
   lendTo(secure: Socket): void {
     const { plain } = this;
@@ -57,6 +57,12 @@ export class CiphertextStream extends Duplex {
       chunk.length === 0 ? done() : _write.call(secure, chunk, encoding, done);
     secure._writev = (chunks, done) =>
       chunks.every(({ chunk }) => chunk.length === 0) ? done() : _writev?.call(secure, chunks, done);
+    // Nor does Node.js allow a write during the shutdown of a stream, and TLS responds to some input itself.
+    const { _final } = secure;
+    secure._final = (done) => {
+      this.removeAllListeners("data").on("data", () => {});
+      _final.call(secure, done);
+    };
   }
 
   override _read(): void {

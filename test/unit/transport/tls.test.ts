@@ -575,6 +575,22 @@ test("an empty write completes without reaching the stream below TLS", async () 
   expect((await client.setEncoding("utf8").toArray()).join("")).toBe("ab");
 });
 
+test("TLS gets no input once its shutdown has begun", async () => {
+  const lent = vi.spyOn(CiphertextStream.prototype, "lendTo");
+  onTestFinished(() => lent.mockRestore());
+  const { port } = await serve(certs.member);
+  const plain = tcpConnect({ port, host: "127.0.0.1", allowHalfOpen: true });
+  const client = tlsConnect({ socket: plain, host: "127.0.0.1", ...context(certs.client).pem });
+  onTestFinished(() => void client.destroy());
+  await expect.poll(() => lent.mock.calls.length, { timeout: 30_000 }).toBe(1);
+  const [secure] = lent.mock.calls[0]!;
+  secure.end();
+  await once(client.resume(), "end");
+  client.end("G");
+  await once(secure, "close");
+  expect([client.bytesWritten, secure.bytesRead]).toEqual([1, 0]);
+});
+
 describe("a client rejects a member", () => {
   test.each<[string, () => TlsFiles, () => TlsFiles, RegExp]>([
     ["of another authority", () => foreign.member, () => certs.client, /the server's certificate is not signed/],
