@@ -7,6 +7,11 @@ import type { MemoryAccount } from "./memory-budget.ts";
 /** Lower-case names. Several values of one name are joined by ", ". */
 export type Headers = Readonly<Record<string, string>>;
 
+/** V8 stores such a name as an array index. A few of them can take many kilobytes, which no budget counts. */
+export function isNumericName(name: string): boolean {
+  return /^\d+$/.test(name);
+}
+
 /** The object has no prototype, so a header that was not sent is `undefined`, whatever its name. */
 export function noHeaders(): Record<string, string> {
   return Object.create(null) as Record<string, string>;

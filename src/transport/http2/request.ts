@@ -1,5 +1,5 @@
 /** Parses and validates the header fields of an HTTP/2 request (RFC 9113, section 8). */
-import { type Headers, noHeaders } from "../http-exchange.ts";
+import { type Headers, isNumericName, noHeaders } from "../http-exchange.ts";
 import { CONNECTION_HEADERS, type HeaderField } from "./hpack.ts";
 
 export interface RequestHead {
@@ -31,6 +31,7 @@ export function requestHead(fields: readonly HeaderField[]): RequestHead | undef
     }
     isPseudo = false;
     if (CONNECTION_HEADERS.has(name) || (name === "te" && value !== "trailers")) return undefined;
+    if (isNumericName(name)) continue;
     const before = headers[name];
     headers[name] = before === undefined ? value : `${before}${name === "cookie" ? "; " : ", "}${value}`;
   }

@@ -28,7 +28,7 @@ import {
   parseListenAddress,
 } from "../address.ts";
 import { AddressQueue, hostOf } from "../address-queue.ts";
-import { type HttpExchange, type HttpResponse, sendResponse, textResponse } from "../http-exchange.ts";
+import { type HttpExchange, type HttpResponse, isNumericName, sendResponse, textResponse } from "../http-exchange.ts";
 import { KnownAddresses } from "../known-addresses.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import {
@@ -955,7 +955,9 @@ class WebSocketListener implements Listener {
     const { socket } = request;
     const account = this.#accounts.get(socket);
     const exchanges = this.#http1Exchanges.get(socket) ?? new Set();
-    if (account === undefined || socket.destroyed || exchanges.size >= PIPELINED_MAX) {
+    // Node.js has already stored the headers, so such a name cannot be dropped as it is over HTTP/2.
+    const hasNumericName = Object.keys(request.headers).some(isNumericName);
+    if (account === undefined || socket.destroyed || exchanges.size >= PIPELINED_MAX || hasNumericName) {
       socket.destroy();
       return;
     }

@@ -4,6 +4,7 @@ import { type ClientHttp2Session, connect } from "node:http2";
 import { type Socket, connect as tcpConnect } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type HttpExchange, sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
+import { requestHead } from "../../../src/transport/http2/request.ts";
 import type { Listener, ListenOptions } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 
@@ -62,6 +63,19 @@ describe("one port", () => {
     expect(await raw(port, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")).toMatch(/ 200 .*HTTP\/1\.1$/s);
     expect(await ask(session(port))).toBe("200 HTTP/2");
     await new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 5_000 });
+  });
+
+  test("keeps no header whose name is a number", async () => {
+    const { port } = await listen();
+    expect(await raw(port, "GET / HTTP/1.1\r\nHost: localhost\r\n1a: 7\r\n\r\n")).toMatch(/ 200 /);
+    expect(await raw(port, "GET / HTTP/1.1\r\nHost: localhost\r\n7: a\r\n\r\n")).toBe("");
+    const fields = Object.entries({ ":method": "GET", ":scheme": "http", ":path": "/", "1a": "7" }).concat([
+      ["7", "a"],
+    ]);
+    const head = requestHead(
+      fields.map(([name, value]) => ({ name, value, isValid: true, hasValidName: true, size: 0 })),
+    );
+    expect(Object.keys(head!.headers)).toEqual(["1a"]);
   });
 
   test("serves a request over HTTP/1.1 if it offers an h2c upgrade or starts slowly", async () => {
