@@ -44,5 +44,6 @@ test.each([
 
   const ran = [...lines("ran", 0), ...lines("ran", 1)];
   for (const run of common()) expect(ran.filter((each) => each === run)).toEqual([run]);
-  expect(servers.map(({ stderr }) => stderr)).toEqual(["", ""]);
+  // On a busy machine, both schedulers warn that their own timer was late.
+  expect(servers.map(({ stderr }) => stderr.replace(/^.*cron\].* missed execution .*\n/gim, ""))).toEqual(["", ""]);
 });

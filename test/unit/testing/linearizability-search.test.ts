@@ -1,9 +1,13 @@
 /** The linearizability checker's search: as correct as brute force, and fast even if many writes have no response. */
+import { execFileSync } from "node:child_process";
+import { resolve } from "node:path";
+import { serialize } from "node:v8";
 import { expect, test } from "vitest";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import { checkLinearizability } from "../../../src/testing/checkers/linearizability.ts";
 import { agrees, INITIAL, type ModelState, step } from "../../../src/testing/checkers/model.ts";
 import type { HistoryRequest, HistoryResult, Operation } from "../../../src/testing/history.ts";
+import { built } from "../../support/build.ts";
 import { testSeed } from "../../support/seed.ts";
 
 interface Shape {
@@ -125,8 +129,10 @@ test.each([
 
 test(`the memory of a long search is bounded (seed ${seed})`, () => {
   const operations = generateHistory(prng(seed), { operations: 1_500, keys: 6, unknown: 0.85, applied: 0.5, width: 6 });
-  const before = process.memoryUsage().heapUsed;
-  const { verdict } = checkLinearizability(operations, { maxStates: 300_000 });
-  expect(verdict).not.toBe("violation");
-  expect(process.memoryUsage().heapUsed - before).toBeLessThan(400e6);
+  // A heap limit counts only live objects. `heapUsed` would also count whatever garbage is not collected yet.
+  const program = `const operations = v8.deserialize(fs.readFileSync(0));
+    console.log(require(process.argv[1]).checkLinearizability(operations, { maxStates: 300_000 }).verdict);`;
+  const args = ["--max-old-space-size=200", "--eval", program, resolve(built(), "testing.cjs")];
+  const verdict = execFileSync(process.execPath, args, { input: serialize(operations), encoding: "utf8" });
+  expect(verdict).toMatch(/^(ok|unknown)\n$/);
 });
