@@ -897,28 +897,33 @@ class WebSocketListener implements Listener {
       rejectSocket(socket, "503 Service Unavailable", "closing\n");
       return;
     }
-    this.#upgrader.handleUpgrade(request, socket, head, (webSocket) => {
-      const connection = new WebSocketConnection(
-        webSocket,
-        request.socket,
-        remoteOf(request.socket),
-        this.#backlogBytes,
-        request.url,
-        this.#accounts.get(socket),
-        () => this.#sockets.has(socket) && this.#isExempt(socket),
-      );
-      this.#sockets.set(socket, connection);
-      this.#limitUntrustedBytes(connection, socket);
-      connection.useBudget = (budget) => {
-        // The account of a closed socket would never be closed.
-        if (this.#sockets.has(socket)) connection.setAccount(this.#openAccount(request.socket, budget));
-      };
-      try {
-        this.#options.onConnection(connection);
-      } catch (error) {
-        connection.close(`the listener failed: ${messageOf(error)}`);
-      }
-    });
+    this.#upgrader.handleUpgrade(request, socket, head, (webSocket) =>
+      this.#serveWebSocket(webSocket, request.socket, request.url),
+    );
+  }
+
+  /** A method of its own, so that no closure keeps the upgrade request. No budget counts its headers. */
+  #serveWebSocket(webSocket: WebSocket, socket: Socket, path: string | undefined): void {
+    const connection = new WebSocketConnection(
+      webSocket,
+      socket,
+      remoteOf(socket),
+      this.#backlogBytes,
+      path,
+      this.#accounts.get(socket),
+      () => this.#sockets.has(socket) && this.#isExempt(socket),
+    );
+    this.#sockets.set(socket, connection);
+    this.#limitUntrustedBytes(connection, socket);
+    connection.useBudget = (budget) => {
+      // The account of a closed socket would never be closed.
+      if (this.#sockets.has(socket)) connection.setAccount(this.#openAccount(socket, budget));
+    };
+    try {
+      this.#options.onConnection(connection);
+    } catch (error) {
+      connection.close(`the listener failed: ${messageOf(error)}`);
+    }
   }
 
   /** Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1. */

@@ -2,7 +2,10 @@
 import { request as httpRequest } from "node:http";
 import { type ClientHttp2Session, connect } from "node:http2";
 import { type Socket, connect as tcpConnect } from "node:net";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { WebSocketServer } from "ws";
 import { type HttpExchange, sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
 import { requestHead } from "../../../src/transport/http2/request.ts";
 import type { Listener, ListenOptions } from "../../../src/transport/network.ts";
@@ -63,6 +66,20 @@ describe("one port", () => {
     expect(await raw(port, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")).toMatch(/ 200 .*HTTP\/1\.1$/s);
     expect(await ask(session(port))).toBe("200 HTTP/2");
     await new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 5_000 });
+  });
+
+  test("a WebSocket does not keep its upgrade request, which no budget counts", async () => {
+    const { listener } = await listen();
+    const upgrading = vi.spyOn(WebSocketServer.prototype, "handleUpgrade");
+    onTestFinished(() => upgrading.mockRestore());
+    const connection = await new WebSocketNetwork().dial(listener.url, { maxFrameBytes: 100, timeoutMs: 30_000 });
+    onTestFinished(() => connection.close("the test is over"));
+    const request = new WeakRef(upgrading.mock.calls[0]![0]);
+    upgrading.mockClear();
+    await new Promise(setImmediate);
+    setFlagsFromString("--expose-gc");
+    runInNewContext("gc")();
+    expect(request.deref() === undefined).toBe(true);
   });
 
   test("keeps no header whose name is a number", async () => {
