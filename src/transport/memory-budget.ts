@@ -129,6 +129,8 @@ export class MemoryAccount {
   #onEvicted: (() => void) | undefined;
   #bufferedBytes = 0;
   #heldBytes = 0;
+  /** The part of `#bufferedBytes` that `authenticate` releases. */
+  #worstCaseBytes = 0;
   #hasAuthenticated = false;
   #isClosed = false;
   #origin: Origin | undefined;
@@ -155,6 +157,10 @@ export class MemoryAccount {
     return this.#bufferedBytes + this.#heldBytes;
   }
 
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
   /** Authentication is enabled, and this connection has not authenticated yet. */
   get isUnauthenticated(): boolean {
     return !this.#hasAuthenticated && this.#pools.isAuthEnabled();
@@ -175,6 +181,7 @@ export class MemoryAccount {
   /** Marks this connection as authenticated. */
   authenticate(): void {
     if (this.#hasAuthenticated || this.#isClosed) return;
+    this.buffer(-this.#worstCaseBytes);
     this.#hasAuthenticated = true;
     const { unauthenticated, known } = this.#pools;
     known.add(this.#origin!.address);
@@ -208,6 +215,13 @@ export class MemoryAccount {
     if (this.#isClosed) return;
     this.#bufferedBytes += bytes;
     this.#charge(bytes);
+  }
+
+  /** Like `buffer`, for memory that only hostile input takes. So only an unauthenticated connection is charged. */
+  bufferWorstCase(bytes: number): void {
+    if (!this.isUnauthenticated) return;
+    this.#worstCaseBytes += bytes;
+    this.buffer(bytes);
   }
 
   /** Charges work that may outlive the connection. The caller must release it, with a negative number. */

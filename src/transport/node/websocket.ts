@@ -31,6 +31,7 @@ import { AddressQueue, hostOf } from "../address-queue.ts";
 import { type HttpExchange, type HttpResponse, isNumericName, sendResponse, textResponse } from "../http-exchange.ts";
 import { KnownAddresses } from "../known-addresses.ts";
 import { BufferGauge, type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
+import { handshakeCost } from "../memory-costs.ts";
 import {
   BACKLOG_BYTES_MAX,
   type Connection,
@@ -61,6 +62,8 @@ const SOCKETS_MAX = 10_000;
 const UNAUTHENTICATED_MAX = 1_024;
 /** The maximum number of pipelined HTTP/1.1 requests per connection. */
 const PIPELINED_MAX = 128;
+/** The maximum number of headers in an HTTP/1.1 request, as in Apache and Envoy. Each takes far more memory than its text. */
+const HEADERS_MAX = 100;
 /** How many TLS handshakes start per event loop iteration. Each takes about a millisecond. */
 const HANDSHAKES_PER_ITERATION = 4;
 /** The share of the time for TLS with unauthenticated callers. It is large, because all clients connect after a restart. */
@@ -104,6 +107,7 @@ const QUOTED_LENGTH_MAX = 200;
 const TOO_MANY_CONNECTIONS = "TOO_MANY_CONNECTIONS";
 const TOO_MANY_BYTES = "too many bytes received before authentication";
 const TOO_MANY_PINGS = "too many pings";
+const TOO_MANY_HEADERS = `the request has more than ${HEADERS_MAX} headers\n`;
 const FORBIDDEN_ORIGIN = "FORBIDDEN_ORIGIN";
 const TLS_FAILED = "TLS_FAILED";
 const ADVERTISE =
@@ -564,6 +568,8 @@ class WebSocketListener implements Listener {
         this.#handleHttp1(request, response, textResponse(417, "unknown expectation\n")),
       ),
     );
+    // Node.js drops further headers and trailers in silence. One more shows that a request has too many.
+    this.#http.maxHeadersCount = HEADERS_MAX + 1;
     // Also closes a socket whose response is not being read.
     this.#http.timeout = REQUEST_MS;
     this.#http.on("upgrade", (request, socket, head) =>
@@ -793,12 +799,19 @@ class WebSocketListener implements Listener {
   #secure(acceptor: TlsAcceptor, plain: Socket): void {
     const remote = remoteOf(plain);
     const stream = HAS_CIPHERTEXT_STREAMS ? new CiphertextStream(plain) : undefined;
+    let bytes = 0;
+    const charge = ({ length }: Buffer): void => {
+      this.#accounts.get(plain)?.bufferWorstCase(handshakeCost(bytes + length) - handshakeCost(bytes));
+      bytes += length;
+    };
     if (stream !== undefined) {
+      plain.prependListener("data", charge);
       this.#tlsThrottle.add(plain, hostOf(remote), stream);
       plain.once("close", () => this.#tlsThrottle.delete(plain));
     }
     acceptor.open(plain, hostOf(remote), stream, (socket, rejection) => {
       if (socket !== undefined) {
+        plain.off("data", charge);
         this.#secured.set(plain, socket);
         if (stream !== undefined) this.#ciphertexts.set(socket, stream);
         const isSurplus = this.#surplus.has(plain);
@@ -809,11 +822,16 @@ class WebSocketListener implements Listener {
         }
         this.#register(socket);
         if (isSurplus) this.#surplus.add(socket);
+        this.#accounts.get(socket)?.bufferWorstCase(handshakeCost(bytes));
         sniffProtocol(socket, (protocol) => {
           if (rejection === undefined) this.#serveProtocol(protocol, socket);
           else this.#reject(socket, protocol, rejection);
         });
-      } else if (rejection !== undefined && this.#closed === undefined && this.#sockets.has(plain)) {
+      } else if (
+        rejection !== undefined &&
+        this.#closed === undefined &&
+        this.#accounts.get(plain)?.isClosed === false
+      ) {
         // Log this only if the other side closed the socket.
         this.#rejections.record(remote, new StoreError(TLS_FAILED, { message: rejection }), "the other side");
       }
@@ -868,6 +886,10 @@ class WebSocketListener implements Listener {
     // Node.js has given up the socket, but would still write the earlier responses to it. They must not meet a new owner.
     if (this.#http1Exchanges.has(socket)) {
       socket.destroy();
+      return;
+    }
+    if (hasTooManyHeaders(request)) {
+      rejectSocket(socket, `431 ${STATUS_CODES[431]}`, TOO_MANY_HEADERS);
       return;
     }
     if (!isWebSocketUpgrade(request)) {
@@ -977,7 +999,8 @@ class WebSocketListener implements Listener {
       if (this.#closed !== undefined) socket.destroy();
       else if (this.#sockets.has(socket)) this.#addUntrusted(socket);
     });
-    if (request.httpVersion === "1.1" && request.headers.host === undefined) {
+    if (hasTooManyHeaders(request)) sendResponse(exchange, textResponse(431, TOO_MANY_HEADERS));
+    else if (request.httpVersion === "1.1" && request.headers.host === undefined) {
       sendResponse(exchange, textResponse(400, "the Host header is missing\n"));
     } else if (rejection !== undefined) sendResponse(exchange, rejection);
     else this.#serve(exchange);
@@ -1043,6 +1066,10 @@ class WebSocketListener implements Listener {
 function isWebSocketUpgrade({ headers }: IncomingMessage): boolean {
   const hasBody = headers["transfer-encoding"] !== undefined || Number(headers["content-length"] ?? 0) !== 0;
   return headers.upgrade?.toLowerCase() === "websocket" && !hasBody;
+}
+
+function hasTooManyHeaders({ rawHeaders }: IncomingMessage): boolean {
+  return rawHeaders.length > 2 * HEADERS_MAX;
 }
 
 function hasOneOfLast(descriptors: number, socket: Socket): boolean {

@@ -82,6 +82,19 @@ describe("one port", () => {
     expect(request.deref() === undefined).toBe(true);
   });
 
+  test.each([
+    ["a request", ""],
+    ["an offer of HTTP/2", "Connection: Upgrade\r\nUpgrade: h2c\r\n"],
+  ])("rejects more than 100 headers in %s", async (_, offer) => {
+    const { port } = await listen();
+    const send = (count: number): Promise<string> => {
+      const more = Array.from({ length: count - offer.split("\n").length }, (_, i) => `x-${i}: a\r\n`).join("");
+      return raw(port, `GET / HTTP/1.1\r\nHost: localhost\r\n${offer}${more}\r\n`);
+    };
+    expect(await send(100)).toMatch(/ 200 /);
+    for (const count of [101, 300]) expect(await send(count)).toMatch(/^HTTP\/1.1 431 /);
+  });
+
   test("keeps no header whose name is a number", async () => {
     const { port } = await listen();
     expect(await raw(port, "GET / HTTP/1.1\r\nHost: localhost\r\n1a: 7\r\n\r\n")).toMatch(/ 200 /);

@@ -297,6 +297,29 @@ describe("handshakes that never complete", () => {
     expect(logs).toEqual(["warn rejected a connection: the TLS handshake has more than 32768 bytes"]);
   });
 
+  test("are charged for what TLS may keep of their bytes above 2 KiB, until the caller authenticates", async () => {
+    const budget = new MemoryBudget(16 << 20, () => true);
+    const { port, logs, connections } = await serve(certs.member, { budget });
+    const { pem } = context(certs.client);
+    /** Returns whether the upgrade succeeded. Names of protocols make the handshake long. */
+    const upgrade = (kib: number): Promise<boolean> => {
+      const ALPNProtocols = ["http/1.1", ...Array.from({ length: 4 * kib }, () => "x".repeat(255))];
+      const socket = tlsConnect({ port, host: "127.0.0.1", ...pem, ALPNProtocols }).on("error", () => {});
+      onTestFinished(() => void socket.destroy());
+      const key = `Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${"A".repeat(22)}==`;
+      socket.write(`GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n\r\n`);
+      return new Promise((resolve) => socket.once("data", () => resolve(true)).once("close", () => resolve(false)));
+    };
+    expect(await upgrade(8)).toBe(true);
+    expect(budget.bytes).toBeGreaterThan(48 * (6 << 10));
+    connections[0]!.account!.authenticate();
+    expect(budget.bytes).toBe(0);
+    // Unauthenticated connections have 1 MiB.
+    expect(await upgrade(24)).toBe(false);
+    expect(logs).toEqual([expect.stringContaining("the memory budget for clients is exhausted")]);
+    expect(budget.bytes).toBe(0);
+  });
+
   test.runIf(HAS_LOOPBACK_RANGE)(
     "share one budget for their bytes above 8 KiB, which a failed one keeps for 5 s",
     async () => {
