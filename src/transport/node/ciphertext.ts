@@ -11,6 +11,8 @@ export const HAS_CIPHERTEXT_STREAMS: boolean = !("bun" in process.versions || "d
 
 export class CiphertextStream extends Duplex {
   readonly plain: Socket;
+  /** Sees the next bytes right before TLS, and returns how many of them TLS gets at once. It may destroy `plain` instead. */
+  admit: ((bytes: Buffer) => number) | undefined;
   #isInputFull = false;
   /** A write waits, because the other side does not read. */
   #isOutputFull = false;
@@ -63,6 +65,17 @@ export class CiphertextStream extends Duplex {
       this.removeAllListeners("data").on("data", () => {});
       _final.call(secure, done);
     };
+  }
+
+  override emit(event: string | symbol, ...values: unknown[]): boolean {
+    if (this.admit === undefined || event !== "data") return super.emit(event, ...values);
+    for (let rest = values[0] as Buffer; rest.length > 0; ) {
+      const length = this.admit?.(rest) ?? rest.length;
+      if (this.plain.destroyed) break;
+      super.emit(event, rest.subarray(0, length));
+      rest = rest.subarray(length);
+    }
+    return true;
   }
 
   override _read(): void {

@@ -22,6 +22,7 @@ import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
 import { KnownAddresses } from "../known-addresses.ts";
+import { CertificateGuard } from "./certificate-guard.ts";
 import { certificateOf } from "./certificate-name.ts";
 import { CiphertextStream, HAS_CIPHERTEXT_STREAMS } from "./ciphertext.ts";
 import { lookup } from "./lookup.ts";
@@ -233,6 +234,8 @@ export class TlsAcceptor {
       }
       handshake.opened(socket, rejection);
     });
+    // Node.js emits this event only if the server has a listener. `open` intercepts it.
+    if (requiresClientCert && HAS_CIPHERTEXT_STREAMS) this.#server.on("keylog", () => {});
     this.#server.on("tlsClientError", (error, socket) => this.#take(socket)?.opened(undefined, reasonOf(error)));
   }
 
@@ -290,7 +293,13 @@ export class TlsAcceptor {
     });
     // Node.js does not tell the stream of a TLS socket. But it reports the socket to the object that got the stream.
     const server: Server = Object.create(this.#server);
+    const guard = this.#requiresClientCert ? new CertificateGuard(stream, "CLIENT", fail) : undefined;
     server.emit = (event: string, ...values: unknown[]): boolean => {
+      if (event === "keylog") {
+        guard?.onKeylog(values[0] as Buffer, values[1] as TLSSocket);
+        return true;
+      }
+      if (event === "secureConnection") stream.admit = undefined;
       for (const value of values) if (value instanceof TLSSocket) stream.lendTo(value);
       return Reflect.apply(this.#server.emit, server, [event, ...values]);
     };
@@ -446,10 +455,14 @@ export class Tls {
       if (clock.now() - at >= LONG_HANDSHAKE_PENALTY_MS) this.#failedAt.delete(each);
     const isPenalized = this.#failedAt.has(address);
     const maxBytes = isPenalized ? SHORT_HANDSHAKE_BYTES : TLS_HANDSHAKE_BYTES_MAX;
+    const fail = (reason: string): void =>
+      void plain.destroy(Object.assign(new Error(reason), { code: "ERR_TLS_LIMIT" }));
+    const guard = new CertificateGuard(stream, "SERVER", fail);
+    secure.on("keylog", (line) => guard.onKeylog(line, secure));
     let bytes = 0;
     const count = ({ length }: Buffer): void => {
       bytes += length;
-      if (bytes > maxBytes) plain.destroy(Object.assign(new Error(tooLong(maxBytes)), { code: "ERR_TLS_LIMIT" }));
+      if (bytes > maxBytes) fail(tooLong(maxBytes));
     };
     const lift = (): void => this.#throttle.delete(plain.off("data", count));
     // Before TLS gets the bytes, because the last piece of a chain starts all the work.
@@ -465,6 +478,7 @@ export class Tls {
     return secure.once("secureConnect", () => {
       secure.off("error", onFailure).off("close", onFailure);
       plain.off("data", count);
+      stream.admit = undefined;
       if (this.#o.verifies === false) secure.once("trusted", lift);
       else lift();
     });

@@ -1,0 +1,107 @@
+/**
+ * Reads the other side's TLS handshake before OpenSSL does, and rejects certificates that do not use a named curve
+ * (RFC 5480, section 2.1.1). OpenSSL would not trust them either. But it parses a chain before it verifies it, which can
+ * block the event loop for seconds, and Node.js has no hook in between.
+ */
+import { type CipherGCMTypes, createDecipheriv, createHmac } from "node:crypto";
+import type { TLSSocket } from "node:tls";
+import type { CiphertextStream } from "./ciphertext.ts";
+
+const HEADER_BYTES = 5;
+const TAG_BYTES = 16;
+const HANDSHAKE = 22;
+const APPLICATION_DATA = 23;
+/** The start of the object identifiers under `id-fieldType`. Only a curve that is not named has one. */
+const FIELD_TYPE = Buffer.from("2a8648ce3d01", "hex");
+/** The cipher suites of TLS 1.3 that Node.js enables: the cipher, the bytes of its key, and the hash. */
+const SUITES: Readonly<Record<string, readonly [string, number, string]>> = {
+  TLS_AES_128_GCM_SHA256: ["aes-128-gcm", 16, "sha256"],
+  TLS_AES_256_GCM_SHA384: ["aes-256-gcm", 32, "sha384"],
+  TLS_CHACHA20_POLY1305_SHA256: ["chacha20-poly1305", 32, "sha256"],
+};
+
+/** Returns the plaintext of the next record, or throws. */
+type Decrypt = (header: Buffer, body: Buffer) => Buffer;
+
+export class CertificateGuard {
+  readonly #label: string;
+  readonly #onRejected: (reason: string) => void;
+  readonly #header = Buffer.alloc(HEADER_BYTES);
+  /** Undefined while the header arrives. */
+  #body: Buffer | undefined;
+  #filled = 0;
+  /** The last bytes of the handshake so far, because a message may span records. */
+  #tail = new Uint8Array();
+  /** Only TLS 1.3 encrypts certificates. */
+  #decrypt: Decrypt | undefined;
+
+  /** `sender` is the other side. `onRejected` must destroy the socket. Unset `stream.admit` after the handshake. */
+  constructor(stream: CiphertextStream, sender: "CLIENT" | "SERVER", onRejected: (reason: string) => void) {
+    this.#label = `${sender}_HANDSHAKE_TRAFFIC_SECRET`;
+    this.#onRejected = onRejected;
+    stream.admit = (bytes) => this.#admit(bytes);
+  }
+
+  /** Call this for each "keylog" event of the TLS socket. */
+  onKeylog(line: Buffer, socket: TLSSocket): void {
+    const [label, , secret = ""] = line.toString().trim().split(" ");
+    if (label === this.#label) this.#decrypt = decrypter(socket.getCipher()?.name, Buffer.from(secret, "hex"));
+  }
+
+  /** Stops at the end of a record, because TLS may derive the key of the next record from it. */
+  #admit(bytes: Buffer): number {
+    const target = this.#body ?? this.#header;
+    const length = bytes.copy(target, this.#filled);
+    this.#filled += length;
+    if (this.#filled < target.length) return length;
+    this.#filled = 0;
+    if (target === this.#header) {
+      this.#body = Buffer.allocUnsafe(target.readUInt16BE(3));
+      return length;
+    }
+    this.#body = undefined;
+    const reason = this.#check(target);
+    if (reason !== undefined) this.#onRejected(reason);
+    return length;
+  }
+
+  #check(body: Buffer): string | undefined {
+    const type = this.#header[0];
+    if (type === HANDSHAKE && this.#decrypt === undefined) return this.#scan(body);
+    if (type !== APPLICATION_DATA) return undefined;
+    let plaintext: Buffer;
+    try {
+      plaintext = this.#decrypt!(this.#header, body);
+    } catch {
+      return "the TLS handshake has a record that cannot be decrypted";
+    }
+    // The real type follows the content, and zeros may follow the type (RFC 8446, section 5.2).
+    const end = plaintext.findLastIndex((byte) => byte !== 0);
+    return plaintext[end] === HANDSHAKE ? this.#scan(plaintext.subarray(0, end)) : undefined;
+  }
+
+  #scan(fragment: Buffer): string | undefined {
+    const bytes = Buffer.concat([this.#tail, fragment]);
+    this.#tail = new Uint8Array(bytes.subarray(-FIELD_TYPE.length));
+    return bytes.includes(FIELD_TYPE) ? "a certificate does not use a named curve" : undefined;
+  }
+}
+
+/** RFC 8446, sections 5.3 and 7.3. Returns undefined for an unknown cipher suite. */
+function decrypter(suite: string, secret: Buffer): Decrypt | undefined {
+  const [cipher, keyBytes, hash] = SUITES[suite] ?? [];
+  if (cipher === undefined) return undefined;
+  const expand = (label: string, length: number): Buffer => {
+    const info = Buffer.from([0, length, label.length, ...Buffer.from(label), 0, 1]);
+    return createHmac(hash!, secret).update(info).digest().subarray(0, length);
+  };
+  const [key, iv] = [expand("tls13 key", keyBytes!), expand("tls13 iv", 12)];
+  let sequence = 0;
+  return (header, body) => {
+    const nonce = Buffer.from(iv);
+    nonce.writeInt32BE(iv.readInt32BE(8) ^ sequence++, 8);
+    const decipher = createDecipheriv(cipher as CipherGCMTypes, key, nonce, { authTagLength: TAG_BYTES });
+    decipher.setAAD(header).setAuthTag(body.subarray(-TAG_BYTES));
+    return Buffer.concat([decipher.update(body.subarray(0, -TAG_BYTES)), decipher.final()]);
+  };
+}
