@@ -2089,4 +2089,22 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "HpackDecoder.decode", find: "this.#bytes = EMPTY;", replace: "" }],
     probe: { kind: "rule", file: "test/unit/server/unauthenticated-buffers.test.ts", name: "header compression keeps" },
   },
+  {
+    id: "handshake-uncharged",
+    what: "a connection is not charged for what TLS keeps of its handshake",
+    edits: [{ in: "WebSocketListener.#secure", find: "bufferWorstCase(handshakeCost(bytes));", replace: "buffer(0);" }],
+    probe: { kind: "rule", file: "test/unit/transport/tls.test.ts", name: "what TLS may keep" },
+  },
+  {
+    id: "certificate-unchecked",
+    what: "the guard does not read the encrypted part of a handshake",
+    edits: [{ in: "CertificateGuard.#check", find: "plaintext[end] === HANDSHAKE", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/transport/certificate-guard.test.ts", name: "only named curves" },
+  },
+  {
+    id: "certificate-split",
+    what: "the guard checks each record by itself",
+    edits: [{ in: "CertificateGuard.#scan", find: "[this.#tail, fragment]", replace: "[fragment]" }],
+    probe: { kind: "rule", file: "test/unit/transport/certificate-guard.test.ts", name: "however records" },
+  },
 ];
