@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { delimiter, resolve } from "node:path";
-import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
+import { defineConfig, type Plugin, type TestProjectInlineConfiguration } from "vitest/config";
 import { SHORT_RUN } from "./scripts/v8-flags.ts";
 
 /**
@@ -74,7 +74,26 @@ delete process.env.NODE_EXTRA_CA_CERTS;
 process.env.PATH = `${resolve("test/support/bin")}${delimiter}${process.env.PATH}`;
 delete process.env.npm_command;
 
+/**
+ * vitest turns each use of an imported name into the call of a getter, which V8 cannot inline. Constants mean the same here, because no
+ * import is circular and no export changes.
+ */
+const IMPORTS_AS_CONSTANTS: Plugin = {
+  name: "imports as constants",
+  enforce: "post",
+  transform: (code) => ({
+    code: code.replaceAll(
+      /^import (\{[^}]*\}) from ("\.[^"]+\.ts");/gm,
+      (_, names: string, path: string, at: number) =>
+        `import * as module${at} from ${path}; const ${names.replaceAll(" as ", ": ")} = module${at};`,
+    ),
+    // All other code keeps its line and column.
+    map: null,
+  }),
+};
+
 export default defineConfig({
+  plugins: [IMPORTS_AS_CONSTANTS],
   test: {
     // Real-process tests wait for elections on a shared two-core machine; the bound only ends a hang.
     testTimeout: 120_000,
