@@ -2,7 +2,7 @@
 import { subscribe, tracingChannel, unsubscribe } from "node:diagnostics_channel";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
-import { trace } from "@opentelemetry/api";
+import { context, trace } from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../src/base/errors.ts";
@@ -127,6 +127,8 @@ test("the code in docs/guide/embedding.md makes spans of calls, below the span o
   const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
   provider.register();
   onTestFinished(() => provider.shutdown());
+  // Otherwise every promise of this process stays slower, also in other test files.
+  onTestFinished(() => context.disable());
   onTestFinished(((await import(file)) as { stop(): void }).stop);
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
   await using client = await connect({ endpoints: node.clientUrl! });

@@ -435,6 +435,8 @@ export class LeasesModel implements Model {
 
   async check(most: number): Promise<void> {
     for (const part of this.#members) await part.check(most);
+    // Otherwise every promise of this process stays slower, also in other test files.
+    RENEWAL.disable();
   }
 
   events(world: World): readonly number[] {
