@@ -3,10 +3,10 @@ import { readdirSync, readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { Client } from "../../src/client/client.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { type Running, start } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 /** The examples that exit by themselves, with their output. */
 const OUTPUT: Readonly<Record<string, string>> = {

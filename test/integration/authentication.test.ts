@@ -5,10 +5,10 @@ import { type ConnectOptions, connect } from "../../src/node/connect.ts";
 import { Node } from "../../src/node/node.ts";
 import type { NodeOptions } from "../../src/node/options.ts";
 import { bcryptPasswords } from "../../src/platform/node/passwords.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import type { AuthRequest } from "../../src/protocol/requests.ts";
 import { jwtKeyFile, signed, tokenOf } from "../support/jwt.ts";
 import { openClient, openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 let node: Node;
 let root: Client;

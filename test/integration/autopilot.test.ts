@@ -5,9 +5,9 @@ import { deferred } from "../../src/base/deferred.ts";
 import { Node, type NodeOptions, type Role, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeDisk } from "../../src/platform/node/disk.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { discoverByDns } from "../../src/transport/node/discovery.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { freeBlock } from "../support/ports.ts";
 
 async function open(options: NodeOptions): Promise<Node> {
   const node = await Node.open({ log: silent, ...options });

@@ -4,9 +4,9 @@
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Node } from "../../src/node/node.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openClient } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 async function metric(url: string, name: string): Promise<number> {
   const page = await (await fetch(`${url.replace("ws:", "http:")}/metrics`)).text();

@@ -26,8 +26,8 @@ import {
   StoreError,
   saveSnapshot,
 } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { listen } from "../support/listen.ts";
+import { freeBlock } from "../support/ports.ts";
 import { services } from "../support/queue-services.ts";
 import { type AdviceCase, SIMULATED, Stage, until } from "./error-advice-simulated.ts";
 

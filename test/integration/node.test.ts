@@ -10,11 +10,11 @@ import { StoreError } from "../../src/base/errors.ts";
 import { connect } from "../../src/node/connect.ts";
 import { Node } from "../../src/node/node.ts";
 import type { NodeOptions } from "../../src/node/options.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { failure } from "../support/failure.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 function open(options: NodeOptions): Promise<Node> {
   return openNode({ electionTimeoutMs: 500, heartbeatIntervalMs: 50, tickMs: 10, ...options });

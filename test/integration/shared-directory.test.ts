@@ -9,10 +9,10 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { Node, type NodeOptions } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { isWindows } from "../../src/platform/node/windows.ts";
 import { temporaryDir } from "../support/directory.ts";
 import type { WorkerReport } from "../support/directory-worker.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const WAIT = { timeout: 60_000, interval: 50 };
 

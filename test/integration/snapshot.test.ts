@@ -6,10 +6,10 @@ import { prng, randomInt } from "../../src/base/prng.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Node } from "../../src/node/node.ts";
 import { restoreSnapshot, saveSnapshot, snapshotStatus } from "../../src/node/snapshot.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { outcome } from "../support/failure.ts";
 import { openClient, openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 import { testSeed } from "../support/seed.ts";
 
 const seed = testSeed();

@@ -7,10 +7,10 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
 import { type FromWorker, forwardingLogger } from "../../src/node/thread-messages.ts";
 import { silent } from "../../src/platform/log.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { failure } from "../support/failure.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 import { run } from "../support/program.ts";
 
 test("serves calls, watches and locks, and keeps errors, logs and the member list as they are", async () => {

@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { afterAll, describe, expect, test, vi } from "vitest";
 import { autoTlsCertificates } from "../../src/cli/certificates.ts";
 import { connect, Node, type NodeOptions, type StaticMember } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const certs = await CertificateFolder.make();
 afterAll(() => certs.remove());

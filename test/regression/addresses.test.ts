@@ -5,12 +5,12 @@ import { connect as connectSocket, type Socket } from "node:net";
 import { join } from "node:path";
 import { describe, expect, it, vi } from "vitest";
 import { connect, type Node } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { quorate, start } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { failure } from "../support/failure.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 /** The member's advertised URLs, once it has published them. */
 async function advertisedUrls(

@@ -4,10 +4,10 @@ import { connect as connectHttp2 } from "node:http2";
 import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
 import { connect } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { findBun, serveOnBun } from "../support/bun.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { temporaryDir } from "../support/cli.ts";
+import { freeBlock } from "../support/ports.ts";
 
 /** Sends a request over HTTP/2, as etcd clients do, and returns the response body. */
 async function http2Get(url: string, files: CertificateFolder["client"] | undefined): Promise<string> {

@@ -2,8 +2,8 @@
  * `quorate cluster` started several times at once, as by a double click or a process manager with several instances.
  */
 import { expect, it } from "vitest";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { start, temporaryDir } from "../support/cli.ts";
+import { freeBlock } from "../support/ports.ts";
 
 it("one of several clusters started at once in a new directory runs, and the others report that it is in use", async () => {
   const dir = temporaryDir();

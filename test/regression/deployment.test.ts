@@ -6,9 +6,9 @@ import { connect as connectTcp } from "node:net";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { MAIN } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 

@@ -1,8 +1,8 @@
 /** A load balancer in front of several members: a client must not stay with a member that cannot serve it. */
 import { expect, it } from "vitest";
 import { type Client, type Node, observeElection, Session } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { openClient, openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 import { services } from "../support/queue-services.ts";
 import { TcpProxy } from "../support/tcp-proxy.ts";
 

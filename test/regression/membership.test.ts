@@ -7,8 +7,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Node, type NodeOptions, restoreSnapshot, StoreError, saveSnapshot } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { quorate } from "../support/cli.ts";
+import { freeBlock } from "../support/ports.ts";
 
 type Peers = NonNullable<NodeOptions["peers"]>;
 

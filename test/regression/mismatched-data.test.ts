@@ -3,10 +3,10 @@ import { chownSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { quorate } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { failure } from "../support/failure.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const NAMES = ["n1", "n2", "n3"] as const;
 

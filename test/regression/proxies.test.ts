@@ -4,9 +4,9 @@ import { connect as connectHttp2 } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
 import { connect, type NodeOptions } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 async function open(options: NodeOptions = {}): Promise<{ readonly port: number }> {
   const node = await openNode(options);

@@ -7,11 +7,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { connect } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
 import { ROOT } from "../support/packages.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const has = (command: string, option: string): boolean =>
   spawnSync(command, [option], { stdio: "ignore" }).status === 0;

@@ -3,11 +3,11 @@ import { expect, onTestFinished, test } from "vitest";
 import { revision, term } from "../../src/base/ids.ts";
 import { type Client, connect, Node, type NodeOptions, StoreError } from "../../src/index.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { Header } from "../../src/protocol/key-value.ts";
 import { ClientListener } from "../../src/server/listeners/websocket.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { quorate, start } from "../support/cli.ts";
+import { freeBlock } from "../support/ports.ts";
 import { STAMP, serviceOf } from "../support/service.ts";
 
 const MISSING = "1 of 3 members responds (n2). There is no quorum until n1 or n3 runs";

@@ -3,9 +3,9 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, Session } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { quorate, Running, temporaryDir } from "../support/cli.ts";
 import { EtcdUsers } from "../support/etcd-users.ts";
+import { freeBlock } from "../support/ports.ts";
 import { realEtcd } from "../support/real-etcd.ts";
 
 const ETCD = realEtcd();

@@ -5,10 +5,10 @@
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import type { Node } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { temporaryDir } from "../support/cli.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 it("a member without a leader yet accepts the streams, and serves them once there is one", async () => {
   const dir = temporaryDir();

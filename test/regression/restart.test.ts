@@ -8,6 +8,7 @@ import { hostname, tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test, vi } from "vitest";
 import { quorate, type Running, type RunningCluster, start, startCluster, temporaryDir } from "../support/cli.ts";
+import { freeBlock } from "../support/ports.ts";
 
 /** The commands in a text, each without its `quorate`. */
 function commandsIn(text: string): readonly (readonly string[])[] {
@@ -126,7 +127,6 @@ test("quorum loss is also reported if the last member with data was replaced ear
 
 test("a member that was added starts with what `member add` printed: the command, or etcd's variables as flags", async () => {
   const { endpoints } = await startCluster(temporaryDir(), "--nodes", "1");
-  const { freeBlock } = await import("../../src/platform/node/ports.ts");
   for (const [i, name] of ["n2", "n3"].entries()) {
     const port = await freeBlock(2);
     const added = await vi.waitFor(
@@ -157,7 +157,6 @@ test("a member that was added starts with what `member add` printed: the command
 }, 120_000);
 
 test("the command that `member add` prints also works with a peer secret", async () => {
-  const { freeBlock } = await import("../../src/platform/node/ports.ts");
   const cwd = temporaryDir();
   writeFileSync(join(cwd, "secret"), "a secret of this cluster");
   const [host, port] = [hostname(), await freeBlock(4)];

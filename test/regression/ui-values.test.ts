@@ -1,11 +1,11 @@
 /** The web UI shows values as they are stored, marks what it omits, and reads no more than it shows. */
 import { beforeAll, describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { displayValue } from "../../src/ui/text.ts";
 import { BROWSER, requireBrowser, sharedBrowser, translate } from "../support/browser.ts";
 import { built } from "../support/build.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const browser = sharedBrowser();
 requireBrowser();

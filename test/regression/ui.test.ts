@@ -7,12 +7,12 @@ import { setTimeout as delay } from "node:timers/promises";
 import { type BrowserContextOptions, chromium, type Page } from "playwright-core";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { type Node, type NodeOptions, op } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../support/browser.ts";
 import { built } from "../support/build.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const browser = sharedBrowser();
 requireBrowser();

@@ -4,10 +4,10 @@ import { describe, expect, it, onTestFinished } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { formatTop } from "../../src/cli/output.ts";
 import type { MemberStats, Stats } from "../../src/health/stats.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { MAIN, start } from "../support/cli.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { openClient, openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 async function member() {
   const node = await openNode();

@@ -1,6 +1,6 @@
 /** A process manager starts several workers of an application, each with a member at the same address. */
 import { expect, it } from "vitest";
-import { freeBlock } from "../../src/platform/node/ports.ts";
+import { freeBlock } from "../support/ports.ts";
 import { run } from "../support/program.ts";
 
 async function opened(options: Readonly<Record<string, unknown>>): Promise<readonly string[]> {

@@ -6,9 +6,9 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "nod
 import { basename, resolve } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import * as quorate from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../support/build.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { freeBlock } from "../support/ports.ts";
 
 // Some code blocks import the package by its name.
 built();

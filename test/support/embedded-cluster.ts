@@ -1,7 +1,7 @@
 /** Three embedded members in this process, with a check that their states are equal. */
 import { afterAll, expect, onTestFailed } from "vitest";
 import { type Client, Node, StoreError } from "../../src/index.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
+import { freeBlock } from "./ports.ts";
 
 export interface State {
   /** 16 digits over everything replicated. */

@@ -8,8 +8,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "./build.ts";
+import { freeBlock } from "./ports.ts";
 
 built();
 export const QUORATE = fileURLToPath(new URL("../compat/etcd-clients/as-etcd.mjs", import.meta.url));

@@ -7,7 +7,6 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { NO_LEASE, revision } from "../../src/base/ids.ts";
-import { freeBlock } from "../../src/platform/node/ports.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
 import { encodeConfState } from "../../src/raft/codec.ts";
 import { initialStateOf } from "../../src/replica/bootstrap.ts";
@@ -20,6 +19,7 @@ import { revisionKey } from "../../src/storage/revision-list.ts";
 import { type StateRecord, statePath } from "../../src/storage/state-backend.ts";
 import { built } from "./build.ts";
 import { endTogether } from "./etcd-cluster.ts";
+import { freeBlock } from "./ports.ts";
 
 /** As one transaction would have put them. */
 const AT = revision(2);

@@ -16,9 +16,9 @@ import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../../scripts/arguments.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { EtcdCluster, endTogether, QUORATE } from "../../support/etcd-cluster.ts";
 import { buildControlPlane, buildEtcd } from "../../support/etcd-programs.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 const WRITERS = 4;
 const PAUSE_MS = 3_000;

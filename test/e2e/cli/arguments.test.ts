@@ -10,8 +10,8 @@ import { FORMATS } from "../../../src/cli/formats.ts";
 import { parseDuration } from "../../../src/cli/globals.ts";
 import { buildProgram } from "../../../src/cli/program.ts";
 import { Node } from "../../../src/node/node.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { MAIN, quorate, Running, temporaryDir } from "../../support/cli.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 /** Every leaf command, with its path. */
 function leaves(command: Command, words: readonly string[] = []): [string, Command][] {

@@ -1,9 +1,9 @@
 /** `status`, `doctor` and `/metrics` show the roles, the spares, and what the autopilot did and why. */
 import { expect, test } from "vitest";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { afterSwap } from "../../support/after-swap.ts";
 import { quorate } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 test("after a swap", async () => {
   const { clientUrl } = await afterSwap();

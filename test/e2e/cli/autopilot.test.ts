@@ -2,8 +2,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 test("replicas wait for `quorate bootstrap`, and SIGTERM hands the vote and the data to a spare", async () => {
   const dir = temporaryDir();

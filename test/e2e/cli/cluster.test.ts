@@ -7,6 +7,7 @@ import { engineOptions, memberEnvironment } from "../../../src/cli/launcher.ts";
 import { connect } from "../../../src/index.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { isAlive, quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 const gone = (pids: readonly number[]): Promise<void> =>
   vi.waitFor(() => expect(pids.filter(isAlive)).toEqual([]), { timeout: 20_000, interval: 50 });
@@ -389,7 +390,6 @@ test("one embedded member grows to two without stopping", async () => {
   const endpoints = (JSON.parse(first.stdout) as { clientUrl: string }).clientUrl.replace("ws://", "");
   expect(await quorate(["put", "a", "1", "--endpoints", endpoints])).toMatchObject({ code: 0 });
 
-  const { freeBlock } = await import("../../../src/platform/node/ports.ts");
   const peerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;
   const added = await quorate(["member", "add", "n2", "--peer-urls", peerUrl, "--learner", "--endpoints", endpoints]);
   expect(added).toMatchObject({

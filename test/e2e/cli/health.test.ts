@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Client, Node } from "../../../src/index.ts";
 import { runnableAnywhere } from "../../../src/platform/node/own-command.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { quorate, temporaryDir } from "../../support/cli.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 let nodes: Node[];
 let client: Client;

@@ -6,9 +6,9 @@ import { expect, test } from "vitest";
 import { humanBytes } from "../../../src/cli/output.ts";
 import { barText } from "../../../src/cli/progress.ts";
 import { connect } from "../../../src/node/connect.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
 import { openClient, openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 /** The commands in the guide's code blocks, without `quorate`. */
 const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").replaceAll(/ \\\n +/g, " ");

@@ -13,9 +13,9 @@ import { json } from "node:stream/consumers";
 import { pathToFileURL } from "node:url";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { silent } from "../../../src/platform/log.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
 import { installed } from "../../support/registry.ts";
 
 type Hook = (id: string) => Promise<string>;

@@ -9,10 +9,10 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { afterAll, expect, test } from "vitest";
 import { makeCertificates } from "../../../src/cli/certificates.ts";
 import { type Client, connect } from "../../../src/index.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { clientTls, memberTls } from "../../support/certificate-paths.ts";
 import { MAIN, type Running, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
+import { freeBlock } from "../../support/ports.ts";
 import { enableUsers } from "../../support/users.ts";
 import { ROOT } from "./contents.ts";
 

@@ -1,9 +1,9 @@
 /** The client of a learner, which calls the voters on their peer port, over real sockets. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { acquireLock, type NodeOptions } from "../../../src/index.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { CertificateFolder } from "../../support/certificates.ts";
 import { openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
 import { enableUsers } from "../../support/users.ts";
 
 async function voterAndLearner(scheme: "ws" | "wss", options: NodeOptions) {

@@ -6,10 +6,10 @@ import { request } from "node:http";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 import { connect, type Node, type NodeOptions } from "../../../src/index.ts";
-import { freeBlock } from "../../../src/platform/node/ports.ts";
 import { built } from "../../support/build.ts";
 import { outcome } from "../../support/failure.ts";
 import { openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
 
 async function open(options: NodeOptions = {}): Promise<{ readonly node: Node; readonly host: string }> {
   const node = await openNode(options);
