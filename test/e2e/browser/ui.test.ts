@@ -7,8 +7,12 @@ import { text } from "node:stream/consumers";
 import axe from "axe-core";
 import type { BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { encodeUtf8, get32 } from "../../../src/base/bytes.ts";
 import { acquireLock, acquireSemaphore, type Client, connect, type Node, op } from "../../../src/index.ts";
+import { decodeRequest } from "../../../src/protocol/codec.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import { CALL_HEADER, FROM_CLIENT } from "../../../src/transport/client-wire.ts";
+import { decodeFrame } from "../../../src/transport/frame.ts";
 import { afterSwap } from "../../support/after-swap.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
@@ -50,6 +54,20 @@ async function open(member: Served, part: string, options?: BrowserContextOption
   onTestFinished(() => expect(faults).toEqual([]));
   await page.goto(`${addressOf(member)}#/${part}`);
   return page;
+}
+
+/** Reloads the page. Collects the timeout of each request of this kind that it sends from then on. */
+async function timeoutsOf(page: Page, kind: Request["kind"]): Promise<readonly number[]> {
+  const timeouts: number[] = [];
+  const onMessage = (message: Uint8Array): void => {
+    if (message[0] === FROM_CLIENT.call && decodeRequest(message, CALL_HEADER).kind === kind)
+      timeouts.push(get32(message, 5));
+  };
+  page.on("websocket", (socket) =>
+    socket.on("framesent", ({ payload }) => decodeFrame(Buffer.from(payload), onMessage)),
+  );
+  await page.reload();
+  return timeouts;
 }
 
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
@@ -241,6 +259,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       const last = members.find((member) => isUp(member) && member !== leader)!;
       await client.put("z/last", "found");
       const page = await open(last, "cluster", {}, NO_TIMERS);
+      const timeouts = await timeoutsOf(page, "leases");
       const keys = await open(last, "keys/z/last", {}, NO_TIMERS);
       const changes = await open(last, "changes", {}, NO_TIMERS);
       await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
@@ -272,7 +291,10 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       await page.getByRole("treeitem", { name: "last", selected: true }).waitFor();
       expect(await page.getByRole("button", { name: "Edit" }).count()).toBe(0);
       await page.getByRole("link", { name: "Locks" }).click();
-      await page.getByText("no leader: 1 of 3 members responds").waitFor({ timeout: 4_000 });
+      await page.getByText("no leader: 1 of 3 members responds").waitFor();
+      // The member responds only when the timeout expires, so it must be short.
+      expect(timeouts).not.toEqual([]);
+      expect(Math.max(...timeouts)).toBeLessThanOrEqual(1_000);
       await page.getByRole("link", { name: "Changes" }).click();
       await page.getByText("Data may be stale.").waitFor();
     });
