@@ -2099,12 +2099,12 @@ export const MUTANTS: readonly Mutant[] = [
     id: "certificate-unchecked",
     what: "the guard does not read the encrypted part of a handshake",
     edits: [{ in: "CertificateGuard.#check", find: "plaintext[end] === HANDSHAKE", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/transport/certificate-guard.test.ts", name: "only named curves" },
+    probe: { kind: "rule", file: "test/unit/transport/certificate-guard.test.ts", name: "a chain above a limit" },
   },
   {
     id: "certificate-split",
     what: "the guard checks each record by itself",
-    edits: [{ in: "CertificateGuard.#scan", find: "[this.#tail, fragment]", replace: "[fragment]" }],
+    edits: [{ in: "CertificateGuard.#scan", find: "[this.#incomplete, fragment]", replace: "[fragment]" }],
     probe: { kind: "rule", file: "test/unit/transport/certificate-guard.test.ts", name: "however records" },
   },
 ];

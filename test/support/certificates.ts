@@ -1,7 +1,10 @@
 /** Certificates for tests, and networks that use them. */
+import "reflect-metadata";
+import { generateKeyPairSync, webcrypto } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Extension, X509CertificateGenerator } from "@peculiar/x509";
 import { makeCertificates } from "../../src/cli/certificates.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import { CertificateFiles, Tls, type TlsFiles, type TlsOptions } from "../../src/transport/node/tls.ts";
@@ -56,6 +59,28 @@ export class CertificateFolder {
     };
   }
 }
+
+/** A certificate in PEM that no verification needs, to append to a chain. `extensions` has the values by object identifier. */
+export async function extraCertificate(
+  extensions: Readonly<Record<string, Uint8Array<ArrayBuffer>>> = {},
+  paramEncoding: "named" | "explicit" = "named",
+): Promise<string> {
+  const signingAlgorithm = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
+  const { privateKey: signingKey } = await webcrypto.subtle.generateKey(signingAlgorithm, false, ["sign"]);
+  const { publicKey } = generateKeyPairSync("ec", { namedCurve: "P-256", paramEncoding });
+  const made = await X509CertificateGenerator.create({
+    subject: "CN=extra",
+    publicKey: publicKey.export({ type: "spki", format: "der" }),
+    extensions: Object.entries(extensions).map(([id, value]) => new Extension(id, false, value)),
+    signingKey,
+    signingAlgorithm,
+  });
+  return `\n${made.toString("pem")}\n`;
+}
+
+/** Makes a chain longer by about this many KiB. The object identifier is the one for examples (ITU-T X.660). */
+export const paddingCertificate = (kib: number): Promise<string> =>
+  extraCertificate({ "2.999": new Uint8Array(kib << 10) });
 
 /** A network with mutual TLS that presents and trusts the certificates in these files. */
 export function secureNetwork(

@@ -1,18 +1,19 @@
 /**
- * Reads the other side's TLS handshake before OpenSSL does, and rejects certificates that do not use a named curve
- * (RFC 5480, section 2.1.1). OpenSSL would not trust them either. But it parses a chain before it verifies it, which can
- * block the event loop for seconds, and Node.js has no hook in between.
+ * Reads the other side's TLS handshake before OpenSSL does, and checks its certificates against the limits
+ * (certificate-limits.ts). Node.js has no hook that runs before OpenSSL parses them.
  */
 import { type CipherGCMTypes, createDecipheriv, createHmac } from "node:crypto";
 import type { TLSSocket } from "node:tls";
+import { checkChain } from "./certificate-limits.ts";
 import type { CiphertextStream } from "./ciphertext.ts";
 
 const HEADER_BYTES = 5;
 const TAG_BYTES = 16;
 const HANDSHAKE = 22;
 const APPLICATION_DATA = 23;
-/** The start of the object identifiers under `id-fieldType`. Only a curve that is not named has one. */
-const FIELD_TYPE = Buffer.from("2a8648ce3d01", "hex");
+/** The type of a handshake message. */
+const CERTIFICATE = 11;
+const MESSAGE_HEADER_BYTES = 4;
 /** The cipher suites of TLS 1.3 that Node.js enables: the cipher, the bytes of its key, and the hash. */
 const SUITES: Readonly<Record<string, readonly [string, number, string]>> = {
   TLS_AES_128_GCM_SHA256: ["aes-128-gcm", 16, "sha256"],
@@ -30,8 +31,8 @@ export class CertificateGuard {
   /** Undefined while the header arrives. */
   #body: Buffer | undefined;
   #filled = 0;
-  /** The last bytes of the handshake so far, because a message may span records. */
-  #tail = new Uint8Array();
+  /** The start of a message that spans records. */
+  #incomplete: Buffer = Buffer.alloc(0);
   /** Only TLS 1.3 encrypts certificates. */
   #decrypt: Decrypt | undefined;
 
@@ -81,9 +82,17 @@ export class CertificateGuard {
   }
 
   #scan(fragment: Buffer): string | undefined {
-    const bytes = Buffer.concat([this.#tail, fragment]);
-    this.#tail = new Uint8Array(bytes.subarray(-FIELD_TYPE.length));
-    return bytes.includes(FIELD_TYPE) ? "a certificate does not use a named curve" : undefined;
+    let bytes = Buffer.concat([this.#incomplete, fragment]);
+    while (bytes.length >= MESSAGE_HEADER_BYTES) {
+      const end = MESSAGE_HEADER_BYTES + bytes.readUIntBE(1, 3);
+      if (end > bytes.length) break;
+      const body = bytes.subarray(MESSAGE_HEADER_BYTES, end);
+      const reason = bytes[0] === CERTIFICATE ? checkChain(body, this.#decrypt !== undefined) : undefined;
+      if (reason !== undefined) return reason;
+      bytes = bytes.subarray(end);
+    }
+    this.#incomplete = bytes;
+    return undefined;
   }
 }
 

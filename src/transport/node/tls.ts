@@ -35,7 +35,7 @@ const HANDSHAKE_MS = 10_000;
 /** The most bytes from the other side in a handshake. Its whole chain of certificates is verified in one turn. */
 const TLS_HANDSHAKE_BYTES_MAX = 32 << 10;
 /**
- * Node.js cannot limit the length of a chain, and verifies untrusted ones too. So the bytes of a handshake above this size
+ * Node.js verifies untrusted chains too, and long ones take most time. So the bytes of a handshake above this size
  * come from one budget for all callers, which is enough for one handshake of `TLS_HANDSHAKE_BYTES_MAX`.
  */
 const SHORT_HANDSHAKE_BYTES = 8 << 10;

@@ -1,5 +1,5 @@
 /** TLS with real sockets: which connections are accepted, how others are rejected, and certificate rotation. */
-import { constants, X509Certificate } from "node:crypto";
+import { constants } from "node:crypto";
 import { once } from "node:events";
 import fs, { appendFileSync, copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect as http2Connect } from "node:http2";
@@ -16,7 +16,7 @@ import type { Connection, Listener, ListenOptions } from "../../../src/transport
 import { CiphertextStream } from "../../../src/transport/node/ciphertext.ts";
 import { CertificateFiles, Tls, type TlsFiles } from "../../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
-import { CertificateFolder, EXPIRED_DAYS, secureNetwork } from "../../support/certificates.ts";
+import { CertificateFolder, EXPIRED_DAYS, paddingCertificate, secureNetwork } from "../../support/certificates.ts";
 import { failure } from "../../support/failure.ts";
 import { listen } from "../../support/listen.ts";
 import { HAS_LOOPBACK_RANGE } from "../../support/loopback.ts";
@@ -284,16 +284,16 @@ describe("handshakes that never complete", () => {
   test("are closed above 32 KiB", async () => {
     const { port, logs } = await serve(certs.member);
     const { pem } = context(certs.client);
-    const handshake = async (bytes: number): Promise<void> => {
-      const authority = pem.ca!.repeat(Math.ceil(bytes / new X509Certificate(pem.ca!).raw.length));
-      const socket = tlsConnect({ port, host: "127.0.0.1", ...pem, cert: pem.cert + authority });
+    const handshake = async (kib: number): Promise<void> => {
+      const cert = pem.cert + (await paddingCertificate(kib));
+      const socket = tlsConnect({ port, host: "127.0.0.1", ...pem, cert });
       socket.on("error", () => {}).resume();
       socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
       await new Promise((resolve) => socket.once("close", resolve));
     };
-    await handshake(28 << 10);
+    await handshake(28);
     expect(logs).toEqual([]);
-    await handshake(36 << 10);
+    await handshake(36);
     expect(logs).toEqual(["warn rejected a connection: the TLS handshake has more than 32768 bytes"]);
   });
 
@@ -324,10 +324,10 @@ describe("handshakes that never complete", () => {
     "share one budget for their bytes above 8 KiB, which a failed one keeps for 5 s",
     async () => {
       const { port, logs } = await serve(certs.member);
-      /** Returns whether the caller got a response. Copies of the CA's certificate make the chain long. */
+      /** Returns whether the caller got a response. */
       const isServed = async ({ client }: CertificateFolder, kib: number, localAddress: string): Promise<boolean> => {
         const { pem } = context(client);
-        const cert = pem.cert + pem.ca!.repeat(Math.ceil((kib << 10) / new X509Certificate(pem.ca!).raw.length));
+        const cert = pem.cert + (await paddingCertificate(kib));
         const plain = tcpConnect({ port, host: "127.0.0.1", localAddress });
         const socket = tlsConnect({ socket: plain, ...pem, cert, rejectUnauthorized: false });
         socket.on("error", () => {}).resume();
@@ -465,9 +465,8 @@ describe("a dialled address that may belong to anyone", () => {
     const pushed = vi.spyOn(CiphertextStream.prototype, "push");
     onTestFinished(() => pushed.mockRestore());
     const dial = async (kib: number): Promise<Connection> => {
-      // Copies of the CA's certificate make the chain long.
       const certFile = `${certs.dir}/chain-${kib}.crt`;
-      writeFileSync(certFile, pem.cert + pem.ca!.repeat((kib << 10) / new X509Certificate(pem.ca!).raw.length));
+      writeFileSync(certFile, pem.cert + (await paddingCertificate(kib)));
       const { listener } = await serve({ ...certs.member, certFile });
       return secureNetwork(certs.member).dial(listener.url, UNTRUSTED);
     };
@@ -482,7 +481,7 @@ describe("a dialled address that may belong to anyone", () => {
   test("gets only 8 KiB for 5 s after a longer handshake has failed", async () => {
     const { pem } = context(foreign.member);
     const certFile = `${foreign.dir}/chain.crt`;
-    writeFileSync(certFile, pem.cert + pem.ca!.repeat((9 << 10) / new X509Certificate(pem.ca!).raw.length));
+    writeFileSync(certFile, pem.cert + (await paddingCertificate(9)));
     const { listener } = await serve({ ...foreign.member, certFile });
     const network = secureNetwork(certs.member);
     const now = vi.spyOn(NodeClock.prototype, "now");
