@@ -238,13 +238,12 @@ function withoutLine(text, name = "StoreError") {
   return text.replaceAll(new RegExp(`^(.*?\\bnew ${name}\\()`, "gm"), "$1/*node-do-not-add-exception-line*/");
 }
 
-/** Writes a chunk as `PATH.br`, and in its place a module that loads it. */
+/** Writes a chunk as `PATH.br`, and in its place a module that loads it. Unlike `node:vm`, `_compile` uses the compile cache. */
 function writeCompressed(path, text) {
   writeFileSync(`${path}.br`, brotliCompressSync(text));
   const loader = `// The code is in the Brotli file beside this one.
 const code = require("node:zlib").brotliDecompressSync(require("node:fs").readFileSync(__filename + ".br"));
-const scope = { module, exports, require, __filename, __dirname };
-require("node:vm").compileFunction(String(code), Object.keys(scope), { filename: __filename })(...Object.values(scope));
+module._compile(String(code), __filename + ".br");
 `;
   writeFileSync(path, loader);
 }
