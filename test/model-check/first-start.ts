@@ -29,16 +29,24 @@ interface FromStart {
   readonly mayBegin: boolean;
 }
 
+const printed = new WeakMap<object, string>();
+
+/** For values that never change. The search asks for the same few a million times. */
+function printOnce(value: object): string {
+  if (!printed.has(value)) printed.set(value, print(value));
+  return printed.get(value)!;
+}
+
 function nameOf(input: ToStart): string {
   switch (input.kind) {
     case "heard":
-      return `${input.peer} says ${input.hello.seenMembers}`;
+      return `${input.peer} says ${printOnce(input.hello.seenMembers)}`;
     case "connected":
       return `${input.peer}`;
     case "refused":
       return input.code + input.url;
     case "told":
-      return print(input);
+      return `${input.clusterId} ${printOnce(input.members)}`;
     default:
       return input.kind;
   }
@@ -118,7 +126,7 @@ function nameOfMachine({ phase, lives, directory, check }: Machine): string {
   const name = check === undefined ? "" : `${check.state} ${check.asks} ${check.isWarned}`;
   if (directory === undefined) return `${phase} ${lives} ${name}`;
   const { id, clusterId, life, has, members, seenMembers, met } = directory;
-  return `${phase} ${lives} ${id} ${clusterId} ${life} ${has} ${seenMembers} ${met} ${has < 0 ? print(members) : ""}`;
+  return `${phase} ${lives} ${id} ${clusterId} ${life} ${has} ${seenMembers} ${met} ${has < 0 ? printOnce(members) : ""}`;
 }
 
 const OFF: Machine = { phase: "off", lives: 0, directory: undefined, check: undefined };
@@ -165,7 +173,8 @@ const [KILL, LOSE, CUT, WRITE, REMOVE, ADD] = KINDS.keys();
 const [START, CONNECT, RESPOND, CREATE, CATCH_UP, PUBLISH, REMIND, SKIP] = [6, 7, 8, 9, 10, 11, 12, 13] as const;
 
 const NAMES = ["A", "B", "C", "D"];
-const urlOf = (machine: number): string => `ws://${NAMES[machine]}:7401`;
+const URLS = NAMES.map((name) => `ws://${name}:7401`);
+const urlOf = (machine: number): string => URLS[machine]!;
 const machineAt = (urls: readonly string[]): number => NAMES.findIndex((_, i) => urls.includes(urlOf(i)));
 
 /** The initial state of a founder. `life` seeds its random numbers. */
@@ -208,6 +217,9 @@ export class FirstStartModel implements Model {
   readonly #logs = new Numbered<readonly Entry[]>();
   /** By the members that the sender has seen, or `undefined` if it has no data. */
   readonly #hellos = new Map<string | undefined, Hello>();
+  readonly #foundings = new Numbered<InitialState>();
+  /** The log after a commit, by the log before it and the change. */
+  readonly #commits = new Numbered<number>();
   readonly #starts = new Part(() => new LiveStart());
 
   constructor(options: Options) {
@@ -378,7 +390,12 @@ export class FirstStartModel implements Model {
 
   #begin(world: World, all: Machine[], i: number, asks: number): void {
     if (i < this.#o.founders) {
-      this.#check(all, i, founding(this.#o.founders, i, all[i]!.lives));
+      const { lives } = all[i]!;
+      this.#check(
+        all,
+        i,
+        this.#foundings.get(`${i} ${lives}`, () => founding(this.#o.founders, i, lives)),
+      );
       return;
     }
     const asked = all[asks]!.directory!;
@@ -394,7 +411,7 @@ export class FirstStartModel implements Model {
 
   #check(all: Machine[], i: number, initial: InitialState): void {
     const { lives } = all[i]!;
-    const name = `${i} ${print(initial)}`;
+    const name = `${i} ${printOnce(initial)}`;
     const { next: state } = this.#starts.step(0, name, () => ({ kind: "start", name: NAMES[i]!, initial }));
     const phase = initial.peersToCheck.length === 0 ? "begins" : "checks";
     all[i] = { phase, lives, directory: undefined, check: { initial, state, asks: undefined, isWarned: false } };
@@ -409,7 +426,10 @@ export class FirstStartModel implements Model {
     let asks = input.kind === "told" || input.kind === "onMemberListError" ? undefined : check.asks;
     if (step.kind === "query") asks = machineAt([step.url]);
     const hasDecided = mayBegin && (phase === "begins" || step.kind === "begin");
-    all[i] = { ...machine, phase: hasDecided ? "begins" : "checks", check: { ...check, state, asks } };
+    const next = hasDecided ? "begins" : "checks";
+    // Most inputs change nothing, and a new object would have to be interned.
+    if (next !== phase || state !== check.state || asks !== check.asks)
+      all[i] = { ...machine, phase: next, check: { ...check, state, asks } };
     if (step.kind === "checkAgain" && !hasDecided) this.#check(all, i, step.initial);
     if (step.kind !== "fail") return;
     const { removed } = this.#logs.all[world[LOG]!]!.at(-1)!;
@@ -503,7 +523,7 @@ export class FirstStartModel implements Model {
 
   /** The member's hello, as its peer decodes it. */
   #helloOf({ directory }: Machine): Hello {
-    const key = directory?.seenMembers.join();
+    const key = directory && printOnce(directory.seenMembers);
     let hello = this.#hellos.get(key);
     if (hello === undefined) {
       const seenMembers = directory?.seenMembers ?? [];
@@ -540,17 +560,24 @@ export class FirstStartModel implements Model {
   #quorum(world: World, all: readonly Machine[], i: number): readonly number[] | undefined {
     const { phase, directory } = all[i]!;
     if (phase !== "runs" || directory!.has < 0) return undefined;
-    const voters = this.#entry(world, directory!)!.members.map(({ id }) => id);
-    const votes = [...all.keys()].filter((j) => {
+    const voters = this.#entry(world, directory!)!.members;
+    const votes: number[] = [];
+    for (let j = 0; j < all.length; j++) {
       const { phase: its, directory: other } = all[j]!;
-      if (its !== "runs" || !voters.includes(other!.id) || other!.has > directory!.has) return false;
-      return j === i || isLinked(world, i, j);
-    });
-    return voters.includes(directory!.id) && 2 * votes.length > voters.length ? votes : undefined;
+      if (its !== "runs" || other!.has > directory!.has || (j !== i && !isLinked(world, i, j))) continue;
+      if (voters.some(({ id }) => id === other!.id)) votes.push(j);
+    }
+    return votes.includes(i) && 2 * votes.length > voters.length ? votes : undefined;
   }
 
   #commit(world: number[], all: Machine[], leader: number, kind: number, about: number): void {
     const log = this.#logs.all[world[LOG]!]!;
+    for (const j of this.#quorum(world, all, leader)!)
+      all[j] = { ...all[j]!, directory: { ...all[j]!.directory!, has: log.length } };
+    world[LOG] = this.#commits.get(`${world[LOG]} ${kind} ${about}`, () => this.#append(log, kind, about));
+  }
+
+  #append(log: readonly Entry[], kind: number, about: number): number {
     let { members, removed } = log.at(-1)!;
     const isAbout = ({ peerUrls }: Member): boolean => machineAt(peerUrls) === about;
     if (kind === PUBLISH) members = members.map((each) => (isAbout(each) ? { ...each, name: NAMES[about]! } : each));
@@ -561,9 +588,7 @@ export class FirstStartModel implements Model {
       const id = memberId(100 + log.length);
       members = [...members, { id, name: "", peerUrls: [urlOf(about)], clientUrls: [], isLearner: false }];
     }
-    for (const j of this.#quorum(world, all, leader)!)
-      all[j] = { ...all[j]!, directory: { ...all[j]!.directory!, has: log.length } };
-    world[LOG] = this.#log([...log, { members, removed }]);
+    return this.#log([...log, { members, removed }]);
   }
 
   /** A removed member stops once it learns of its removal. */

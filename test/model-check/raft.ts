@@ -190,21 +190,40 @@ function copy<T>(x: T): T {
   return made;
 }
 
+const [OPEN, CLOSE, OTHER, SMALL] = [0, 1, 2, 3];
+/** Numbers the values that are neither objects nor small numbers. */
+const others = new Map<unknown, number>();
+const codes: number[] = [];
+
+/** A key that is equal for equal values. It is not readable: building a readable one takes a quarter of a search. */
 function print(x: unknown): string {
-  if (typeof x !== "object" || x === null) return String(x);
-  if (x instanceof Uint8Array) return x.join();
-  if (x instanceof Map || x instanceof Set || Array.isArray(x)) return `[${Array.from(x, print).join()}]`;
-  let text = "";
-  for (const key in x) if (key !== "config") text += `${print((x as Record<string, unknown>)[key])},`;
-  return `(${text})`;
+  codes.length = 0;
+  encode(x);
+  return String.fromCharCode.apply(null, codes);
+}
+
+function encode(x: unknown): void {
+  if (typeof x === "number" && (x & 127) === x) codes.push(SMALL + x);
+  else if (typeof x !== "object" || x === null) {
+    let number = others.get(x);
+    if (number === undefined) {
+      number = others.size;
+      others.set(x, number);
+    }
+    codes.push(OTHER, number >> 8, number & 255);
+  } else {
+    codes.push(OPEN);
+    if (Array.isArray(x)) for (let i = 0; i < x.length; i++) encode(x[i]);
+    else if (x instanceof Map || x instanceof Set || x instanceof Uint8Array) for (const each of x) encode(each);
+    else for (const key in x) if (key !== "config") encode((x as Record<string, unknown>)[key]);
+    codes.push(CLOSE);
+  }
 }
 
 function subsets<T>(items: readonly T[], size: number): T[][] {
   if (size === 0) return [[]];
   return items.flatMap((item, i) => subsets(items.slice(i + 1), size - 1).map((rest) => [item, ...rest]));
 }
-
-const withBigInts = (_: string, value: unknown): unknown => (typeof value === "bigint" ? `${value}` : value);
 
 interface OpenInflights {
   _last_inflights: number[];
@@ -294,7 +313,7 @@ export class RaftModel implements Model {
     canonicalize(node);
     return this.#members.of(print(node), () => {
       const view = this.#view(node);
-      this.#viewOf.push(this.#views.all[this.#views.of(JSON.stringify(view, withBigInts), () => view)]!);
+      this.#viewOf.push(this.#views.get(print(view), () => view));
       return { node, steps: new Map() };
     });
   }

@@ -65,6 +65,11 @@ export class Numbered<T> {
     }
     return number;
   }
+
+  /** The first value with this key. */
+  get(key: string, make: () => T): T {
+    return this.all[this.of(key, make)]!;
+  }
 }
 
 export async function search(model: Model, limits: Limits = {}): Promise<SearchResult> {
