@@ -3,7 +3,8 @@
  * everything that was acknowledged, or fails with a specific error, and fails again the next time. It never serves
  * wrong data (design section 5, B38, N14).
  */
-import { link, mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
+import { linkSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -75,15 +76,18 @@ let copies = 0;
 
 /**
  * Copies the image with hard links, because LevelDB never writes to a file of an earlier run. `tail` is written in
- * place.
+ * place. Synchronous calls take a fraction of the CPU time.
  */
-async function copyImage(): Promise<string> {
+function copyImage(): string {
   const directory = join(root, `copy-${copies++}`);
   for (const name of new Set(files.map(({ path }) => dirname(path))))
-    await mkdir(join(directory, name), { recursive: true });
-  for (const { path } of files) await link(join(image, path), join(directory, path));
-  // A lock belongs to the inode, so hard links would share it.
-  for (const { path } of files) if (path === "tail" || kindOf(path) === "lock") await own(join(directory, path));
+    mkdirSync(join(directory, name), { recursive: true });
+  for (const { path } of files) {
+    const [from, to] = [join(image, path), join(directory, path)];
+    // A lock belongs to the inode, so hard links would share it.
+    if (path === "tail" || kindOf(path) === "lock") writeFileSync(to, readFileSync(from));
+    else linkSync(from, to);
+  }
   return directory;
 }
 
@@ -102,7 +106,7 @@ async function afterCorruption(
   corrupt: (directory: string) => Promise<void>,
   twice: boolean = true,
 ): Promise<string | undefined> {
-  const directory = await copyImage();
+  const directory = copyImage();
   try {
     await corrupt(directory);
     const first = await outcome(directory);
@@ -110,7 +114,7 @@ async function afterCorruption(
       expect(await outcome(directory), `refused with ${first}, then started`).toBeDefined();
     return first;
   } finally {
-    await rm(directory, { recursive: true, force: true });
+    rmSync(directory, { recursive: true, force: true });
   }
 }
 
