@@ -2098,7 +2098,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "certificate-unchecked",
     what: "the guard does not read the encrypted part of a handshake",
-    edits: [{ in: "CertificateGuard.#check", find: "plaintext[end] === HANDSHAKE", replace: "false" }],
+    edits: [{ in: "CertificateGuard.#check", find: "this.#scan(plaintext.subarray(0, end))", replace: "undefined" }],
     probe: { kind: "rule", file: "test/unit/transport/certificate-guard.test.ts", name: "a chain above a limit" },
   },
   {

@@ -3,12 +3,12 @@
  * (certificate-limits.ts). Node.js has no hook that runs before OpenSSL parses them.
  */
 import { type CipherGCMTypes, createDecipheriv, createHmac } from "node:crypto";
-import type { TLSSocket } from "node:tls";
 import { checkChain } from "./certificate-limits.ts";
 import type { CiphertextStream } from "./ciphertext.ts";
 
 const HEADER_BYTES = 5;
 const TAG_BYTES = 16;
+const ALERT = 21;
 const HANDSHAKE = 22;
 const APPLICATION_DATA = 23;
 /** The type of a handshake message. */
@@ -43,10 +43,10 @@ export class CertificateGuard {
     stream.admit = (bytes) => this.#admit(bytes);
   }
 
-  /** Call this for each "keylog" event of the TLS socket. */
-  onKeylog(line: Buffer, socket: TLSSocket): void {
+  /** Call this for each "keylog" event of the TLS socket, with the name of its cipher suite. */
+  onKeylog(line: Buffer, suite: string): void {
     const [label, , secret = ""] = line.toString().trim().split(" ");
-    if (label === this.#label) this.#decrypt = decrypter(socket.getCipher()?.name, Buffer.from(secret, "hex"));
+    if (label === this.#label) this.#decrypt = decrypter(suite, Buffer.from(secret, "hex"));
   }
 
   /** Stops at the end of a record, because TLS may derive the key of the next record from it. */
@@ -78,7 +78,9 @@ export class CertificateGuard {
     }
     // The real type follows the content, and zeros may follow the type (RFC 8446, section 5.2).
     const end = plaintext.findLastIndex((byte) => byte !== 0);
-    return plaintext[end] === HANDSHAKE ? this.#scan(plaintext.subarray(0, end)) : undefined;
+    if (plaintext[end] === HANDSHAKE) return this.#scan(plaintext.subarray(0, end));
+    // OpenSSL must accept each record that passes, or fail. Only then do both read the same messages.
+    return plaintext[end] === ALERT ? undefined : "the TLS handshake has a record of an unexpected type";
   }
 
   #scan(fragment: Buffer): string | undefined {

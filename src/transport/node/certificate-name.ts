@@ -9,7 +9,7 @@ export function hasCertificate(socket: object): boolean {
   return "authorized" in socket && socket.authorized === true;
 }
 
-/** The other side's certificate, or an empty object if it has sent none. Undefined if Node.js cannot read it. */
+/** The trusted certificate of the other side, or an empty object if it has sent none. Undefined if Node.js cannot read it. */
 export function certificateOf(socket: TLSSocket): PeerCertificate | undefined {
   try {
     // Null if the socket is destroyed.

@@ -296,7 +296,7 @@ export class TlsAcceptor {
     const guard = this.#requiresClientCert ? new CertificateGuard(stream, "CLIENT", fail) : undefined;
     server.emit = (event: string, ...values: unknown[]): boolean => {
       if (event === "keylog") {
-        guard?.onKeylog(values[0] as Buffer, values[1] as TLSSocket);
+        guard?.onKeylog(values[0] as Buffer, (values[1] as TLSSocket).getCipher()?.name);
         return true;
       }
       if (event === "secureConnection") stream.admit = undefined;
@@ -335,10 +335,15 @@ export class TlsAcceptor {
 
   #rejectionOf(socket: TLSSocket): string | undefined {
     if (!this.#requiresClientCert) return undefined;
+    // Reading the fields of some certificates crashes Node.js 20. So read only those of a trusted one.
+    if (!socket.authorized) {
+      if (socket.getPeerX509Certificate?.() === undefined) return NO_CERTIFICATE;
+      return CERTIFICATE_ERRORS[String(socket.authorizationError)] ?? UNTRUSTED_CA;
+    }
     const certificate = certificateOf(socket);
     if (certificate === undefined) return "the certificate cannot be read";
-    if (Object.keys(certificate).length === 0) return "a certificate is required";
-    if (!socket.authorized) return CERTIFICATE_ERRORS[String(socket.authorizationError)] ?? UNTRUSTED_CA;
+    // Node.js authorizes a resumed session that never had a certificate.
+    if (Object.keys(certificate).length === 0) return NO_CERTIFICATE;
     if (this.#forMembers && certificate.ext_key_usage?.includes(SERVER_AUTH_OID) !== true) {
       return "this is a client certificate, not a peer certificate";
     }
@@ -359,6 +364,7 @@ interface TlsHandshake {
   closedAt: number;
 }
 
+const NO_CERTIFICATE = "a certificate is required";
 const UNTRUSTED_CA = "the certificate is not signed by a trusted CA";
 const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: "the certificate has expired",
@@ -458,7 +464,7 @@ export class Tls {
     const fail = (reason: string): void =>
       void plain.destroy(Object.assign(new Error(reason), { code: "ERR_TLS_LIMIT" }));
     const guard = new CertificateGuard(stream, "SERVER", fail);
-    secure.on("keylog", (line) => guard.onKeylog(line, secure));
+    secure.on("keylog", (line) => guard.onKeylog(line, secure.getCipher()?.name));
     let bytes = 0;
     const count = ({ length }: Buffer): void => {
       bytes += length;

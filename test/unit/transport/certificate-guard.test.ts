@@ -1,4 +1,5 @@
 /** The guard that reads a TLS handshake before OpenSSL does. The rejected certificates are harmless. */
+import { createCipheriv } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { Socket } from "node:net";
@@ -112,4 +113,27 @@ test("TLS never gets a whole rejected certificate, however records and chunks sp
       expect(Buffer.concat(passed).equals(sent)).toBe(reason === undefined);
     }),
   );
+});
+
+test.each<[string, number[], boolean]>([
+  ["a part of a message", [20, 22], true],
+  ["padding", [20, 22, 0, 0], true],
+  ["an alert", [2, 40, 21], true],
+  ["nothing", [], false],
+  ["only padding", [0, 0], false],
+  ["application data", [1, 23], false],
+])("an encrypted record of a handshake with %s", (_, plaintext, isPassed) => {
+  const stream = new CiphertextStream(new Socket());
+  const guard = new CertificateGuard(stream, "CLIENT", () => stream.plain.destroy());
+  // The secret, key and IV of the client's handshake in RFC 8448, section 3.
+  const secret = "b3eddb126e067f35a780b3abf45e2d8f3b1a950738f52e9600746a0e27a55a21";
+  const [key, iv] = [hex("dbfaa693d1762c5b666af5d950258d01"), hex("5bd3c71b836e0b76bb73265f")];
+  guard.onKeylog(Buffer.from(`CLIENT_HANDSHAKE_TRAFFIC_SECRET 00 ${secret}\n`), "TLS_AES_128_GCM_SHA256");
+  const header = Buffer.of(23, 3, 3, 0, plaintext.length + 16);
+  const cipher = createCipheriv("aes-128-gcm", key, iv).setAAD(header);
+  stream.emit(
+    "data",
+    Buffer.concat([header, cipher.update(Buffer.from(plaintext)), cipher.final(), cipher.getAuthTag()]),
+  );
+  expect(!stream.plain.destroyed).toBe(isPassed);
 });

@@ -187,12 +187,13 @@ describe("a rejected client learns why, and the log has one line", () => {
     });
     const reason = "the certificate cannot be read";
     const untrusted = secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile });
-    expect((await failure(untrusted.dial(listener.url, LIMITS))).message).toContain(reason);
+    // Reading the fields of some certificates crashes Node.js 20. So those of an untrusted one are never read.
+    expect((await failure(untrusted.dial(listener.url, LIMITS))).message).toContain("not signed by a trusted CA");
     const session = http2Connect(`https://127.0.0.1:${port}`, context(certs.client).pem);
     onTestFinished(() => void session.destroy());
     const [body] = await once(session.request({ ":path": "/" }), "data");
     expect(String(body)).toContain(reason);
-    expect(logs[0]).toBe(`warn rejected a connection: ${reason}`);
+    expect(logs[1]).toBe(`warn rejected a connection: ${reason}`);
   });
 
   test("with a client certificate at the peer port", async () => {
