@@ -25,6 +25,7 @@ const SUITES: Readonly<Record<string, readonly [string, number, string]>> = {
 type Decrypt = (header: Buffer, body: Buffer) => Buffer;
 
 export class CertificateGuard {
+  hasSeenCertificate = false;
   readonly #label: string;
   readonly #onRejected: (reason: string) => void;
   readonly #header = Buffer.alloc(HEADER_BYTES);
@@ -88,9 +89,13 @@ export class CertificateGuard {
     while (bytes.length >= MESSAGE_HEADER_BYTES) {
       const end = MESSAGE_HEADER_BYTES + bytes.readUIntBE(1, 3);
       if (end > bytes.length) break;
-      const body = bytes.subarray(MESSAGE_HEADER_BYTES, end);
-      const reason = bytes[0] === CERTIFICATE ? checkChain(body, this.#decrypt !== undefined) : undefined;
-      if (reason !== undefined) return reason;
+      if (bytes[0] === CERTIFICATE) {
+        const body = bytes.subarray(MESSAGE_HEADER_BYTES, end);
+        // The message for an empty chain has only lengths of zero.
+        this.hasSeenCertificate = body.some((byte) => byte !== 0);
+        const reason = checkChain(body, this.#decrypt !== undefined);
+        if (reason !== undefined) return reason;
+      }
       bytes = bytes.subarray(end);
     }
     this.#incomplete = bytes;

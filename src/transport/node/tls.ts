@@ -227,7 +227,7 @@ export class TlsAcceptor {
         socket.destroy();
         return;
       }
-      const rejection = this.#rejectionOf(socket);
+      const rejection = this.#rejectionOf(socket, handshake);
       if (rejection === undefined) {
         this.#long.delete(handshake);
         this.#known.add(handshake.host);
@@ -262,7 +262,8 @@ export class TlsAcceptor {
       this.#take(plain)?.opened(undefined, reason);
       plain.destroy();
     };
-    const handshake: TlsHandshake = { plain, host, opened, timer, bytes: 0, closedAt: Infinity };
+    const guard = this.#requiresClientCert && stream ? new CertificateGuard(stream, "CLIENT", fail) : undefined;
+    const handshake: TlsHandshake = { plain, host, opened, timer, guard, bytes: 0, closedAt: Infinity };
     this.#waiting.set(addresses, handshake);
     // A quorate client that does not trust the certificate just closes the socket. The listener's own "close" handler
     // forgets the socket, so this handler must run first.
@@ -293,7 +294,6 @@ export class TlsAcceptor {
     });
     // Node.js does not tell the stream of a TLS socket. But it reports the socket to the object that got the stream.
     const server: Server = Object.create(this.#server);
-    const guard = this.#requiresClientCert ? new CertificateGuard(stream, "CLIENT", fail) : undefined;
     server.emit = (event: string, ...values: unknown[]): boolean => {
       if (event === "keylog") {
         guard?.onKeylog(values[0] as Buffer, (values[1] as TLSSocket).getCipher()?.name);
@@ -333,12 +333,14 @@ export class TlsAcceptor {
     return handshake;
   }
 
-  #rejectionOf(socket: TLSSocket): string | undefined {
+  #rejectionOf(socket: TLSSocket, { guard }: TlsHandshake): string | undefined {
     if (!this.#requiresClientCert) return undefined;
-    // Reading the fields of some certificates crashes Node.js 20. So read only those of a trusted one.
+    // Never ask Node.js for an untrusted certificate. Some releases then crash, or leak memory.
     if (!socket.authorized) {
-      if (socket.getPeerX509Certificate?.() === undefined) return NO_CERTIFICATE;
-      return CERTIFICATE_ERRORS[String(socket.authorizationError)] ?? UNTRUSTED_CA;
+      const code = String(socket.authorizationError);
+      // Node.js has the same code for a missing certificate, and for a `trustedCaFile` that lacks the root.
+      if (code === "UNABLE_TO_GET_ISSUER_CERT" && guard?.hasSeenCertificate !== true) return NO_CERTIFICATE;
+      return CERTIFICATE_ERRORS[code] ?? UNTRUSTED_CA;
     }
     const certificate = certificateOf(socket);
     if (certificate === undefined) return "the certificate cannot be read";
@@ -358,6 +360,7 @@ interface TlsHandshake {
   readonly host: string;
   readonly opened: OnOpened;
   readonly timer: Timer;
+  readonly guard: CertificateGuard | undefined;
   /** The bytes that TLS has got. */
   bytes: number;
   /** When the socket closed. Infinity while it is open. */

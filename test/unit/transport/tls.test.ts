@@ -187,8 +187,11 @@ describe("a rejected client learns why, and the log has one line", () => {
     });
     const reason = "the certificate cannot be read";
     const untrusted = secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile });
-    // Reading the fields of some certificates crashes Node.js 20. So those of an untrusted one are never read.
+    // An untrusted certificate is never read.
+    const readingX509 = vi.spyOn(TLSSocket.prototype, "getPeerX509Certificate");
+    onTestFinished(() => readingX509.mockRestore());
     expect((await failure(untrusted.dial(listener.url, LIMITS))).message).toContain("not signed by a trusted CA");
+    expect(readingX509).not.toHaveBeenCalled();
     const session = http2Connect(`https://127.0.0.1:${port}`, context(certs.client).pem);
     onTestFinished(() => void session.destroy());
     const [body] = await once(session.request({ ":path": "/" }), "data");
