@@ -1,6 +1,6 @@
 /**
  * The memory that each key takes in a member: the JavaScript heap and its buffers, after a garbage collection. Resident
- * memory varies too much to show a change of a few percent. The result hardly varies, so there is only one round.
+ * memory varies too much to show a change of a few percent. There is only one round, and runs differ by up to a tenth.
  */
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
