@@ -21,6 +21,8 @@ const { values } = flags({
     /** The calls in flight, for reads that wait for a round trip. */
     clients: { type: "string", default: "100" },
     imports: { type: "string", default: "5" },
+    /** The URL of another build's `dist/index.mjs`. */
+    library: { type: "string", default: new URL("../dist/index.mjs", import.meta.url).href },
     json: { type: "string" },
   },
 });
@@ -43,7 +45,7 @@ interface Found {
 }
 
 built();
-const library = new URL("../dist/index.mjs", import.meta.url).href;
+const { library } = values;
 const { Node } = (await import(library)) as typeof import("../src/index.ts");
 
 const rows: Row[] = [];

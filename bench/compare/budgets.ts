@@ -1,5 +1,6 @@
 /** The performance budgets. Each is checked against the results of the same run, never against an earlier one. */
-import { type Sample, type Sizes, summary } from "./comparison.ts";
+import { median } from "../support/statistics.ts";
+import { ratios, type Sample, type Sizes, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
@@ -26,6 +27,17 @@ const MEETS: Readonly<Record<Sign, (measured: number, bound: number) => boolean>
   ">=": (measured, bound) => measured >= bound,
   "<": (measured, bound) => measured < bound,
 };
+
+/** The metrics that the budget against the baseline covers. Each row has some of them. */
+const BASELINE_METRICS = {
+  opsPerSecond: "ops/s",
+  meanMs: "time",
+  startMs: "time",
+  failOverMs: "time",
+  restartMs: "restart time",
+  catchUpMs: "catch-up time",
+  membersSeconds: "CPU time",
+} as const;
 
 export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters">): Verdict[] {
   const of = (contender: string, benchmark: string, name: string, metric: string): number | undefined =>
@@ -110,7 +122,21 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   add("10,000 -> 1,000,000 keys: ops/s", divided(growth(large!), growth(small!)), "x", ">=", 0.8);
   add("restart with 1,000,000 keys", ratio("growth", large!, "restartMs"), "x etcd", "<=", 1.5);
   add("catch-up of a new member with 1,000,000 keys", ratio("growth", large!, "catchUpMs"), "x etcd", "<=", 1);
+  for (const [row, speed] of speedsAgainstBaseline(samples)) add(row, speed, "x the baseline's speed", ">=", 0.95);
   return list;
+}
+
+/** For each row that the baseline has run: the median ratio of paired rounds. Above 1, this build is faster. */
+function speedsAgainstBaseline(samples: readonly Sample[]): Map<string, number> {
+  const speeds = new Map<string, number>();
+  for (const { benchmark, of, metrics } of samples.filter(({ contender }) => contender === "baseline")) {
+    for (const [metric, title] of Object.entries(BASELINE_METRICS)) {
+      const paired = metric in metrics ? ratios(samples, { benchmark, of, metric, base: "baseline" }) : [];
+      if (paired.length === 0) continue;
+      speeds.set(`${benchmark}, ${of}: ${title}`, metric === "opsPerSecond" ? median(paired) : 1 / median(paired));
+    }
+  }
+  return speeds;
 }
 
 function divided(a: number | undefined, b: number | undefined): number | undefined {

@@ -129,6 +129,11 @@ export class Member {
     }
   }
 
+  /** Sends a signal, if the member runs. */
+  kill(signal: NodeJS.Signals): void {
+    this.#child?.kill(signal);
+  }
+
   async stop(signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
     if (this.#child !== undefined) await stop(this.#child, signal);
     this.#child = undefined;

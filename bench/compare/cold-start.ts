@@ -19,12 +19,15 @@ export const coldStart: Benchmark = {
     for (const clients of CLIENTS) {
       const of = clients === 1 ? "1 client" : `${clients} clients`;
       for (let round = 1; round <= comparison.sizes.rounds; round++) {
-        for (const contender of full) {
-          await comparison.withClusters([contender], 3, async (running) => {
-            const load = { kind: "put", clients, valueBytes: 256, warmup: 0 } as const;
-            for (const one of running) await oneRound(comparison, one, { name: "cold-start", title: TITLE, of, load });
-            comparison.progress?.done(START_SECONDS, `${contender.name}: a new cluster for one round`);
-          });
+        // In time slices, all clusters must run. Otherwise each starts right before its own load.
+        for (const contenders of comparison.sizes.sliceMs === 0 ? full.map((each) => [each]) : [full]) {
+          await comparison.withClusters(contenders, 3, (running) =>
+            comparison.interleave(running, async (one, share) => {
+              const load = { kind: "put", clients, valueBytes: 256, warmup: 0 } as const;
+              await oneRound(comparison, one, { name: "cold-start", title: TITLE, of, load }, share);
+              comparison.progress?.done(START_SECONDS, `${one.contender.name}: a new cluster for one round`);
+            }),
+          );
         }
       }
     }

@@ -4,9 +4,14 @@ import type { Scratch } from "../support/scratch.ts";
 import { median, spread } from "../support/statistics.ts";
 import type { Cluster, Contender } from "./cluster.ts";
 import { stopAll } from "./cluster.ts";
+import { inTimeSlices, TimeShare } from "./time-slices.ts";
 
 export interface Sizes {
+  /** How often each benchmark runs, each time with new clusters. */
+  readonly repeats: number;
   readonly rounds: number;
+  /** The length of a time slice. With 0, each contender has a whole round to itself. */
+  readonly sliceMs: number;
   /** The duration of one load run. */
   readonly seconds: number;
   readonly warmup: number;
@@ -47,7 +52,7 @@ export interface Benchmark {
 
 export class Comparison {
   readonly scratch: Scratch;
-  readonly contenders: readonly Contender[];
+  contenders: readonly Contender[];
   readonly sizes: Sizes;
   readonly samples: Sample[] = [];
   /** Remarks on the results: what was left out, and what was the bottleneck. */
@@ -60,6 +65,26 @@ export class Comparison {
     this.scratch = scratch;
     this.contenders = contenders;
     this.sizes = sizes;
+  }
+
+  /** The contenders that are this checkout or the baseline. */
+  get builds(): readonly Contender[] {
+    return this.contenders.filter(({ name }) => name === "quorate" || name === "baseline");
+  }
+
+  /** Runs `part` for each item: one after the other, or in time slices. An item's cluster is paused with it. */
+  async interleave<T extends Pick<Running, "contender"> & Partial<Running>>(
+    items: readonly T[],
+    part: (item: T, share: TimeShare) => Promise<unknown>,
+  ): Promise<void> {
+    if (this.sizes.sliceMs === 0) {
+      for (const item of items) await part(item, new TimeShare());
+      return;
+    }
+    await inTimeSlices(this.sizes.sliceMs, items, (item, share) => {
+      for (const member of item.cluster?.members ?? []) share.add(member);
+      return part(item, share);
+    });
   }
 
   /** Runs `use` with a new, empty cluster for each contender. Only one is under load at a time. */
@@ -140,7 +165,7 @@ export function ratios(
   const [ours, theirs] = ["quorate", base].map((contender) =>
     samples
       .filter((each) => each.benchmark === benchmark && each.of === of && each.contender === contender)
-      .map(({ metrics }) => metrics[metric]!),
+      .flatMap(({ metrics }) => metrics[metric] ?? []),
   );
   // A contender that was stopped has fewer rounds.
   return ours!.slice(0, theirs!.length).map((value, round) => value / theirs![round]!);

@@ -5,10 +5,11 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { residentMb } from "../../test/support/process-stats.ts";
 import { formatNumber, median } from "../support/statistics.ts";
-import { stopAll } from "./cluster.ts";
-import type { Benchmark, Running } from "./comparison.ts";
+import { type Member, stopAll } from "./cluster.ts";
+import type { Benchmark, Comparison, Running } from "./comparison.ts";
 import { runLoad } from "./load.ts";
 import { LOAD_COLUMNS, oneRound, roundSeconds } from "./loads.ts";
+import type { TimeShare } from "./time-slices.ts";
 
 const CLIENTS = 100;
 const FILL_CLIENTS = 500;
@@ -63,38 +64,17 @@ export const growth: Benchmark = {
         comparison.add("growth", keysCase(keys), contender.name, { restedMbPerNode });
       }
       progress?.done(sizes.idleSeconds, "a rest");
+      const ofSize = (keys: number) => grown.filter((each) => each.keys === keys);
       for (let round = 1; round <= sizes.rounds; round++) {
-        for (const one of grown) {
-          await oneRound(comparison, one, {
-            name: "growth",
-            title: "growth",
-            of: keysCase(one.keys),
-            load: { kind: "overwrite", clients: CLIENTS, keys: one.keys },
-          });
+        for (const keys of sizes.keys) {
+          const load = { kind: "overwrite", clients: CLIENTS, keys } as const;
+          const row = { name: "growth", title: "growth", of: keysCase(keys), load };
+          await comparison.interleave(ofSize(keys), (one, share) => oneRound(comparison, one, row, share));
         }
       }
-      // One at a time, with the others idle, so that nothing disturbs the restart.
-      for (const { contender, cluster, keys } of grown) {
-        const leader = await cluster.leader();
-        const [member, another] = cluster.members.filter((each) => each !== leader);
-        const metrics: Record<string, number> = {};
-        for (let round = 1; round <= sizes.rounds; round++) {
-          await member!.stop();
-          const begun = performance.now();
-          member!.start();
-          await member!.ready();
-          metrics.restartMs = performance.now() - begun;
-          comparison.add("growth", keysCase(keys), contender.name, { restartMs: metrics.restartMs });
-        }
-        await cluster.replace(another!);
-        const begun = performance.now();
-        await another!.ready();
-        metrics.catchUpMs = performance.now() - begun;
-        comparison.add("growth", keysCase(keys), contender.name, { catchUpMs: metrics.catchUpMs });
-        progress?.done(
-          RESTARTS_SECONDS,
-          `${contender.name}, ${keysCase(keys)}: restart ${formatNumber(metrics.restartMs!)} ms, a new member catches up in ${formatNumber(metrics.catchUpMs)} ms`,
-        );
+      // The other clusters are idle or paused, so that nothing disturbs the restart.
+      for (const keys of sizes.keys) {
+        await comparison.interleave(ofSize(keys), (one, share) => restarts(comparison, one, keysCase(keys), share));
       }
     } finally {
       for (const { cluster } of grown) await stopAll(cluster);
@@ -102,6 +82,32 @@ export const growth: Benchmark = {
     }
   },
 };
+
+/** Restarts one follower in each round, and then replaces the other one. */
+async function restarts(
+  comparison: Comparison,
+  { contender, cluster }: Running,
+  of: string,
+  share: TimeShare,
+): Promise<void> {
+  const untilReady = async (member: Member, metric: string): Promise<void> => {
+    const begun = share.now();
+    await member.ready();
+    comparison.add("growth", of, contender.name, { [metric]: share.now() - begun });
+  };
+  const leader = await cluster.leader();
+  const [member, another] = cluster.members.filter((each) => each !== leader) as [Member, Member];
+  for (let round = 1; round <= comparison.sizes.rounds; round++) {
+    await member.stop();
+    member.start();
+    share.add(member);
+    await untilReady(member, "restartMs");
+  }
+  await cluster.replace(another);
+  share.add(another);
+  await untilReady(another, "catchUpMs");
+  comparison.progress?.done(RESTARTS_SECONDS, `${contender.name}, ${of}: restarts, and the catch-up of a new member`);
+}
 
 function fixedSeconds(keys: number): number {
   return keys / FILL_PER_SECOND + RESTARTS_SECONDS;

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { formatNumber } from "../support/statistics.ts";
-import type { Benchmark, Comparison } from "./comparison.ts";
+import type { Benchmark } from "./comparison.ts";
 
 const MEMBER = fileURLToPath(new URL("./key-memory-member.ts", import.meta.url));
 /** Only for the estimate of the duration. */
@@ -15,19 +15,16 @@ const KEYS_PER_SECOND = 40_000;
 
 export const KEY_MEMORY_CASES = { written: "after the puts", restarted: "after a restart" } as const;
 
-const buildsOf = ({ contenders }: Comparison) =>
-  contenders.filter(({ name }) => name === "quorate" || name === "baseline");
-
 export const keyMemory: Benchmark = {
   name: "key-memory",
   title: "memory for each key, with the largest number of --keys",
   columns: [{ metric: "bytesPerKey", title: "bytes/key" }],
-  seconds: (comparison) => (buildsOf(comparison).length * Math.max(...comparison.sizes.keys)) / KEYS_PER_SECOND,
+  seconds: ({ builds, sizes }) => (builds.length * Math.max(...sizes.keys)) / KEYS_PER_SECOND,
   run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
     const keys = Math.max(...sizes.keys);
     const half = Math.ceil(keys / 2);
-    for (const { name, library } of buildsOf(comparison)) {
+    for (const { name, library } of comparison.builds) {
       const member = ["--expose-gc", ...RUN_TS, MEMBER, library!, join(scratch.dir, `key-memory-${name}`)];
       const bytesAfter = (from: number, to: number): number =>
         Number(execFileSync(process.execPath, [...member, String(from), String(to)], { encoding: "utf8" }));

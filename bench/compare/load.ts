@@ -6,6 +6,7 @@ import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";
 import type { Scratch } from "../support/scratch.ts";
 import type { Cluster, Contender, LoadKind } from "./cluster.ts";
+import { TimeShare } from "./time-slices.ts";
 
 export interface Load {
   readonly kind: LoadKind;
@@ -21,10 +22,10 @@ export interface Load {
   /**
    * The minimum interval between a client's calls. Default: the next call starts as soon as the last has its response.
    */
-  readonly everyMs?: number;
+  readonly everyMs?: number | undefined;
   /** The measured duration. Not for `fill`. */
-  readonly seconds?: number;
-  readonly warmup?: number;
+  readonly seconds?: number | undefined;
+  readonly warmup?: number | undefined;
 }
 
 export interface LoadResult {
@@ -69,21 +70,33 @@ export function loadFlags(cluster: Cluster, load: Load, members: Cluster["member
   return Object.entries(flags).flatMap(([name, value]) => (value === undefined ? [] : [`--${name}`, String(value)]));
 }
 
+/** Durations and rates are in the time of `share`. Latencies are not: they include the other contenders' slices. */
 export async function runLoad(
   scratch: Scratch,
   contender: Contender,
   cluster: Cluster,
   load: Load,
+  share: TimeShare = new TimeShare(),
 ): Promise<LoadResult> {
   const [command, ...args] = contender.loader;
-  const flags = loadFlags(cluster, load, load.atLeader === true ? [await cluster.leader()] : cluster.members);
+  const { stretch } = share;
+  const [seconds, warmup, everyMs] = [load.seconds, load.warmup, load.everyMs].map((time) => time && time * stretch);
+  const stretched = { ...load, seconds, warmup, everyMs };
+  const flags = loadFlags(cluster, stretched, load.atLeader === true ? [await cluster.leader()] : cluster.members);
   const child = scratch.run(command!, [...args, ...flags], { stdio: ["ignore", "pipe", "inherit"] });
-  const limit = setTimeout(() => child.kill("SIGKILL"), ((load.seconds ?? 600) + SLACK_SECONDS) * 1_000);
+  share.add(child);
+  const limit = setTimeout(() => child.kill("SIGKILL"), ((seconds ?? 600) + SLACK_SECONDS) * 1_000);
   const ended = new Promise((resolve) => child.once("exit", resolve));
   try {
     for await (const line of createInterface({ input: child.stdout! })) {
       await ended;
-      return JSON.parse(line) as LoadResult;
+      const result = JSON.parse(line) as LoadResult;
+      return {
+        ...result,
+        seconds: result.seconds / stretch,
+        opsPerSecond: result.opsPerSecond * stretch,
+        cpuShare: result.cpuShare * stretch,
+      };
     }
     throw new Error(`the load generator of ${contender.name} exited without results (${load.kind})`);
   } finally {

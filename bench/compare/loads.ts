@@ -4,6 +4,7 @@ import { formatNumber, median } from "../support/statistics.ts";
 import { type Contender, stopAll } from "./cluster.ts";
 import type { Benchmark, Column, Comparison, Running, Sizes } from "./comparison.ts";
 import { isSaturated, type Load, type LoadResult, runLoad } from "./load.ts";
+import type { TimeShare } from "./time-slices.ts";
 
 export const LOAD_COLUMNS: readonly Column[] = [
   { metric: "opsPerSecond", title: "ops/s" },
@@ -163,20 +164,20 @@ export const loadBenchmark = ({ name, title, cases, fill, among = everybody }: L
       // Interleave the contenders (A B C A B C), so that machine noise affects all of them.
       for (const { of, load } of cases) {
         for (let round = 1; round <= sizes.rounds; round++) {
-          for (const one of active) {
+          await comparison.interleave([...active], async (one, share) => {
             const who = `${title}, ${of}, ${one.contender.name}`;
             let silent = false;
             const part = async (): Promise<void> => {
-              const { opsPerSecond } = await oneRound(comparison, one, { name, title, of, load: load(sizes) });
+              const { opsPerSecond } = await oneRound(comparison, one, { name, title, of, load: load(sizes) }, share);
               silent = opsPerSecond === 0 && sizes.seconds >= SILENCE_SECONDS;
             };
-            if ((await comparison.attempt(who, part)) && !silent) continue;
+            if ((await comparison.attempt(who, part)) && !silent) return;
             active.delete(one);
-            if (!silent) continue;
+            if (!silent) return;
             // Stop it, or it would take CPU time from the others.
             comparison.notes.add(`${who}: sent no response in round ${round}, and was stopped`);
             await stopAll(one.cluster);
-          }
+          });
         }
       }
     });
@@ -221,21 +222,21 @@ export async function oneRound(
   comparison: Comparison,
   { contender, cluster }: Running,
   { name, title, of, load }: { name: string; title: string; of: string; load: Load },
+  share?: TimeShare,
 ): Promise<LoadResult> {
   const { scratch, sizes, progress, notes } = comparison;
-  const result = await runLoad(scratch, contender, cluster, { seconds: sizes.seconds, warmup: sizes.warmup, ...load });
+  const timed = { seconds: sizes.seconds, warmup: sizes.warmup, ...load };
+  const result = await runLoad(scratch, contender, cluster, timed, share);
   const mbPerNode = median(cluster.members.map(({ pid }) => residentMb(pid)));
-  const { cpuShare, threads: _, ...rest } = result;
-  comparison.add(name, of, contender.name, { ...rest, cpuShare: 100 * cpuShare, mbPerNode });
+  const { cpuShare, threads: _, p50Ms, p99Ms, p999Ms, maxMs, ...rest } = result;
+  const latencies = share === undefined || share.stretch === 1 ? { p50Ms, p99Ms, p999Ms, maxMs } : {};
+  comparison.add(name, of, contender.name, { ...rest, ...latencies, cpuShare: 100 * cpuShare, mbPerNode });
   if (isSaturated(result)) {
     notes.add(
       `${title}, ${of}: the load generator of ${contender.name} was the bottleneck (${Math.round(100 * cpuShare)} % of the machine)`,
     );
   }
   if (result.errors > 0) notes.add(`${title}, ${of}: ${contender.name} refused ${result.errors} calls`);
-  progress?.done(
-    roundSeconds(sizes),
-    `${contender.name}, ${title}, ${of}: ${formatNumber(result.opsPerSecond)}/s, p99 ${formatNumber(result.p99Ms)} ms`,
-  );
+  progress?.done(roundSeconds(sizes), `${contender.name}, ${title}, ${of}: ${formatNumber(result.opsPerSecond)}/s`);
   return result;
 }

@@ -7,6 +7,8 @@
  * --rounds, --seconds    rounds per case; duration of one round's load
  * --contenders quorate,etcd    leave one out, or add quorate-tls (TLS on every port) or upper-bound-keys
  * --baseline DIR    another checkout's build as one more contender, in the same rounds
+ * --repeats N    runs each benchmark N times, with new clusters, and with the contenders in alternating order
+ * --slice-ms 100    contenders take turns in time slices: more exact throughput, but no latencies
  * --json FILE, --charts DIR    the same results as JSON, and as SVG
  */
 import { writeFileSync } from "node:fs";
@@ -56,6 +58,8 @@ const { values } = flags({
     only: { type: "string" },
     contenders: { type: "string", default: "quorate,etcd,upper-bound" },
     baseline: { type: "string" },
+    repeats: { type: "string", default: "1" },
+    "slice-ms": { type: "string", default: "0" },
     rounds: { type: "string", default: "5" },
     seconds: { type: "string", default: "5" },
     warmup: { type: "string", default: "1" },
@@ -79,6 +83,8 @@ if (values.list) {
 const numbers = (text: string): number[] => text.split(",").map(Number);
 const [watchOne = 1, watchMany = watchOne] = numbers(values.watchers);
 const sizes: Sizes = {
+  repeats: Number(values.repeats),
+  sliceMs: Number(values["slice-ms"]),
   rounds: Number(values.rounds),
   seconds: Number(values.seconds),
   warmup: Number(values.warmup),
@@ -96,22 +102,27 @@ const failed: string[] = [];
 {
   await using scratch = new Scratch("compare");
   const missing: string[] = [];
-  const comparison = new Comparison(scratch, contendersOf(scratch, missing), sizes);
+  const contenders = contendersOf(scratch, missing);
+  const comparison = new Comparison(scratch, contenders, sizes);
   for (const what of missing) comparison.notes.add(what);
-  const seconds = benchmarks.reduce((sum, benchmark) => sum + benchmark.seconds(comparison), 0);
+  const seconds = sizes.repeats * benchmarks.reduce((sum, benchmark) => sum + benchmark.seconds(comparison), 0);
   const progress = new Progress(seconds);
   comparison.progress = progress;
   progress.say(`${machineLine()}: about ${duration(seconds)}`);
   for (const note of comparison.notes) progress.say(note);
   for (const benchmark of benchmarks) {
-    await comparison.attempt(benchmark.name, () => benchmark.run(comparison));
+    for (let repeat = 0; repeat < sizes.repeats; repeat++) {
+      comparison.contenders = repeat % 2 === 0 ? contenders : [...contenders].reverse();
+      await comparison.attempt(benchmark.name, () => benchmark.run(comparison));
+    }
   }
   progress.end();
   const budgets = verdicts(comparison.samples, sizes);
   console.log(machineLine());
-  console.log(`${sizes.rounds} rounds of ${sizes.seconds} s, one contender after the other`);
+  const turns = sizes.sliceMs === 0 ? "one contender after the other" : `in time slices of ${sizes.sliceMs} ms`;
+  console.log(`${sizes.repeats * sizes.rounds} rounds of ${sizes.seconds} s, ${turns}`);
   console.log(report(comparison, benchmarks, budgets));
-  const { samples, contenders, notes, failures } = comparison;
+  const { samples, notes, failures } = comparison;
   failed.push(...failures);
   if (values.json !== undefined) {
     const found = {

@@ -32,13 +32,10 @@ export const nodes: Benchmark = {
         }
       }
       for (let round = 1; round <= sizes.rounds; round++) {
-        for (const one of clusters) {
-          await oneRound(comparison, one, {
-            name: "nodes",
-            title: "members",
-            of: nodesCase(one.cluster.members.length),
-            load: LOAD,
-          });
+        for (const count of sizes.nodes) {
+          const row = { name: "nodes", title: "members", of: nodesCase(count), load: LOAD };
+          const ofSize = clusters.filter(({ cluster }) => cluster.members.length === count);
+          await comparison.interleave(ofSize, (one, share) => oneRound(comparison, one, row, share));
         }
       }
     } finally {
