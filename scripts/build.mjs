@@ -59,6 +59,8 @@ const FOR_BROWSERS = {
 };
 /** Chunks with these libraries are compressed. Only the command line loads them, so no user's bundler has to read them. */
 const COMPRESSED = /^node_modules\/(@peculiar\/x509|pino|commander|cli-table3)\//;
+/** Chunks of the library below this many characters share one file. */
+const SMALL_CHUNK = 8_000;
 /** The web UI's script is split into parts of about this many characters. */
 const PART_SIZE = 40_000;
 /** A line of the bundle breaks at the first opportunity after this many characters. */
@@ -238,6 +240,32 @@ function withoutLine(text, name = "StoreError") {
   return text.replaceAll(new RegExp(`^(.*?\\bnew ${name}\\()`, "gm"), "$1/*node-do-not-add-exception-line*/");
 }
 
+/**
+ * Moves the library's small chunks into `common.js`, because Node.js takes longer to find and read such a file than to
+ * run it. Each chunk still runs at its first use. `files` and the result map file names to code.
+ */
+function withCommonFile(files) {
+  const required = /\brequire\(["`]\.\/(chunk-\w+\.js)["`]\)/g;
+  const library = new Set(["index.js"]);
+  for (const name of library) for (const [, next] of files.get(name).matchAll(required)) library.add(next);
+  const small = [...library].filter((name) => name !== "index.js" && files.get(name).length < SMALL_CHUNK);
+  const redirected = (name, load) =>
+    files
+      .get(name)
+      .replaceAll(required, (call, next) => (small.includes(next) ? `${load}(${small.indexOf(next)})` : call));
+  const common = `"use strict";
+const chunks = [${small.map((name) => `(module) => {\n${redirected(name, "loadChunk")}}`).join(",")}];
+const modules = [];
+function loadChunk(index) {
+  if (modules[index] === undefined) chunks[index]((modules[index] = { exports: {} }));
+  return modules[index].exports;
+}
+module.exports = loadChunk;
+`;
+  const others = [...files.keys()].filter((name) => !small.includes(name));
+  return new Map([["common.js", common], ...others.map((name) => [name, redirected(name, 'require("./common.js")')])]);
+}
+
 /** Writes a chunk as `PATH.br`, and in its place a module that loads it. Unlike `node:vm`, `_compile` uses the compile cache. */
 function writeCompressed(path, text) {
   writeFileSync(`${path}.br`, brotliCompressSync(text));
@@ -303,14 +331,19 @@ async function bundle() {
     mainFields: ["module", "main"],
     metafile: true,
   });
+  const files = new Map();
+  const compressed = new Set();
   for (const { path, text } of node.outputFiles) {
     const url = { define: { "import.meta.url": "ownUrl" }, banner: text.includes("import.meta.url") ? banner : "" };
     // Names do not matter in the libraries for certificates, tokens and logs, which are a fifth of the bundle.
     const minifyIdentifiers = /^(certificates|jwt|logging)-/.test(basename(path));
     const code = transformSync(constants(text), { ...cjs, ...url, minifyIdentifiers }).code;
     const [, { inputs }] = Object.entries(node.metafile.outputs).find(([name]) => basename(name) === basename(path));
-    const write = Object.keys(inputs).some((input) => COMPRESSED.test(input)) ? writeCompressed : writeFileSync;
-    write(path, withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
+    if (Object.keys(inputs).some((input) => COMPRESSED.test(input))) compressed.add(basename(path));
+    files.set(basename(path), withoutLine(inShortLines(path, named(withShortVariables(path, code)))));
+  }
+  for (const [name, text] of withCommonFile(files)) {
+    (compressed.has(name) ? writeCompressed : writeFileSync)(join(fresh, "cjs", name), text);
   }
 
   const browser = await buildWithPlugins({

@@ -129,6 +129,14 @@ it("has CommonJS chunks that call each other directly, without a getter per call
   expect(bundledCode().match(/\bimport_chunk_\w+\.\w/)?.[0]).toBeUndefined();
 });
 
+it("loads few files, because each one slows the start", async () => {
+  const dir = folder("few-files");
+  writeFileSync(join(dir, "program.cjs"), 'require("quorate");\nconsole.log(Object.keys(require.cache).join("\\n"));');
+  const own = (await run(dir, "node", "program.cjs")).split("\n").filter((file) => /quorate.dist/.test(file));
+  expect(own.length).toBeGreaterThan(0);
+  expect(own.length).toBeLessThanOrEqual(25);
+});
+
 it.each([
   ["quorate", "Node.open({ nmae: 1 })", "the configuration is invalid: unknown option nmae"],
   ["quorate/client", "connect({ endpoints: 1 })", "the configuration is invalid: endpoints must be"],
