@@ -259,7 +259,7 @@ export class TlsAcceptor {
     // Node's own timeout restarts with each byte, and does not close the socket.
     const timer = pauseAwareTimeout(clock, this.#handshakeMs, () => fail("the TLS handshake timed out"));
     const fail = (reason: string): void => {
-      this.#take(plain)?.opened(undefined, reason);
+      this.#take(plain)?.opened(undefined, reason, true);
       plain.destroy();
     };
     const guard = this.#requiresClientCert && stream ? new CertificateGuard(stream, "CLIENT", fail) : undefined;
@@ -353,7 +353,8 @@ export class TlsAcceptor {
   }
 }
 
-type OnOpened = (socket: TLSSocket | undefined, rejection: string | undefined) => void;
+/** `isOwn` is true if this side has ended the handshake, because of a limit. */
+type OnOpened = (socket: TLSSocket | undefined, rejection: string | undefined, isOwn?: boolean) => void;
 
 interface TlsHandshake {
   readonly plain: Socket;

@@ -809,7 +809,7 @@ class WebSocketListener implements Listener {
       this.#tlsThrottle.add(plain, hostOf(remote), stream);
       plain.once("close", () => this.#tlsThrottle.delete(plain));
     }
-    acceptor.open(plain, hostOf(remote), stream, (socket, rejection) => {
+    acceptor.open(plain, hostOf(remote), stream, (socket, rejection, isOwn) => {
       if (socket !== undefined) {
         plain.off("data", charge);
         this.#secured.set(plain, socket);
@@ -832,8 +832,9 @@ class WebSocketListener implements Listener {
         this.#closed === undefined &&
         this.#accounts.get(plain)?.isClosed === false
       ) {
-        // Log this only if the other side closed the socket.
-        this.#rejections.record(remote, new StoreError(TLS_FAILED, { message: rejection }), "the other side");
+        // A socket that the listener or the memory budget has closed is not a failed handshake.
+        const error = new StoreError(TLS_FAILED, { message: rejection });
+        this.#rejections.record(remote, error, isOwn === true ? "this side" : "the other side");
       }
     });
   }

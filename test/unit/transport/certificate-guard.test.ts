@@ -72,7 +72,9 @@ describe.each<[string, SecureContextOptions]>([
     };
     for (const [extra, reason] of cases) {
       expect(await isServed(extra), reason).toBe(reason === undefined);
-      expect(reasons.splice(0)).toMatchObject(reason === undefined ? [] : [{ code: "TLS_FAILED", reason }]);
+      expect(reasons.splice(0)).toMatchObject(
+        reason === undefined ? [] : [{ code: "TLS_FAILED", reason, by: "this side" }],
+      );
     }
   });
 
