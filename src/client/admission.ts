@@ -201,8 +201,10 @@ export function sizeOf(request: Request): number {
     case "put":
       return 64 + request.key.length + request.value.length;
     case "txn":
-      return [...request.success, ...request.failure].reduce((sum, op) => sum + sizeOf(op), 64);
+      return request.failure.reduce(addSize, request.success.reduce(addSize, 64));
     default:
       return 64;
   }
 }
+
+const addSize = (sum: number, request: Request): number => sum + sizeOf(request);

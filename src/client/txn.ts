@@ -185,7 +185,8 @@ export class Txn<
    */
   if(...compares: readonly (Compare | readonly Compare[])[]): Txn<S, F, true> {
     if (this.#parts.compares !== undefined) throw malformedRequest("a txn can have only one if");
-    return new Txn(this.#commit, { ...this.#parts, compares: compares.flat() });
+    // `flat` takes several times as long.
+    return new Txn(this.#commit, { ...this.#parts, compares: ([] as Compare[]).concat(...compares) });
   }
 
   /** Sets the operations that run if all conditions hold. */

@@ -158,9 +158,8 @@ export class BTree {
   }
 
   /** The key must have its first record, whose revision is `main`. */
-  insert(key: number, main: number): void {
-    const records = this.#records;
-    const upper = this.#insert(this.#root, key, records.nameOf(key), records.isLive(key) ? 1 : 0, main);
+  insert(key: number, name: Uint8Array, main: number): void {
+    const upper = this.#insert(this.#root, key, name, this.#records.isLive(key) ? 1 : 0, main);
     if (upper !== undefined) this.#root = new InnerNode([upper.bound], [this.#root, upper.node]);
   }
 

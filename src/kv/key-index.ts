@@ -8,6 +8,7 @@
  *
  * There is never a full rehash: the table grows by one bucket with each new number (linear hashing).
  */
+import { EMPTY } from "../base/bytes.ts";
 import { HalfSipHash } from "../base/half-sip-hash.ts";
 import { following } from "../protocol/range.ts";
 import { BTree } from "./btree.ts";
@@ -32,6 +33,9 @@ export class KeyIndex extends KeyRecords {
   /** The highest key number so far. Keys are numbered from 1, and buckets from 0 up to this number. */
   #numbers = 0;
   #free = NO_KEY;
+  /** The last key from `add`, and its name until the first `append`. Reading the name from the records would allocate. */
+  #added = NO_KEY;
+  #addedName: Uint8Array = EMPTY;
 
   /** `seed` is 8 random bytes. It affects only which bucket a key is in. */
   constructor(seed: Uint8Array) {
@@ -66,6 +70,8 @@ export class KeyIndex extends KeyRecords {
     this.#link(key, this.#bucketOf(hash));
     this.size += 1;
     this.open(key, name);
+    this.#added = key;
+    this.#addedName = name;
     return key;
   }
 
@@ -81,8 +87,12 @@ export class KeyIndex extends KeyRecords {
     const isNew = this.countOf(key) === 0;
     const wasLive = !isNew && this.isLive(key);
     super.append(key, main, sub, create, version, bytes, isLeased);
-    if (isNew) this.#tree.insert(key, main);
-    else if (wasLive !== (version !== 0)) this.#tree.changeLive(key, wasLive ? -1 : 1, main);
+    if (isNew) {
+      this.#tree.insert(key, key === this.#added ? this.#addedName : this.nameOf(key), main);
+      // The name may be a view of a large buffer.
+      this.#added = NO_KEY;
+      this.#addedName = EMPTY;
+    } else if (wasLive !== (version !== 0)) this.#tree.changeLive(key, wasLive ? -1 : 1, main);
   }
 
   remove(key: number): void {

@@ -185,7 +185,6 @@ class SocketChannel implements ClientChannel {
   /** Messages for the next frame. */
   #outbox: QueuedMessage[] = [];
   #lastWatch = 1;
-  #lastFrameBytes = 1_024;
   readonly #ticker: Timer;
   readonly #pingTicks: number;
   readonly #lostTicks: number;
@@ -435,15 +434,14 @@ class SocketChannel implements ClientChannel {
     const outbox = this.#outbox;
     this.#outbox = [];
     const frameBytes = Math.min(FRAME_BYTES, this.#hello.maxMessageBytes);
-    let writer = new FrameWriter(this.#lastFrameBytes);
-    for (const { bytes, write } of outbox) {
-      if (writer.length > 0 && writer.length + bytes > frameBytes) {
-        this.#send(writer);
-        writer = new FrameWriter(this.#lastFrameBytes);
-      }
-      write(writer, now);
+    for (let from = 0, end = 0; from < outbox.length; from = end) {
+      // Measure the frame first, so that its buffer never has to grow.
+      let bytes = outbox[end++]!.bytes;
+      while (end < outbox.length && bytes + outbox[end]!.bytes <= frameBytes) bytes += outbox[end++]!.bytes;
+      const writer = new FrameWriter(bytes);
+      for (let i = from; i < end; i++) outbox[i]!.write(writer, now);
+      if (writer.length > 0) this.#send(writer);
     }
-    if (writer.length > 0) this.#send(writer);
   }
 
   readonly #onFrame = (frame: Uint8Array): void => {
@@ -558,8 +556,6 @@ class SocketChannel implements ClientChannel {
   }
 
   #send(writer: FrameWriter): void {
-    // The next frame probably has a similar size, so reserve as many bytes for it.
-    this.#lastFrameBytes = Math.min(FRAME_BYTES, Math.max(1_024, writer.length));
     this.#lastSentAt = this.#clock.now();
     this.#hasSent = true;
     this.#connection.send(writer.finish());
