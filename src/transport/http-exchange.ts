@@ -9,7 +9,8 @@ export type Headers = Readonly<Record<string, string>>;
 
 /** V8 stores such a name as an array index. A few of them can take many kilobytes, which no budget counts. */
 export function isNumericName(name: string): boolean {
-  return /^\d+$/.test(name);
+  // Most names begin with a letter, and comparing it is cheaper than the regular expression.
+  return name.charCodeAt(0) <= 0x39 && /^\d+$/.test(name);
 }
 
 /** The object has no prototype, so a header that was not sent is `undefined`, whatever its name. */
