@@ -138,8 +138,20 @@ export function encodeResponse({ header, result }: Response, stamp?: Stamp): Uin
 export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): Response {
   const from = new MsgpackReader(source, start);
   from.array(5, 5);
-  const response = { header: readHeader(from, stamp), result: RESULTS.read(from) };
+  const response = responseOf(readHeader(from, stamp), RESULTS.read(from));
   from.end();
+  return response;
+}
+
+/**
+ * Creates the response that resolves a call. The promise of a slow call is in the old generation, so its response
+ * survives garbage collections. V8 would then pretenure the literal `{ header, result }`, and all later results would
+ * stay in memory until a full collection. V8 never pretenures an empty literal.
+ */
+export function responseOf(header: ResponseHeader, result: Result): Response {
+  const response = {} as { header: ResponseHeader; result: Result };
+  response.header = header;
+  response.result = result;
   return response;
 }
 

@@ -16,7 +16,7 @@ import {
   type WatchStream,
   type WatchStreamOptions,
 } from "../../protocol/channel.ts";
-import { cloneResult } from "../../protocol/codec.ts";
+import { cloneResult, responseOf } from "../../protocol/codec.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
@@ -76,7 +76,7 @@ export class InProcessChannel implements RetirableChannel {
       this.#service.dispatch(request, given, this.#identity, {
         resolve: (response) => {
           if (!this.#calls.end(call)) return;
-          const own = { header: copyHeader(response.header), result: copyResult(response.result) };
+          const own = responseOf(copyHeader(response.header), copyResult(response.result));
           // A write has waited for the WAL, so the event loop has run.
           const mustYield = ruleOf(request, "changes") === "nothing" && this.#slice.isOver();
           resolve(mustYield ? this.#slice.next().then(() => own) : own);
