@@ -49,6 +49,8 @@ const SOURCES = [
 const PACKAGES = Object.keys(require("../package.json").dependencies);
 /** fast-jwt needs these only for private keys and for claims given as regular expressions. They would double its size. */
 const NOT_BUNDLED = { "bn.js": "./scripts/not-bundled.cjs", "safe-regex2": "./scripts/not-bundled.cjs" };
+/** quorate only encodes with msgpackr. This entry point has the same encoder, and does not load the decoder's native addon. */
+const WITHOUT_ADDON = { "msgpackr/pack": "msgpackr/index-no-eval" };
 /** These modules take the place of larger ones in browsers. */
 const FOR_BROWSERS = {
   name: "for-browsers",
@@ -326,7 +328,8 @@ async function bundle() {
   const banner = `const ownUrl = require("node:url").pathToFileURL(${ownFile}).href;`;
   mkdirSync(join(fresh, "cjs"));
   const node = buildSync({
-    ...{ ...parts, ...target, entryPoints, format: "esm", external: PACKAGES, alias: NOT_BUNDLED },
+    ...{ ...parts, ...target, entryPoints, format: "esm", external: PACKAGES },
+    alias: { ...NOT_BUNDLED, ...WITHOUT_ADDON },
     // Unused code can be dropped only from ES modules.
     mainFields: ["module", "main"],
     metafile: true,

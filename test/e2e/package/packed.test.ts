@@ -132,7 +132,9 @@ it("has CommonJS chunks that call each other directly, without a getter per call
 it("loads few files, because each one slows the start", async () => {
   const dir = folder("few-files");
   writeFileSync(join(dir, "program.cjs"), 'require("quorate");\nconsole.log(Object.keys(require.cache).join("\\n"));');
-  const own = (await run(dir, "node", "program.cjs")).split("\n").filter((file) => /quorate.dist/.test(file));
+  const files = (await run(dir, "node", "program.cjs")).split("\n");
+  expect(files.filter((file) => file.includes("msgpackr-extract"))).toEqual([]);
+  const own = files.filter((file) => /quorate.dist/.test(file));
   expect(own.length).toBeGreaterThan(0);
   expect(own.length).toBeLessThanOrEqual(25);
 });
