@@ -133,20 +133,30 @@ class BootstrapCheck {
   }
 }
 
-async function requestMemberList(
-  mesh: PeerMesh,
-  url: string,
-  clock: Clock,
-): Promise<{ readonly clusterId: ClusterId; readonly members: readonly Member[] }> {
+interface MemberList {
+  readonly clusterId: ClusterId;
+  readonly members: readonly Member[];
+}
+
+/** Any other frame, such as a duplicate from the handshake, counts as a lost connection. So the query is retried. */
+function decodeMemberList(frame: Uint8Array): MemberList {
+  try {
+    const { header, result } = decodeResponse(frame);
+    if (result.kind !== "members") throw new RangeError("member list expected");
+    return { clusterId: header.clusterId, members: result.members };
+  } catch (cause) {
+    throw new StoreError("CONNECTION_LOST", { message: "quorate: a peer sent a malformed member list", cause });
+  }
+}
+
+async function requestMemberList(mesh: PeerMesh, url: string, clock: Clock): Promise<MemberList> {
   const connection = await mesh.openQuery(url);
   const response = deferred<Uint8Array>();
   connection.onFrame = (frame) => response.resolve(frame.slice());
   connection.onClose = (reason) => response.reject(errorFromCloseReason(reason));
   const timer = clock.after(2 * CONFIRM_TIMEOUT_MS, () => response.reject(new StoreError("TIMEOUT")));
   try {
-    const { header, result } = decodeResponse(await response.promise);
-    if (result.kind !== "members") throw new StoreError("INTERNAL");
-    return { clusterId: header.clusterId, members: result.members };
+    return decodeMemberList(await response.promise);
   } finally {
     timer.cancel();
     connection.close("done");

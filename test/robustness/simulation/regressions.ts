@@ -29,4 +29,8 @@ export const REGRESSIONS: readonly (SimOptions & { readonly found: string })[] =
     ...{ seed: 3_283_200_867, workload: "election-service" },
     found: "a wait so short that virtual time was rounded down: the run never ended",
   },
+  {
+    ...{ seed: 2_731_402_111, workload: "leases" },
+    found: "a new member read a duplicated handshake frame as the member list, and failed to start instead of retrying",
+  },
 ];
