@@ -117,10 +117,16 @@ test("a connection keeps its backpressure after an upgrade was declined", async 
   onTestFinished(() => void client.destroy());
   client.write("GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n");
   await once(client, "data");
-  const request = (connection: string): string =>
-    `POST / HTTP/1.1\r\nHost: localhost\r\nConnection: ${connection}\r\nContent-Length: 2000\r\n\r\n${"x".repeat(2_000)}`;
-  client.write(request("keep-alive").repeat(799) + request("close"));
+  // The connection stays open. After this many bytes, the member would close it with a reset, which may drop responses.
+  client.write(`POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2000\r\n\r\n${"x".repeat(2_000)}`.repeat(800));
   let text = "";
-  await new Promise((resolve) => client.on("data", (bytes) => (text += bytes)).on("close", resolve));
-  expect(text.match(/ 200 OK/g)).toHaveLength(800);
+  const responses = (): number => text.split(" 200 OK").length - 1;
+  await new Promise<void>((resolve) => {
+    client.on("close", () => resolve());
+    client.on("data", (bytes) => {
+      text += bytes;
+      if (responses() === 800) resolve();
+    });
+  });
+  expect(responses()).toBe(800);
 });
