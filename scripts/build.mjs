@@ -248,9 +248,9 @@ function withoutLine(text, name = "StoreError") {
  */
 function withCommonFile(files) {
   const required = /\brequire\(["`]\.\/(chunk-\w+\.js)["`]\)/g;
-  const library = new Set(["index.js"]);
-  for (const name of library) for (const [, next] of files.get(name).matchAll(required)) library.add(next);
-  const small = [...library].filter((name) => name !== "index.js" && files.get(name).length < SMALL_CHUNK);
+  const reachable = new Set(["index.js"]);
+  for (const name of reachable) for (const [, next] of files.get(name).matchAll(required)) reachable.add(next);
+  const small = [...reachable].filter((name) => name !== "index.js" && files.get(name).length < SMALL_CHUNK);
   const redirected = (name, load) =>
     files
       .get(name)
