@@ -11,7 +11,7 @@ import { inFile, inKubernetes } from "./bootstrap.js";
 const { env } = process;
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
 
-// The set-up of quorate. Without these variables, the replica is a cluster of one.
+// Without these variables, the replica is a cluster of one.
 const bootstrap = env.ID_FILE ? inFile(env.ID_FILE) : env.ID_CONFIGMAP && inKubernetes(env.ID_CONFIGMAP);
 const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
@@ -21,7 +21,6 @@ const node = await Node.open({
   thread: true,
 });
 const client = node.client();
-// The end of the set-up.
 
 node.onChange(({ role, isReady, reason }) => log("status", { role, isReady, reason }));
 const stop = new AbortController();

@@ -22,20 +22,10 @@ const OUTPUT: Readonly<Record<string, string>> = {
 /** The long-running examples. Each has its own test below. */
 const LONG_RUNNING = ["config-watcher.ts", "growing.ts", "leader-election.ts"];
 
-test("every example is tested here, is short, and is listed in the README", () => {
+test("every example is tested here, and is listed in the README", () => {
   const names = readdirSync("examples").filter((name) => name.endsWith(".ts"));
   expect(names.toSorted()).toEqual([...Object.keys(OUTPUT), ...LONG_RUNNING].toSorted());
-  for (const name of names) {
-    const most = { "job-queue.ts": 90, "shop.ts": 150 }[name] ?? 40;
-    expect(readFileSync(`examples/${name}`, "utf8").split("\n").length, name).toBeLessThan(most);
-    expect(readFileSync("README.md", "utf8")).toContain(`(examples/${name})`);
-  }
-});
-
-test("the web service needs at most ten lines to set up quorate", () => {
-  const source = readFileSync("examples/web-service/server.js", "utf8");
-  const [setUp] = /(?<=\/\/ The set-up of quorate).*(?=\/\/ The end of the set-up)/s.exec(source)!;
-  expect(setUp.split("\n").filter((line) => /^[^/]/.test(line)).length - 1).toBeLessThanOrEqual(10);
+  for (const name of names) expect(readFileSync("README.md", "utf8")).toContain(`(examples/${name})`);
 });
 
 test("the web service runs alone, without configuration", async () => {

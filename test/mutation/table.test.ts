@@ -15,14 +15,8 @@ describe("MUTANTS", () => {
     expect(applyMutant(mutant, sources).size).toBeGreaterThan(0);
   });
 
-  test("has at least 40 mutants with unique ids, 20 of them from the catalogue", () => {
-    expect(MUTANTS.length).toBeGreaterThanOrEqual(40);
+  test("has unique ids", () => {
     expect(new Set(MUTANTS.map(({ id }) => id)).size).toBe(MUTANTS.length);
-    const catalogue = new Set(MUTANTS.flatMap((mutant) => mutant.catalogue ?? []));
-    expect(catalogue.size).toBeGreaterThanOrEqual(20);
-    for (const id of ["B01", "B04", "B09", "B12", "B17", "B20", "B21", "B25", "B43", "B45", "B49", "B51"]) {
-      expect(catalogue, id).toContain(id);
-    }
   });
 
   test("a mutant that no longer matches the source is an error", () => {

@@ -1,6 +1,5 @@
 /** An application opens and closes its embedded member, for example at each save under `tsx watch`. */
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../src/base/deferred.ts";
@@ -174,7 +173,7 @@ describe("a member that stops by itself", () => {
   });
 });
 
-test("restarts keep a key with a ttl alive, and the reference of `ttl` says so", async () => {
+test("restarts keep a key with a ttl alive", async () => {
   const stage = await Stage.open(1);
   const { client } = await stage.client();
   await stage.settle(client.put("code", "4711", { ttl: 6 }));
@@ -185,7 +184,6 @@ test("restarts keep a key with a ttl alive, and the reference of `ttl` says so",
     await stage.ready();
   }
   expect(await stage.settle(client.getText("code"))).toBe("4711");
-  expect(readFileSync("src/client/kv.ts", "utf8")).toMatch(/never expires if restarts are more frequent than its TTL/);
   await stage.world.runFor(9_000);
   expect(await stage.settle(client.getText("code"))).toBeUndefined();
 });

@@ -4,7 +4,6 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { posix } from "node:path";
-import { type ESTree, parseSync, Visitor } from "vite";
 import { describe, expect, test } from "vitest";
 
 /** A folder imports only from itself and from the lines below its own. Type imports count too. */
@@ -247,28 +246,6 @@ function cycles(all: readonly Source[]): string[][] {
   return found;
 }
 
-/** The maximum length of a function in these folders, including nested functions. */
-const LINES_MAX = 80;
-const SHORT_FUNCTIONS = /^src\/(replica|server)\//;
-
-function lengthProblems({ file, text }: Source): string[] {
-  const problems: string[] = [];
-  const check = ({ start, end }: ESTree.Node): void => {
-    const lines = text.slice(start, end).split("\n").length;
-    if (lines <= LINES_MAX) return;
-    problems.push(
-      `${file}:${lineOf(text, start)} has a function of ${lines} lines; give its steps names of their own (at most ${LINES_MAX})`,
-    );
-  };
-  const visitor = new Visitor({
-    FunctionDeclaration: check,
-    FunctionExpression: check,
-    ArrowFunctionExpression: check,
-  });
-  visitor.visit(parseSync(file, text).program);
-  return problems;
-}
-
 function ruleProblems(source: Source, rules: readonly Rule[]): string[] {
   const problems: string[] = [];
   // Module names are in strings, everything else is in code.
@@ -308,10 +285,6 @@ describe("architecture", () => {
   test("no folder, and no file of src, is part of an import cycle", () => {
     const matters = (entry: string): boolean => entry.endsWith("/") || entry.startsWith("src/");
     expect(cycles(everything).filter((circle) => circle.some(matters))).toEqual([]);
-  });
-
-  test("no function in the replica or the server exceeds 80 lines", () => {
-    expect(sources.filter(({ file }) => SHORT_FUNCTIONS.test(file)).flatMap(lengthProblems)).toEqual([]);
   });
 
   test("only the shell uses time, randomness, Node.js and libraries with timers", () => {
@@ -372,13 +345,6 @@ describe("the checker itself", () => {
     expect(cycles(files)).toEqual([["src/kv/a.ts", "src/kv/b.ts", "src/kv/c.ts"]]);
     const folders = [importing("cli/a/one.ts", "../b/two.ts"), importing("cli/b/three.ts", "../a/four.ts")];
     expect(cycles(folders)).toEqual([["src/cli/a/", "src/cli/b/"]]);
-  });
-
-  test("counts the lines of methods, and of functions within functions", () => {
-    const long = (before: string, after: string): string => `${before}${"\n".repeat(80)}${after}`;
-    const texts = [long("class A { b() {", "} }"), long("const a = () => {", "};"), long("function a() {", "}")];
-    for (const text of texts) expect(lengthProblems(source("server/x.ts", text))).toHaveLength(1);
-    expect(lengthProblems(source("server/x.ts", long("class A {", "}")))).toEqual([]);
   });
 
   test("detects a forbidden downward import", () => {

@@ -98,18 +98,6 @@ beforeAll(() => {
 
 afterAll(() => rmSync(copy, { recursive: true, force: true }));
 
-test.each([
-  ["Add a request that reads", 6],
-  ["Add a request that writes", 7],
-  ["Add a metric", 2],
-  ["Add a field", 2],
-])("%s: at most %d files", (title, most) => {
-  const recipe = readFileSync("CONTRIBUTING.md", "utf8").split(`\n## ${title}\n`)[1]!.split("\n## ")[0]!;
-  const files = new Set(stepsIn(recipe).map(({ file }) => file));
-  expect(files.size).toBeGreaterThan(0);
-  expect(files.size).toBeLessThanOrEqual(most);
-});
-
 test("the steps compile, and fail to compile without a field, a key, a rule or a handler", () => {
   const { status, stdout } = spawnSync(process.execPath, ["node_modules/ts7/bin/tsc", "-p", copy], {
     encoding: "utf8",

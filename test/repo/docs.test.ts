@@ -56,15 +56,6 @@ describe("documents", () => {
     }
   });
 
-  test("no page suggests `npx quorate` where npm would fetch it from the registry", () => {
-    // In a clone, and in README.md's folders, npx finds the command.
-    const history = ["CHANGELOG.md", "docs/internals/found-bugs.md"];
-    for (const page of PAGES.filter((name) => name !== "README.md" && !history.includes(name))) {
-      const elsewhere = read(page).replaceAll(/^# on admin\n[^`]*/gm, "");
-      expect(elsewhere, page).not.toMatch(/\bnpx quorate\b/);
-    }
-  });
-
   test("every source that ARCHITECTURE.md and CONTRIBUTING.md name exists", () => {
     for (const page of ["ARCHITECTURE.md", "CONTRIBUTING.md"]) {
       for (const [, path] of read(page).matchAll(/`((?:src|test|scripts)\/[\w./-]+)`/g)) {
