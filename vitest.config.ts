@@ -15,7 +15,7 @@ const ALONE = [
 
 /** `npm test` leaves out what takes long. `npm run test:all` runs it too, and prints how long each file took. */
 const LONG = [
-  "test/{e2e/deploy,e2e/package,regression,compat/client-backends}/*.test.ts",
+  "test/{e2e/deploy,e2e/package,e2e/environments,regression,compat/client-backends}/*.test.ts",
   "test/e2e/cli/{arguments,lock-and-elect,mirror,snapshot,watch}.test.ts",
   "test/e2e/upgrade/upgrade.test.ts",
   "test/integration/{catch-up,corruption,durability,error-advice,tls}.test.ts",
@@ -28,7 +28,7 @@ const LONG_ALONE = [
   "test/{repo/docs-code,repo/contributing,e2e/examples,e2e/schedulers}.test.ts",
   "test/compat/etcd-clients/*.test.ts",
   "test/compat/differential/{differential,users}.test.ts",
-  "test/regression/{fake-timers,replica-divergence,restart}.test.ts",
+  "test/{integration/fake-timers,e2e/cli/recovery}.test.ts",
   "test/integration/untyped-callers.test.ts",
   "test/robustness/simulation/seeds.test.ts",
   "test/{robustness/jepsen/jepsen,unit/testing/linearizability-search}.test.ts",

@@ -1,5 +1,5 @@
 /**
- * Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/e2e/cli/config.test.ts checks
+ * Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/unit/cli/config.test.ts checks
  * that they match.
  */
 import { writeFileSync } from "node:fs";

@@ -134,3 +134,15 @@ test("shop.ts, as real processes of which two are killed", { timeout: 300_000 },
   expect(await order(0)).toBe(202);
   expect(await done(3)).not.toBe(first);
 });
+
+test("the shop example's rate limiter takes one lease per minute, not one per customer", async () => {
+  const { client, env } = await member();
+  const port = String(await freeBlock(1));
+  const shop = run("shop.ts", env, "web", "web1", port);
+  await shop.until(({ stdout }) => stdout.includes("takes orders"));
+  for (const customer of ["ada", "bob", "eve", "kim", "lea"]) {
+    expect((await fetch(`http://127.0.0.1:${port}/${customer}`)).status).toBe(202);
+  }
+  // One more is for the server's ephemeral key, and one for the next minute if it has begun.
+  expect((await client.lease.list()).leases.length).toBeLessThanOrEqual(3);
+});

@@ -391,7 +391,7 @@ export const SIMULATED: Partial<Record<ErrorCode, AdviceCase<Stage>>> = {
     },
     follow: async (at, error) => {
       expect(error.message).toMatch(/run `quorate member replace n3.*`. If that succeeds, delete its data directory/);
-      // The same steps as the command, which test/regression/restart.test.ts runs for a corrupt WAL.
+      // The same steps as the command, which test/e2e/cli/recovery.test.ts runs for a corrupt WAL.
       at.world.host("n3").kill("process");
       await at.cluster.replace("n3");
       await at.reached(() => at.cluster.converged);

@@ -574,10 +574,10 @@ test.each(Object.entries(SIMULATED))("the advice for %s works in the simulation"
 /** Errors whose advice another file follows, because it needs processes or checks more. */
 const ELSEWHERE: Partial<Record<ErrorCode, string>> = {
   MEMBER_MISMATCH: "test/unit/transport/peers.test.ts",
-  WAL_CORRUPT: "test/regression/restart.test.ts",
-  MEMBER_DATA_LOST: "test/regression/restart.test.ts",
+  WAL_CORRUPT: "test/e2e/cli/recovery.test.ts",
+  MEMBER_DATA_LOST: "test/e2e/cli/recovery.test.ts",
   TOO_MANY_CONNECTIONS: "test/regression/file-descriptors.test.ts",
-  TOO_MANY_CONFLICTS: "test/regression/stm.test.ts",
+  TOO_MANY_CONFLICTS: "test/unit/concurrency/stm.test.ts",
   TLS_FAILED: "test/e2e/cli/certs.test.ts",
   PERMISSION_DENIED: "test/compat/client-backends/etcd.test.ts",
   NOT_SUPPORTED_BY_CLUSTER: "test/unit/client/ttl-writes.test.ts",

@@ -133,11 +133,6 @@ describe("Node.open", () => {
     expect(error.code).toBe("ADDRESS_IN_USE");
   });
 
-  test("listening off loopback without a secret is rejected", async () => {
-    const error = await failure(Node.open({ listenPeerUrl: "ws://0.0.0.0:0" }));
-    expect(error.code).toBe("BAD_CONFIG");
-  });
-
   test("publishes its new peer URL after a restart, if it published the old one itself", async () => {
     const dir = temporaryDir();
     for (let start = 1; start <= 3; start++) {

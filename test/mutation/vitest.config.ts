@@ -3,7 +3,7 @@ import { defineConfig } from "vitest/config";
 /** For probes that run single unit tests. They need no build. */
 export default defineConfig({
   test: {
-    include: ["test/{unit/*,e2e/cli,robustness/simulation}/*.test.ts"],
+    include: ["test/{unit/*,robustness/simulation}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
     // A timeout on a busy machine must not count as a detection.

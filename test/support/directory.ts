@@ -1,6 +1,6 @@
-import { accessSync, constants, mkdtempSync, rmSync, statfsSync } from "node:fs";
+import { accessSync, constants, lstatSync, mkdtempSync, readdirSync, rmSync, statfsSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { onTestFinished } from "vitest";
 
 const SPACE_MIN = 2 ** 31;
@@ -23,4 +23,12 @@ export function fastDirectory(): string {
   } catch {
     return tmpdir();
   }
+}
+
+/** Everything at and below `path` that another user could read, list or change. */
+export function exposedPaths(path: string, from: string = path): string[] {
+  const { mode } = lstatSync(path);
+  const own = (mode & 0o077) === 0 ? [] : [`${relative(from, path) || "."} ${(mode & 0o777).toString(8)}`];
+  const isDirectory = (mode & 0o040000) !== 0;
+  return own.concat(isDirectory ? readdirSync(path).flatMap((name) => exposedPaths(join(path, name), from)) : []);
 }

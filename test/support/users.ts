@@ -1,7 +1,8 @@
 /** Users with roles, made as an administrator makes them. */
 import { encodeUtf8 } from "../../src/base/bytes.ts";
-import type { Client } from "../../src/index.ts";
+import type { Client, Node, NodeOptions } from "../../src/index.ts";
 import { prefixEnd } from "../../src/protocol/range.ts";
+import { openNode } from "./node.ts";
 
 export const PASSWORD = "secret";
 
@@ -24,4 +25,14 @@ export async function enableUsers(
     if (name !== "root") await grant(root, name, prefixes[name]!);
   }
   await root.request({ kind: "authEnable" });
+}
+
+/** A member with authentication, whose user `ann` may use the keys below `shop/`. It closes when the test ends. */
+export async function memberWithAnn(
+  options: NodeOptions = {},
+): Promise<{ readonly root: Client; readonly ann: Client; readonly node: Node }> {
+  const node = await openNode(options);
+  const root = node.client();
+  await enableUsers(root, { ann: "shop/" });
+  return { node, root, ann: node.client({ user: "ann" }) };
 }

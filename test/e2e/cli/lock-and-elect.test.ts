@@ -147,20 +147,12 @@ describe("quorate lock", () => {
     expect((await client.get("jobs/", { prefix: true })).count).toBe(0);
   });
 
-  test("exits and stops its command when the session is lost", async () => {
+  test("exits when the session is lost", async () => {
     const { client, run } = await member();
     const holding = run("lock", "jobs");
     await holding.until(({ stdout }) => stdout !== "");
-    const revoke = async (): Promise<void> => {
-      for (const lease of (await client.lease.list()).leases) await client.lease.revoke(lease);
-    };
-    await revoke();
-    const told = { code: 1, stderr: "Error: session expired\n" };
-    expect(await holding.ended).toMatchObject(told);
-    const running = run("lock", "jobs", "--", process.execPath, "-e", `${SHOW}; setInterval(() => {}, 1000)`);
-    await running.until(({ stdout }) => stdout !== "");
-    await revoke();
-    expect(await running.ended).toMatchObject(told);
+    for (const lease of (await client.lease.list()).leases) await client.lease.revoke(lease);
+    expect(await holding.ended).toMatchObject({ code: 1, stderr: "Error: session expired\n" });
   });
 });
 

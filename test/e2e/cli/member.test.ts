@@ -1,4 +1,7 @@
 /** The follow-up commands that `member` prints work as printed. */
+
+import { rmSync } from "node:fs";
+import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { memberId, revision, term } from "../../../src/base/ids.ts";
@@ -7,7 +10,7 @@ import { Header, type Member } from "../../../src/protocol/key-value.ts";
 import type { Response } from "../../../src/protocol/responses.ts";
 import { ClientListener } from "../../../src/server/listeners/websocket.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
-import { quorate } from "../../support/cli.ts";
+import { quorate, startCluster, temporaryDir } from "../../support/cli.ts";
 import { STAMP, serviceOf } from "../../support/service.ts";
 
 test("an interrupted replacement prints the command that completes it, and a running member is not replaced", async () => {
@@ -44,3 +47,17 @@ test("an interrupted replacement prints the command that completes it, and a run
   expect(await quorate(printed!.split(" "))).toMatchObject({ code: 0 });
   expect(added).toEqual([lost.peerUrls, lost.peerUrls]);
 });
+
+test("member replace brings a lost member back, without a warning that the former one was removed", async () => {
+  const dir = temporaryDir();
+  const { launcher, ready, endpoints } = await startCluster(dir);
+  const { pid } = ready.members.find(({ name }) => name === "n3")!;
+  rmSync(join(dir, "n3"), { recursive: true });
+  process.kill(pid, "SIGKILL");
+  await launcher.until(({ stderr }) => stderr.includes("restart it with"));
+  expect(await quorate(["member", "replace", "n3", "--endpoints", endpoints])).toMatchObject({ code: 0 });
+  await launcher.until(({ stdout, stderr }) => (stdout + stderr).split("n3 is up").length > 2);
+  expect(launcher.stdout + launcher.stderr).not.toContain("MEMBER_REMOVED");
+  launcher.kill("SIGTERM");
+  await launcher.ended;
+}, 60_000);

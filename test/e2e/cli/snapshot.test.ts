@@ -1,12 +1,14 @@
 /** Backup and restore with real processes, using the commands of docs/operations/backup-and-restore.md. */
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, lstatSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { humanBytes } from "../../../src/cli/output.ts";
 import { barText } from "../../../src/cli/progress.ts";
+import { Node } from "../../../src/index.ts";
 import { connect } from "../../../src/node/connect.ts";
-import { quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
+import { MAIN, quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
 import { openClient, openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
 
@@ -179,3 +181,31 @@ test("the progress bar", () => {
   expect(barText(12, 60, 12.7, plain)).toBe(`12 / 60 [${"-".repeat(6)}>${"_".repeat(23)}] 20.00% 12s`);
   expect(barText(60, 60, 60, plain)).toBe(`60 / 60 [${"-".repeat(30)}] 100.00% 60s`);
 });
+
+/** Runs a command in a mount namespace in which `dir` is read-only. */
+const readOnly = (dir: string, ...command: readonly string[]): readonly string[] => [
+  ...["-rm", "sh", "-c", 'mount --bind "$0" "$0" && mount -o remount,ro,bind "$0" && exec "$@"', dir],
+  ...command,
+];
+
+const canMount = spawnSync("unshare", [...readOnly(tmpdir(), "true")]).status === 0;
+
+test.skipIf(!canMount)(
+  "the error for a read-only directory advises copying it before saving a snapshot (needs unshare)",
+  async () => {
+    const root = temporaryDir();
+    const dir = join(root, "data");
+    const node = await Node.open({ dir });
+    await node.client().put("a", "1");
+    await node.close();
+    const file = join(root, "rescue.snap");
+    const save = [process.execPath, MAIN, "snapshot", "save", file, "--data-dir"];
+    const refused = spawnSync("unshare", [...readOnly(dir, ...save, dir)], { encoding: "utf8" });
+    expect(refused.stderr).toMatch(/read-only.*Copy the directory to another disk, and use the copy/);
+    expect(refused.status).toBe(6);
+    const copy = join(root, "copy");
+    expect(spawnSync("unshare", [...readOnly(dir, "cp", "-a", dir, copy)]).status).toBe(0);
+    expect(spawnSync(save[0]!, [...save.slice(1), copy], { encoding: "utf8" })).toMatchObject({ status: 0 });
+    expect(existsSync(file)).toBe(true);
+  },
+);

@@ -1,8 +1,11 @@
 /** `quorate auth`, `user` and `role` print etcdctl's output. */
+
+import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { Node } from "../../../src/node/node.ts";
-import { quorate } from "../../support/cli.ts";
+import { quorate, start } from "../../support/cli.ts";
 import { jwtKeyFile, tokenOf } from "../../support/jwt.ts";
+import { memberWithAnn, PASSWORD } from "../../support/users.ts";
 
 test("manages users, roles and permissions, and enables and disables authentication", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
@@ -61,4 +64,63 @@ test("a command authenticates with an externally issued token, as etcdctl does",
   expect(ran).toMatchObject({ code: 0, stdout: "OK\n", stderr: "" });
   const twice = await quorate([...put, "--auth-jwt-token", token, "--user", "root:root"]);
   expect(twice).toMatchObject({ code: 128, stderr: expect.stringContaining("mutually exclusive") });
+});
+
+test("`quorate mirror` and `diff` need no permission outside their prefix, and each cluster has its own user", async () => {
+  const [from, to] = await Promise.all([memberWithAnn(), memberWithAnn()]);
+  await to.root.request({ kind: "userChangePassword", name: "ann", password: "another" });
+  for (const key of ["shop/1", "war/1"]) await from.root.put(key, "");
+  const clusters = ["--from", new URL(from.node.clientUrl!).host, "--to", new URL(to.node.clientUrl!).host];
+  const users = ["--user", `ann:${PASSWORD}`, "--to-user", "ann:another", "--prefix", "shop/"];
+  const mirror = start(["mirror", ...clusters, ...users]);
+  await mirror.until(({ stdout }) => stdout.includes("copied 1 keys"));
+  expect((await to.root.get("shop/1")).count).toBe(1);
+  expect(await quorate(["diff", ...clusters, ...users])).toMatchObject({ code: 0, stderr: "" });
+});
+
+test("a password may end with a line break, and `ps` does not show it", async () => {
+  const { node, root } = await memberWithAnn();
+  const at = ["--endpoints", new URL(node.clientUrl!).host];
+  const env = { QUORATE_USER: "ann\n", QUORATE_PASSWORD: `${PASSWORD}\n` };
+  expect(await quorate([...at, "get", "shop/1"], { env })).toMatchObject({ code: 0, stderr: "" });
+  const watch = start([...at, "--user", `ann:${PASSWORD}`, "watch", "shop/1"]);
+  await expect.poll(async () => (await root.stats()).members[0]!.now!.watchers).toBe(1);
+  const shown = readFileSync(`/proc/${watch.child.pid}/cmdline`, "utf8");
+  expect(shown).toContain("watch shop/1");
+  expect(shown).not.toContain(PASSWORD);
+});
+
+test("granting `shop/*` or `shop/` warns that this is a single key", async () => {
+  const { node } = await memberWithAnn();
+  const grant = ["--endpoints", new URL(node.clientUrl!).host, "role", "grant-permission", "ann", "read"];
+  const env = { QUORATE_USER: `root:${PASSWORD}` };
+  const all = "for all keys with the prefix war/, grant war/ with --prefix";
+  for (const key of ["war/*", "war/"]) {
+    const stderr = `warning: this is only the key ${key}; ${all}\n`;
+    expect(await quorate([...grant, key], { env })).toMatchObject({ code: 0, stdout: "Role ann updated\n", stderr });
+  }
+  expect(await quorate([...grant, "war/", "--prefix"], { env })).toMatchObject({ code: 0, stderr: "" });
+});
+
+const NEEDS_USER = "authentication is enabled: pass `--user NAME`, or set QUORATE_USER";
+
+test("a command without a user says how to give one", async () => {
+  const { node } = await memberWithAnn();
+  const at = ["--endpoints", new URL(node.clientUrl!).host];
+  const [get, status, lease] = await Promise.all([
+    quorate([...at, "get", "shop/1"]),
+    quorate([...at, "endpoint", "status"]),
+    quorate([...at, "lease", "revoke", "1"]),
+  ]);
+  expect(get).toMatchObject({ code: 1, stderr: `Error: ${NEEDS_USER}\n` });
+  expect(status).toMatchObject({ code: 1, stderr: expect.stringContaining(NEEDS_USER) });
+  expect(lease).toMatchObject({ code: 1, stderr: expect.stringContaining(NEEDS_USER) });
+  const env = { QUORATE_USER: `ann:${PASSWORD}` };
+  expect(await quorate([...at, "get", "shop/1"], { env })).toMatchObject({ code: 0, stderr: "" });
+});
+
+test("a wrong root password gives a link to the recovery steps", async () => {
+  const { node } = await memberWithAnn();
+  const { stderr } = await quorate(["get", "a", "--user", "root:forgotten", "--endpoints", node.clientUrl!]);
+  expect(stderr).toContain("docs/operations/authentication.md#reset-a-lost-root-password");
 });

@@ -46,7 +46,7 @@ describe("against a member", () => {
     await running.until(({ stdout }) => stdout.length >= text.length);
     expect(running.stdout).toBe(text);
     running.kill("SIGINT");
-    expect(await running.ended).toMatchObject({ code: 5, stdout: text });
+    expect(await running.ended).toMatchObject({ code: 5, stdout: text, stderr: "" });
   });
 
   test("prints one JSON line per watch response", async () => {

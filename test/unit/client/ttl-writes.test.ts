@@ -323,3 +323,18 @@ describe("in one command", () => {
     expect((await client.get("a")).kvs[0]?.lease).toBe(0n);
   });
 });
+
+test("restarts keep a key with a ttl alive", async () => {
+  const stage = await Stage.open(1);
+  const { client } = await stage.client();
+  await stage.settle(client.put("code", "4711", { ttl: 6 }));
+  for (let i = 0; i < 5; i++) {
+    await stage.world.runFor(4_000);
+    for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
+    for (const name of stage.cluster.names) stage.cluster.start(name);
+    await stage.ready();
+  }
+  expect(await stage.settle(client.getText("code"))).toBe("4711");
+  await stage.world.runFor(9_000);
+  expect(await stage.settle(client.getText("code"))).toBeUndefined();
+});

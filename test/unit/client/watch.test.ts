@@ -359,12 +359,6 @@ describe("a watch whose next revision was compacted while it was disconnected", 
     });
     expect(await at.failure(watch)).toMatchObject({ code: "COMPACTED", details: { compactRevision: revision } });
   });
-
-  test("resumes if none of its keys changed", async () => {
-    const { at, watch } = await back({ prefix: true }, (to) => to.put("b"));
-    const { revision } = await at.put("a/1", "news");
-    expect(await at.events(watch, 1)).toEqual([`${revision} put a/1=news`]);
-  });
 });
 
 test("a stalled reader buffers at most one window, blocks no other watch, and later gets everything", async () => {

@@ -11,7 +11,9 @@ import { acquireLock, withLeadership, withLock } from "../../../src/concurrency/
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { type Isolation, stm } from "../../../src/concurrency/stm.ts";
+import * as quorate from "../../../src/index.ts";
 import { failure, member } from "../../support/lock-member.ts";
+import { openNode } from "../../support/node.ts";
 
 type Case = readonly [string, string, string, (client: Client, session: Session) => Promise<unknown>];
 
@@ -151,5 +153,47 @@ describe("invalid input to the concurrency primitives", () => {
     expect(error.message).toContain(message);
     expect((await client.get("", { prefix: true })).header.revision).toBe(before.header.revision);
     expect((await client.lease.list()).leases).toEqual([session.lease]);
+  });
+});
+
+describe("a missing client argument", () => {
+  const job = (): void => {};
+  const {
+    ConfigWatcher,
+    Election,
+    initializeOnce,
+    withLeadership,
+    Mutex,
+    observeElection,
+    putEphemeral,
+    saveSnapshot,
+  } = quorate;
+  const calls: Readonly<Record<string, (...given: never[]) => unknown>> = {
+    withLock: quorate.withLock,
+    acquireLock: quorate.acquireLock,
+    stm: quorate.stm,
+    "ConfigWatcher.open": ConfigWatcher.open,
+    observeElection: (...given) => observeElection(...(given as unknown as [never, never])).next(),
+    ...{ initializeOnce, withLeadership, putEphemeral, saveSnapshot },
+  };
+
+  test.each(Object.entries(calls))("is reported by %s", async (name, call) => {
+    const given = name === "stm" ? [job] : ["jobs/nightly", job];
+    await expect((async () => call(...(given as never[])))()).rejects.toMatchObject({
+      code: "INVALID_REQUEST",
+      message: expect.stringContaining("the client is missing: it comes before"),
+    });
+  });
+
+  test("a missing session is reported too", () => {
+    for (const Primitive of [Mutex, Election]) {
+      expect(() => new Primitive("jobs/nightly" as never, undefined as never)).toThrow("the session is missing");
+    }
+  });
+
+  test("a missing `await` is reported", async () => {
+    const client = (await openNode()).client();
+    const coming = Promise.resolve(client) as unknown as quorate.Client;
+    await expect(quorate.withLock(coming, "jobs/nightly", job)).rejects.toThrow("`await` missing");
   });
 });

@@ -1,0 +1,71 @@
+/** The web UI with authentication enabled. */
+import type { Page } from "playwright-core";
+import { beforeAll, describe, expect, test } from "vitest";
+import { acquireLock } from "../../../src/index.ts";
+import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
+import { built } from "../../support/build.ts";
+import { start } from "../../support/cli.ts";
+import { openNode } from "../../support/node.ts";
+import { enableUsers, memberWithAnn, PASSWORD } from "../../support/users.ts";
+
+requireBrowser();
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
+  const browser = sharedBrowser();
+  beforeAll(() => void built());
+
+  test("the web UI shows a user's own locks and changes", async () => {
+    const { node, root, ann } = await memberWithAnn();
+    await acquireLock(root, "secret/job");
+    await acquireLock(ann, "shop/job");
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
+    await page.getByLabel("Name").fill("ann");
+    await page.getByLabel("Password").fill(PASSWORD);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.getByRole("heading", { name: "shop/job" }).waitFor();
+    expect(await page.getByText("secret/job").count()).toBe(0);
+    await page.getByRole("link", { name: "Changes" }).click();
+    await page.getByText("live", { exact: true }).waitFor();
+    await root.put("secret/1", "");
+    await root.put("shop/1", "");
+    await page.getByRole("link", { name: "shop/1" }).waitFor();
+    expect(await page.getByText("secret/1").count()).toBe(0);
+  });
+
+  test("`quorate ui` shows what its user may read, and without a user asks for credentials", async () => {
+    const { node, root } = await memberWithAnn();
+    await root.put("shop/price", "1");
+    const at = ["ui", "--port", "0", "--endpoints", new URL(node.clientUrl!).host];
+    const open = async (...more: readonly string[]): Promise<Page> => {
+      const ui = start([...at, ...more]);
+      await ui.until(({ stdout }) => stdout.includes("\n"));
+      const page = await browser.page();
+      await page.goto(`${ui.stdout.trim()}#/keys/shop/price`);
+      return page;
+    };
+    const [known, stranger] = await Promise.all([open("--user", `ann:${PASSWORD}`), open()]);
+    await known.getByRole("treeitem", { name: "price" }).waitFor();
+    await stranger.getByText("Authentication is enabled.").waitFor();
+  });
+
+  test("if authentication is enabled during an edit, the web UI asks for credentials and keeps the text", async () => {
+    const node = await openNode();
+    const root = node.client();
+    await root.put("shop/price", "1");
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/shop/price`);
+    await page.getByRole("button", { name: "Edit" }).click();
+    const text = page.getByRole("textbox", { name: "New value" });
+    await text.fill("2");
+    await enableUsers(root);
+    await page.getByText("Authentication is enabled.").waitFor();
+    expect(await page.getByText("user name is empty").count()).toBe(0);
+    await page.getByLabel("Name").fill("root");
+    await page.getByLabel("Password").fill(PASSWORD);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.getByText("Authentication is enabled.").waitFor({ state: "detached" });
+    expect(await text.inputValue()).toBe("2");
+    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByText("version 2").first().waitFor();
+  });
+});

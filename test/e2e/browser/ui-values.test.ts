@@ -1,0 +1,82 @@
+/** The web UI shows values as they are stored, marks what it omits, and reads no more than it shows. */
+import { beforeAll, describe, expect, test } from "vitest";
+import { BROWSER, requireBrowser, sharedBrowser, translate } from "../../support/browser.ts";
+import { built } from "../../support/build.ts";
+import { openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
+
+const browser = sharedBrowser();
+requireBrowser();
+beforeAll(() => void built());
+
+describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
+  test("a long value is truncated with a notice", async () => {
+    const node = await openNode();
+    await node.client().put("long", "x".repeat(70_000));
+    await node.client().put("blob", new Uint8Array(9_000));
+    const page = await browser.page();
+    const at = `${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/`;
+    await page.goto(`${at}long`);
+    await page.getByText("only the first 65,536 of 70,000 characters").waitFor();
+    await page.goto(`${at}blob`);
+    await page.getByText("only the first 4,096 of 9,000 bytes").waitFor();
+  });
+
+  test("after a browser translation, the web UI still shows new values and the next leader", async () => {
+    const port = await freeBlock(2);
+    const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+    const nodes = await Promise.all(
+      peers.map(({ name, peerUrl }) => openNode({ name, peers, listenPeerUrl: peerUrl })),
+    );
+    const client = nodes[0]!.client();
+    await client.put("price", "old", { timeoutMs: 60_000 });
+    const { members } = await client.stats();
+    const leader = members.find(({ now }) => now?.isLeader === 1)!.member.id;
+    const [first, next] = nodes[0]!.id === leader ? nodes : nodes.toReversed();
+    const at = `${nodes[0]!.clientUrl!.replace("ws:", "http:")}/ui/#`;
+    const [values, cluster] = [await browser.page(), await browser.page()];
+    await values.goto(`${at}/keys/price`);
+    await cluster.goto(`${at}/cluster`);
+    const value = values.getByLabel("The value", { exact: true });
+    await value.getByText("old").waitFor();
+    await cluster.getByText(`${first!.name} is the leader.`).waitFor();
+    for (const page of [values, cluster]) await translate(page);
+    await client.put("price", "new");
+    await first!.client().moveLeader(next!.id);
+    await value.getByText("new").waitFor();
+    await cluster.getByText(`${next!.name} is the leader.`).waitFor();
+    expect(await value.textContent()).toBe("new");
+    // The web UI disables translation. Otherwise a browser would replace text nodes that are updated later.
+    await values.evaluate('document.documentElement.removeAttribute("translate")');
+    expect(await translate(values)).toBeGreaterThan(10);
+  });
+
+  test("truncated lists have a notice", async () => {
+    const node = await openNode();
+    for (let i = 0; i < 52; i++) {
+      const { id: lease } = await node.client().lease.grant(600);
+      await node.client().put(`jobs/${i}/${BigInt.asUintN(64, lease).toString(16)}`, "", { lease });
+    }
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
+    await page.getByText("2 more locks or elections not shown.").waitFor();
+    await page.getByText("2 more leases will expire later.").waitFor();
+  });
+
+  test("only the visible history of a frequently written key is read", async () => {
+    const node = await openNode();
+    const client = node.client();
+    for (let i = 1; i <= 1_000; i++) await client.put("state", `${i}`.padEnd(1_000, "x"));
+    const page = await browser.page();
+    let bytes = 0;
+    page.on("websocket", (socket) => {
+      socket.on("framereceived", ({ payload }) => {
+        bytes += payload.length;
+      });
+    });
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/state`);
+    for (let i = 0; i < 9; i++) await page.getByRole("button", { name: "Show older changes" }).click();
+    await page.getByText("version 901", { exact: true }).waitFor();
+    expect(bytes).toBeLessThan(400_000);
+  });
+});

@@ -1,0 +1,238 @@
+/**
+ * etcd's clients resume a watch after the last revision that they have received. Automatic compaction must not pass
+ * that revision while the watch is open, or the watch would end as compacted at the next reconnection.
+ */
+
+import { describe, expect, onTestFinished, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import type { WatchCreate, WireWatchResponse } from "../../../src/protocol/watch.ts";
+import { watchHandler } from "../../../src/server/etcd/watch.ts";
+import type { ServerOptions } from "../../../src/server/options.ts";
+import { unlimitedAccount } from "../../../src/transport/memory-budget.ts";
+import { GrpcClient, type Json } from "../../support/grpc-client.ts";
+import { openNode } from "../../support/node.ts";
+import { ScriptedCluster } from "../../support/scripted-cluster.ts";
+
+/** Resumes as etcd's Go client does. */
+class EtcdWatch {
+  readonly received: WireWatchResponse[] = [];
+  readonly #cluster: Cluster;
+  readonly #request: WatchCreate;
+  /** 0 until the watch is created. */
+  resumeAt: number;
+  isReading = true;
+  resumeReading: () => void = () => {};
+
+  constructor(cluster: Cluster, more: Partial<WatchCreate> = {}) {
+    this.#cluster = cluster;
+    this.#request = { key: encodeUtf8("services/"), rangeEnd: encodeUtf8("services0"), ...more };
+    this.resumeAt = more.startRevision ?? 0;
+  }
+
+  async connect(name: string): Promise<this> {
+    const watch = this;
+    const serving = watchHandler(this.#cluster.cluster.server(name)!).open({
+      timeoutMs: Infinity,
+      requireLeader: false,
+      isGateway: false,
+      isKeepAlive: false,
+      remote: "",
+      account: unlimitedAccount(),
+      apiVersion: "3.7",
+      userAgent: "grpc-go/1.79.0",
+      identity: SYSTEM_USER,
+      get writable() {
+        return watch.isReading;
+      },
+      send: (response) => {
+        if (response.created) this.resumeAt ||= response.header.revision;
+        else {
+          this.received.push(response);
+          this.resumeAt = (response.events.at(-1)?.kv.modRevision ?? response.header.revision) + 1;
+        }
+      },
+      end() {},
+    });
+    this.resumeReading = () => {
+      this.isReading = true;
+      serving.writable();
+    };
+    serving.receive({ kind: "create", ...this.#request, startRevision: this.resumeAt });
+    await this.#cluster.world.runFor(10);
+    return this;
+  }
+
+  get eventRevisions(): number[] {
+    return this.received.flatMap(({ events }) => events.map(({ kv }) => kv.modRevision));
+  }
+
+  get isCompacted(): boolean {
+    return this.received.some(({ compactRevision }) => compactRevision > 0);
+  }
+}
+
+class Cluster extends ScriptedCluster {
+  static open(nodes: number, server: Partial<ServerOptions> = {}): Promise<Cluster> {
+    return new Cluster(51, { nodes, server }).ready();
+  }
+
+  /** Returns the revision after the request. */
+  async send(request: Request): Promise<number> {
+    const leader = this.cluster.server(this.cluster.leader!)!;
+    const { header } = await this.settle(leader.handle(request, { timeoutMs: 5_000 }));
+    await this.world.runFor(10);
+    return header.revision;
+  }
+
+  put(key: string): Promise<number> {
+    return this.send({ kind: "put", key: encodeUtf8(key), value: encodeUtf8("v") });
+  }
+
+  /** Writes a key that nobody watches, once a second. */
+  async writeFor(seconds: number, afterEach: () => Promise<void> | void = () => {}): Promise<void> {
+    for (let i = 0; i < seconds; i++) {
+      await this.put("other");
+      await this.world.runFor(1_000);
+      await afterEach();
+    }
+  }
+
+  async isCompacted(revision: number): Promise<boolean> {
+    const read = this.send({ kind: "range", key: encodeUtf8("other"), revision });
+    return read.then(
+      () => false,
+      (error) => error.code === "COMPACTED" || Promise.reject(error),
+    );
+  }
+}
+
+const PERIODIC = { autoCompactionRetention: "12s" } as const;
+const BY_REVISION = {
+  autoCompactionMode: "revision",
+  autoCompactionRetention: 12,
+  autoCompactionIntervalMs: 1_000,
+} as const;
+
+describe("a quiet watch of an etcd client", () => {
+  test.each([
+    ["periodic", PERIODIC],
+    ["revision", BY_REVISION],
+  ])("stays ahead of automatic compaction in mode %s, and survives a crash of its member", async (_, settings) => {
+    const cluster = await Cluster.open(3, settings);
+    const [first, second] = cluster.followers as [string, string];
+    const quiet = await new EtcdWatch(cluster).connect(first);
+    const filtered = await new EtcdWatch(cluster, { key: encodeUtf8("other"), noPut: true }).connect(first);
+    const watches = [quiet, filtered];
+    // The margin lets a client be away for a while.
+    await cluster.writeFor(30, async () => {
+      for (const { resumeAt } of watches) expect(await cluster.isCompacted(Math.max(1, resumeAt - 3))).toBe(false);
+    });
+    expect(await cluster.isCompacted(2)).toBe(true);
+    expect(quiet.received.length).toBeLessThanOrEqual(6);
+
+    cluster.cluster.kill(first, "process");
+    const missed = await cluster.put("services/a");
+    await cluster.writeFor(3);
+    await quiet.connect(second);
+    expect([quiet.eventRevisions, quiet.isCompacted]).toEqual([[missed], false]);
+  });
+
+  test("gets the newest revision when its member shuts down", async () => {
+    const cluster = await Cluster.open(1);
+    const name = cluster.cluster.leader!;
+    const watch = await new EtcdWatch(cluster).connect(name);
+    const future = await new EtcdWatch(cluster, { startRevision: 100 }).connect(name);
+    const revision = await cluster.put("other");
+    expect(watch.received).toEqual([]);
+    await cluster.settle(cluster.cluster.server(name)!.close());
+    expect([watch.resumeAt, future.resumeAt]).toEqual([revision + 1, 100]);
+  });
+
+  test("gets the newest revision if a compaction has passed it anyway", async () => {
+    const cluster = await Cluster.open(1);
+    const name = cluster.cluster.leader!;
+    const passed = await new EtcdWatch(cluster).connect(name);
+    const revision = await cluster.put("other");
+    const notPassed = await new EtcdWatch(cluster, { startRevision: revision }).connect(name);
+    await cluster.send({ kind: "compact", revision });
+    expect([passed.resumeAt, notPassed.received]).toEqual([revision + 1, []]);
+  });
+
+  test("gets no progress notification while the store does not change, or while events arrive", async () => {
+    const cluster = await Cluster.open(1, PERIODIC);
+    const watch = await new EtcdWatch(cluster, { key: encodeUtf8("other") }).connect(cluster.cluster.leader!);
+    await cluster.writeFor(20);
+    await cluster.world.runFor(30_000);
+    expect(watch.received.map(({ events }) => events.length)).toEqual(Array(20).fill(1));
+  });
+
+  test("gets no progress notification without automatic compaction, as on etcd", async () => {
+    const cluster = await Cluster.open(1, { autoCompactionRetention: 0 });
+    const name = cluster.cluster.leader!;
+    const watch = await new EtcdWatch(cluster).connect(name);
+    await cluster.writeFor(3);
+    await cluster.send({ kind: "compact", revision: await cluster.put("other") });
+    await cluster.settle(cluster.cluster.server(name)!.close());
+    expect(watch.received).toEqual([]);
+  });
+});
+
+describe("a watch of an etcd client that has missed a change", () => {
+  test("is cancelled as compacted if the client was disconnected", async () => {
+    const cluster = await Cluster.open(3, PERIODIC);
+    const [first, second] = cluster.followers as [string, string];
+    const watch = await new EtcdWatch(cluster).connect(first);
+    cluster.isolate(first);
+    await cluster.put("services/a");
+    await cluster.writeFor(30);
+    await cluster.settle(cluster.cluster.server(first)!.close());
+    await watch.connect(second);
+    expect([watch.eventRevisions, watch.isCompacted]).toEqual([[], true]);
+  });
+
+  test("gets no progress notification before the change if the client reads slowly", async () => {
+    const cluster = await Cluster.open(1, PERIODIC);
+    const name = cluster.cluster.leader!;
+    const watch = await new EtcdWatch(cluster).connect(name);
+    watch.isReading = false;
+    const missed = await cluster.put("services/a");
+    await cluster.writeFor(9);
+    watch.resumeReading();
+    await cluster.world.runFor(10);
+    expect(watch.received).toMatchObject([{ events: [{ kv: { modRevision: missed } }] }, { events: [] }]);
+  });
+
+  test("gets no progress notification at shutdown if the change is still unsent", async () => {
+    const cluster = await Cluster.open(1);
+    const name = cluster.cluster.leader!;
+    const watch = await new EtcdWatch(cluster).connect(name);
+    watch.isReading = false;
+    await cluster.put("services/a");
+    watch.isReading = true;
+    await cluster.settle(cluster.cluster.server(name)!.close());
+    expect(watch.received).toEqual([]);
+  });
+});
+
+test.each([
+  ["grpc-go/1.79.0", 1],
+  // `watch_once()` and the locks of Python's etcd3 raise an error if a response has no event.
+  ["grpc-python/1.76.0", 0],
+])("at shutdown, the client %s receives %d progress notifications", async (userAgent, count) => {
+  const member = await openNode();
+  const client = new GrpcClient(new URL(member.clientUrl!).host, userAgent);
+  onTestFinished(() => client[Symbol.dispose]());
+  const stream = client.stream("/etcdserverpb.Watch/Watch", ["WatchRequest", "WatchResponse"]);
+  stream.write({ create_request: { key: Buffer.from("quiet").toString("base64") } });
+  const responses = stream[Symbol.asyncIterator]();
+  expect((await responses.next()).value).toMatchObject({ created: true });
+  const { revision } = await member.client().put("other", "v");
+  const received: Json[] = [];
+  const reading = async (): Promise<void> => {
+    for await (const response of { [Symbol.asyncIterator]: () => responses }) received.push(response);
+  };
+  await Promise.all([expect(reading()).rejects.toMatchObject({ code: 14 }), member.close()]);
+  expect(received).toMatchObject(Array(count).fill({ header: { revision: String(revision) } }));
+});

@@ -1,0 +1,43 @@
+/** The web UI shows values as they are stored, and masks secrets. */
+import { describe, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { displayValue } from "../../../src/ui/text.ts";
+
+describe("a JSON value", () => {
+  const lines = (json: string): string[] => displayValue(encodeUtf8("a"), encodeUtf8(json)).text.split("\n");
+
+  test("keeps its digits and the order of its fields", () => {
+    expect(lines('{"chat":-1001234567890123457,"version":1.10,"20":"b","3":[],"e":{}}')).toEqual([
+      "{",
+      '  "chat": -1001234567890123457,',
+      '  "version": 1.10,',
+      '  "20": "b",',
+      '  "3": [],',
+      '  "e": {}',
+      "}",
+    ]);
+  });
+
+  test("masks secrets, lists of secrets, and passwords in URLs", () => {
+    expect(lines('[{"tokens":[{"a":1},"}"],"b":"x"},"postgres://shop:hunter2@db/shop"]')).toEqual([
+      "[",
+      "  {",
+      '    "tokens": "••••••••",',
+      '    "b": "x"',
+      "  },",
+      '  "postgres://shop:••••••••@db/shop"',
+      "]",
+    ]);
+    const settings = displayValue(encodeUtf8("a"), encodeUtf8("url: postgres://shop:hunter2@db"));
+    expect(settings).toEqual({ text: "url: postgres://shop:••••••••@db", isMasked: true });
+    const among = displayValue(encodeUtf8("a"), encodeUtf8('["host=db password=hunter2 port=1"]'));
+    expect(among).toEqual({ text: '[\n  "host=db password=•••••••• port=1"\n]', isMasked: true });
+  });
+
+  test.each(["x", " ", "\n", "a=", "://a:", '"'])("renders a megabyte of %j quickly", (part) => {
+    const value = encodeUtf8(part.repeat(1_000_000 / part.length));
+    const before = process.cpuUsage();
+    displayValue(encodeUtf8("a"), value);
+    expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
+  });
+});
