@@ -4,11 +4,11 @@ import { join, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { makeCertificates } from "../../src/cli/certificates.ts";
+import { engineOptions, memberEnvironment } from "../../src/cli/launcher.ts";
 import { connect } from "../../src/node/connect.ts";
 import type { ClientTls } from "../../src/node/tls.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { clientTls, memberTls } from "../../test/support/certificate-paths.ts";
-import { flagsFor } from "../../test/support/older-flags.ts";
 import type { Scratch } from "../support/scratch.ts";
 import {
   accepted,
@@ -83,8 +83,6 @@ async function start(
   { root = ROOT, certs, route }: StartOptions = {},
 ): Promise<Cluster> {
   const main = mainOf(root);
-  const { engineOptions, memberEnvironment } = await launcherOf(root);
-  const translate = flagsFor(main);
   // A load of a few seconds writes more data than applications keep.
   const server = [process.execPath, ...engineOptions(nodes), main, "server", "--quota-backend-bytes", "-1"];
   const base = await freeBlock(2 * nodes);
@@ -113,8 +111,8 @@ async function start(
       endpoint: `127.0.0.1:${port}`,
       isReady: () => (tls === undefined ? isHealthy(`http://127.0.0.1:${port}`) : answers(`127.0.0.1:${port}`, tls)),
       logFile: logFile(scratch, `${name}-${own}`),
-      env: memberEnvironment?.(cleanEnvironment()),
-      command: translate([...server, "--name", own, "--config", config]),
+      env: memberEnvironment(cleanEnvironment()),
+      command: [...server, "--name", own, "--config", config],
     });
   });
   await startAll(members);
@@ -139,24 +137,13 @@ async function start(
       await member.stop("SIGKILL");
       rmSync(join(dir, member.name), { recursive: true, force: true });
       await accepted(() => client.members.add([`ws://127.0.0.1:${port + 1}`]));
-      member.start(
-        translate([
-          ...server,
-          ...["--name", member.name, "--dir", join(dir, member.name), "--join", others.join(",")],
-          ...["--listen-client-urls", `ws://127.0.0.1:${port}`, "--listen-peer-urls", `ws://127.0.0.1:${port + 1}`],
-        ]),
-      );
+      member.start([
+        ...server,
+        ...["--name", member.name, "--dir", join(dir, member.name), "--join", others.join(",")],
+        ...["--listen-client-urls", `ws://127.0.0.1:${port}`, "--listen-peer-urls", `ws://127.0.0.1:${port + 1}`],
+      ]);
     },
   };
-}
-
-type Launcher = typeof import("../../src/cli/launcher.ts");
-
-/** How that build's `quorate cluster` starts its members. Older ones change nothing in their environment. */
-async function launcherOf(
-  root: string,
-): Promise<Pick<Launcher, "engineOptions"> & Partial<Pick<Launcher, "memberEnvironment">>> {
-  return (await import(pathToFileURL(join(root, "dist/cli/launcher.js")).href)) as Launcher;
 }
 
 async function answers(endpoint: string, tls: ClientTls): Promise<boolean> {

@@ -174,10 +174,6 @@ export const ERRORS = {
   INVALID_AUTH_MANAGEMENT: { status: "INVALID_ARGUMENT", message: "etcdserver: invalid auth management" },
   TOO_MANY_KEYS: { status: "FAILED_PRECONDITION", message: "quorate: the transaction visits too many keys" },
   TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the STM transaction could not commit" },
-  NOT_SUPPORTED_BY_CLUSTER: {
-    status: "FAILED_PRECONDITION",
-    message: "quorate: a member runs an older release, which does not support this operation",
-  },
 } as const;
 
 /**

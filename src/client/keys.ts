@@ -70,7 +70,7 @@ export interface ClientHost {
   /** Aborts when the client closes, with a `StoreError` as the reason. */
   readonly closed: Abortable;
   readonly sessions: OpenSessions;
-  /** Whether a recent put with a `ttl` has found that the cluster is an etcd, or has an older member. */
+  /** Whether a put with a `ttl` has found that the cluster is an etcd. */
   readonly isFallingBack: () => boolean;
   /** Set by `simulate`, which needs to know who holds which lock. */
   readonly onAcquired?: ((lock: AcquiredLock) => void) | undefined;

@@ -40,13 +40,11 @@ export function isWrongMember(error: unknown): boolean {
 }
 
 /**
- * Whether the cluster lacks a feature that the request uses, and no attempt was applied. The caller may then fall back
- * to other requests. An older member reports a field or a kind of request that it does not know as malformed.
+ * Whether the cluster is an etcd that lacks a feature of the request, and no attempt was applied. The caller may then
+ * fall back to other requests.
  */
 export function isUnsupported(error: unknown): boolean {
-  if (!StoreError.is(error) || error.outcome !== "rejected") return false;
-  if (error.code === "INVALID_REQUEST") return /: (too many fields|unknown kind of request)$/.test(error.message);
-  return error.code === "NOT_SUPPORTED_BY_CLUSTER" || error.code === "NOT_SUPPORTED_BY_ETCD";
+  return StoreError.is(error, "NOT_SUPPORTED_BY_ETCD") && error.outcome === "rejected";
 }
 
 /** Whether the sender of this request falls back to other requests if the cluster does not support it. */

@@ -1,5 +1,5 @@
 /**
- * Writes that have a put with a `ttl`. A member grants the lease in the same command. etcd and older members cannot, so
+ * Writes that have a put with a `ttl`. A member grants the lease in the same command. etcd cannot, so
  * there the client grants the leases first, and revokes those that stay unused (decision 45).
  */
 import { forCaller, StoreError } from "../base/errors.ts";
@@ -23,8 +23,6 @@ import { isUnsupported } from "./retry.ts";
 
 /** If all writes granted their leases at once, the leases could expire before the keys are written. */
 const LIMITS: AdmissionLimits = { calls: 512, bytes: 8 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
-/** After this time the client tries the single command again, because the cluster may have been upgraded. */
-const FALLBACK_MS = 10_000;
 
 export interface TtlWritesHost {
   readonly clock: Clock;
@@ -39,7 +37,7 @@ type Write = PutRequest | TxnRequest;
 export class TtlWrites {
   readonly #host: TtlWritesHost;
   readonly #admission: Admission;
-  #fallBackUntil = -Infinity;
+  #isFallingBack = false;
 
   constructor(host: TtlWritesHost) {
     this.#host = host;
@@ -47,7 +45,7 @@ export class TtlWrites {
   }
 
   get isFallingBack(): boolean {
-    return this.#host.clock.now() < this.#fallBackUntil;
+    return this.#isFallingBack;
   }
 
   send(request: Write, options: RequestOptions, priority: Priority): Promise<Response> {
@@ -57,7 +55,7 @@ export class TtlWrites {
     if (this.isFallingBack) return this.#fallBack(request, deadline, signal, priority);
     return this.#host.send(request, options, priority).catch((error: unknown) => {
       if (!isUnsupported(error)) throw error;
-      this.#fallBackUntil = clock.now() + FALLBACK_MS;
+      this.#isFallingBack = true;
       return this.#fallBack(request, deadline, signal, priority);
     });
   }

@@ -1,7 +1,7 @@
 /**
  * How a client waits until its key is first in a queue (docs/internals/decisions/0044). It sends the long poll
- * `awaitTurn`, and the member responds as soon as it has applied the release. etcd and older members have no such
- * request. There the client reads the queue, and watches the key before its own.
+ * `awaitTurn`, and the member responds as soon as it has applied the release. etcd has no such request. There the
+ * client reads the queue, and watches the key before its own.
  */
 import { StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";

@@ -49,14 +49,10 @@ export function mayServeUnconfirmed(members: readonly Member[]): boolean {
 }
 
 /**
- * The peer protocol version: the newest formats of peer messages and entries that this build reads. A build with a
- * newer format increments it, and uses that format only when all the members concerned have announced at least its
- * version.
- * - 4: a put may have a `ttl`, and a group may contain revokes.
+ * The peer protocol version. A member accepts a higher one, so that a later release can raise it and still connect.
+ * That release then knows what this member reads.
  */
 const VERSION = 4;
-/** The version of the first release. Lower numbers were never published. */
-const FIRST_VERSION = 3;
 const SNAPSHOT_HEADER_VERSION = 2;
 const HELLO_HEADER_BYTES = 14;
 
@@ -73,15 +69,12 @@ export function encodeHello(hello: Hello): Uint8Array {
   return bytes;
 }
 
-/** The `VERSION` of the member that has sent this hello. */
-export const versionIn = (hello: Uint8Array): number => hello[0]!;
-
 /** A newer member may append more fields. Throws `RangeError` for malformed bytes. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const view = viewOf(bytes);
   const end =
     bytes.length < HELLO_HEADER_BYTES ? Number.POSITIVE_INFINITY : HELLO_HEADER_BYTES + 8 * view.getUint32(10);
-  if (bytes.length < end || versionIn(bytes) < FIRST_VERSION || bytes[1]! > 1) throw new RangeError("malformed hello");
+  if (bytes.length < end || bytes[0]! < VERSION || bytes[1]! > 1) throw new RangeError("malformed hello");
   const seenMembers: MemberId[] = [];
   for (let at = HELLO_HEADER_BYTES; at < end; at += 8) seenMembers.push(memberId(view.getBigUint64(at)));
   return { holdsData: bytes[1] === 1, seenMembers, clusterId: view.getBigUint64(2) as ClusterId };

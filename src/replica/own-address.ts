@@ -23,7 +23,7 @@ export async function recordOwnUrl(
   { disk, log, recorded: before, update }: OwnAddressOptions,
 ): Promise<void> {
   const own = await readOwnUrls(disk);
-  // Directories of earlier versions do not have this file. Those versions recorded the address at every start.
+  // Without the file, this member has never compared its address with the recorded one.
   if (own !== undefined && !before.every((each) => own.includes(each))) {
     log.info({ recorded: before, own: url }, "an operator has set a different peer URL for this member: keeping it");
     return;

@@ -43,13 +43,12 @@ import { CatchUp } from "./catch-up.ts";
 import { CompactionRunner } from "./compaction-runner.ts";
 import { bestTransferee, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { decodeHello, encodeHello, isNewlySeen, requireSameLog, versionIn } from "./hello.ts";
+import { decodeHello, encodeHello, isNewlySeen, requireSameLog } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
 import type { ReplicaMetrics, ReplicaObserver, Timings } from "./observer.ts";
 import { type OpenedMember, type OwnedWorld, openMember } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
 import { PEER_CALL, PeerCalls } from "./peer-rpc.ts";
-import { PeerVersions } from "./peer-versions.ts";
 import { PendingRevokes } from "./pending-revokes.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
@@ -61,8 +60,6 @@ import { SecondClusterGuard } from "./second-cluster.ts";
 const APPLY_BACKLOG_MAX = 5_000;
 /** The revoke of a lease with at most this many keys is batched with other commands. */
 const QUICK_REVOKE_KEYS = 8;
-/** The peer protocol version from which a group may contain revokes. */
-const BATCHED_REVOKES_VERSION = 4;
 /** Latency is sampled for one in this many commands, because reading the clock costs time. */
 const LATENCY_SAMPLE_INTERVAL = 4;
 
@@ -96,7 +93,6 @@ export class Replica {
   readonly incarnation: number;
   /** Resolves when the member has stopped: with the error that stopped it, or `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
-  readonly peerVersions: PeerVersions;
 
   readonly #world: OwnedWorld;
   readonly #options: CheckedReplicaOptions;
@@ -210,7 +206,6 @@ export class Replica {
       isOver: () => this.isStopped,
     });
     this.#calls = this.#makeCalls();
-    this.peerVersions = new PeerVersions({ ...common, replica: this });
     this.#compaction = new CompactionRunner({ ...core, flusher: this.#flusher });
     this.#space = new SpaceReclaimer(() => this.#state, world.log);
     this.#secondCluster = new SecondClusterGuard({ ...common, replica: this });
@@ -752,9 +747,7 @@ export class Replica {
       onFailure: (error) => this.fail(error),
       isQuickRevoke: (id) => {
         const lease = this.machine.lessor.lookup(id);
-        if (lease === undefined || (lease.keys?.size ?? 0) > QUICK_REVOKE_KEYS) return false;
-        // An older leader would not find the revoke in a group, and would let a keep-alive overtake it.
-        return this.peerVersions.allSupport(BATCHED_REVOKES_VERSION) === true;
+        return lease !== undefined && (lease.keys?.size ?? 0) <= QUICK_REVOKE_KEYS;
       },
     };
   }
@@ -818,7 +811,6 @@ export class Replica {
       onHello: async (peer, bytes) => {
         const hello = decodeHello(bytes);
         requireSameLog(this.machine.clusterId, hello.clusterId);
-        this.peerVersions.record(peer, versionIn(bytes));
         if (!isNewlySeen(this.#seenMembers, peer, hello)) return;
         await this.#driver.recordSeenMember(peer);
         this.#seenMembers.add(peer);

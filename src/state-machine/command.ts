@@ -79,8 +79,7 @@ interface Commands extends MembershipCommands, UsersCommands {
   alarm: { action: "activate" | "deactivate"; member: MemberId; alarm: AlarmType };
   /**
    * The client id is random: if all members bootstrap again without data, clients of the old cluster may still write,
-   * and their ids must not collide with those of new clients. Absent in entries of older builds, where the id is the
-   * index of the entry.
+   * and their ids must not collide with those of new clients. Default: the index of the entry.
    */
   clientRegister: { id?: number | undefined };
   /**
@@ -92,7 +91,7 @@ interface Commands extends MembershipCommands, UsersCommands {
     id: ClusterId;
     /**
      * The leader's list of the initial members. Each initial member starts with the list from its own options, which
-     * may spell an address differently. This list replaces them all. Absent in entries of older builds.
+     * may spell an address differently. This list replaces them all.
      */
     members?: readonly Member[] | undefined;
   };

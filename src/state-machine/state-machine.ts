@@ -493,7 +493,7 @@ export class StateMachine {
     // A rejected request changes the hash too. So a member that missed the request has a different hash.
     hash.number(index);
     hash.number(term);
-    // Position 0 is left out, so that an entry with one request has the same hash as in older releases.
+    // Position 0 is left out. That is part of the hash's definition, which must be the same in every release.
     if (position > 0) hash.word(position);
     hash.number(this.store.compactRevision);
     // An applied request counts as a success even if it has an error, because other members may not have this error.

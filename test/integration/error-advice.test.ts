@@ -580,7 +580,6 @@ const ELSEWHERE: Partial<Record<ErrorCode, string>> = {
   TOO_MANY_CONFLICTS: "test/unit/concurrency/stm.test.ts",
   TLS_FAILED: "test/e2e/cli/certs.test.ts",
   PERMISSION_DENIED: "test/compat/client-backends/etcd.test.ts",
-  NOT_SUPPORTED_BY_CLUSTER: "test/unit/client/ttl-writes.test.ts",
   NOT_SUPPORTED_BY_ETCD: "test/compat/client-backends/etcd.test.ts",
   // Its advice is to report it with the log.
   INTERNAL: "test/unit/transport/client-listener.test.ts",

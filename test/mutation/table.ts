@@ -834,12 +834,6 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "learns the granted TTL" },
   },
   {
-    id: "ttl-older-member",
-    what: "a put with a ttl reaches the log of an older member",
-    edits: [{ in: "PeerVersions.require", find: "this.allSupport(version);", replace: "true;" }],
-    probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "falls back while a member is older" },
-  },
-  {
     id: "ttl-etcd-ignores",
     what: "the client sends a ttl to etcd, which ignores it",
     edits: [{ in: "EtcdChannel.#dispatch", find: "hasTtlPut(request)", replace: "false" }],
@@ -865,22 +859,6 @@ export const MUTANTS: readonly Mutant[] = [
       kind: "rule",
       file: "test/unit/replica/pending-revokes.test.ts",
       name: "the revokes in a group are found",
-    },
-  },
-  {
-    id: "ttl-group-older",
-    what: "revokes are batched although a member is older",
-    edits: [
-      {
-        in: "Replica.#driverHost",
-        find: "this.peerVersions.allSupport(BATCHED_REVOKES_VERSION) === true",
-        replace: "true",
-      },
-    ],
-    probe: {
-      kind: "rule",
-      file: "test/unit/client/ttl-writes.test.ts",
-      name: "entries of their own while a member is older",
     },
   },
   {
@@ -1284,12 +1262,6 @@ export const MUTANTS: readonly Mutant[] = [
     what: "the revoke counts a key that was deleted and written again",
     edits: [{ in: "applyLeaseRevoke", find: "=== command.createRevision) matched", replace: "> 0) matched" }],
     probe: handover("this release.*the release reports a key that was deleted"),
-  },
-  {
-    id: "q-revoke-old-member",
-    what: "the new form of a revoke reaches an older member",
-    edits: [{ in: "leaseHandlers", find: "createRevision === undefined ? undefined", replace: "true ? undefined" }],
-    probe: handover("no revoke in the new form"),
   },
   {
     id: "q-count-walks",

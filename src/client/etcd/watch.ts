@@ -139,7 +139,7 @@ export class EtcdWatch implements WatchStream {
    */
   async #create(create: Create): Promise<void> {
     if (create.resumed === true) {
-      // etcd has no `resumed` option. Reject it, as an older quorate member does.
+      // etcd has no `resumed` option.
       this.#failAsync(new StoreError("INVALID_REQUEST"));
       return;
     }

@@ -1,6 +1,5 @@
 /** The KV handlers, with etcd's checks in etcd's order (etcd-semantics 0.1). */
 
-import { unlessAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
@@ -18,9 +17,6 @@ import { checkPeerUrls } from "../../replica/membership.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Command, TxnCommand } from "../../state-machine/command.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
-
-/** The peer protocol version from which a put may have a `ttl`. */
-const TTL_PUT_VERSION = 4;
 
 export interface KvOptions {
   readonly replica: Replica;
@@ -62,18 +58,10 @@ export function kvHandlers({
     return responder.respond(await responder.inSlices(replica.machine.startTxnRead(request), call));
   }
   /** Raises TTLs that are too short, so that the effect of the entry does not depend on the members' options. */
-  function withTtls(command: PutRequest | TxnCommand, call: Call): Promise<Response> | Command {
+  function withTtls(command: PutRequest | TxnCommand): Command {
     const effective = ({ ttl }: TtlPut): number => effectiveTtl(ttl, electionTimeoutMs);
     const tooShort = ttlPutsOf(command).filter((put) => effective(put) !== put.ttl);
-    const raised =
-      tooShort.length === 0 ? command : replaceTtlPuts(command, (put) => ({ ...put, ttl: effective(put) }));
-    const settling = replica.peerVersions.require(TTL_PUT_VERSION, call.deadline);
-    if (settling === undefined) return raised;
-    // Nothing is proposed yet, so an abort need not wait.
-    const { signal } = call;
-    const cancelled = (): StoreError => new StoreError("CANCELLED", { cause: signal?.reason });
-    const settled = signal === undefined ? settling : unlessAborted(settling, signal, cancelled);
-    return settled.then(() => responder.write(raised, call));
+    return tooShort.length === 0 ? command : replaceTtlPuts(command, (put) => ({ ...put, ttl: effective(put) }));
   }
   return {
     range: (request, call) => {
@@ -87,15 +75,15 @@ export function kvHandlers({
       if (!request.serializable) await replica.linearizable(call.deadline);
       return responder.respond(await responder.inSlices(replica.machine.startChildren(request, call.user), call));
     },
-    put: (request, call) => {
+    put: (request) => {
       checkPut(request);
-      return request.ttl === undefined ? request : withTtls(request, call);
+      return request.ttl === undefined ? request : withTtls(request);
     },
     txn: (request, call) => {
       checkTxn(request, maxTxnOps);
       if (isReadOnlyTxn(request)) return readTxn(request, call);
       const command = mayExceed(request, maxTxnKeys) ? { ...request, maxKeys: maxTxnKeys } : request;
-      return hasTtlPut(request) ? withTtls(command, call) : command;
+      return hasTtlPut(request) ? withTtls(command) : command;
     },
     compact: async (request, call) => {
       const response = await responder.write(request, call);

@@ -8,9 +8,6 @@ import type { Replica } from "../../replica/replica.ts";
 import type { LeaseExpirer } from "../background/lease-expiry.ts";
 import type { Handlers, Responder } from "./handlers.ts";
 
-/** The first peer protocol version whose members read the `createRevision` of a revoke. */
-const MATCHING_REVOKE_VERSION = 4;
-
 export interface LeaseOptions {
   readonly replica: Replica;
   readonly responder: Responder;
@@ -27,12 +24,7 @@ export function leaseHandlers({
 > {
   return {
     leaseGrant: async (request, call) => responder.write(leases.grantCommand(request), call),
-    leaseRevoke: ({ id, ifEmpty, createRevision }, call) => {
-      const command = { kind: "leaseRevoke", id, ifEmpty, createRevision } as const;
-      const settling =
-        createRevision === undefined ? undefined : replica.peerVersions.require(MATCHING_REVOKE_VERSION, call.deadline);
-      return settling === undefined ? command : settling.then(() => responder.write(command, call));
-    },
+    leaseRevoke: ({ id, ifEmpty, createRevision }) => ({ kind: "leaseRevoke", id, ifEmpty, createRevision }),
     leaseKeepAlive: async (request, { deadline, user }) => {
       if (replica.machine.users.isEnabled && replica.soft.role !== "leader") {
         // The leader does not know the caller, so this member checks the permissions. After this read, it knows all

@@ -1,40 +1,20 @@
 /**
- * Rolling upgrade and downgrade. A cluster with TLS and authentication moves from the build whose formats are frozen to
- * this build and back, while clients of both builds read, write and watch.
+ * The steps of a rolling upgrade, with one build. The members of a cluster with TLS and authentication restart one at a
+ * time, while clients read, write and watch.
  */
-import { spawnSync } from "node:child_process";
-import { symlinkSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
 import { afterAll, expect, test } from "vitest";
 import { makeCertificates } from "../../../src/cli/certificates.ts";
 import { type Client, connect } from "../../../src/index.ts";
 import { clientTls, memberTls } from "../../support/certificate-paths.ts";
-import { MAIN, type Running, start } from "../../support/cli.ts";
+import { type Running, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { enableUsers } from "../../support/users.ts";
 import { ROOT } from "./contents.ts";
 
-/** Every later build works with the members, clients and data of this one. */
-const FROZEN_COMMIT = "a5cff06b";
-
-const root = fileURLToPath(new URL("../../..", import.meta.url));
 const folder = temporaryDir(afterAll);
-
-function run(cwd: string, command: string, ...args: readonly string[]): boolean {
-  return spawnSync(command, args, { cwd, stdio: ["ignore", "ignore", "inherit"] }).status === 0;
-}
-
-/** Returns the build's directory. */
-function frozenBuild(): string {
-  const dir = join(folder, "frozen");
-  expect(run(root, "git", "clone", "--quiet", "--shared", "--no-checkout", root, dir)).toBe(true);
-  expect(run(dir, "git", "checkout", "--quiet", "--detach", FROZEN_COMMIT)).toBe(true);
-  symlinkSync(join(root, "node_modules"), join(dir, "node_modules"));
-  expect(run(dir, process.execPath, "scripts/build.mjs")).toBe(true);
-  return join(dir, "dist");
-}
 
 /** Writes increasing numbers to a key until it is stopped. Returns the last number. */
 async function count(client: Client, key: string, signal: AbortSignal): Promise<number> {
@@ -63,9 +43,7 @@ async function follow(client: Client, key: string, last: Promise<number>): Promi
   }
 }
 
-test("a rolling upgrade and downgrade under load causes no client error and loses nothing", async ({ skip }) => {
-  if (!run(root, "git", "cat-file", "-e", `${FROZEN_COMMIT}^{commit}`)) skip("needs the repository's history");
-  const dist = frozenBuild();
+test("a rolling restart under load causes no client error and loses nothing", async () => {
   const certificates = join(folder, "certs");
   await makeCertificates(certificates, [["localhost"]], 1);
   const base = await freeBlock(6);
@@ -79,15 +57,13 @@ test("a rolling upgrade and downgrade under load causes no client error and lose
 
   const endpoints = members.map(({ clientUrl }) => clientUrl);
   const options = { endpoints, tls: clientTls(certificates) };
-  const frozen = (await import(pathToFileURL(join(dist, "index.mjs")).href)) as { connect: typeof connect };
   const running = new Map<string, Running>();
-  const launch = async (name: string, main: string): Promise<void> => {
-    const member = start(["server", "--name", name, "--config", config, "--json"], { program: [main] });
+  const launch = async (name: string): Promise<void> => {
+    const member = start(["server", "--name", name, "--config", config, "--json"]);
     running.set(name, member);
     await member.until(({ stdout }) => stdout.includes("\n"));
   };
-  const older = join(dist, "cli/main.js");
-  await Promise.all(members.map(({ name }) => launch(name, older)));
+  await Promise.all(members.map(({ name }) => launch(name)));
   {
     await using client = await connect(options);
     await enableUsers(client);
@@ -96,8 +72,8 @@ test("a rolling upgrade and downgrade under load causes no client error and lose
   const stop = new AbortController();
   const clients: Client[] = [];
   const work: Promise<unknown>[] = [];
-  for (const [i, open] of [connect, frozen.connect, connect, frozen.connect].entries()) {
-    const client = await open({ ...options, ...ROOT });
+  for (let i = 0; i < 2; i++) {
+    const client = await connect({ ...options, ...ROOT });
     clients.push(client);
     const key = `count/${i}`;
     const counted = count(client, key, stop.signal);
@@ -109,24 +85,15 @@ test("a rolling upgrade and downgrade under load causes no client error and lose
   const failed = Promise.all(work);
   failed.catch(() => stop.abort());
 
-  for (const main of [MAIN, older]) {
-    for (const { name, clientUrl } of members) {
-      const member = running.get(name)!;
-      member.kill("SIGTERM");
-      expect(await member.ended).toMatchObject({ code: 0 });
-      await launch(name, main);
-      // The member has caught up once it serves a linearizable read.
-      await using client = await connect({ ...options, ...ROOT, endpoints: [clientUrl] });
-      await client.get("count/0", { timeoutMs: 60_000 });
-      // A put with a TTL works on a member of either build.
-      const oldest = members.at(-1)!;
-      for (const url of main === MAIN && name !== oldest.name ? [clientUrl, oldest.clientUrl] : []) {
-        await using mixed = await connect({ ...options, ...ROOT, endpoints: [url], preferLeader: false });
-        await mixed.put("login", url, { ttl: 600, timeoutMs: 60_000 });
-        expect((await mixed.lease.timeToLive((await mixed.get("login")).kvs[0]!.lease)).grantedTtl).toBe(600);
-      }
-      if (stop.signal.aborted) break;
-    }
+  for (const { name, clientUrl } of members) {
+    const member = running.get(name)!;
+    member.kill("SIGTERM");
+    expect(await member.ended).toMatchObject({ code: 0 });
+    await launch(name);
+    // The member has caught up once it serves a linearizable read.
+    await using client = await connect({ ...options, ...ROOT, endpoints: [clientUrl] });
+    await client.get("count/0", { timeoutMs: 60_000 });
+    if (stop.signal.aborted) break;
   }
   stop.abort();
   await failed;

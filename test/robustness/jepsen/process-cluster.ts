@@ -25,7 +25,6 @@ import type { Clock } from "../../../src/platform/clock.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import type { FaultControls, LinkFaults } from "../../../src/testing/nemesis.ts";
 import type { CrashMode } from "../../../src/testing/world.ts";
-import { flagsFor } from "../../support/older-flags.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { HashAgreement } from "../framework/checkers/hash-agreement.ts";
 import type { Role } from "../framework/checkers/run-record.ts";
@@ -102,7 +101,6 @@ export class ProcessCluster implements FaultControls {
   /** The upper limit for compactions. */
   compactLimit: () => number = () => Infinity;
   readonly #o: ProcessClusterOptions;
-  #oldFlags: ReturnType<typeof flagsFor> | undefined;
   readonly #slots: Slot[] = [];
   readonly #slotOf = new Map<string, Slot>();
   readonly #clientPorts = new Map<string, number>();
@@ -290,8 +288,7 @@ export class ProcessCluster implements FaultControls {
       );
     }
     args.push(...flags);
-    const translated = program === main ? args : (this.#oldFlags ??= flagsFor(program))(args);
-    const child = spawn(process.execPath, translated, { stdio: ["ignore", "pipe", "pipe"], env });
+    const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"], env });
     const started: Process = { child, said: [], isUp: false, exitRequested: false };
     this.#processes.set(name, started);
     this.#children.add(child);

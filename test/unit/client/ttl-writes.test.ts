@@ -1,4 +1,4 @@
-/** Puts with a `ttl`, as a client sees them: in one command, and with separate grants on etcd and older members. */
+/** Puts with a `ttl`, as a client sees them: in one command, and with separate grants on etcd. */
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -7,21 +7,10 @@ import { compare, op } from "../../../src/client/txn.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { PeerVersions } from "../../../src/replica/peer-versions.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-
-/** Until the returned function is called, members that connect announce the peer protocol version of 0.1.0. */
-function announceFirstRelease(): () => void {
-  const { record } = PeerVersions.prototype;
-  const spy = vi.spyOn(PeerVersions.prototype, "record").mockImplementation(function (this: PeerVersions, peer) {
-    record.call(this, peer, 3);
-  });
-  onTestFinished(() => spy.mockRestore());
-  return () => spy.mockRestore();
-}
 
 /** The requests that reach any member from now on, except client registrations. */
 function recordRequests(): () => readonly Request["kind"][] {
@@ -30,10 +19,9 @@ function recordRequests(): () => readonly Request["kind"][] {
   return () => spy.mock.calls.map(([{ kind }]) => kind).filter((kind) => kind !== "register");
 }
 
-type Backend = "this release" | "an older member" | "etcd's API";
+type Backend = "this release" | "etcd's API";
 
 async function open(backend: Backend): Promise<{ readonly stage: Stage; readonly client: Client }> {
-  if (backend === "an older member") announceFirstRelease();
   const stage = await Stage.open(513);
   if (backend !== "etcd's API") return { stage, client: (await stage.client()).client };
   const url = SimulatedCluster.clientUrl(stage.cluster.leader!).replace("ws:", "http:");
@@ -44,7 +32,7 @@ async function open(backend: Backend): Promise<{ readonly stage: Stage; readonly
 
 const leasesOf = async (client: Client) => (await client.lease.list()).leases;
 
-describe.each<Backend>(["this release", "an older member", "etcd's API"])("with %s", (backend) => {
+describe.each<Backend>(["this release", "etcd's API"])("with %s", (backend) => {
   const scenario = (title: string, run: (client: Client, stage: Stage) => Promise<void>): void =>
     test(title, async () => {
       const { stage, client } = await open(backend);
@@ -114,39 +102,26 @@ describe.each<Backend>(["this release", "an older member", "etcd's API"])("with 
 });
 
 describe("with separate grants", () => {
-  test("a put falls back while a member is older, and is one command again after the upgrade", async () => {
-    const upgrade = announceFirstRelease();
-    const stage = await Stage.open(514);
-    const { client } = await stage.client();
+  test("a put grants its lease first, and that is no failed call", async () => {
+    const { stage, client } = await open("etcd's API");
     const asked = recordRequests();
-    const put = () => stage.settle(client.put("a", "", { ttl: 1_000 }));
-    await put();
-    await put();
-    expect(asked()).toEqual(["put", "leaseGrant", "put", "leaseGrant", "put"]);
+    for (let i = 0; i < 2; i++) await stage.settle(client.put("a", "", { ttl: 1_000 }));
+    expect(asked().filter((kind) => kind === "leaseGrant" || kind === "put")).toEqual([
+      "leaseGrant",
+      "put",
+      "leaseGrant",
+      "put",
+    ]);
     expect(client.metrics()).not.toContain("NOT_SUPPORTED");
-    const ttlPut = { kind: "put", key: encodeUtf8("a"), value: encodeUtf8(""), ttl: 5 } as const;
-    const direct = stage.cluster.server("n1")!.handle(ttlPut, { timeoutMs: 1_000 });
-    expect(await stage.failure(direct)).toMatchObject({ code: "NOT_SUPPORTED_BY_CLUSTER", outcome: "rejected" });
-    upgrade();
-    for (const name of stage.cluster.names) {
-      stage.cluster.kill(name, "process");
-      stage.cluster.start(name);
-      await stage.world.runFor(5_000);
-    }
-    const { lease } = (await stage.settle(client.get("a"))).kvs[0]!;
-    const before = asked().length;
-    await put();
-    expect(asked().slice(before)).toEqual(["put"]);
-    expect(await stage.settle(leasesOf(client))).not.toContain(lease);
   });
 
   test("a put whose lease grant gets no response reports that the key was not written", async () => {
-    const { stage, client } = await open("an older member");
+    const { stage, client } = await open("etcd's API");
     const { client: operator } = await stage.client();
     // The client learns that it must grant first.
     await stage.settle(client.put("first", "", { ttl: 60 }));
     const leases = await stage.settle(leasesOf(operator));
-    for (const name of stage.cluster.names) stage.world.network.cut(name, "client0");
+    for (const name of stage.cluster.names) stage.world.network.cut(name, "grpc");
     const putting = client.put("code", "4711", { ttl: 86_400, timeoutMs: 500 });
     expect(await stage.failure(putting)).toMatchObject({ outcome: "rejected" });
     await stage.world.runFor(1_000);
@@ -154,7 +129,7 @@ describe("with separate grants", () => {
   });
 
   test("of thousands of concurrent puts, the first finish before the last start", async () => {
-    const { stage, client } = await open("an older member");
+    const { stage, client } = await open("etcd's API");
     await stage.settle(client.put("a", "", { ttl: 100 }));
     const asked = recordRequests();
     await stage.settle(Promise.all(Array.from({ length: 1_500 }, (_, i) => client.put(`a/${i}`, "", { ttl: 100 }))));
@@ -162,9 +137,9 @@ describe("with separate grants", () => {
   });
 
   test("an abort at any moment leaves a lease only if the key may have been written", async () => {
-    const { stage, client } = await open("an older member");
+    const { stage, client } = await open("etcd's API");
     await stage.settle(client.put("first", "", { ttl: 1 }));
-    const outcomes = new Set<string>();
+    const outcomes: string[] = [];
     for (let ms = 0; ms < 20; ms++) {
       const abort = new AbortController();
       stage.world.clock.after(ms, () => abort.abort());
@@ -175,14 +150,17 @@ describe("with separate grants", () => {
           (error) => error.outcome,
         ),
       );
-      outcomes.add(outcome);
+      outcomes.push(outcome);
       await stage.world.runFor(100);
-      expect((await stage.settle(client.get(`k${ms}`))).count).toBe(outcome === "rejected" ? 0 : 1);
+      const { count } = await stage.settle(client.get(`k${ms}`));
+      if (outcome !== "unknown") expect(count).toBe(outcome === "rejected" ? 0 : 1);
     }
-    expect(outcomes).toEqual(new Set(["rejected", "unknown", "applied"]));
+    expect(new Set(outcomes)).toEqual(new Set(["rejected", "unknown", "applied"]));
     await stage.world.runFor(3_000);
     const { kvs } = await stage.settle(client.get("k", { prefix: true }));
-    expect(new Set(await stage.settle(leasesOf(client)))).toEqual(new Set(kvs.map(({ lease }) => lease)));
+    const leases = await stage.settle(leasesOf(client));
+    expect(leases).toEqual(expect.arrayContaining(kvs.map(({ lease }) => lease)));
+    expect(leases).toHaveLength(outcomes.filter((outcome) => outcome !== "rejected").length);
   });
 });
 
@@ -208,18 +186,13 @@ describe("in one command", () => {
     }
   });
 
-  test.each([
-    ["share entries", "this release", true],
-    ["have entries of their own while a member is older", "an older member", false],
-  ] as const)("the revokes of leases that expire together %s", async (_, backend, areBatched) => {
-    const { stage, client } = await open(backend);
+  test("the revokes of leases that expire together share entries", async () => {
+    const { stage, client } = await open("this release");
     await stage.settle(Promise.all(Array.from({ length: 100 }, (_, i) => client.put(`a/${i}`, "", { ttl: 3 }))));
     const index = await indexOf(stage, client);
     await stage.world.runFor(4_000);
     expect(await stage.settle(leasesOf(client))).toEqual([]);
-    const entries = (await indexOf(stage, client)) - index;
-    if (areBatched) expect(entries).toBeLessThan(5);
-    else expect(entries).toBe(100);
+    expect((await indexOf(stage, client)) - index).toBeLessThan(5);
   });
 
   test("the revoke of a lease with many keys has an entry of its own", async () => {

@@ -13,7 +13,6 @@ import { hasNoLease, queueKeyOf } from "../../../src/lock-queue/queue.ts";
 import { QueueViews } from "../../../src/lock-queue/views.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { PeerVersions } from "../../../src/replica/peer-versions.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
@@ -319,15 +318,8 @@ describe("a notice", () => {
   });
 });
 
-describe.each(["this release", "an older member", "etcd's API"] as const)("with %s", (backend) => {
+describe.each(["this release", "etcd's API"] as const)("with %s", (backend) => {
   async function open(): Promise<{ readonly stage: Stage; readonly client: Client }> {
-    if (backend === "an older member") {
-      const { record } = PeerVersions.prototype;
-      const spy = vi.spyOn(PeerVersions.prototype, "record").mockImplementation(function (this: PeerVersions, peer) {
-        record.call(this, peer, 3);
-      });
-      onTestFinished(() => spy.mockRestore());
-    }
     const stage = await Stage.open(550);
     if (backend !== "etcd's API") return { stage, client: (await stage.client()).client };
     const url = SimulatedCluster.clientUrl(stage.cluster.leader!).replace("ws:", "http:");
@@ -417,13 +409,6 @@ describe.each(["this release", "an older member", "etcd's API"] as const)("with 
       await stage.settle(expectNothingLeft(client));
     },
   );
-
-  if (backend !== "an older member") return;
-  scenario("no revoke in the new form enters the log", async (client) => {
-    const { id } = await client.lease.grant(10);
-    const revoking = client.request({ kind: "leaseRevoke", id, createRevision: 2 });
-    expect(await failure(revoking)).toMatchObject({ code: "NOT_SUPPORTED_BY_CLUSTER", outcome: "rejected" });
-  });
 });
 
 test("an embedded member that closes during the first write revokes the lease", async () => {

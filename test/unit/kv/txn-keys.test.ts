@@ -105,7 +105,7 @@ test("a rejected transaction changes nothing, and its retry gets the same error"
   }
 });
 
-test("an entry without a limit, as older builds wrote it, is never rejected", () => {
+test("an entry without a limit is never rejected", () => {
   const member = filled("a", 1_000);
   const ranges = Array.from({ length: DEFAULTS.maxTxnKeys / 1_000 + 1 }, () => get("a", { countOnly: true }));
   const apply = (command: Command): boolean => member.apply(command).outcome.ok;

@@ -22,8 +22,6 @@ describe("the hello between members", () => {
       ...Object.fromEntries(
         Object.entries(HELLOS).map(([title, hello]) => [`${title}, version 4`, encodeHello(hello)]),
       ),
-      // The first release differs only in the version that it announces.
-      ...Object.fromEntries(Object.entries(HELLOS).map(([title, hello]) => [title, encodeHello(hello).fill(3, 0, 1)])),
       "head of a snapshot": encodeSnapshotHeader(header),
     });
   });
@@ -32,7 +30,7 @@ describe("the hello between members", () => {
     for (const hello of Object.values(HELLOS)) {
       const bytes = encodeHello(hello);
       expect(decodeHello(bytes)).toEqual(hello);
-      expect(() => decodeHello(Uint8Array.of(2, ...bytes.subarray(1)))).toThrow("malformed hello");
+      expect(() => decodeHello(Uint8Array.of(3, ...bytes.subarray(1)))).toThrow("malformed hello");
       const newer = Uint8Array.from([...bytes, 1, 2, 3]);
       newer[0]! += 1;
       expect(decodeHello(newer)).toEqual(hello);
