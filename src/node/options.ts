@@ -93,8 +93,19 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
 
 const claim = schema<string>("a non-empty string", (value) => typeof value === "string" && value !== "");
 
-export const NODE_OPTIONS: Schema<NodeOptions> = object<NodeOptions>({
-  ...SERVER_FIELDS,
+/** Only simulated members take these options. For `Node.open`, they are unknown. */
+const {
+  tickMs,
+  membershipTransition,
+  leaseCheckpointIntervalMs,
+  clientIdleMs,
+  autoCompactionIntervalMs,
+  ...PUBLIC_FIELDS
+} = SERVER_FIELDS;
+type TestOption = Exclude<keyof typeof SERVER_FIELDS, keyof typeof PUBLIC_FIELDS>;
+
+export const NODE_OPTIONS: Schema<NodeOptions> = object<Omit<NodeOptions, TestOption>>({
+  ...PUBLIC_FIELDS,
   dir: schema<string>("a path", (value) => typeof value === "string" && value !== ""),
   name: text,
   peers: STATIC_MEMBERS,

@@ -53,9 +53,9 @@ export interface ReplicaOptions {
    * the default is the address that its machine has on the default route.
    */
   readonly advertisePeerUrl?: string | undefined;
-  /** Milliseconds between two ticks of Raft's clock. Default 20. */
+  /** @internal For tests. Milliseconds between two ticks of Raft's clock. Default 20. */
   readonly tickMs?: number | undefined;
-  /** Milliseconds between two heartbeats of the leader. Default 100. */
+  /** Milliseconds between two heartbeats of the leader, at least 20. Default 100. */
   readonly heartbeatIntervalMs?: number | undefined;
   /**
    * The election timeout in milliseconds. If a member hears nothing from the leader for this long, plus a random time
@@ -95,7 +95,7 @@ export interface ReplicaOptions {
   readonly maxPendingProposals?: number | undefined;
   /** How many bytes of writes may wait to be committed. Default 128 MiB. */
   readonly maxPendingBytes?: number | undefined;
-  /** "joint" uses joint consensus for every membership change, for tests. Default "auto". */
+  /** @internal For tests. "joint" uses joint consensus for every membership change. Default "auto". */
   readonly membershipTransition?: "auto" | "joint" | undefined;
 }
 

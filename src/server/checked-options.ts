@@ -17,7 +17,7 @@ export function checkedOptions(given: ServerOptions): CheckedOptions {
   if (given.allowedOrigins !== undefined) set.allowedOrigins = [...given.allowedOrigins];
   const all = { ...DEFAULTS, ...set } as CheckedOptions;
   if (all.electionTimeoutMs < 5 * all.heartbeatIntervalMs || all.heartbeatIntervalMs < all.tickMs) {
-    throw badConfig("the election timeout must be at least 5 heartbeats, and a heartbeat at least one tick");
+    throw badConfig(`the election timeout must be at least 5 heartbeats, and a heartbeat at least ${all.tickMs} ms`);
   }
   quotaOf(all.quotaBackendBytes);
   parseRetention(all.autoCompactionMode, all.autoCompactionRetention);

@@ -51,11 +51,13 @@ export interface ServerOptions extends ReplicaOptions {
   /**
    * If a lease is not renewed for this many milliseconds, the leader checkpoints its remaining TTL. Otherwise the next
    * leader would give it the full TTL again. Default 300,000.
+   * @internal For tests.
    */
   readonly leaseCheckpointIntervalMs?: number | undefined;
   /**
    * A client session expires this many milliseconds after the client's last write. Until then, retried writes are
    * deduplicated. Default 600,000.
+   * @internal For tests.
    */
   readonly clientIdleMs?: number | undefined;
   /**
@@ -75,7 +77,7 @@ export interface ServerOptions extends ReplicaOptions {
    * revisions. 0 turns automatic compaction off.
    */
   readonly autoCompactionRetention?: string | number | undefined;
-  /** With "revision": milliseconds between two checks of the revision. Default 300,000. */
+  /** @internal For tests. With "revision": milliseconds between two checks of the revision. Default 300,000. */
   readonly autoCompactionIntervalMs?: number | undefined;
   /**
    * The space quota: the maximum bytes that the records of the state may take. Above it, writes that need space are

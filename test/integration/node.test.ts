@@ -17,7 +17,7 @@ import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
 
 function open(options: NodeOptions): Promise<Node> {
-  return openNode({ electionTimeoutMs: 500, heartbeatIntervalMs: 50, tickMs: 10, ...options });
+  return openNode({ electionTimeoutMs: 500, heartbeatIntervalMs: 50, ...options });
 }
 
 describe("Node.open", () => {
@@ -274,3 +274,10 @@ describe("in-process responses", () => {
     expect(["CANCELLED", "STOPPED"]).toContain(await codeOf(other.get("k", { serializable })));
   });
 });
+
+test.each(["tickMs", "membershipTransition", "leaseCheckpointIntervalMs", "clientIdleMs", "autoCompactionIntervalMs"])(
+  "the option %s is only for simulated members",
+  async (name) => {
+    await expect(Node.open({ [name]: 1 })).rejects.toThrow(`unknown option ${name}`);
+  },
+);

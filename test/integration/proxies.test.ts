@@ -96,7 +96,7 @@ it.each([
 
 // A load balancer in front of several members: a client must not stay with a member that cannot serve it.
 describe("behind a load balancer", () => {
-  const SOON = { tickMs: 10, heartbeatIntervalMs: 50, electionTimeoutMs: 500 };
+  const SOON = { heartbeatIntervalMs: 50, electionTimeoutMs: 500 };
 
   async function openFast(options: NodeOptions): Promise<Node> {
     return openNode({ ...SOON, ...options });
