@@ -4,8 +4,7 @@ WORKDIR /quorate
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts
 COPY . .
-# With `--inspect`, the command would load the separate modules from run.js on, and they need the devDependencies.
-RUN npm run build && npm prune --omit=dev --ignore-scripts && rm dist/cli/run.js
+RUN npm run build && npm prune --omit=dev --ignore-scripts
 
 FROM node:22-bookworm-slim
 ENV NODE_ENV=production

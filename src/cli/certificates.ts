@@ -1,6 +1,5 @@
 /**
- * TLS certificate generation: a certificate authority (CA), and certificates for the hosts of a cluster. The build
- * bundles the certificate library into this file, so users need not install it.
+ * TLS certificate generation: a certificate authority (CA), and certificates for the hosts of a cluster.
  */
 import "reflect-metadata";
 import { webcrypto } from "node:crypto";

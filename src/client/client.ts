@@ -52,7 +52,7 @@ import {
   shouldFailOver,
 } from "./retry.ts";
 import type { Route } from "./route.ts";
-import { type SnapshotOptions, SnapshotStream } from "./snapshot.ts";
+import type { SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import { TtlWrites } from "./ttl-writes.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
@@ -62,6 +62,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly listener?: ClientObserver | undefined;
   /** The value stored in this client's lock keys. It shows operators which process holds a lock. */
   readonly holder?: string | undefined;
+  /** Without this class, the client has no snapshots. Browsers have no file for one, and need not download its code. */
+  readonly SnapshotStream?: typeof SnapshotStream | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
@@ -161,6 +163,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #writes: Admission;
   readonly #reads: Admission;
   readonly #ttlWrites: TtlWrites;
+  readonly #SnapshotStream: typeof SnapshotStream | undefined;
   #waitingCalls = 0;
   #waitingBytes = 0;
   #closed = false;
@@ -186,6 +189,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     };
     this.#onClosed = options.onClosed;
     this.#listener = options.listener;
+    this.#SnapshotStream = options.SnapshotStream;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
     this.#writes = new Admission(options.clock, ADMISSION);
     this.#reads = new Admission(options.clock, ADMISSION);
@@ -335,10 +339,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   snapshot(options: SnapshotOptions = {}): SnapshotStream {
     check(SNAPSHOT_OPTIONS, options);
+    if (this.#SnapshotStream === undefined) throw badConfig('for a snapshot, import `connect` from "quorate"');
     const { endpoint, signal, timeoutMs = SNAPSHOT_CHUNK_TIMEOUT_MS } = options;
     const call = { signal, timeoutMs };
     const connectMs = options.timeoutMs ?? this.#timeoutMs;
-    return new SnapshotStream({
+    return new this.#SnapshotStream({
       open: async () => {
         const request = { kind: "snapshot" } as const;
         const deadline = this.#startCall(call) + connectMs;
@@ -807,7 +812,7 @@ function unreachableError(error: unknown): StoreError {
 /** Creates the client for `connect`. Throws `BAD_CONFIG`. */
 export function openClient(
   options: ConnectionOptions,
-  world: Pick<ClientOptions, "clock" | "random" | "holder" | "dial" | "listener">,
+  world: Pick<ClientOptions, "clock" | "random" | "holder" | "dial" | "listener" | "SnapshotStream">,
 ): Promise<Client> {
   const { exactlyOnce, preferLeader, timeoutMs, dialTimeoutMs } = options;
   return Client.open({

@@ -3,6 +3,7 @@
  * process while it votes, and otherwise the peer ports of the voters. To a client, each change of role is a failover,
  * so its sessions, watches and retried writes continue (docs/internals/decisions/0048).
  */
+
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -15,6 +16,7 @@ import type { PeerDial, PeerDialOptions } from "../transport/peer-client.ts";
 import { Client } from "./client.ts";
 import type { ClientObserver } from "./events.ts";
 import { NodeRoute, type RouteHost, type Routing } from "./node-route.ts";
+import { SnapshotStream } from "./snapshot.ts";
 
 /** What the router needs of the member in this process. */
 export interface RoutedMember {
@@ -82,7 +84,15 @@ export class Router {
     const { clock, random, listener, holder } = this.#o;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
-    const client: Client = new Client(route, { clock, random, listener, holder, exactlyOnce, onClosed });
+    const client: Client = new Client(route, {
+      clock,
+      random,
+      listener,
+      holder,
+      exactlyOnce,
+      onClosed,
+      SnapshotStream,
+    });
     this.#clients.set(client, route);
     // A session that opened now would never be revoked.
     if (this.#isClosing) void client.host.sessions.revokeAll();

@@ -1,6 +1,7 @@
 /**
  * `connect` creates a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (connect-etcd.ts).
  */
+
 import { badConfig, StoreError } from "../base/errors.ts";
 import { check, object, oneOf, type Schema } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
@@ -8,6 +9,7 @@ import { type Client, openClient } from "../client/client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions, endpointsOf } from "../client/connection.ts";
 import type { Dial } from "../client/endpoints.ts";
 import { simulation } from "../client/simulated.ts";
+import { SnapshotStream } from "../client/snapshot.ts";
 import { silent } from "../platform/log.ts";
 import { useNodeBytes } from "../platform/node/bytes.ts";
 import { NodeClock } from "../platform/node/clock.ts";
@@ -66,7 +68,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   const speaksEtcd = options.protocol === "etcd";
   if (speaksEtcd) await checkForEtcd(endpoints, options);
   const listener = options.log === undefined ? diagnosticsAndWarning : diagnostics;
-  const world = { clock, random, holder: processName(), listener };
+  const world = { clock, random, holder: processName(), listener, SnapshotStream };
   return openClient(options, { ...world, dial: dialler(options, clock, tls, speaksEtcd) });
 }
 

@@ -1,6 +1,6 @@
 /**
  * A minimal msgpack encoder, with a thirtieth of msgpackr's code. It writes the same bytes for quorate's messages. The
- * browser build uses it in place of "msgpackr/pack" (scripts/build.mjs). On Node.js, msgpackr is faster.
+ * browser build uses it in place of "msgpackr/pack" (scripts/rolldown.config.mjs). On Node.js, msgpackr is faster.
  */
 import { encodeUtf8 } from "../base/bytes.ts";
 

@@ -14,6 +14,7 @@ import {
   withMethods,
 } from "../base/validate.ts";
 import { Client, type ClientOptions } from "../client/client.ts";
+import { SnapshotStream } from "../client/snapshot.ts";
 import { sleep } from "../platform/clock.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
@@ -564,6 +565,7 @@ export function clientIn(
 ): Promise<Client> {
   const { clock, random, network } = process;
   return Client.open({
+    SnapshotStream,
     ...{ clock, random, endpoints, exactlyOnce: true, holder: name, preferLeader: random.next() < 0.5 },
     dial: async (endpoint, timeoutMs) => {
       const connection = await network.dial(endpoint, { maxFrameBytes: MAX_FRAME_BYTES, timeoutMs });

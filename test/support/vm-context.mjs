@@ -1,17 +1,17 @@
 /**
  * Runs the built package in a separate `vm` context, as test runners do. There `Error` and, with the argument "bytes",
- * `Uint8Array` are not Node's classes. Prints the results of the same calls inside and outside the context. Needs
- * `--experimental-vm-modules`.
+ * `Uint8Array` are not Node's classes. Prints the results of the same calls inside and outside the context.
  */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { isBuiltin } from "node:module";
+import { createRequire } from "node:module";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { fileURLToPath } from "node:url";
 import vm from "node:vm";
 
-const ENTRY = fileURLToPath(new URL("../../dist/index.js", import.meta.url));
+const ENTRY = fileURLToPath(new URL("../../dist/index.cjs", import.meta.url));
+const require = createRequire(ENTRY);
 
 const context = vm.createContext({});
 const world = vm.runInContext("this", context);
@@ -23,41 +23,22 @@ Object.assign(world, { global: world }, process.argv[2] === "bytes" ? {} : { Arr
 const modules = new Map();
 
 /** Files are loaded into the context. Libraries and Node's own modules come from outside. */
-async function load(specifier, from) {
-  const isFile = specifier.startsWith(".") || specifier.startsWith("/");
-  const identifier = isFile ? resolve(dirname(from), specifier) : specifier;
-  const known = modules.get(identifier);
-  if (known !== undefined) return known;
-  let made;
-  if (isFile) {
-    made = new vm.SourceTextModule(readFileSync(identifier, "utf8"), {
-      context,
-      identifier,
-      initializeImportMeta: (meta) => {
-        meta.url = pathToFileURL(identifier).href;
-      },
-      importModuleDynamically: async (name) => run(await load(name, identifier)),
-    });
-  } else {
-    const real = await import(isBuiltin(identifier) ? identifier : import.meta.resolve(identifier));
-    const names = Object.keys(real);
-    const fill = () => {
-      for (const name of names) made.setExport(name, real[name]);
-    };
-    made = new vm.SyntheticModule(names, fill, { context, identifier });
-  }
-  modules.set(identifier, made);
-  return made;
+function load(file) {
+  if (modules.has(file)) return modules.get(file).exports;
+  const module = { exports: {} };
+  modules.set(file, module);
+  const names = ["module", "exports", "require", "__filename"];
+  const run = vm.compileFunction(readFileSync(file, "utf8"), names, { parsingContext: context, filename: file });
+  run(
+    module,
+    module.exports,
+    (name) => (name.startsWith(".") ? load(resolve(dirname(file), name)) : require(name)),
+    file,
+  );
+  return module.exports;
 }
 
-async function run(module) {
-  if (module.status === "unlinked") await module.link((name, from) => load(name, from.identifier));
-  if (module.status !== "evaluated") await module.evaluate();
-  return module;
-}
-
-const outside = await import(ENTRY);
-const { namespace: inside } = await run(await load(ENTRY, "/"));
+const [outside, inside] = [require(ENTRY), load(ENTRY)];
 
 const root = mkdtempSync(join(tmpdir(), "quorate-world-"));
 const taken = createServer().listen(0, "127.0.0.1");

@@ -5,10 +5,10 @@
  * reported once on stderr and ignored. Unsupported TLS flags are rejected, so that a suite that needs them cannot pass
  * without them.
  */
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 
 const MAIN = new URL("../../../dist/cli/main.js", import.meta.url);
-const VERSION = new URL("../../../dist/protocol/etcd/version.js", import.meta.url);
+const VERSION = new URL("../../../src/protocol/etcd/version.ts", import.meta.url);
 const TLS = /tls|cert|ca-file|key-file|crl|cipher/;
 const READY = "ready to serve client requests";
 
@@ -111,8 +111,7 @@ function announce() {
 if (!existsSync(MAIN)) throw new Error("quorate is not built yet: run `npm run build`");
 const flags = readFlags(process.argv.slice(2), process.env);
 if (flags.has("version")) {
-  const { ETCD_VERSION } = await import(VERSION.href);
-  console.log(`etcd Version: ${ETCD_VERSION}`);
+  console.log(`etcd Version: ${/ETCD_VERSION = "(.+)"/.exec(readFileSync(VERSION, "utf8"))[1]}`);
 } else {
   const { given, dropped } = translate(flags);
   if (dropped.length > 0) console.error(`without a counterpart in quorate: ${dropped.join(" ")}`);

@@ -4,11 +4,11 @@
  */
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { afterAll, expect, test } from "vitest";
+import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
-import { built } from "../../support/build.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { writeEtcdRules } from "../../support/etcd-mixin.ts";
 import {
@@ -169,8 +169,8 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
   // A process that is low on file descriptors and blocks its event loop. Its metrics are replayed for ten minutes.
   const program = `
     import { openSync } from "node:fs";
-    import { NodeMetrics } from ${JSON.stringify(join(built(), "node/metrics.js"))};
-    import { renderMetrics } from ${JSON.stringify(join(built(), "server/metrics/registry.js"))};
+    import { NodeMetrics } from ${JSON.stringify(resolve("src/node/metrics.ts"))};
+    import { renderMetrics } from ${JSON.stringify(resolve("src/server/metrics/registry.ts"))};
     for (let i = 0; i < 100; i++) openSync("/dev/null");
     const metrics = new NodeMetrics();
     // The system answers a moment later.
@@ -184,9 +184,9 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
     const nothing = new Proxy(() => nothing, { get: (_, name) => known[name] ?? nothing });
     const member = new Proxy({ process: metrics.process(), autopilot: { status() {} } }, { get: (of, name) => of[name] ?? nothing });
     process.stdout.write(await metrics.render(() => renderMetrics(member)), () => process.exit());`;
-  const file = join(root, "open.mjs");
+  const file = join(root, "open.ts");
   writeFileSync(file, program);
-  const page = execFileSync("/bin/sh", ["-c", `ulimit -n 140; exec "$0" "$1"`, process.execPath, file], {
+  const page = execFileSync("/bin/sh", ["-c", `ulimit -n 140; exec "$0" "$@"`, process.execPath, ...RUN_TS, file], {
     encoding: "utf8",
   });
   const scrapes = new Scrapes();

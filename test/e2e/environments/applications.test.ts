@@ -34,7 +34,7 @@ describe("a vm context", () => {
   const PROGRAM = fileURLToPath(new URL("../../support/vm-context.mjs", import.meta.url));
 
   test.each(["errors", "bytes"])("works where %s come from another realm", (what) => {
-    const { stdout, stderr } = spawnSync(process.execPath, ["--experimental-vm-modules", PROGRAM, what], {
+    const { stdout, stderr } = spawnSync(process.execPath, [PROGRAM, what], {
       encoding: "utf8",
       timeout: 60_000,
     });

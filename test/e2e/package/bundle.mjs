@@ -18,6 +18,15 @@ const BUILDS = {
     const { build } = await load("esbuild");
     await build({ entryPoints: [program], outfile, bundle: true, platform: "node", format: "cjs", external });
   },
+  /** With the banner of docs/guide/embedding.md. */
+  "esbuild-esm": async () => {
+    const { build } = await load("esbuild");
+    const banner = {
+      js: 'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);',
+    };
+    await build({ entryPoints: [program], outfile, bundle: true, platform: "node", format: "esm", external, banner });
+    writeFileSync(join(dir, "package.json"), '{ "type": "module" }');
+  },
   rolldown: async () => {
     const { build } = await import(pathToFileURL(resolve("rolldown")).href);
     const output = { file: outfile, format: "cjs", codeSplitting: false };

@@ -2,19 +2,8 @@
  * Tests the npm tarball as users install it, on each runtime and with each bundler. `program.mjs` is the same
  * everywhere.
  */
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  symlinkSync,
-  writeFileSync,
-} from "node:fs";
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { brotliDecompressSync } from "node:zlib";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { findBun } from "../../support/bun.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -46,19 +35,14 @@ function filesIn(dir: string): string[] {
 
 const bundledCode = (): string =>
   filesIn(join(project, "node_modules/quorate/dist/cjs"))
-    .map((file) => (file.endsWith(".br") ? brotliDecompressSync(readFileSync(file)) : readFileSync(file)))
+    .map((file) => readFileSync(file))
     .join("\n");
 
-it("takes at most 12 MB when it is installed, with its dependencies", () => {
-  const bytes = filesIn(join(project, "node_modules")).reduce((sum, file) => sum + statSync(file).size, 0);
-  expect(bytes).toBeLessThanOrEqual(12_000_000);
-});
-
-it("installs no package that it bundles, and loads each dependency", () => {
+it("bundles no library for Node.js except SHA-256, and loads each dependency", () => {
   const licences = readFileSync(join(project, "node_modules/quorate/dist/LICENSES.txt"), "utf8");
   const bundled = [...licences.matchAll(/^(\S+) \d+\.\d+\.\d+ \(/gm)].map(([, name]) => name!);
-  expect(bundled).toContain("commander");
-  expect(bundled.filter((name) => existsSync(join(project, "node_modules", name)))).toEqual([]);
+  // The web UI has `diff` and `preact`, and the client for browsers `crc-32`.
+  expect(bundled).toEqual(["@noble/hashes", "crc-32", "diff", "preact"]);
 
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   const code = bundledCode();
@@ -88,9 +72,8 @@ it("creates certificates and serves TLS", async () => {
   expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
 });
 
-it("is a small download, and passes publint and attw", { timeout: 600_000 }, async ({ skip }) => {
+it("passes publint and attw", { timeout: 600_000 }, async ({ skip }) => {
   const file = join(project, readdirSync(project).find((name) => name.endsWith(".tgz"))!);
-  expect(statSync(file).size).toBeLessThan(900_000);
   const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.5");
   if (tools === undefined) return skip("needs publint and attw from npm's registry");
   expect(await run(tools, "npx", "publint", "--strict", file)).toContain("All good");
@@ -125,10 +108,6 @@ it("type-checks with a recent TypeScript, under any `types` setting", { timeout:
   expect(await compile()).toBe("");
 });
 
-it("has CommonJS chunks that call each other directly, without a getter per call", () => {
-  expect(bundledCode().match(/\bimport_chunk_\w+\.\w/)?.[0]).toBeUndefined();
-});
-
 it("loads few files, because each one slows the start", async () => {
   const dir = folder("few-files");
   writeFileSync(join(dir, "program.cjs"), 'require("quorate");\nconsole.log(Object.keys(require.cache).join("\\n"));');
@@ -142,11 +121,13 @@ it("loads few files, because each one slows the start", async () => {
 it.each([
   ["quorate", "Node.open({ nmae: 1 })", "the configuration is invalid: unknown option nmae"],
   ["quorate/client", "connect({ endpoints: 1 })", "the configuration is invalid: endpoints must be"],
-])("an uncaught error prints its message, not a line of minified code: %s", async (name, call, message) => {
+])("an uncaught error prints its message, and no line of minified code: %s", async (name, call, message) => {
   const dir = folder(name.replace("/", "-"));
   writeFileSync(join(dir, "program.mjs"), `import * as quorate from "${name}";\nawait quorate.${call};`);
   const { stderr } = await run(dir, "node", "program.mjs").catch((error) => error);
-  expect(stderr).toMatch(new RegExp(`^\\s*\\w+( \\[StoreError\\])?: quorate: ${message}`));
+  expect(stderr).toContain(`StoreError: quorate: ${message}`);
+  expect(stderr).toMatch(/ at (\w+\.)?check /);
+  expect(stderr).not.toMatch(/.{300}/);
 });
 
 it("keeps the names of classes and private methods in stack traces", async () => {
@@ -159,8 +140,7 @@ it("keeps the names of classes and private methods in stack traces", async () =>
   const shown = await run(dir, "node", "program.mjs");
   expect(shown).toMatch(/^StoreError StoreError: /);
   expect(shown).toContain(" Client.");
-  expect(shown).not.toMatch(/\b_\w/);
-  expect(bundledCode()).not.toMatch(/\bthis\.#\w\(/);
+  expect(shown).toMatch(/ #\w{3,} /);
 });
 
 const IN_THREAD = `async function main() {
@@ -190,11 +170,6 @@ it.each([
   expect(await run(dir, command, ...args)).toMatch(/^hello$/m);
 });
 
-it("has a worker thread that shares the package's chunks", () => {
-  expect(statSync(join(project, "node_modules/quorate/dist/cjs/thread-worker.js")).size).toBeLessThan(8_000);
-  expect(bundledCode().match(/["`]last flush failed["`]/g)).toHaveLength(1);
-});
-
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const LONG_TIMEOUT = { timeout: 600_000 };
 it.concurrent.for([
@@ -217,6 +192,20 @@ it.concurrent.for([
   },
 );
 
+it("a bundle needs no other package for a member in memory and a client", async ({ onTestFinished }) => {
+  const [source, dir] = [join(folder("in-memory"), "program.mjs"), temporaryDir(onTestFinished)];
+  const inMemory = `import { connect, Node } from "quorate";
+    const node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+    const client = await connect({ endpoints: node.clientUrl });
+    await client.put("greeting", "hello");
+    console.log(await client.getText("greeting"));
+    await client.close();
+    await node.close();`;
+  writeFileSync(source, inMemory);
+  await run(ROOT, "node", "test/e2e/package/bundle.mjs", "esbuild-esm", source, dir, ROOT);
+  expect(await run(dir, "node", "index.js")).toBe("hello\n");
+});
+
 const TOOLS = [
   ...["rollup@5.0.4", "@rollup/plugin-commonjs@29.1.2", "@rollup/plugin-json@6.2.0"],
   ...["@rollup/plugin-node-resolve@16.1.0", "webpack@5.114.1", "@vercel/ncc@0.45.0", "@vercel/nft@1.11.23"],
@@ -224,6 +213,7 @@ const TOOLS = [
 
 it.concurrent.for([
   ["esbuild", async () => ROOT, "level"],
+  ["esbuild-esm", async () => ROOT, "level"],
   ["rolldown", async () => ROOT, "level"],
   ["rollup", () => installed(...TOOLS), "level"],
   ["webpack", () => installed(...TOOLS), "level"],

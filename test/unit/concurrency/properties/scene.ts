@@ -1,7 +1,9 @@
 /** The simulated cluster and machines on which one generated program runs, and what the oracles know of the run. */
+
 import { getEventListeners } from "node:events";
 import { deferred } from "../../../../src/base/deferred.ts";
 import { Client } from "../../../../src/client/client.ts";
+import { SnapshotStream } from "../../../../src/client/snapshot.ts";
 import { op } from "../../../../src/client/txn.ts";
 import type { WatchEvent } from "../../../../src/client/watch.ts";
 import type { WaitOptions } from "../../../../src/concurrency/call-context.ts";
@@ -101,6 +103,7 @@ export class Scene {
     const { clock, random, network } = this.world.host(name).boot();
     const clientClock = new CountingClock(clock);
     const client = await Client.open({
+      SnapshotStream,
       ...{ clock: clientClock, random, holder: name, preferLeader },
       endpoints: this.cluster.names.map(SimulatedCluster.clientUrl),
       dial: async (endpoint, timeoutMs, signal) => {

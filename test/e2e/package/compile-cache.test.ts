@@ -3,8 +3,8 @@ import { chmodSync, mkdirSync, readdirSync, statSync, symlinkSync, writeFileSync
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { beforeEach, expect, it } from "vitest";
-import { MAIN, temporaryDir } from "../support/cli.ts";
-import { nodeOf } from "../support/registry.ts";
+import { MAIN, temporaryDir } from "../../support/cli.ts";
+import { nodeOf } from "../../support/registry.ts";
 
 let node: string;
 let tmp: string;

@@ -3,8 +3,8 @@
  * timer.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { type Client, op, Session, withLock } from "../../src/index.ts";
-import { openClient, openNode } from "../support/node.ts";
+import { type Client, op, Session, withLock } from "../../../src/index.ts";
+import { openClient, openNode } from "../../support/node.ts";
 
 const NEVER = 1e9;
 const lease = 99n as Session["lease"];

@@ -3,9 +3,9 @@ import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node
 import { dirname, join } from "node:path";
 import { build } from "esbuild";
 import { expect, it } from "vitest";
-import { temporaryDir } from "../support/directory.ts";
-import { ROOT, run, withPackages } from "../support/packages.ts";
-import { installed, nodeOf } from "../support/registry.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { ROOT, run, withPackages } from "../../support/packages.ts";
+import { installed, nodeOf } from "../../support/registry.ts";
 
 const PROGRAM = join(ROOT, "test/e2e/package/program.mjs");
 const LONG_TIMEOUT = { timeout: 600_000 };

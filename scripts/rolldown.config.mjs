@@ -1,0 +1,68 @@
+/** The bundles of the package, with paths below `dist`. scripts/build.mjs writes them. Decision 15 has the reasons. */
+import { readFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+
+const at = (path) => fileURLToPath(new URL(`../${path}`, import.meta.url));
+const { dependencies, engines } = JSON.parse(readFileSync(at("package.json"), "utf8"));
+
+const ENTRIES = {
+  "index.cjs": at("src/index.ts"),
+  "testing.cjs": at("src/testing/index.ts"),
+  "cli/main.js": at("src/cli/main.ts"),
+  "cjs/thread-worker.js": at("src/node/thread-worker.ts"),
+};
+
+/** Each entry point begins with this, so that an old Node.js reports its version, and not some function that it lacks. */
+const CHECK_OF_NODE = `if (typeof require("zlib").crc32 !== "function") {
+  throw new Error("quorate needs Node.js ${engines.node.replace("||", "or")}, and this is " + process.version);
+}`;
+
+/** An application's bundler may make an ES module of our CommonJS, which has no `__filename`. */
+const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string" ? __filename : process.argv[1]).href';
+
+/** The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. */
+export const forNode = (commit) => ({
+  input: ENTRIES,
+  platform: "node",
+  external: Object.keys(dependencies).map((name) => new RegExp(`^${name}(/|$)`)),
+  transform: { target: "es2022", define: { COMMIT: JSON.stringify(commit), "import.meta.url": OWN_URL } },
+  output: {
+    format: "cjs",
+    strict: true,
+    entryFileNames: "[name]",
+    chunkFileNames: "cjs/[name].js",
+    intro: ({ isEntry }) => (isEntry ? CHECK_OF_NODE : ""),
+    // Jest has no `import()`.
+    dynamicImportInCjs: false,
+    // The same encoder, without the native addon of the decoder, which quorate does not use.
+    paths: { "msgpackr/pack": "msgpackr/index-no-eval" },
+    // Each file slows the start. A group takes its modules with all that they import, unless an earlier group has it.
+    codeSplitting: {
+      groups: [
+        { name: "base", test: /src.base./ },
+        { name: "client", test: /src.(node.connect\.ts|concurrency.)/ },
+        { name: "member", test: /src.node.(node|autopilot|snapshot)\.ts/ },
+      ],
+    },
+    comments: { jsdoc: false, annotation: false },
+  },
+});
+
+const forBrowsers = (input, output) => ({
+  input: at(input),
+  platform: "browser",
+  resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts") } },
+  transform: { target: "es2022" },
+  output: { minify: true, comments: false, ...output },
+});
+
+/** `quorate/client`. Node.js prints the source line of an uncaught error, so it gets a file that is not minified. */
+export const CLIENTS = [
+  forBrowsers("src/browser.ts", { entryFileNames: "client.mjs", sourcemap: true }),
+  forBrowsers("src/browser.ts", { entryFileNames: "client.node.mjs", minify: false }),
+];
+
+/** The two scripts of the web UI. */
+export const UI = ["src/ui/start.ts", "src/ui/main.tsx"].map((input) =>
+  forBrowsers(input, { format: "iife", strict: true }),
+);
