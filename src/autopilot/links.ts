@@ -16,7 +16,7 @@ import {
   Handshake,
   type HandshakeOptions,
   purposeOf,
-  UNPROVEN_DIAL_BYTES_MAX,
+  UNAUTHENTICATED_DIAL_BYTES_MAX,
 } from "../transport/handshake.ts";
 import type { Connection, Listener, Network } from "../transport/network.ts";
 import { peerListenOptions } from "../transport/peers.ts";
@@ -33,7 +33,7 @@ const FRAME_BYTES_MAX = 64 << 20;
 const HEARTBEAT_MS = 1_000;
 /** A link closes after this many heartbeats without a frame. Counting them is safe if this process pauses. */
 const SILENT_HEARTBEATS = 4;
-const DIAL = { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: 2_000, untrustedBytes: UNPROVEN_DIAL_BYTES_MAX };
+const DIAL = { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: 2_000, handshakeBytes: UNAUTHENTICATED_DIAL_BYTES_MAX };
 const HANDSHAKE_MS = 5_000;
 const BACKOFF_MIN_MS = 50;
 const BACKOFF_MAX_MS = 1_000;

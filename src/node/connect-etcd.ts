@@ -6,9 +6,9 @@ import { type EtcdChannelOptions, openEtcdChannel } from "../client/etcd/channel
 import type { Clock } from "../platform/clock.ts";
 import { httpUrl } from "../protocol/urls.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
+import { isNotHttp1 } from "../transport/node/dial.ts";
 import { get } from "../transport/node/http-get.ts";
 import { dialHttp2, type Http2DialOptions } from "../transport/node/http2-client.ts";
-import { isNotHttp1 } from "../transport/node/websocket.ts";
 
 export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "signal" | "credentials"> &
   Pick<ConnectionOptions, "username" | "password" | "token" | "exactlyOnce">;

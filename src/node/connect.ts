@@ -18,8 +18,9 @@ import { processName } from "../platform/node/process-name.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import { parseAddress } from "../transport/address.ts";
 import { connectChannel } from "../transport/client-channel.ts";
+import { isNotHttp1 } from "../transport/node/dial.ts";
 import type { Tls } from "../transport/node/tls.ts";
-import { isNotHttp1, WebSocketNetwork } from "../transport/node/websocket.ts";
+import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
 
 /** Options of `connect()`. */

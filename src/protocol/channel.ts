@@ -36,8 +36,6 @@ export interface CallOptions {
    * iteration of the event loop.
    */
   readonly encoded?: Uint8Array | undefined;
-  /** The caller's "host:port", if the request came over a socket. */
-  readonly remote?: string | undefined;
 }
 
 export interface WatchStreamOptions {

@@ -1,7 +1,7 @@
 /**
  * The peer handshake: mutual authentication of two members by challenge and response (section 6 of
  * docs/internals/spec/design.md, raft-notes G3). The dialling side proves first that it knows the secret. So an
- * untrusted client that dials gets nothing from which to guess the secret:
+ * unauthenticated caller gets nothing from which to guess the secret:
  *
  *   dialling                                              accepting
  *   open      version, ids, incarnation, nonce       ->
@@ -34,7 +34,7 @@
  *   hello     := bytes       ready := nothing
  *
  * To reject the other side, a member closes the connection with the reason "CODE: text". A member stops when it learns
- * that it was removed. An untrusted client must not be able to stop it. So this rejection counts only after the
+ * that it was removed. An unauthenticated caller must not be able to stop it. So this rejection counts only after the
  * welcome, which authenticates the sender.
  *
  * A member that is dialled for another cluster usually rejects the first frame. With `otherCluster`, it first echoes
@@ -53,9 +53,9 @@ const HANDSHAKE_VERSION = 1;
 /** The largest frame of a handshake. */
 export const HANDSHAKE_BYTES_MAX: number = 64 << 10;
 /** What a dialled address may send until it has given its proof: the response to the upgrade, the challenge and the welcome. */
-export const UNPROVEN_DIAL_BYTES_MAX: number = 128 << 10;
+export const UNAUTHENTICATED_DIAL_BYTES_MAX: number = 128 << 10;
 /** The maximum frame size before the other side is authenticated. The frame with its proof also has its hello. */
-const UNPROVEN_BYTES_MAX = 256;
+const UNAUTHENTICATED_BYTES_MAX = 256;
 
 const MAGIC = encodeUtf8("QRTP");
 const KIND = { open: 1, challenge: 2, proof: 3, welcome: 4, hello: 5, ready: 6, redirect: 7 } as const;
@@ -146,7 +146,8 @@ export class Handshake {
   #open: Uint8Array = new Uint8Array(0);
   #challenge: Uint8Array = new Uint8Array(0);
   #peer: Peer | undefined;
-  #proven = false;
+  /** Whether the other side has given its proof. */
+  isAuthenticated = false;
   /** The other side belongs to another cluster, and gets this error after its proof. */
   #mismatch: StoreError | undefined;
   #readySent = false;
@@ -167,11 +168,6 @@ export class Handshake {
     connection.onFrame = (frame) => this.#onFrame(frame);
     connection.onClose = (reason) => this.#end(errorFromCloseReason(reason), "the other side");
     if (dials !== undefined) this.#sendOpen(dials.target ?? 0n);
-  }
-
-  /** The other side is not authenticated yet. */
-  get halfOpen(): boolean {
-    return !this.#proven;
   }
 
   /** Closes the connection. The other side gets the error's code and text as the reason. */
@@ -203,8 +199,9 @@ export class Handshake {
   }
 
   #read(frame: Uint8Array): void {
-    const hasHello = this.#proven || this.#expects === "welcome";
-    if (frame.length > (hasHello ? HANDSHAKE_BYTES_MAX : UNPROVEN_BYTES_MAX)) throw new RangeError("frame too large");
+    const hasHello = this.isAuthenticated || this.#expects === "welcome";
+    if (frame.length > (hasHello ? HANDSHAKE_BYTES_MAX : UNAUTHENTICATED_BYTES_MAX))
+      throw new RangeError("frame too large");
     if (!isHandshakeFrame(frame)) throw new RangeError("not a handshake frame");
     const view = viewOf(frame);
     const version = view.getUint16(4);
@@ -236,7 +233,7 @@ export class Handshake {
         this.#verify("dialling", frame.subarray(HEAD, HEAD + PROOF), frame.subarray(HEAD + PROOF));
         // Another cluster is rejected at any address, and gets no redirect, which would be a proof.
         if (this.#isBoundToAddress && this.#mismatch === undefined) this.#checkAddress(frame.subarray(HEAD + PROOF));
-        this.#trust();
+        this.#onAuthenticated();
         if (this.#mismatch !== undefined) {
           this.reject(this.#mismatch);
           this.#o.otherCluster?.onProven(this.#peer!);
@@ -251,7 +248,7 @@ export class Handshake {
       case "welcome":
         if (frame.length < HEAD + PROOF) throw new RangeError("truncated");
         this.#verify("accepting", frame.subarray(HEAD, HEAD + PROOF));
-        this.#trust();
+        this.#onAuthenticated();
         this.#admit();
         if (!this.#isForMessages) {
           this.#send(KIND.ready, NOTHING);
@@ -287,7 +284,7 @@ export class Handshake {
     return this.#o.secret !== undefined;
   }
 
-  /** A digest has a fixed length, so any address fits into `UNPROVEN_BYTES_MAX`. */
+  /** A digest has a fixed length, so any address fits into `UNAUTHENTICATED_BYTES_MAX`. */
   #digest(url: string): Uint8Array {
     return this.#o.hmac(this.#key, encodeUtf8(`address ${normalizeAddress(url)}`));
   }
@@ -434,9 +431,9 @@ export class Handshake {
     if (difference !== 0) throw new StoreError("UNAUTHENTICATED", { message: "wrong cluster secret" });
   }
 
-  #trust(): void {
-    this.#proven = true;
-    this.connection.trust?.();
+  #onAuthenticated(): void {
+    this.isAuthenticated = true;
+    this.connection.completeHandshake?.();
   }
 
   #admit(before: (rejection: StoreError) => void = () => {}): void {

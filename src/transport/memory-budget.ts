@@ -4,12 +4,8 @@
  *
  * - Above three quarters of the limit, new requests are rejected, except on connections that hold little.
  * - Above the limit, the connection that holds most is closed. So clients that do not read cannot lock others out.
- * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit. There, the
- *   address that holds most loses a connection, because a flood can make each of its connections smaller than any other.
- * - Requests in flight outlive their connection, so closing it frees nothing. Each address gets only a part of that
- *   sixteenth for them. An address that has authenticated before may send a few requests even if it is exhausted.
+ * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit.
  */
-import { KNOWN_ADDRESSES_MAX, KnownAddresses } from "./known-addresses.ts";
 
 export const CLIENT_MEMORY_BYTES: number = 1 << 30;
 
@@ -18,8 +14,6 @@ const UNAUTHENTICATED_SHARE = 0.0625;
 const ADMITTED_SHARE = 3 / 4;
 /** A connection below this share of a limit may send requests even if other connections have exhausted the budget. */
 const SMALL_SHARE = 1 / 64;
-/** Below `1 - ADMITTED_SHARE`, so that the abandoned requests of one address do not lock out small connections. */
-const ADDRESS_SHARE = 0.125;
 const READ_SHARE = 0.5;
 const CHUNK_OVERHEAD = 256;
 /** Small chunks are allocated from shared buffers of this size. */
@@ -32,12 +26,9 @@ class Pool {
   openBytes = 0;
   /** Requests of closed connections that are still in flight. Closing another connection would not free these bytes. */
   closedBytes = 0;
-  readonly #rankOf: (account: MemoryAccount) => number;
 
-  /** Above the limit, the largest of the accounts with the highest rank is evicted. */
-  constructor(limit: number, rankOf: (account: MemoryAccount) => number = () => 0) {
+  constructor(limit: number) {
     this.limit = limit;
-    this.#rankOf = rankOf;
   }
 
   admits(accountBytes: number, more: number, otherBytes: number): boolean {
@@ -49,47 +40,28 @@ class Pool {
   enforce(): void {
     while (this.openBytes > this.limit) {
       let victim: MemoryAccount | undefined;
-      let highest = -1;
-      for (const account of this.open) {
-        const rank = this.#rankOf(account);
-        if (rank < highest || (rank === highest && account.bytes <= victim!.bytes)) continue;
-        victim = account;
-        highest = rank;
-      }
+      for (const account of this.open) if (victim === undefined || account.bytes > victim.bytes) victim = account;
       if (victim === undefined) return;
       victim.evict();
     }
   }
 }
 
-/** The accounts of one address that never had a valid login, and are open or have requests in flight. */
-interface Origin {
-  readonly address: string;
-  accounts: number;
-  /** The bytes of the accounts that are open. */
-  openBytes: number;
-  heldBytes: number;
-}
-
 interface Pools {
   readonly all: Pool;
   /** Connections that have never authenticated. Their limit applies only while authentication is enabled. */
   readonly unauthenticated: Pool;
-  readonly origins: Map<string, Origin>;
-  readonly known: KnownAddresses;
   readonly isAuthEnabled: () => boolean;
   readBytes: number;
 }
 
 export class MemoryBudget {
-  /** The addresses from which a connection has authenticated. */
-  readonly known: KnownAddresses = new KnownAddresses();
   readonly #pools: Pools;
 
   constructor(limitBytes: number = CLIENT_MEMORY_BYTES, isAuthEnabled: () => boolean = () => false) {
-    const unauthenticated = new Pool(limitBytes * UNAUTHENTICATED_SHARE, (account) => account.addressRank);
+    const unauthenticated = new Pool(limitBytes * UNAUTHENTICATED_SHARE);
     const all = new Pool(limitBytes);
-    this.#pools = { all, unauthenticated, origins: new Map(), known: this.known, isAuthEnabled, readBytes: 0 };
+    this.#pools = { all, unauthenticated, isAuthEnabled, readBytes: 0 };
   }
 
   /** The bytes that all connections and all reads in progress hold. */
@@ -102,12 +74,9 @@ export class MemoryBudget {
     return this.#pools.isAuthEnabled();
   }
 
-  /**
-   * `onEvicted` must close the connection. It runs within a charge of any account, so it must call no handlers.
-   * `address` is the caller's host, without the port.
-   */
-  open(onEvicted: () => void, address: string = ""): MemoryAccount {
-    return new MemoryAccount(this.#pools, onEvicted, address);
+  /** `onEvicted` must close the connection. It runs within a charge of any account, so it must call no handlers. */
+  open(onEvicted: () => void): MemoryAccount {
+    return new MemoryAccount(this.#pools, onEvicted);
   }
 
   /** Charges the partial result of a read that takes several event loop iterations. A negative number releases it. */
@@ -129,11 +98,8 @@ export class MemoryAccount {
   #onEvicted: (() => void) | undefined;
   #bufferedBytes = 0;
   #heldBytes = 0;
-  /** The part of `#bufferedBytes` that `authenticate` releases. */
-  #worstCaseBytes = 0;
   #hasAuthenticated = false;
   #isClosed = false;
-  #origin: Origin | undefined;
   /** Like `buffer`, for requests that have not arrived completely. `bytes` is their total. */
   readonly incomplete: { bytes: number; buffer(bytes: number): void } = {
     bytes: 0,
@@ -143,14 +109,11 @@ export class MemoryAccount {
     },
   };
 
-  constructor(pools: Pools, onEvicted: () => void, address: string) {
+  constructor(pools: Pools, onEvicted: () => void) {
     this.#pools = pools;
     this.#onEvicted = onEvicted;
     pools.all.open.add(this);
     pools.unauthenticated.open.add(this);
-    this.#origin = pools.origins.get(address) ?? { address, accounts: 0, openBytes: 0, heldBytes: 0 };
-    this.#origin.accounts += 1;
-    pools.origins.set(address, this.#origin);
   }
 
   get bytes(): number {
@@ -166,13 +129,6 @@ export class MemoryAccount {
     return !this.#hasAuthenticated && this.#pools.isAuthEnabled();
   }
 
-  /** The bytes of all open unauthenticated connections of this address. 0 for a known address that holds little. */
-  get addressRank(): number {
-    const { unauthenticated, known } = this.#pools;
-    const { address, openBytes } = this.#origin!;
-    return openBytes <= unauthenticated.limit * SMALL_SHARE && known.has(address) ? 0 : openBytes;
-  }
-
   /** The memory overhead of a chunk that is queued for sending. An attacker can make each chunk retain a whole slab. */
   get chunkOverhead(): number {
     return this.isUnauthenticated ? SLAB_BYTES : CHUNK_OVERHEAD;
@@ -181,33 +137,17 @@ export class MemoryAccount {
   /** Marks this connection as authenticated. */
   authenticate(): void {
     if (this.#hasAuthenticated || this.#isClosed) return;
-    this.buffer(-this.#worstCaseBytes);
     this.#hasAuthenticated = true;
-    const { unauthenticated, known } = this.#pools;
-    known.add(this.#origin!.address);
+    const { unauthenticated } = this.#pools;
     unauthenticated.open.delete(this);
     unauthenticated.openBytes -= this.bytes;
-    this.#origin!.openBytes -= this.bytes;
-    this.#leaveOrigin();
-  }
-
-  #leaveOrigin(): void {
-    const origin = this.#origin;
-    if (origin === undefined) return;
-    this.#origin = undefined;
-    origin.heldBytes -= this.#heldBytes;
-    if (--origin.accounts === 0) this.#pools.origins.delete(origin.address);
   }
 
   /** Whether to accept a request, or the response to a read, of this size. */
   hasCapacity(bytes: number): boolean {
-    const { all, unauthenticated, known, readBytes } = this.#pools;
+    const { all, unauthenticated, readBytes } = this.#pools;
     if (this.#isClosed || !all.admits(this.bytes, bytes, readBytes)) return false;
-    if (!this.isUnauthenticated) return true;
-    const { address, heldBytes } = this.#origin!;
-    // All these reserves together are as large as the limit.
-    if (heldBytes + bytes <= unauthenticated.limit / KNOWN_ADDRESSES_MAX && known.has(address)) return true;
-    return heldBytes < unauthenticated.limit * ADDRESS_SHARE && unauthenticated.admits(this.bytes, bytes, 0);
+    return !this.isUnauthenticated || unauthenticated.admits(this.bytes, bytes, 0);
   }
 
   /** Charges memory that is freed when the connection closes. A negative number releases it earlier. */
@@ -217,19 +157,10 @@ export class MemoryAccount {
     this.#charge(bytes);
   }
 
-  /** Like `buffer`, for memory that only hostile input takes. So only an unauthenticated connection is charged. */
-  bufferWorstCase(bytes: number): void {
-    if (!this.isUnauthenticated) return;
-    this.#worstCaseBytes += bytes;
-    this.buffer(bytes);
-  }
-
   /** Charges work that may outlive the connection. The caller must release it, with a negative number. */
   hold(bytes: number): void {
     this.#heldBytes += bytes;
-    if (this.#origin !== undefined) this.#origin.heldBytes += bytes;
     this.#charge(bytes);
-    if (this.#isClosed && this.#heldBytes === 0) this.#leaveOrigin();
   }
 
   close(): void {
@@ -242,9 +173,7 @@ export class MemoryAccount {
       pool.openBytes -= this.bytes;
       pool.closedBytes += this.#heldBytes;
     }
-    if (this.#origin !== undefined) this.#origin.openBytes -= this.bytes;
     this.#bufferedBytes = 0;
-    if (this.#heldBytes === 0) this.#leaveOrigin();
   }
 
   evict(): void {
@@ -261,10 +190,7 @@ export class MemoryAccount {
       return;
     }
     all.openBytes += bytes;
-    if (!this.#hasAuthenticated) {
-      unauthenticated.openBytes += bytes;
-      this.#origin!.openBytes += bytes;
-    }
+    if (!this.#hasAuthenticated) unauthenticated.openBytes += bytes;
     if (bytes <= 0) return;
     if (this.isUnauthenticated) unauthenticated.enforce();
     all.enforce();

@@ -17,10 +17,6 @@ export const KEEP_ALIVE_BYTES = 64;
 export const UNAUTHENTICATED_EXCHANGE_BYTES = 16_384;
 /** The memory for each character of a path and of headers. A parsed query has two strings for each parameter. */
 const CHARACTER_COST = 16;
-/** The memory for each byte of a TLS handshake. OpenSSL parses lists of names and certificates into many small objects. */
-const HANDSHAKE_BYTE_COST = 48;
-/** A usual handshake is shorter, and is not charged. */
-const USUAL_HANDSHAKE_BYTES = 2 << 10;
 /** The memory of a decoded operation or key-value, besides its own bytes. */
 const OBJECT_OVERHEAD = 256;
 /**
@@ -46,11 +42,6 @@ export function headCost({ path, headers }: HttpRequest): number {
 /** Like `requestCost`, for a call of etcd's API. Counting the headers of authenticated calls would slow them down. */
 export function callCost(exchange: HttpExchange, request: Request | undefined, bytes: number): number {
   return requestCost(request, bytes) + (exchange.account.isUnauthenticated ? headCost(exchange.request) : 0);
-}
-
-/** What TLS may keep of the caller's `bytes` in a handshake, until the connection closes. */
-export function handshakeCost(bytes: number): number {
-  return HANDSHAKE_BYTE_COST * Math.max(0, bytes - USUAL_HANDSHAKE_BYTES);
 }
 
 function objectsOf({ compare, success, failure }: TxnRequest): number {

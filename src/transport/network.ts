@@ -31,10 +31,8 @@ export interface Connection {
   send(frame: Uint8Array): void;
   /** The other side's `onClose` gets the reason, truncated to 120 bytes. */
   close(reason: string): void;
-  /**
-   * Marks the other side as trusted, after its handshake: `untrustedBytes` and `maxUntrusted` no longer apply.
-   */
-  trust?(): void;
+  /** Call this when a member has given its proof, or a client has sent its hello. `handshakeBytes` then no longer applies. */
+  completeHandshake?(): void;
   /** Moves an accepted connection to a new account in this budget. */
   useBudget?(budget: MemoryBudget): void;
   /**
@@ -90,28 +88,20 @@ export interface ListenOptions {
   readonly isForPeers?: boolean;
   readonly maxFrameBytes: number;
   /**
-   * Closes a connection that has sent about this many bytes before `Connection.trust()`, so that untrusted clients get
-   * no large buffers. Default: no limit.
+   * Closes a connection that has sent about this many bytes, or many pings, before `Connection.completeHandshake()`. So
+   * an unauthenticated caller gets no large buffers. Default: no limit.
    */
-  readonly untrustedBytes?: number;
+  readonly handshakeBytes?: number;
   /**
    * Reserves this many file descriptors for the process. If only these are left, new connections are rejected with
    * `TOO_MANY_CONNECTIONS`. Default: only those that every listener leaves for storage.
    */
   readonly reservedFds?: number;
-  /**
-   * The maximum number of sockets that have no request in flight and for which `Connection.trust()` was not called. If
-   * there are more, one is closed: see `AddressQueue`. Default: no limit.
-   */
-  readonly maxUntrusted?: number;
   /** The memory budget for all connections. It also knows which of them are unauthenticated. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
   /** The maximum number of sockets. Further ones get `TOO_MANY_CONNECTIONS`. Default 10,000. */
   readonly maxSockets?: number | undefined;
-  /**
-   * The maximum number of unauthenticated connections. If there are more, one is closed: see `AddressQueue`. Default
-   * 1,024.
-   */
+  /** The maximum number of unauthenticated connections. One more closes the oldest. Default 1,024. */
   readonly maxUnauthenticated?: number | undefined;
   /** With false, no byte reaches the HTTP/2 code: such a connection is closed. Default true. */
   readonly http2?: boolean | undefined;
@@ -142,8 +132,8 @@ export interface Listener {
 export interface DialOptions {
   readonly maxFrameBytes: number;
   readonly timeoutMs: number;
-  /** As in `ListenOptions`, for an address that may belong to anyone. It also limits pings until `Connection.trust()`. */
-  readonly untrustedBytes?: number | undefined;
+  /** As in `ListenOptions`, for an address that may belong to anyone. */
+  readonly handshakeBytes?: number | undefined;
   /** Aborts the attempt immediately, so that it does not keep the process alive. The simulated network ignores it. */
   readonly signal?: AbortSignal | undefined;
 }

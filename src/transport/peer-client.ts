@@ -10,7 +10,7 @@ import { clusterId, memberId } from "../base/ids.ts";
 import { silent } from "../platform/log.ts";
 import { type ClientChannel, connectChannel } from "./client-channel.ts";
 import { FROM_CLIENT, FrameWriter } from "./client-wire.ts";
-import { Handshake, type HandshakeOptions, UNPROVEN_DIAL_BYTES_MAX } from "./handshake.ts";
+import { Handshake, type HandshakeOptions, UNAUTHENTICATED_DIAL_BYTES_MAX } from "./handshake.ts";
 import type { Connection, Network } from "./network.ts";
 import { PeerMesh, type PeerMeshOptions } from "./peers.ts";
 
@@ -35,7 +35,7 @@ export interface PeerDialOptions {
 export type PeerDial = (url: string, options: PeerDialOptions) => Promise<ClientChannel>;
 
 const FRAME_BYTES_MAX = 1 << 30;
-const DIAL_LIMITS = { maxFrameBytes: FRAME_BYTES_MAX, untrustedBytes: UNPROVEN_DIAL_BYTES_MAX };
+const DIAL_LIMITS = { maxFrameBytes: FRAME_BYTES_MAX, handshakeBytes: UNAUTHENTICATED_DIAL_BYTES_MAX };
 /** The handshake ignores the ids of a client. */
 const NO_MEMBER = { id: memberId(1), clusterId: clusterId(1n), incarnation: 0 };
 /** A client notices a silent voter after two seconds, which leaves a call time to fail over. */

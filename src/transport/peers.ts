@@ -20,7 +20,7 @@ import {
   type Peer,
   type PeerIdentity,
   type Purpose,
-  UNPROVEN_DIAL_BYTES_MAX,
+  UNAUTHENTICATED_DIAL_BYTES_MAX,
 } from "./handshake.ts";
 import { type Connection, type Listener, type ListenOptions, type Network, ReceiveProgress } from "./network.ts";
 import { RejectionLog } from "./rejection-log.ts";
@@ -124,7 +124,7 @@ const STALL_WINDOW_MS = 60_000;
 /**
  * The maximum number of incoming connections without proof of the secret. If one more arrives, the oldest is rejected.
  */
-const HALF_OPEN_MAX = 32;
+const UNAUTHENTICATED_MAX = 32;
 /** A placeholder for the other member's id in `openQuery`, because the caller does not know the real id. */
 const UNKNOWN_MEMBER = memberId(1);
 
@@ -209,8 +209,8 @@ export function peerListenOptions(
   return {
     url,
     maxFrameBytes,
-    untrustedBytes: HANDSHAKE_BYTES_MAX,
-    maxUntrusted: HALF_OPEN_MAX,
+    handshakeBytes: HANDSHAKE_BYTES_MAX,
+    maxUnauthenticated: UNAUTHENTICATED_MAX,
     allowedOrigins,
     isForPeers: true,
     http2: false,
@@ -495,37 +495,39 @@ export class PeerMesh {
     isRedirected = false,
   ): void {
     const { network, maxFrameBytes } = this.#o;
-    network.dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS, untrustedBytes: UNPROVEN_DIAL_BYTES_MAX }).then(
-      (connection) => {
-        if (this.#closed !== undefined) {
-          connection.close("STOPPED: this member is closing");
-          failed(new StoreError("STOPPED"));
-          return;
-        }
-        const onRedirect = (advertised: string): void => {
-          this.#handshakes.delete(handshake);
-          this.#connect(target, advertised, purpose, done, failed, true);
-        };
-        const events = {
-          onRedirect: isRedirected ? undefined : onRedirect,
-          onDone: (proven: Peer) => {
+    network
+      .dial(url, { maxFrameBytes, timeoutMs: DIAL_TIMEOUT_MS, handshakeBytes: UNAUTHENTICATED_DIAL_BYTES_MAX })
+      .then(
+        (connection) => {
+          if (this.#closed !== undefined) {
+            connection.close("STOPPED: this member is closing");
+            failed(new StoreError("STOPPED"));
+            return;
+          }
+          const onRedirect = (advertised: string): void => {
             this.#handshakes.delete(handshake);
-            done(proven, connection);
-          },
-          onFailed: (error: StoreError, by: string) => {
-            this.#handshakes.delete(handshake);
-            if (error.code === "MEMBER_REMOVED" && by === "the other side" && !handshake.halfOpen) {
-              this.#o.onRemoved?.(target);
-            }
-            failed(error);
-          },
-        };
-        const options = this.#handshakeOptions((proven) => this.#rejectionOf(proven, this.#o.self.id < proven.id));
-        const handshake = new Handshake(connection, options, events, { target, purpose, url });
-        this.#handshakes.add(handshake);
-      },
-      (error: unknown) => failed(asStoreError(error)),
-    );
+            this.#connect(target, advertised, purpose, done, failed, true);
+          };
+          const events = {
+            onRedirect: isRedirected ? undefined : onRedirect,
+            onDone: (proven: Peer) => {
+              this.#handshakes.delete(handshake);
+              done(proven, connection);
+            },
+            onFailed: (error: StoreError, by: string) => {
+              this.#handshakes.delete(handshake);
+              if (error.code === "MEMBER_REMOVED" && by === "the other side" && handshake.isAuthenticated) {
+                this.#o.onRemoved?.(target);
+              }
+              failed(error);
+            },
+          };
+          const options = this.#handshakeOptions((proven) => this.#rejectionOf(proven, this.#o.self.id < proven.id));
+          const handshake = new Handshake(connection, options, events, { target, purpose, url });
+          this.#handshakes.add(handshake);
+        },
+        (error: unknown) => failed(asStoreError(error)),
+      );
   }
 
   #accept(connection: Connection): void {
@@ -562,7 +564,7 @@ export class PeerMesh {
     const handshake = new Handshake(connection, options, events, undefined);
     this.#handshakes.add(handshake);
     this.#unauthenticated.add(handshake);
-    if (this.#unauthenticated.size <= HALF_OPEN_MAX) return;
+    if (this.#unauthenticated.size <= UNAUTHENTICATED_MAX) return;
     for (const oldest of this.#unauthenticated) {
       oldest.reject(new StoreError("TOO_MANY_REQUESTS", { message: "too many handshakes at once" }));
       break;

@@ -6,7 +6,7 @@ import type { Logger } from "../platform/log.ts";
 const WINDOW_MS = 10_000;
 
 /**
- * The maximum number of warnings within that time. A reason may quote an untrusted client, which could send a new text
+ * The maximum number of warnings within that time. A reason may quote an unauthenticated caller, which could send a new text
  * each time.
  */
 const WARNINGS_MAX = 16;

@@ -30,7 +30,7 @@ export function cutting(connection: Connection, strikes: (moment: CutMoment) => 
       if (strikes("after sending")) cut();
     },
     close: (reason) => connection.close(reason),
-    trust: () => connection.trust?.(),
+    completeHandshake: () => connection.completeHandshake?.(),
     onFrame() {},
     onClose() {},
   };

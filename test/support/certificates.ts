@@ -1,10 +1,10 @@
 /** Certificates for tests, and networks that use them. */
 import "reflect-metadata";
-import { generateKeyPairSync, webcrypto } from "node:crypto";
-import { mkdtempSync, rmSync } from "node:fs";
+import { createPrivateKey, generateKeyPairSync, webcrypto } from "node:crypto";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { Extension, X509CertificateGenerator } from "@peculiar/x509";
+import { dirname, join } from "node:path";
+import * as x509 from "@peculiar/x509";
 import { makeCertificates } from "../../src/cli/certificates.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import { CertificateFiles, Tls, type TlsFiles, type TlsOptions } from "../../src/transport/node/tls.ts";
@@ -60,27 +60,58 @@ export class CertificateFolder {
   }
 }
 
-/** A certificate in PEM that no verification needs, to append to a chain. `extensions` has the values by object identifier. */
-export async function extraCertificate(
-  extensions: Readonly<Record<string, Uint8Array<ArrayBuffer>>> = {},
-  paramEncoding: "named" | "explicit" = "named",
-): Promise<string> {
-  const signingAlgorithm = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
-  const { privateKey: signingKey } = await webcrypto.subtle.generateKey(signingAlgorithm, false, ["sign"]);
-  const { publicKey } = generateKeyPairSync("ec", { namedCurve: "P-256", paramEncoding });
-  const made = await X509CertificateGenerator.create({
-    subject: "CN=extra",
-    publicKey: publicKey.export({ type: "spki", format: "der" }),
-    extensions: Object.entries(extensions).map(([id, value]) => new Extension(id, false, value)),
-    signingKey,
-    signingAlgorithm,
-  });
-  return `\n${made.toString("pem")}\n`;
+export interface IssueOptions {
+  readonly isCa?: boolean;
+  /** Default: no extended key usage. */
+  readonly usages?: readonly ("serverAuth" | "clientAuth")[];
+  /** A name beside 127.0.0.1. */
+  readonly domain?: string;
+  /** A name constraint, for a CA. */
+  readonly permittedDomain?: string;
+  /** Default: P-256. */
+  readonly key?: "rsa";
 }
 
-/** Makes a chain longer by about this many KiB. The object identifier is the one for examples (ITU-T X.660). */
-export const paddingCertificate = (kib: number): Promise<string> =>
-  extraCertificate({ "2.999": new Uint8Array(kib << 10) });
+const ECDSA = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
+
+/** Issues a certificate for one day, beside the files of its CA. The result trusts only that CA. */
+export async function issue(
+  by: CertificateFolder | PemFiles,
+  subject: string,
+  { isCa = false, usages, domain, permittedDomain, key }: IssueOptions = {},
+): Promise<PemFiles> {
+  const ca = "dir" in by ? { certFile: join(by.dir, "ca.crt"), keyFile: join(by.dir, "ca.key") } : by;
+  const caKey = createPrivateKey(readFileSync(ca.keyFile)).export({ type: "pkcs8", format: "der" });
+  const issuer = new x509.X509Certificate(readFileSync(ca.certFile, "utf8"));
+  const own =
+    key === "rsa" ? generateKeyPairSync("rsa", { modulusLength: 2_048 }) : generateKeyPairSync("ec", { ...ECDSA });
+  const names: x509.JsonGeneralName[] = [{ type: "ip", value: "127.0.0.1" }];
+  if (domain !== undefined) names.push({ type: "dns", value: domain });
+  const extensions: x509.Extension[] = [new x509.BasicConstraintsExtension(isCa, undefined, true)];
+  if (!isCa) extensions.push(new x509.SubjectAlternativeNameExtension(names));
+  if (usages) extensions.push(new x509.ExtendedKeyUsageExtension(usages.map((usage) => x509.ExtendedKeyUsage[usage])));
+  if (permittedDomain !== undefined) {
+    // dNSName, within GeneralSubtree, permittedSubtrees and NameConstraints (RFC 5280, section 4.2.1.10).
+    const der = [...Buffer.from(permittedDomain)];
+    for (const tag of [0x82, 0x30, 0xa0, 0x30]) der.unshift(tag, der.length);
+    extensions.push(new x509.Extension("2.5.29.30", true, Uint8Array.from(der)));
+  }
+  const made = await x509.X509CertificateGenerator.create({
+    ...{ subject, issuer: issuer.subjectName, extensions, signingAlgorithm: ECDSA },
+    ...{ notBefore: new Date(Date.now() - 3_600_000), notAfter: new Date(Date.now() + 86_400_000) },
+    publicKey: own.publicKey.export({ type: "spki", format: "der" }),
+    signingKey: await webcrypto.subtle.importKey("pkcs8", caKey, ECDSA, false, ["sign"]),
+  });
+  const dir = mkdtempSync(join(dirname(ca.certFile), "issued-"));
+  const files = { certFile: join(dir, "own.crt"), keyFile: join(dir, "own.key"), trustedCaFile: ca.certFile };
+  // A caller sends its intermediate CA along.
+  writeFileSync(
+    files.certFile,
+    [made, ...("dir" in by ? [] : [issuer])].map((each) => each.toString("pem")).join("\n"),
+  );
+  writeFileSync(files.keyFile, own.privateKey.export({ type: "pkcs8", format: "pem" }));
+  return files;
+}
 
 /** A network with mutual TLS that presents and trusts the certificates in these files. */
 export function secureNetwork(

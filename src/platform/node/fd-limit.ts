@@ -1,7 +1,7 @@
 /** File descriptor limits: how many files and sockets this process may have open. */
-import { readdirSync, readFileSync } from "node:fs";
+import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
-import type { Socket } from "node:net";
+import { devNull } from "node:os";
 import type { Logger } from "../log.ts";
 
 /** Most systems allow at least a thousand. */
@@ -40,13 +40,18 @@ function fromReport(): number | undefined {
 }
 
 /**
- * A socket's file descriptor. The OS gives a new socket the lowest free number, so all lower ones are in use. Undefined
- * on Windows.
+ * How many more file descriptors this process can open at most. The OS gives a new file the lowest free number, so all
+ * lower ones are in use. `used` counts instead if the application may not open that file (`node --permission`).
  */
-export function descriptorOf(socket: Socket): number | undefined {
-  const handle: unknown = "_handle" in socket ? socket._handle : undefined;
-  if (typeof handle !== "object" || handle === null || !("fd" in handle)) return undefined;
-  return typeof handle.fd === "number" && handle.fd >= 0 ? handle.fd : undefined;
+export function freeDescriptors(used: number): number {
+  if (descriptorLimit() === Infinity) return Infinity;
+  try {
+    const lowestFree = openSync(devNull, "r");
+    closeSync(lowestFree);
+    return descriptorLimit() - lowestFree;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "EMFILE" ? 0 : descriptorLimit() - used;
+  }
 }
 
 /** How many files and sockets this process has open, or 0 where the OS does not report it. */

@@ -14,8 +14,6 @@ import { ANONYMOUS, type Bearer, type Identity, INVALID_AUTH_TOKEN } from "../..
 import type { Request } from "../../protocol/requests.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { User } from "../../state-machine/auth-records.ts";
-import { hostOf } from "../../transport/address-queue.ts";
-import { KnownAddresses } from "../../transport/known-addresses.ts";
 
 export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly replica: Replica;
@@ -45,21 +43,8 @@ const NEVER = Number.MAX_SAFE_INTEGER;
 const DUMMY_HASH = "$2a$10$WaBfkkYR4CgsJox8EpQa3uDwdweDYIfKSI311uJRB0gKamIKgBGqT";
 /** The maximum number of unauthenticated requests that wait for a linearizable read. */
 const UNAUTHENTICATED_READS_MAX = 256;
-/**
- * Authentication over sockets may fill three quarters of the password hashing queue. The rest is reserved for changes
- * to users, and for `RESERVED_HASHES`.
- */
-const HASHES_SHARE = 0.75;
-const HASHES_MAX = HASHES_SHARE * MAX_PENDING_HASHES;
-/**
- * The maximum number of concurrent password checks per address, so that a flood from one machine does not lock out the
- * others.
- */
-const HASHES_PER_ADDRESS_MAX = 16;
-/** From this many password checks on, an address gets only one. Otherwise three addresses could take them all. */
-const CROWDED_HASHES = 32;
-/** An address from which a login has succeeded may exceed both limits for all addresses, up to this many more checks. */
-const RESERVED_HASHES = 8;
+/** Logins may fill three quarters of the password hashing queue. The rest is reserved for changes to users. */
+const LOGIN_HASHES_MAX = 0.75 * MAX_PENDING_HASHES;
 /** The most logins that wait for the same password check. They all continue in one turn of the event loop. */
 const LOGINS_PER_HASH_MAX = 1_024;
 
@@ -77,17 +62,13 @@ export class Authenticator {
   readonly #verified = new Map<number, VerifiedPassword>();
   /** Hashes in flight. After a restart, all connections of an application authenticate at once, and share one hash. */
   readonly #verifying = new Map<string, { readonly fits: Promise<boolean>; logins: number }>();
-  /** The address of each password check in `#verifying` that came over a socket. */
-  readonly #addresses = new Map<string, string>();
-  /** The addresses from which a login has succeeded. */
-  readonly #known = new KnownAddresses();
   /**
    * Tokens that have just failed JWT verification. A frame may have many requests, and a signature is slow to verify.
    */
   readonly #invalid = new Set<string>();
   /**
-   * Callers with such a token. A rejected request is checked again after a read, where no throttle limits the work. The
-   * JWT keys do not change while the member runs, so the result would be the same.
+   * Callers with such a token. A rejected request is checked again after a read. The JWT keys do not change while the
+   * member runs, so the result would be the same.
    */
   readonly #withoutJwt = new WeakSet<Bearer>();
   #unauthenticatedReads = 0;
@@ -199,12 +180,12 @@ export class Authenticator {
    * Administrators must be able to authenticate when the quorum is lost. So this member first checks its local,
    * possibly stale, users: a token for an outdated password is rejected later.
    */
-  async login(name: string, password: string, deadline: number, remote?: string): Promise<string> {
+  async login(name: string, password: string, deadline: number): Promise<string> {
     const { replica } = this.#o;
     for (;;) {
       const known = replica.machine.users.permissions;
       try {
-        return await this.#authenticate(name, password, remote);
+        return await this.#authenticate(name, password);
       } catch (error) {
         if (StoreError.is(error, "TOO_MANY_REQUESTS")) throw error;
         await (replica.machine.users.isEnabled
@@ -218,55 +199,44 @@ export class Authenticator {
     }
   }
 
-  async #authenticate(name: string, password: string, remote: string | undefined): Promise<string> {
+  async #authenticate(name: string, password: string): Promise<string> {
     const { replica } = this.#o;
     if (!replica.machine.users.isEnabled) throw new StoreError("AUTH_NOT_ENABLED");
     const user = replica.machine.users.user(name);
     if (user !== undefined && user.hash === undefined) throw authFailed(NO_PASSWORD);
-    if (!(await this.#verifyPassword(user, password, remote)) || user === undefined) throw authFailed();
+    if (!(await this.#verifyPassword(user, password)) || user === undefined) throw authFailed();
     // The user may have changed while the password was hashed.
     const { users } = replica.machine;
     const now = users.userByNumber(user.number);
     if (!users.isEnabled || now?.passwordNumber !== user.passwordNumber) throw authFailed();
-    if (remote !== undefined) this.#known.add(hostOf(remote));
     const { authTokenTtlMs = Infinity, clock } = this.#o;
     const expiresAt = Math.min(NEVER, Math.ceil(clock.wallNow() + authTokenTtlMs));
     return signToken({ ...user, expiresAt }, this.#signer);
   }
 
-  async #verifyPassword(user: User | undefined, password: string, remote: string | undefined): Promise<boolean> {
+  async #verifyPassword(user: User | undefined, password: string): Promise<boolean> {
     const { hmac, passwords } = this.#o;
     const bytes = encodeUtf8(password);
     if (bytes.length > MAX_PASSWORD_BYTES) return false;
     const proof = hmac(this.#hmacKey, bytes);
     const name = `${user?.number} ${user?.passwordNumber} ${toHex(proof)}`;
-    const address = remote === undefined || this.#verifying.has(name) ? undefined : hostOf(remote);
     // Check this before the cache. Otherwise a rejection would reveal that a password is wrong, and guessing would cost
     // no hash.
-    if (address !== undefined) this.#requireFreeHash(address);
+    if (this.#verifying.size >= LOGIN_HASHES_MAX && !this.#verifying.has(name))
+      throw new StoreError("TOO_MANY_REQUESTS");
     const last = user && this.#verified.get(user.number);
     if (last?.passwordNumber === user?.passwordNumber && last !== undefined && equalBytes(last.proof, proof))
       return true;
-    if (address !== undefined) this.#addresses.set(name, address);
     const verifying = this.#verifying.get(name) ?? {
       fits: passwords.verify(password, user?.hash || DUMMY_HASH),
       logins: 0,
     };
     if (++verifying.logins > LOGINS_PER_HASH_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     this.#verifying.set(name, verifying);
-    const fits = await verifying.fits.finally(() => {
-      this.#verifying.delete(name);
-      this.#addresses.delete(name);
-    });
+    const fits = await verifying.fits.finally(() => this.#verifying.delete(name));
     if (!fits || user === undefined) return false;
     this.#verified.set(user.number, { passwordNumber: user.passwordNumber, proof });
     return true;
-  }
-
-  #requireFreeHash(address: string): void {
-    const same = [...this.#addresses.values()].filter((each) => each === address).length;
-    const allMax = this.#known.has(address) ? HASHES_MAX + RESERVED_HASHES : same > 0 ? CROWDED_HASHES : HASHES_MAX;
-    if (this.#addresses.size >= allMax || same >= HASHES_PER_ADDRESS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
   }
 
   get #signer(): Parameters<typeof signToken>[1] {

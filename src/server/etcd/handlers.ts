@@ -16,8 +16,6 @@ export interface Caller {
   /** The `user-agent` header, or "". */
   readonly userAgent: string;
   readonly identity: Identity;
-  /** The caller's "host:port". */
-  readonly remote: string;
   /** The memory account of the caller's connection. */
   readonly account: MemoryAccount;
   /** The call is a stream of lease keep-alives. See `KEEP_ALIVE_BYTES`. */

@@ -32,7 +32,6 @@ export function callerOf(
     apiVersion: named("client-api-version") ?? "unknown",
     userAgent: headers["user-agent"] ?? "",
     identity: identityOf(named("token") ?? headers.authorization, request),
-    remote: request.remote,
     account,
     isKeepAlive: method.path === KEEP_ALIVE.path,
   };

@@ -53,8 +53,8 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
     isLongRunning,
     handleNow: (request, { identity }) =>
       request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
-    async handle(request, { timeoutMs, identity, remote }, signal) {
-      return asEtcd(await service.handle(request, { timeoutMs, signal, remote }, identity));
+    async handle(request, { timeoutMs, identity }, signal) {
+      return asEtcd(await service.handle(request, { timeoutMs, signal }, identity));
     },
     inChunks,
     nativeRequest: (request) => request,

@@ -135,7 +135,7 @@ const WATCH_RETRY_MS = 5;
  * probably partitioned, and the client still has time to try another one.
  */
 const LEADERLESS_TIMEOUT_MS = 100;
-/** The maximum message size before the hello, so that an untrusted client takes little memory. */
+/** The maximum message size before the hello, so that an unauthenticated caller takes little memory. */
 const HELLO_BYTES_MAX = 4_096;
 /**
  * The maximum number of messages in a frame, which is handled in one event loop iteration. A client's frame of
@@ -258,7 +258,7 @@ export class ClientListener {
       maxFrameBytes,
       budget,
       http2,
-      untrustedBytes: HELLO_BYTES_MAX,
+      handshakeBytes: HELLO_BYTES_MAX,
       reservedFds: RESERVED_FDS,
       allowedOrigins,
       isOurHost: page?.isOurHost,
@@ -487,6 +487,8 @@ class SocketSession {
         return;
       case FROM_CLIENT.ping:
         if (message.length !== 1) throw new RangeError("a malformed ping");
+        // Authentication may have been enabled since the last call. An idle client must not miss the deadline for the login.
+        this.#updateAuthentication();
         this.#write().plain(FROM_SERVER.pong);
         return;
       default:
@@ -500,7 +502,7 @@ class SocketSession {
    */
   #onHello(message: Uint8Array): void {
     const version = decodeClientHello(message, 1);
-    this.#connection.trust?.();
+    this.#connection.completeHandshake?.();
     this.#updateAuthentication();
     const { bootstrapped } = this.#service;
     if (bootstrapped === undefined) this.#sendHello(version);
@@ -591,7 +593,7 @@ class SocketSession {
     if (!this.#knowsLeader && this.#service.isWithoutLeader && ruleOf(request, "needsLeader")) {
       timeoutMs = Math.min(timeoutMs, LEADERLESS_TIMEOUT_MS);
     }
-    const options = { timeoutMs, signal: cancel?.signal, operation, encoded, remote: this.#connection.remote };
+    const options = { timeoutMs, signal: cancel?.signal, operation, encoded };
     this.#service.dispatch(request, options, this.#identity, inFlight);
   }
 

@@ -47,8 +47,8 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
       const { isEnabled, revision } = replica.machine.users;
       return responder.respond({ kind: "authStatus", enabled: isEnabled, authRevision: revision });
     },
-    authenticate: async ({ name, password }, { deadline, remote }) =>
-      responder.respond({ kind: "authenticate", token: await authenticator.login(name, password, deadline, remote) }),
+    authenticate: async ({ name, password }, { deadline }) =>
+      responder.respond({ kind: "authenticate", token: await authenticator.login(name, password, deadline) }),
     authEnable: (_, call) => change({ kind: "authEnable", signingKey: random.bytes(32) }, call),
     authDisable: (_, call) => change({ kind: "authDisable" }, call),
 

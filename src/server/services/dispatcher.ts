@@ -58,7 +58,7 @@ export class Dispatcher {
   /** Like `handle`, but without a promise. */
   dispatch(request: Request, options: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
-      const { timeoutMs, signal, operation, encoded, remote } = options;
+      const { timeoutMs, signal, operation, encoded } = options;
       signal?.throwIfAborted();
       if (this.#replica.isLearner && !ruleOf(request, "allowedOnLearner"))
         throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
@@ -82,7 +82,6 @@ export class Dispatcher {
         signal,
         operation,
         encoded,
-        remote,
         deadline,
         callerDeadline: now + timeoutMs,
         user: admitted,

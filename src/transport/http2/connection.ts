@@ -124,8 +124,6 @@ export class Http2Connection implements StreamOwner {
   #partial: Uint8Array | undefined;
   #partialBytes = 0;
   #block: HeaderBlock | undefined;
-  /** The stream of the last frame in this call of `receive`. */
-  #currentId = 0;
   /** The receive window: bytes that the client may still send. */
   #receiveWindow = WINDOW_BYTES;
   /** Bytes consumed since the last window update. */
@@ -158,14 +156,9 @@ export class Http2Connection implements StreamOwner {
     this.#backlogBytes = options.backlogBytes ?? BACKLOG_BYTES_MAX;
   }
 
-  /**
-   * The bytes may be split anywhere. No reference to them is kept. With `isPaced`, this stops after the frames of one
-   * stream, because a few bytes can begin or end a request with large headers. Returns how many bytes at the end the
-   * caller must pass again.
-   */
-  receive(bytes: Uint8Array, isPaced: boolean = false): number {
+  /** The bytes may be split anywhere. No reference to them is kept. */
+  receive(bytes: Uint8Array): void {
     let at = 0;
-    this.#currentId = 0;
     while (this.#prefaceBytes < PREFACE.length && at < bytes.length && !this.isOver) {
       if (bytes[at++] !== PREFACE.charCodeAt(this.#prefaceBytes++))
         this.fail(CODE.protocol, "invalid HTTP/2 connection preface");
@@ -178,7 +171,6 @@ export class Http2Connection implements StreamOwner {
       }
       const size = bytes.length - at < HEADER_BYTES ? HEADER_BYTES : this.#frameSize(bytes, at);
       if (at + size <= bytes.length) {
-        if (isPaced && this.#currentId !== 0 && this.#currentId !== get32(bytes, at + 5)) break;
         this.#onFrame(bytes, at, at + size);
         at += size;
       } else {
@@ -192,7 +184,6 @@ export class Http2Connection implements StreamOwner {
       this.#wakeStreams();
     }
     this.#measure();
-    return this.isOver ? 0 : bytes.length - at;
   }
 
   #measure(): void {
@@ -229,7 +220,6 @@ export class Http2Connection implements StreamOwner {
     const type = bytes[start + 3]!;
     const flags = bytes[start + 4]!;
     const id = get32(bytes, start + 5) & 0x7fff_ffff;
-    this.#currentId = id;
     const from = start + HEADER_BYTES;
     const length = end - from;
     if (!this.#hasSettings && (type !== TYPE.settings || (flags & FLAG.ack) !== 0)) {
@@ -712,9 +702,9 @@ export class Http2Connection implements StreamOwner {
   /**
    * Graceful shutdown: accepts no more requests. The connection is done once the accepted ones have their responses.
    */
-  close(): void {
+  close(reason: string): void {
     if (this.isOver || this.#isClosing) return;
-    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, "the member is stopping"));
+    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, reason));
     this.#isClosing = true;
     this.isOver = this.#streams.size === 0;
   }

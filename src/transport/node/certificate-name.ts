@@ -20,9 +20,9 @@ export function certificateOf(socket: TLSSocket): PeerCertificate | undefined {
   }
 }
 
-/** The common name in the other side's certificate. Undefined without a trusted certificate. */
+/** The common name in the other side's certificate, or the last of several, as in etcd. Undefined without a trusted certificate. */
 export function certificateNameOf(socket: object): string | undefined {
   if (!hasCertificate(socket)) return undefined;
   const name: string | readonly string[] | undefined = certificateOf(socket as TLSSocket)?.subject?.CN;
-  return typeof name === "string" ? name : undefined;
+  return typeof name === "string" ? name : name?.at(-1);
 }

@@ -92,7 +92,10 @@ export class Http1Exchange implements HttpExchange {
 
   respond(status: number, headers: Headers): void {
     if (this.#isOver) return;
-    this.#response?.writeHead(status, headers);
+    // An idle connection would reach the deadline for the login, and could be closed under its next request. But a
+    // caller that is still sending must keep its connection, or a reset would hide this response.
+    const isLast = this.account.isUnauthenticated && this.#incoming?.complete === true;
+    this.#response?.writeHead(status, isLast ? { ...headers, connection: "close" } : headers);
     // If the first part of the body comes in this event loop iteration, the headers are sent with it. Otherwise send
     // them alone: the first part may take long.
     setImmediate(() => {

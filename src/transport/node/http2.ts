@@ -68,8 +68,8 @@ export class Http2Socket {
   }
 
   /** Graceful shutdown: completes the requests in flight, and accepts no new ones. */
-  close(): void {
-    this.#connection.close();
+  close(reason: string): void {
+    this.#connection.close(reason);
     this.#schedule(true);
   }
 
@@ -93,10 +93,7 @@ export class Http2Socket {
 
   #receive(chunk: Buffer): void {
     // Not a `Buffer`, whose `slice` shares memory.
-    const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
-    // A socket does not flow while a `ReadThrottle` reads it. The throttle reads the rest when the socket is next in line.
-    const left = this.#connection.receive(bytes, this.#socket.readableFlowing === false);
-    if (left > 0) this.#socket.unshift(chunk.subarray(-left));
+    this.#connection.receive(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length));
   }
 
   /**

@@ -3,8 +3,8 @@ import { StoreError } from "../../base/errors.ts";
 
 /** Error codes for bad certificates, and for a side that speaks no TLS. */
 const TLS_CODES =
-  /^(EPROTO|ERR_SSL_|ERR_TLS_|CERT_|CRL_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_|INVALID_CA|INVALID_PURPOSE)/;
-const UNTRUSTED_CA = "the server's certificate is not signed by a trusted CA (see --cacert, trustedCaFile)";
+  /^(EPROTO|ERR_SSL_|ERR_TLS_|CERT_|CRL_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_|INVALID_CA|INVALID_PURPOSE|PATH_LENGTH_|ERROR_IN_CERT_|UNSPECIFIED)/;
+const UNKNOWN_CA = "the server's certificate is not signed by a trusted CA (see --cacert, trustedCaFile)";
 /** What OpenSSL's obscure reasons mean. */
 const REASONS: readonly (readonly [RegExp, string])[] = [
   [/^(wrong version number|packet length too long)$/, "the server does not use TLS (use ws:// or http://)"],
@@ -12,7 +12,12 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/alert (certificate required|bad certificate|unknown ca)$/, "the server requires a trusted client certificate"],
   [/alert certificate expired$/, "the client's certificate has expired"],
   [/^certificate has expired$/, "the server's certificate has expired"],
-  [/^(self[- ]signed certificate|unable to (get|verify))\b/, UNTRUSTED_CA],
+  [
+    / certificate purpose$|^certificate rejected$/,
+    "the server's certificate is not for servers (extended key usage), or its intermediate CA has expired",
+  ],
+  [/^(permitted|excluded) subtree violation$/, "the server's certificate violates a name constraint of its CA"],
+  [/^(self[- ]signed certificate|unable to (get|verify))\b/, UNKNOWN_CA],
 ];
 
 /** Returns why TLS failed, or undefined if the error has another cause. */

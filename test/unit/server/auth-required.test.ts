@@ -26,7 +26,7 @@ import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { inProcessClient } from "../../support/in-process-client.ts";
 import { seededRandom } from "../../support/random.ts";
 import { testSeed } from "../../support/seed.ts";
-import { REQUESTS, UntrustedClient } from "../../support/untrusted-client.ts";
+import { REQUESTS, UnauthenticatedClient } from "../../support/unauthenticated-client.ts";
 
 const key = encodeUtf8("secret");
 const name = "root";
@@ -168,7 +168,7 @@ async function leakedTo(token: string | undefined, chosen?: (kind: string | unde
     const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
     for (const [what, form] of forms) if (all.includes(form)) leaked.add(`${asked}: ${what}`);
   };
-  using stranger = new UntrustedClient({
+  using stranger = new UnauthenticatedClient({
     url: server.clientUrl!,
     random: seededRandom(testSeed()),
     token,

@@ -2,7 +2,6 @@
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
-import { PassThrough } from "node:stream";
 import { expect, onTestFinished, test } from "vitest";
 import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -14,11 +13,9 @@ import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { encodeClientHello } from "../../../src/protocol/codec.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { ReadScheduler } from "../../../src/server/services/read-scheduler.ts";
-import { AddressQueue, hostOf } from "../../../src/transport/address-queue.ts";
 import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection } from "../../../src/transport/network.ts";
-import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
 import { GrpcClient } from "../../support/grpc-client.ts";
@@ -136,14 +133,6 @@ test("unauthenticated callers get few watch streams", async () => {
   for await (const _ of node.client().watch("a", { startRevision: 1 })) break;
 });
 
-test("one address gets only a share of the password checks", async () => {
-  const node = await openNode();
-  await enableUsers(node.client());
-  const login = (i: number): Promise<Response> => post(node, "/auth/authenticate", { name: "root", password: `${i}` });
-  const responses = await Promise.all(Array.from({ length: 40 }, (_, i) => login(i)));
-  expect(responses.map(({ status }) => status)).toContain(429);
-});
-
 test("an unauthenticated frame with too many messages closes its connection", async () => {
   const node = await openNode();
   await enableUsers(node.client());
@@ -159,21 +148,6 @@ test("an unauthenticated frame with too many messages closes its connection", as
   expect(reason).toContain("too many messages");
 });
 
-test("one unauthenticated connection too many closes the oldest of the address that has most", async () => {
-  const queue = new AddressQueue<number>();
-  for (const [i, remote] of ["a:1", "b:1", "b:2"].entries()) queue.add(i, remote);
-  expect(queue.victim).toBe(1);
-  const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
-    ...{ budget: new MemoryBudget(1 << 20, () => true), maxUnauthenticated: 1 },
-  });
-  onTestFinished(() => listener.close());
-  const first = socketTo(listener.url).setEncoding("latin1");
-  await once(first, "connect");
-  socketTo(listener.url);
-  expect(String(await once(first, "data"))).toContain("TOO_MANY_CONNECTIONS");
-});
-
 test("too many pipelined requests close their connection and abort their handlers", async () => {
   let [begun, aborted] = [0, 0];
   const listener = await new WebSocketNetwork().listen({
@@ -186,61 +160,6 @@ test("too many pipelined requests close their connection and abort their handler
   onTestFinished(() => listener.close());
   socketTo(listener.url).write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(129));
   await expect.poll(() => [begun, aborted], { timeout: 30_000 }).toEqual([128, 128]);
-});
-
-test("unauthenticated sockets are read in small pieces, round-robin", async () => {
-  const throttle = new ReadThrottle(new NodeClock(), () => false);
-  const pieces: string[] = [];
-  const ends = ["a", "b"].map((name) => {
-    const socket = new PassThrough().end(Buffer.alloc(5_000));
-    throttle.add(socket, "host");
-    socket.on("data", ({ length }: Buffer) => pieces.push(`${name} ${length}`));
-    return once(socket, "end");
-  });
-  await Promise.all(ends);
-  throttle.close();
-  expect(pieces).toEqual(["a 2048", "b 2048", "a 2048", "b 2048", "a 904", "b 904"]);
-});
-
-test("addresses are read round-robin", async () => {
-  const throttle = new ReadThrottle(new NodeClock(), () => false);
-  const order: string[] = [];
-  const ends = ["a", "a", "a", "b"].map((address) => {
-    const socket = new PassThrough().end("x");
-    throttle.add(socket, address);
-    socket.on("data", () => order.push(address));
-    return once(socket, "end");
-  });
-  await Promise.all(ends);
-  throttle.close();
-  expect(order).toEqual(["a", "b", "a", "a"]);
-});
-
-test("the peer port reads in small pieces until the peer has authenticated", async () => {
-  const pieces: number[] = [];
-  const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], isForPeers: true, onConnection() {} },
-    onRequest(exchange) {
-      exchange.onData = ({ length }) => void pieces.push(length);
-      exchange.onEnd = () => exchange.abort();
-    },
-  });
-  onTestFinished(() => listener.close());
-  const socket = socketTo(listener.url);
-  socket.write(`POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5000\r\n\r\n${"x".repeat(5_000)}`);
-  await closed(socket);
-  expect(Math.max(...pieces)).toBe(2_048);
-});
-
-test("the addresses of one IPv6 /64 count as one", () => {
-  const count = (...hosts: string[]): number => new Set(hosts.map((host) => hostOf(`${host}:2379`))).size;
-  expect(count("[2001:db8::1]", "[2001:db8::1:2:3:4]", "[2001:db8:0:0:1::]", "[2001:db8::]")).toBe(1);
-  expect(count("[2001:db8:1:2:3:4:5:6]", "[2001:db8:1:2::7]")).toBe(1);
-  expect(count("[fe80::1%eth0]", "[fe80::2%eth0]")).toBe(1);
-  expect(count("[2001:db8::1]", "[2001:db8:0:1::1]", "[2001::1:2:3:4:5]", "[2001::2:2:3:4:5]")).toBe(4);
-  const ipv4 = ["192.0.2.1", "192.0.2.2", "[::ffff:192.0.2.3]", "[::ffff:192.0.2.4]"];
-  expect(count(...ipv4, "[64:ff9b::c000:205]", "[64:ff9b::c000:206]", "[::1]")).toBe(7);
-  expect(count("192.0.2.1", "[::ffff:192.0.2.1]")).toBe(1);
 });
 
 /** A WebSocket connection, and the TCP socket of its client. */
@@ -258,20 +177,6 @@ async function rawWebSocket(budget: MemoryBudget): Promise<[Connection, Socket]>
   return [await accepted.promise, socket];
 }
 
-test("the unread bytes of an unauthenticated connection are dropped when it closes", async () => {
-  const [connection, socket] = await rawWebSocket(new MemoryBudget(1 << 30, () => true));
-  let frames = 0;
-  connection.onFrame = () => {
-    if (frames++ === 0) connection.account!.evict();
-  };
-  // Three pieces, each with 32 frames of 64 bytes.
-  const frame = Buffer.alloc(64);
-  frame.set([0x82, 0x80 | 58]);
-  socket.write(Buffer.concat(Array(96).fill(frame)));
-  await new Promise((resolve) => (connection.onClose = resolve));
-  expect(frames).toBe(32);
-});
-
 test("a half-closed WebSocket is closed, although its client does not read", async () => {
   const budget = new MemoryBudget(1 << 30, () => true);
   const [connection, socket] = await rawWebSocket(budget);
@@ -282,21 +187,16 @@ test("a half-closed WebSocket is closed, although its client does not read", asy
   await expect.poll(() => budget.bytes, { timeout: 10_000 }).toBe(0);
 });
 
-test("an unauthenticated connection gets 16 pongs in a second", async () => {
-  const node = await openNode();
-  await enableUsers(node.client());
-  const socket = new WebSocket(node.clientUrl!);
-  let pongs = 0;
-  socket.on("pong", () => void (pongs += 1));
-  await once(socket, "open");
-  for (let i = 0; i < 16; i++) socket.ping();
-  while (pongs < 16) await once(socket, "pong");
-  // The member's one-second window may end between two pings.
-  for (let i = 0; i < 33; i++) socket.ping();
-  const [, reason] = await once(socket, "close");
-  expect(pongs).toBeLessThanOrEqual(16 + 32);
-  // The member destroys the socket at once, so its close frame may be lost.
-  expect(String(reason)).toMatch(/^(too many pings)?$/);
+test("pongs that a caller does not read are charged", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const [connection, socket] = await rawWebSocket(budget);
+  socket.pause();
+  // More than the buffers of the operating system take.
+  for (let i = 0; i < 32; i++) connection.send(new Uint8Array(1 << 20));
+  const before = budget.bytes;
+  // A masked ping without a payload.
+  socket.write(Uint8Array.of(0x89, 0x80, 0, 0, 0, 0));
+  await expect.poll(() => budget.bytes).toBeGreaterThanOrEqual(before + (8 << 10));
 });
 
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {

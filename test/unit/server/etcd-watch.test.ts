@@ -38,7 +38,6 @@ class EtcdWatch {
       requireLeader: false,
       isGateway: false,
       isKeepAlive: false,
-      remote: "",
       account: unlimitedAccount(),
       apiVersion: "3.7",
       userAgent: "grpc-go/1.79.0",

@@ -7,7 +7,7 @@ import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
-import { Duplex, Readable } from "node:stream";
+import { Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -15,15 +15,13 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { deferred } from "../../../src/base/deferred.ts";
 import { NodeMetrics } from "../../../src/node/metrics.ts";
-import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { checkPeerUrls } from "../../../src/replica/membership.ts";
 import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
 import { HpackDecoder, HpackEncoder } from "../../../src/transport/http2/hpack.ts";
 import { MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
-import type { ListenOptions } from "../../../src/transport/network.ts";
-import { ReadThrottle } from "../../../src/transport/node/read-throttle.ts";
+import type { Connection, ListenOptions } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { openNode } from "../../support/node.ts";
 import { enableUsers } from "../../support/users.ts";
@@ -110,30 +108,22 @@ test("a request over HTTP/1.1 counts as much as a stream, because they too end t
   expect(budget.bytes).toBeGreaterThan(16 << 10);
 });
 
-/** Returns the charged bytes while a message has these fragments, and after its end. */
-async function chargesOf(fragments: number): Promise<[number, number]> {
+test.each([
+  [1_024, "arrives"],
+  [1_025, "closed"],
+])("a WebSocket message has at most 1,024 fragments: with %i it %s", async (fragments, expected) => {
   const budget = new MemoryBudget(1 << 30, () => true);
-  const received = deferred<unknown>();
-  const url = await listen({ budget, onConnection: (connection) => void (connection.onFrame = received.resolve) });
-  const socket = new WebSocket(url);
+  const result = deferred<string>();
+  const onConnection = (connection: Connection): void => {
+    connection.onFrame = () => result.resolve("arrives");
+    connection.onClose = () => result.resolve("closed");
+  };
+  const socket = new WebSocket(await listen({ budget, maxFrameBytes: 1 << 20, onConnection }));
   onTestFinished(() => socket.terminate());
-  const [[{ socket: stream }]] = await Promise.all([once(socket, "upgrade"), once(socket, "open")]);
-  // All frames arrive as one chunk.
-  stream.cork();
-  for (let i = 0; i < fragments; i++) socket.send(Uint8Array.of(1), { fin: false });
-  socket.ping();
-  stream.uncork();
-  await once(socket, "pong");
-  const during = budget.bytes;
-  socket.send(Uint8Array.of(1));
-  await received.promise;
-  return [during, budget.bytes];
-}
-
-test("each fragment of a WebSocket message is charged until the message is complete", async () => {
-  const [[few], [many, after]] = [await chargesOf(1), await chargesOf(21)];
-  expect(many - few).toBeGreaterThanOrEqual(20 * 256);
-  expect(after).toBe(0);
+  await once(socket, "open");
+  for (let i = 1; i <= fragments; i++) socket.send(Uint8Array.of(1), { fin: i === fragments });
+  expect(await result.promise).toBe(expected);
+  await expect.poll(() => budget.bytes).toBe(0);
 });
 
 test("a chunk of a WebSocket message is charged with the whole buffer that it retains", async () => {
@@ -147,47 +137,6 @@ test("a chunk of a WebSocket message is charged with the whole buffer that it re
   // Node.js joins small chunks in a shared buffer.
   (accepted as Readable).push(Buffer.alloc(4_096, 0x82).subarray(0, 1));
   await expect.poll(() => budget.bytes, { timeout: 5_000 }).toBeGreaterThan(4_096);
-});
-
-test("a throttled socket buffers one chunk, until it is exempt", async () => {
-  let isExempt = false;
-  const throttle = new ReadThrottle(new NodeClock(), () => isExempt);
-  onTestFinished(() => throttle.close());
-  const socket = new Duplex({ read() {} });
-  const { readableHighWaterMark } = socket;
-  throttle.add(socket, "host");
-  for (const length of [1, 100, 1]) {
-    expect(socket.push(Buffer.alloc(length))).toBe(false);
-    await once(socket, "data");
-  }
-  isExempt = true;
-  socket.push(Buffer.alloc(1));
-  await once(socket, "data");
-  expect(socket.readableHighWaterMark).toBe(readableHighWaterMark);
-});
-
-test.each([
-  ["a tick", (work: () => void) => process.nextTick(() => process.nextTick(work))],
-  ["a promise", (work: () => void) => void Promise.resolve().then().then(work)],
-])("the throttle counts the work that a piece defers with %s", async (_, defer) => {
-  const clock = new NodeClock();
-  let now = 0;
-  vi.spyOn(clock, "now").mockImplementation(() => now);
-  const throttle = new ReadThrottle(clock, () => false);
-  onTestFinished(() => throttle.close());
-  let pieces = 0;
-  for (let i = 0; i < 3; i++) {
-    const socket = new Duplex({ read() {} });
-    throttle.add(socket, "host");
-    socket.on("data", () => {
-      pieces += 1;
-      // Longer than a slice.
-      defer(() => void (now += 50));
-    });
-    socket.push("x");
-  }
-  await setImmediate();
-  expect(pieces).toBe(1);
 });
 
 test.each([
@@ -253,16 +202,6 @@ test("a probe that waits is charged for its path and its headers", async () => {
   expect(await costOf({ name: "value" })).toBe(plain + 16 * "namevalue".length);
 });
 
-test("above the unauthenticated share, the address that holds most loses its largest connection", () => {
-  const budget = new MemoryBudget(16 * 1_000, () => true);
-  const evicted: string[] = [];
-  const open = (address: string, bytes: number): void =>
-    budget.open(() => evicted.push(`${address} ${bytes}`), address).buffer(bytes);
-  for (const bytes of [100, 200, 150, 150, 100, 150, 150]) open("flood", bytes);
-  open("scraper", 300);
-  expect(evicted).toEqual(["flood 200", "flood 150"]);
-});
-
 test("the host name of a peer URL, which is parsed before authentication, has at most 253 characters", () => {
   const check = (length: number) => () => checkPeerUrls([`ws://${"a".repeat(length)}:1/${"path".repeat(100)}`]);
   expect(check(253)).not.toThrow();
@@ -297,15 +236,18 @@ test("scrapes queue no work in the thread pool while an earlier one waits there"
   expect(started.filter((type) => type.startsWith("FSREQ"))).toEqual([]);
 });
 
-test.for([false, true])("the peer port allows 16 pings in a second, unless trusted (%s)", async (isTrusted) => {
-  const url = await listen({ isForPeers: true, onConnection: (connection) => isTrusted && connection.trust?.() });
+test.for([false, true])("16 pings are allowed, until the handshake is done (%s)", async (isDone) => {
+  const url = await listen({
+    handshakeBytes: 4_096,
+    onConnection: (connection) => isDone && connection.completeHandshake?.(),
+  });
   const socket = new WebSocket(url);
   onTestFinished(() => socket.terminate());
   await once(socket, "open");
-  // The one-second window may end between two pings.
-  for (let i = 1; i <= 33; i++) socket.ping(String(i));
+  // The ping that closes the connection still gets its pong.
+  for (let i = 1; i <= 18; i++) socket.ping(String(i));
   const hasAllPongs = new Promise((resolve) => {
-    socket.on("pong", (data) => String(data) === "33" && resolve(true)).on("close", () => resolve(false));
+    socket.on("pong", (data) => String(data) === "18" && resolve(true)).on("close", () => resolve(false));
   });
-  expect(await hasAllPongs).toBe(isTrusted);
+  expect(await hasAllPongs).toBe(isDone);
 });

@@ -19,9 +19,7 @@ import { Host } from "../../../src/testing/world.ts";
 import { FROM_CLIENT, FROM_SERVER, FrameWriter, RESPONSE_HEADER } from "../../../src/transport/client-wire.ts";
 import { decodeFrame } from "../../../src/transport/frame.ts";
 import { type HttpExchange, serveReads } from "../../../src/transport/http-exchange.ts";
-import { FLAG, frameOf, header, PREFACE, settingsFrame, TYPE } from "../../../src/transport/http2/frames.ts";
-import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
-import { TlsAcceptor } from "../../../src/transport/node/tls.ts";
+import { CertificateFiles } from "../../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
 import { outcome } from "../../support/failure.ts";
@@ -36,8 +34,7 @@ async function withUsers(nodes: number) {
   await story.settle(enableUsers(await story.settle(story.cluster.client("root"))));
   await story.world.runFor(1_000);
   const server = story.cluster.server("n1")!;
-  const send = (request: Request, remote?: string): Promise<string> =>
-    outcome(server.handle(request, { timeoutMs: 60_000, remote }, ANONYMOUS));
+  const send = (request: Request): Promise<string> => outcome(server.handle(request, { timeoutMs: 60_000 }, ANONYMOUS));
   return { story, server, send };
 }
 
@@ -125,56 +122,28 @@ test("a JSON Web Token that came too early is valid when its time has come", asy
   expect(server.isAuthenticated(identity)).toBe(true);
 });
 
-test("all addresses together get 48 password checks, and an administrator can still add a user", async () => {
+test("logins get 48 password checks, and an administrator can still add a user", async () => {
   const { story, server, send } = await withUsers(1);
-  const login = (password: string, host: number): Promise<string> =>
-    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
-  const logins = Array.from({ length: 49 }, (_, i) => login(`wrong ${i}`, i));
+  const login = (password: string): Promise<string> => send({ kind: "authenticate", name: "root", password });
+  const logins = Array.from({ length: 49 }, (_, i) => login(`wrong ${i}`));
   const added = outcome(server.handle({ kind: "userAdd", name: "new", password: PASSWORD }, { timeoutMs: 60_000 }));
   expect(await story.settle(Promise.all(logins))).toEqual([...Array(48).fill("UNAUTHENTICATED"), "TOO_MANY_REQUESTS"]);
-  expect([await story.settle(added), await story.settle(login(PASSWORD, 48))]).toEqual(["done", "done"]);
-});
-
-test("from 32 password checks on, an address gets only one", async () => {
-  const { story, send } = await withUsers(1);
-  const login = (password: string, host: number): Promise<string> =>
-    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
-  const flood = Array.from({ length: 48 }, (_, i) => login(`wrong ${i}`, i >> 4));
-  expect(await story.settle(login(PASSWORD, 3))).toBe("done");
-  expect(await story.settle(Promise.all(flood))).toEqual([
-    ...Array(33).fill("UNAUTHENTICATED"),
-    ...Array(15).fill("TOO_MANY_REQUESTS"),
-  ]);
-});
-
-test("8 more password checks are reserved for addresses that have logged in before", async () => {
-  const { story, send } = await withUsers(1);
-  const login = (password: string, host: number): Promise<string> =>
-    send({ kind: "authenticate", name: "root", password }, `10.0.0.${host}:1000`);
-  expect(await story.settle(login(PASSWORD, 100))).toBe("done");
-  expect(await story.settle(login("wrong", 101))).toBe("UNAUTHENTICATED");
-  const flood = Array.from({ length: 48 }, (_, i) => login(`wrong ${i}`, i));
-  const logins = [login(PASSWORD, 101), login(PASSWORD, 100)];
-  const guesses = Array.from({ length: 9 }, (_, i) => login(`guess ${i}`, 100));
-  expect(await story.settle(Promise.all(logins))).toEqual(["TOO_MANY_REQUESTS", "done"]);
-  expect(await story.settle(Promise.all(guesses))).toEqual([...Array(8).fill("UNAUTHENTICATED"), "TOO_MANY_REQUESTS"]);
-  await story.settle(Promise.all(flood));
+  expect([await story.settle(added), await story.settle(login(PASSWORD))]).toEqual(["done", "done"]);
 });
 
 test("at most 1,024 logins wait for one password check", async () => {
   const { story, send } = await withUsers(1);
-  const login = (): Promise<string> => send({ kind: "authenticate", name: "root", password: PASSWORD }, "10.0.0.1:1");
+  const login = (): Promise<string> => send({ kind: "authenticate", name: "root", password: PASSWORD });
   const logins = Array.from({ length: 1_025 }, login);
   expect(await story.settle(Promise.all(logins))).toEqual([...Array(1_024).fill("done"), "TOO_MANY_REQUESTS"]);
   expect(await story.settle(login())).toBe("done");
 });
 
-test("an address without a free password check is rejected whatever its password", async () => {
+test("while no password check is free, a login is rejected whatever its password, so that guesses learn nothing", async () => {
   const { story, send } = await withUsers(1);
-  const login = (password: string): Promise<string> =>
-    send({ kind: "authenticate", name: "root", password }, "10.0.0.1:1");
+  const login = (password: string): Promise<string> => send({ kind: "authenticate", name: "root", password });
   expect(await story.settle(login(PASSWORD))).toBe("done");
-  const inFlight = Array.from({ length: 16 }, (_, i) => login(`wrong ${i}`));
+  const inFlight = Array.from({ length: 48 }, (_, i) => login(`wrong ${i}`));
   const over = [login("wrong"), login(PASSWORD)];
   expect(await story.settle(Promise.all(over))).toEqual(["TOO_MANY_REQUESTS", "TOO_MANY_REQUESTS"]);
   await story.settle(Promise.all(inFlight));
@@ -225,7 +194,8 @@ test("at most four TLS handshakes begin in one iteration of the event loop, and 
   // The listener accepts sockets in order. So after this handshake, it has accepted all of them.
   await handshake(await dial());
 
-  const opened = vi.spyOn(TlsAcceptor.prototype, "open");
+  // Each handshake begins with a look at the certificates.
+  const opened = vi.spyOn(CertificateFiles.prototype, "current", "get");
   onTestFinished(() => opened.mockRestore());
   const perIteration: number[] = [];
   let turn = setImmediate(function count() {
@@ -304,9 +274,9 @@ test("an unauthenticated request does not keep its frame in memory", async () =>
 });
 
 /** Connects to a new listener that passes its requests to `onRequest`. */
-async function httpSocket(onRequest: (exchange: HttpExchange) => void, budget?: MemoryBudget): Promise<Socket> {
+async function httpSocket(onRequest: (exchange: HttpExchange) => void): Promise<Socket> {
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest, budget },
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest },
   });
   const socket = connect(Number(new URL(listener.url).port), "127.0.0.1").on("error", () => {});
   onTestFinished(() => {
@@ -315,48 +285,6 @@ async function httpSocket(onRequest: (exchange: HttpExchange) => void, budget?: 
   });
   return socket;
 }
-
-/** Begins three HTTP/2 requests, ends two and resets one, all in one write. Returns the events of each read. */
-async function eventsPerRead(budget: MemoryBudget, hasToken: boolean): Promise<string[][]> {
-  const reads: string[][] = [];
-  let isReading = false;
-  const note = (event: string): void => {
-    if (!isReading) {
-      reads.push([]);
-      queueMicrotask(() => void (isReading = false));
-    }
-    isReading = true;
-    reads.at(-1)!.push(event);
-  };
-  const socket = await httpSocket((exchange) => {
-    if (hasToken) exchange.account.authenticate();
-    note("begin");
-    exchange.onEnd = () => note("end");
-    exchange.onAbort = () => note("abort");
-  }, budget);
-  const begin = (id: number): Uint8Array => {
-    // POST http /
-    const frame = Uint8Array.of(...new Uint8Array(9), 0x83, 0x86, 0x84);
-    header(frame, 0, 3, TYPE.headers, FLAG.endHeaders, id);
-    return frame;
-  };
-  const end = (id: number): Uint8Array => frameOf(TYPE.data, FLAG.endStream, id);
-  const frames = [settingsFrame([]), begin(1), begin(3), begin(5), end(5), end(1), frameOf(TYPE.reset, 0, 3, 0)];
-  socket.write(Buffer.concat([Buffer.from(PREFACE), ...frames]));
-  await expect.poll(() => reads.flat().length, { timeout: 30_000 }).toBe(6);
-  return reads;
-}
-
-test("one read of an unauthenticated HTTP/2 connection serves one stream", async () => {
-  const reads = await eventsPerRead(new MemoryBudget(1 << 30, () => true), false);
-  expect(reads).toEqual([["begin"], ["begin"], ["begin", "end"], ["end"], ["abort"]]);
-});
-
-test("one read serves all HTTP/2 streams after a valid token, and without authentication", async () => {
-  const rest = ["begin", "begin", "end", "end", "abort"];
-  expect((await eventsPerRead(new MemoryBudget(1 << 30, () => true), true)).at(-1)!.slice(-5)).toEqual(rest);
-  expect(await eventsPerRead(new MemoryBudget(1 << 30), false)).toEqual([["begin", ...rest]]);
-});
 
 const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n";
 
@@ -372,7 +300,7 @@ test.for([
   await expect.poll(() => pipelined.destroyed, { timeout: 5_000 }).toBe(true);
 });
 
-test("an upgrade behind a request without a response closes the connection", async () => {
+test("a connection is not upgraded while it has a request in flight", async () => {
   const socket = await httpSocket(() => {});
   const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
   socket.resume().write(`${GET}\r\n${GET}Connection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n`);
@@ -404,24 +332,6 @@ test("the body of a request for a page is dropped while the page is not ready", 
   await expect.poll(() => hasEnded, { timeout: 5_000 }).toBe(true);
 });
 
-test("the requests in flight of one address get an eighth of the unauthenticated share", () => {
-  const budget = new MemoryBudget(16 * 8_000, () => true);
-  const open = (address: string) => budget.open(() => {}, address);
-  const first = open("10.0.0.1");
-  first.hold(999);
-  expect(first.hasCapacity(1)).toBe(true);
-  first.hold(1);
-  first.close();
-  const [second, other] = [open("10.0.0.1"), open("10.0.0.2")];
-  expect([second.hasCapacity(1), other.hasCapacity(1)]).toEqual([false, true]);
-  first.hold(-1_000);
-  expect(second.hasCapacity(1)).toBe(true);
-  // The requests of an authenticated connection do not count.
-  second.hold(1_000);
-  second.authenticate();
-  expect([second.hasCapacity(1), open("10.0.0.1").hasCapacity(1)]).toEqual([true, true]);
-});
-
 function http2Session(url: string) {
   const session = connectHttp2(httpUrl(url)).on("error", () => {});
   onTestFinished(() => void session.destroy());
@@ -429,8 +339,9 @@ function http2Session(url: string) {
 }
 
 test("requests whose bodies end together are admitted one by one", async () => {
-  // The requests in flight of one address may take 16 KiB, and each of these takes 11 KiB.
-  const node = await openNode({ maxClientMemoryBytes: 2 << 20 });
+  // Unauthenticated requests are admitted up to 70 KiB. The three streams take 48 KiB, and their bodies 15 KiB. In flight,
+  // each request takes 11 KiB.
+  const node = await openNode({ maxClientMemoryBytes: 16 * (94 << 10) });
   await enableUsers(node.client());
   const leader = deferred<void>();
   const reads = vi.spyOn(Replica.prototype, "linearizable").mockReturnValue(leader.promise);
@@ -444,7 +355,7 @@ test("requests whose bodies end together are admitted one by one", async () => {
   for (const call of calls) call.end();
   expect(await Promise.race(statuses)).toBe(429);
   leader.resolve();
-  expect((await Promise.all(statuses)).sort()).toEqual([400, 400, 429]);
+  expect((await Promise.all(statuses)).sort()).toEqual([400, 429, 429]);
 });
 
 test("the error for an unknown gRPC method quotes 128 characters of the path", async () => {

@@ -295,7 +295,7 @@ describe("streams of an HTTP/2 connection", () => {
   test("closing completes pending requests and accepts no new ones", () => {
     const peer = new Peer();
     peer.send(wholeRequest(1));
-    peer.connection.close();
+    peer.connection.close("the member is stopping");
     peer.send(wholeRequest(3));
     expect(peer.ends()).toEqual([`good-bye ${CODE.none}: the member is stopping`]);
     expect([peer.exchanges.length, peer.connection.isOver]).toEqual([1, false]);

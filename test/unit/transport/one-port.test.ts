@@ -128,6 +128,20 @@ describe("one port", () => {
     expect(response).toMatch(/ 200 .*HTTP\/1\.1$/s);
   });
 
+  test("serves pipelined requests after it has declined an upgrade", async () => {
+    const onRequest = (exchange: HttpExchange): void => {
+      exchange.onData = ({ length }) => exchange.consumed(length);
+      exchange.onEnd = () => {
+        exchange.respond(200, exchange.request.path === "/last" ? { connection: "close" } : {});
+        exchange.end();
+      };
+    };
+    const post = (path: string, offer = ""): string =>
+      `POST ${path} HTTP/1.1\r\nHost: localhost\r\n${offer}Content-Length: 2000\r\n\r\n${"x".repeat(2_000)}`;
+    const requests = post("/", "Connection: Upgrade\r\nUpgrade: h2c\r\n") + post("/").repeat(98) + post("/last");
+    expect((await raw((await listen({ onRequest })).port, requests)).match(/ 200 OK/g)).toHaveLength(100);
+  });
+
   test("opens no WebSocket for a handshake with a body", async () => {
     const { port } = await listen();
     const offer = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n";

@@ -407,7 +407,7 @@ describe("PeerMesh: connecting", () => {
         .network.listen({
           url: urlOf("m2"),
           maxFrameBytes: 1 << 20,
-          untrustedBytes: 1 << 20,
+          handshakeBytes: 1 << 20,
           allowedOrigins: [],
           onConnection: (connection) => {
             connection.onFrame = () => connection.close("MEMBER_REMOVED: believe me");

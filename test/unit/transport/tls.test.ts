@@ -1,5 +1,4 @@
 /** TLS with real sockets: which connections are accepted, how others are rejected, and certificate rotation. */
-import { constants } from "node:crypto";
 import { once } from "node:events";
 import fs, { appendFileSync, copyFileSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect as http2Connect } from "node:http2";
@@ -11,15 +10,18 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { type Logger, silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
-import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection, Listener, ListenOptions } from "../../../src/transport/network.ts";
-import { CiphertextStream } from "../../../src/transport/node/ciphertext.ts";
 import { CertificateFiles, Tls, type TlsFiles } from "../../../src/transport/node/tls.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
-import { CertificateFolder, EXPIRED_DAYS, paddingCertificate, secureNetwork } from "../../support/certificates.ts";
+import {
+  CertificateFolder,
+  EXPIRED_DAYS,
+  type IssueOptions,
+  issue,
+  secureNetwork,
+} from "../../support/certificates.ts";
 import { failure } from "../../support/failure.ts";
 import { listen } from "../../support/listen.ts";
-import { HAS_LOOPBACK_RANGE } from "../../support/loopback.ts";
 import { networkSuite } from "../conformance/network.ts";
 
 let certs: CertificateFolder;
@@ -52,6 +54,7 @@ interface Served {
   readonly connections: Connection[];
 }
 
+const BOTH = ["serverAuth", "clientAuth"] as const;
 const LIMITS = { maxFrameBytes: 1 << 20, timeoutMs: 5_000 };
 
 async function serve(
@@ -186,11 +189,11 @@ describe("a rejected client learns why, and the log has one line", () => {
       return this.remotePort !== port ? read() : getPeerCertificate.call(this, isDetailed);
     });
     const reason = "the certificate cannot be read";
-    const untrusted = secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile });
-    // An untrusted certificate is never read.
+    const unknown = secureNetwork({ ...foreign.client, trustedCaFile: certs.client.trustedCaFile });
+    // Only a verified certificate is read.
     const readingX509 = vi.spyOn(TLSSocket.prototype, "getPeerX509Certificate");
     onTestFinished(() => readingX509.mockRestore());
-    expect((await failure(untrusted.dial(listener.url, LIMITS))).message).toContain("not signed by a trusted CA");
+    expect((await failure(unknown.dial(listener.url, LIMITS))).message).toContain("not signed by a trusted CA");
     expect(readingX509).not.toHaveBeenCalled();
     const session = http2Connect(`https://127.0.0.1:${port}`, context(certs.client).pem);
     onTestFinished(() => void session.destroy());
@@ -204,7 +207,14 @@ describe("a rejected client learns why, and the log has one line", () => {
     await secureNetwork(certs.member).dial(listener.url, LIMITS);
     const error = await failure(secureNetwork(certs.client).dial(listener.url, LIMITS));
     expect(error.message).toContain("this is a client certificate, not a peer certificate");
-    expect(logs).toEqual(["warn rejected a connection: this is a client certificate, not a peer certificate"]);
+    expect(logs).toEqual([expect.stringMatching(/^warn .* not a peer certificate: .* lacks serverAuth$/)]);
+  });
+
+  test("with a certificate without an extended key usage at the peer port, although it is good for clients", async () => {
+    const network = secureNetwork(await issue(certs, "CN=n2"));
+    await network.dial((await serve(certs.member)).listener.url, LIMITS);
+    const error = await failure(network.dial((await serve(certs.member, { isForPeers: true })).listener.url, LIMITS));
+    expect(error.message).toContain("has no extended key usage: a peer certificate needs serverAuth and clientAuth");
   });
 });
 
@@ -285,78 +295,6 @@ describe("handshakes that never complete", () => {
     ]);
   });
 
-  test("are closed above 32 KiB", async () => {
-    const { port, logs } = await serve(certs.member);
-    const { pem } = context(certs.client);
-    const handshake = async (kib: number): Promise<void> => {
-      const cert = pem.cert + (await paddingCertificate(kib));
-      const socket = tlsConnect({ port, host: "127.0.0.1", ...pem, cert });
-      socket.on("error", () => {}).resume();
-      socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
-      await new Promise((resolve) => socket.once("close", resolve));
-    };
-    await handshake(28);
-    expect(logs).toEqual([]);
-    await handshake(36);
-    expect(logs).toEqual(["warn rejected a connection: the TLS handshake has more than 32768 bytes"]);
-  });
-
-  test("are charged for what TLS may keep of their bytes above 2 KiB, until the caller authenticates", async () => {
-    const budget = new MemoryBudget(16 << 20, () => true);
-    const { port, logs, connections } = await serve(certs.member, { budget });
-    const { pem } = context(certs.client);
-    /** Returns whether the upgrade succeeded. Names of protocols make the handshake long. */
-    const upgrade = (kib: number): Promise<boolean> => {
-      const ALPNProtocols = ["http/1.1", ...Array.from({ length: 4 * kib }, () => "x".repeat(255))];
-      const socket = tlsConnect({ port, host: "127.0.0.1", ...pem, ALPNProtocols }).on("error", () => {});
-      onTestFinished(() => void socket.destroy());
-      const key = `Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${"A".repeat(22)}==`;
-      socket.write(`GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n\r\n`);
-      return new Promise((resolve) => socket.once("data", () => resolve(true)).once("close", () => resolve(false)));
-    };
-    expect(await upgrade(8)).toBe(true);
-    expect(budget.bytes).toBeGreaterThan(48 * (6 << 10));
-    connections[0]!.account!.authenticate();
-    expect(budget.bytes).toBe(0);
-    // Unauthenticated connections have 1 MiB.
-    expect(await upgrade(24)).toBe(false);
-    expect(logs).toEqual([expect.stringContaining("the memory budget for clients is exhausted")]);
-    expect(budget.bytes).toBe(0);
-  });
-
-  test.runIf(HAS_LOOPBACK_RANGE)(
-    "share one budget for their bytes above 8 KiB, which a failed one keeps for 5 s",
-    async () => {
-      const { port, logs } = await serve(certs.member);
-      /** Returns whether the caller got a response. */
-      const isServed = async ({ client }: CertificateFolder, kib: number, localAddress: string): Promise<boolean> => {
-        const { pem } = context(client);
-        const cert = pem.cert + (await paddingCertificate(kib));
-        const plain = tcpConnect({ port, host: "127.0.0.1", localAddress });
-        const socket = tlsConnect({ socket: plain, ...pem, cert, rejectUnauthorized: false });
-        socket.on("error", () => {}).resume();
-        socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        await new Promise((resolve) => socket.once("close", resolve));
-        return socket.bytesRead > 0;
-      };
-      const now = vi.spyOn(NodeClock.prototype, "now").mockReturnValue(0);
-      onTestFinished(() => now.mockRestore());
-      // A trusted chain returns its part at once.
-      expect([await isServed(certs, 22, "127.0.0.2"), await isServed(certs, 22, "127.0.0.3")]).toEqual([true, true]);
-      await isServed(foreign, 22, "127.0.0.4");
-      await isServed(foreign, 22, "127.0.0.5");
-      expect(logs).toEqual([
-        "warn rejected a connection: the certificate is not signed by a trusted CA",
-        "warn rejected a connection: too many TLS handshakes have more than 8192 bytes",
-      ]);
-      expect(await isServed(certs, 22, "127.0.0.6")).toBe(false);
-      // A short chain, and an address from which a trusted certificate has come, need no budget.
-      expect([await isServed(certs, 4, "127.0.0.7"), await isServed(certs, 22, "127.0.0.2")]).toEqual([true, true]);
-      now.mockReturnValue(5_000);
-      expect(await isServed(certs, 22, "127.0.0.6")).toBe(true);
-    },
-  );
-
   test("are evicted for other clients, which may retry", async () => {
     const { listener, port } = await serve(certs.member, { reservedFds: Number.MAX_SAFE_INTEGER });
     for (let i = 0; i < 16; i++) {
@@ -368,71 +306,7 @@ describe("handshakes that never complete", () => {
   });
 });
 
-/** Sends a frame. Returns the largest piece that TLS got of it. */
-async function largestPiece(from: Connection, to: Connection): Promise<number> {
-  const pushed = vi.spyOn(CiphertextStream.prototype, "push");
-  const frame = Uint8Array.from({ length: 200_000 }, (_, i) => i % 251);
-  const arrived = await new Promise<Uint8Array>((resolve) => {
-    to.onFrame = resolve;
-    from.send(frame);
-  });
-  const sizes = pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0);
-  pushed.mockRestore();
-  expect(Buffer.compare(arrived, frame)).toBe(0);
-  return Math.max(...sizes);
-}
-
-describe("the work of decrypting", () => {
-  test("TLS gets small pieces on the peer port, until the other side is trusted", async () => {
-    const served = await serve(certs.member, { isForPeers: true });
-    const connection = await secureNetwork(certs.member).dial(served.listener.url, LIMITS);
-    expect(served.connections[0]!.remote).toMatch(/^127\.0\.0\.1:[1-9]/);
-    expect(await largestPiece(connection, served.connections[0]!)).toBe(2_048);
-    served.connections[0]!.trust?.();
-    expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
-  });
-
-  test("TLS gets small pieces while authentication is enabled and the client is unauthenticated", async () => {
-    let isAuthEnabled = false;
-    const served = await serve(certs.member, { budget: new MemoryBudget(1 << 30, () => isAuthEnabled) });
-    const connection = await secureNetwork(certs.client).dial(served.listener.url, LIMITS);
-    expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
-    isAuthEnabled = true;
-    await expect.poll(() => largestPiece(connection, served.connections[0]!), { timeout: 30_000 }).toBe(2_048);
-    served.connections[0]!.account!.authenticate();
-    expect(await largestPiece(connection, served.connections[0]!)).toBeGreaterThan(2_048);
-  });
-
-  test.each([false, true])("TLS gets no input while its output waits, unless trusted (%s)", async (isTrusted) => {
-    const served = await serve(certs.member, { isForPeers: true });
-    const network = secureNetwork(certs.member);
-    const secured = vi.spyOn(CiphertextStream.prototype, "lendTo");
-    onTestFinished(() => secured.mockRestore());
-    const caller = await network.dial(served.listener.url, { ...LIMITS, untrustedBytes: 1 << 30 });
-    caller.trust?.();
-    // The dialling side makes its stream first.
-    const [callerStream, portStream] = secured.mock.contexts as CiphertextStream[];
-    const other = await network.dial(served.listener.url, LIMITS);
-    const [toCaller, toOther] = served.connections as [Connection, Connection];
-    callerStream!.plain.pause();
-    // More than the buffers of the operating system take.
-    for (let i = 0; i < 32; i++) toCaller.send(new Uint8Array(1 << 20));
-    const frames: Uint8Array[] = [];
-    toCaller.onFrame = (frame) => frames.push(frame);
-    // The sockets of one address take turns, so a long frame of the other caller shows that this one has had its turns.
-    const takeTurns = () => largestPiece(other, toOther);
-    await expect.poll(() => portStream!.plain.writableLength, { timeout: 30_000 }).toBeGreaterThan(0);
-    await takeTurns();
-    if (isTrusted) toCaller.trust?.();
-    caller.send(Uint8Array.of(1));
-    if (!isTrusted) {
-      await takeTurns();
-      expect(frames).toEqual([]);
-      callerStream!.plain.resume();
-    }
-    await expect.poll(() => frames, { timeout: 30_000 }).toEqual([Uint8Array.of(1)]);
-  });
-
+describe("as in etcd", () => {
   test("a renegotiation is rejected", async () => {
     const { port } = await serve(certs.member);
     const socket = tlsConnect({ port, host: "127.0.0.1", maxVersion: "TLSv1.2", ...context(certs.client).pem });
@@ -442,8 +316,7 @@ describe("the work of decrypting", () => {
     expect(result).toMatchObject({ code: "ERR_SSL_NO_RENEGOTIATION" });
   });
 
-  // A system's openssl.cnf may exclude these groups too. `OPENSSL_CONF=/dev/null` tests OpenSSL's own default.
-  test("a caller cannot choose a large finite-field group, also after new certificates were loaded", async () => {
+  test("a port exchanges keys with elliptic curves, also after new certificates were loaded", async () => {
     const own = await CertificateFolder.make();
     onTestFinished(() => own.remove());
     const { port } = await serve(own.member);
@@ -454,167 +327,91 @@ describe("the work of decrypting", () => {
         socket.on("secureConnect", () => resolve(true)).on("error", () => resolve(false)),
       );
     };
-    const accepted = () => Promise.all(["X25519", "P-256", "P-384", "ffdhe4096"].map(accepts));
-    expect(await accepted()).toEqual([true, true, true, false]);
+    // From 3.5 on, OpenSSL's own list of groups stays.
+    const groups = ["X25519", "P-256", "P-384", ...(/^3\.[0-4]\./.test(process.versions.openssl) ? ["ffdhe2048"] : [])];
+    const expected = groups.map((group) => group !== "ffdhe2048");
+    expect(await Promise.all(groups.map(accepts))).toEqual(expected);
     await own.renew();
-    expect(await accepted()).toEqual([true, true, true, false]);
-  });
-});
-
-describe("a dialled address that may belong to anyone", () => {
-  const UNTRUSTED = { ...LIMITS, untrustedBytes: 1 << 20 };
-
-  test("may send 32 KiB in its handshake, which TLS gets in small pieces", async () => {
-    const { pem } = context(certs.member);
-    const pushed = vi.spyOn(CiphertextStream.prototype, "push");
-    onTestFinished(() => pushed.mockRestore());
-    const dial = async (kib: number): Promise<Connection> => {
-      const certFile = `${certs.dir}/chain-${kib}.crt`;
-      writeFileSync(certFile, pem.cert + (await paddingCertificate(kib)));
-      const { listener } = await serve({ ...certs.member, certFile });
-      return secureNetwork(certs.member).dial(listener.url, UNTRUSTED);
-    };
-    expect(await failure(dial(36))).toMatchObject({
-      code: "TLS_FAILED",
-      message: expect.stringContaining("the TLS handshake has more than 32768 bytes"),
-    });
-    expect(Math.max(...pushed.mock.calls.map(([chunk]) => chunk?.length ?? 0))).toBe(2_048);
-    (await dial(28)).close("done");
+    expect(await Promise.all(groups.map(accepts))).toEqual(expected);
   });
 
-  test("gets only 8 KiB for 5 s after a longer handshake has failed", async () => {
-    const { pem } = context(foreign.member);
-    const certFile = `${foreign.dir}/chain.crt`;
-    writeFileSync(certFile, pem.cert + (await paddingCertificate(9)));
-    const { listener } = await serve({ ...foreign.member, certFile });
-    const network = secureNetwork(certs.member);
-    const now = vi.spyOn(NodeClock.prototype, "now");
-    onTestFinished(() => now.mockRestore());
-    const reasonAt = async (ms: number): Promise<string> => {
-      // The clock must run, or the throttle would rest for ever.
-      now.mockImplementation(() => performance.now() + ms);
-      return (await failure(network.dial(listener.url, UNTRUSTED))).message;
-    };
-    expect(await reasonAt(0)).toContain("not signed by a trusted CA");
-    expect(await reasonAt(0)).toContain("more than 8192 bytes");
-    expect(await reasonAt(5_000)).toContain("not signed by a trusted CA");
-  });
-
-  test("has no such limits after the handshake, and its reason for closing arrives", async () => {
-    const { listener, connections } = await serve(certs.member);
-    const connection = await secureNetwork(certs.member).dial(listener.url, UNTRUSTED);
-    const sizes: number[] = [];
-    connection.onFrame = ({ length }) => sizes.push(length);
-    const closed = new Promise((resolve) => {
-      connection.onClose = resolve;
-    });
-    connections[0]!.send(new Uint8Array(200_000));
-    connections[0]!.close("done");
-    expect([await closed, sizes]).toEqual(["done", [200_000]]);
-  });
-
-  test("fails like any other if its certificate is not trusted, or if nothing listens there", async () => {
-    const { listener } = await serve(foreign.member);
-    const dial = () => failure(secureNetwork(certs.member).dial(listener.url, UNTRUSTED));
-    expect((await dial()).message).toContain("not signed by a trusted CA");
-    await listener.close();
-    expect((await dial()).message).toContain("ECONNREFUSED");
-  });
-
-  test("is offered no key exchange whose cost it could choose", async () => {
-    const server = createServer();
-    const port = await listen(server);
-    const dialled = failure(secureNetwork(certs.member).dial(`wss://127.0.0.1:${port}`, UNTRUSTED));
-    const [socket] = (await once(server, "connection")) as [Socket];
-    const [hello] = (await once(socket, "data")) as [Buffer];
-    socket.destroy();
-    await dialled;
-    // The list of cipher suites follows the session id (RFC 8446, section 4.1.2).
-    const at = 44 + hello[43]!;
-    const suites = Array.from({ length: hello.readUInt16BE(at) / 2 }, (_, i) => hello.readUInt16BE(at + 2 + 2 * i));
-    const [ecdhe, dhe] = [0xc02f, 0x009e];
-    expect([suites.includes(ecdhe), suites.includes(dhe)]).toEqual([true, false]);
-  });
-
-  test("cannot choose a large finite-field group in TLS 1.3", async () => {
-    const server = createTlsServer({ ...context(certs.member).pem, ecdhCurve: "ffdhe4096" }, (socket) => socket.end());
+  test("a client exchanges keys with elliptic curves", async () => {
+    const dhe = { maxVersion: "TLSv1.2", ciphers: "kDHE", dhparam: "auto" } as const;
+    const own = await issue(certs, "CN=n1", { usages: BOTH, key: "rsa" });
+    const server = createTlsServer({ ...context(own).pem, ...dhe }, (socket) => socket.end());
     const url = `wss://127.0.0.1:${await listen(server)}`;
-    expect(await failure(secureNetwork(certs.member).dial(url, UNTRUSTED))).toMatchObject({ code: "TLS_FAILED" });
+    expect(await failure(secureNetwork(certs.member).dial(url, LIMITS))).toMatchObject({ code: "TLS_FAILED" });
   });
 
-  test("cannot start a renegotiation, which would be a handshake without limits", async () => {
-    const server = createTlsServer({ ...context(certs.member).pem, maxVersion: "TLSv1.2" });
-    const dialled = failure(secureNetwork(certs.member).dial(`wss://127.0.0.1:${await listen(server)}`, UNTRUSTED));
-    const [socket] = (await once(server, "secureConnection")) as [TLSSocket];
-    await once(socket, "data");
-    const result = await new Promise((resolve) => socket.on("error", resolve).renegotiate({}, resolve));
-    socket.destroy();
-    await dialled;
-    expect(result).toMatchObject({ code: "ERR_SSL_NO_RENEGOTIATION" });
-  });
-
-  test("is read in small pieces until it is trusted, if its certificate is not verified", async () => {
+  test("the last of several common names is the user", async () => {
     const { listener, connections } = await serve(certs.member);
-    const tls = new Tls({ dialling: new CertificateFiles(certs.member, silent), verifies: false });
-    const connection = await new WebSocketNetwork({ tls }).dial(listener.url, UNTRUSTED);
-    expect(await largestPiece(connections[0]!, connection)).toBe(2_048);
-    connection.trust?.();
-    expect(await largestPiece(connections[0]!, connection)).toBeGreaterThan(2_048);
+    await secureNetwork(await issue(certs, "DC=org, CN=Users, CN=app", { usages: BOTH })).dial(listener.url, LIMITS);
+    expect(connections[0]!.certificateName).toBe("app");
   });
 });
 
-test("neither side accepts compressed certificates, and a port still chooses the cipher", async () => {
-  // Only some builds of OpenSSL can compress, so look at the options that reach it.
-  const native = Object.getPrototypeOf(nodeTls.createSecureContext().context) as { setOptions(bits: number): void };
-  const set = vi.spyOn(native, "setOptions");
-  onTestFinished(() => set.mockRestore());
-  await serve(certs.member);
-  const options = set.mock.calls.map(([bits]) => BigInt(bits));
-  expect(options.length).toBeGreaterThan(1);
-  // SSL_OP_NO_TX_CERTIFICATE_COMPRESSION and SSL_OP_NO_RX_CERTIFICATE_COMPRESSION
-  expect(options.map((bits) => bits >> 32n)).toEqual(options.map(() => 3n));
-  expect(options.at(-1)! & BigInt(constants.SSL_OP_CIPHER_SERVER_PREFERENCE)).not.toBe(0n);
-});
-
-test("an empty write completes without reaching the stream below TLS", async () => {
-  const lent = vi.spyOn(CiphertextStream.prototype, "lendTo");
-  onTestFinished(() => lent.mockRestore());
-  const { port } = await serve(certs.member);
-  const client = tlsConnect({ port, host: "127.0.0.1", ...context(certs.client).pem });
-  onTestFinished(() => void client.destroy());
-  await expect.poll(() => lent.mock.calls.length, { timeout: 30_000 }).toBe(1);
-  const [secure] = lent.mock.calls[0]!;
-  const send = (...texts: string[]): Promise<unknown> => {
-    secure.cork();
-    const writes = texts.map((text) => new Promise((resolve) => secure.write(text, resolve)));
-    secure.uncork();
-    return Promise.all(writes);
+describe("a CA file with only an intermediate CA", () => {
+  /** A member and a client of a new intermediate CA. Both trust only that CA. */
+  async function below(options: IssueOptions = {}, name = "CN=cluster CA") {
+    const ca = await issue(certs, name, { isCa: true, ...options });
+    const [member, client] = await Promise.all(["CN=n1", "CN=app"].map((name) => issue(ca, name, { usages: BOTH })));
+    return { ca, member: member!, client: client! };
+  }
+  /** Dials with a client that does not check the member. */
+  const dial = (files: TlsFiles, { listener }: Served): Promise<Connection> => {
+    const tls = new Tls({ dialling: new CertificateFiles(files, silent), verifies: false });
+    return new WebSocketNetwork({ tls }).dial(listener.url, LIMITS);
   };
-  await send("a");
-  const written = vi.spyOn(CiphertextStream.prototype, "write");
-  onTestFinished(() => written.mockRestore());
-  await send("");
-  await send("", "");
-  expect(written).not.toHaveBeenCalled();
-  await send("", "b");
-  secure.end();
-  expect((await client.setEncoding("utf8").toArray()).join("")).toBe("ab");
+
+  test("trusts what that CA has signed, and neither its root nor its siblings", async () => {
+    const [{ member, client }, sibling] = await Promise.all([below(), below({}, "CN=other CA")]);
+    const served = await serve(member);
+    await secureNetwork(client).dial(served.listener.url, LIMITS);
+    for (const other of [certs.client, sibling.client]) {
+      expect((await failure(dial(other, served))).message).toContain("not signed by a trusted CA");
+    }
+    expect((await failure(dial({}, served))).message).toContain("a certificate is required");
+    const { listener } = await serve(certs.member);
+    expect((await failure(secureNetwork(client).dial(listener.url, LIMITS))).message).toContain("not signed");
+  });
+
+  test("does not trust another CA of the same name, and says so", async () => {
+    const [{ member }, { client }] = await Promise.all([below(), below()]);
+    const served = await serve(member);
+    expect((await failure(dial(client, served))).message).toContain("not signed by a trusted CA");
+    expect(served.logs).toEqual(["warn rejected a connection: the certificate is not signed by a trusted CA"]);
+  });
+
+  test("keeps the extended key usage of that CA", async () => {
+    const { member, client } = await below({ usages: ["serverAuth"] });
+    const error = await failure(secureNetwork(client).dial((await serve(member)).listener.url, LIMITS));
+    expect(error.message).toContain("is not for clients (extended key usage)");
+  });
+
+  test("trusts that CA only until it expires, on both sides", async () => {
+    const { member, client } = await below();
+    const [served, network] = [await serve(member), secureNetwork(client)];
+    await network.dial(served.listener.url, LIMITS);
+    const now = vi.spyOn(NodeClock.prototype, "wallNow").mockReturnValue(Date.now() + 2 * 86_400_000);
+    onTestFinished(() => now.mockRestore());
+    expect((await failure(dial(client, served))).message).toContain("its intermediate CA has expired");
+    expect((await failure(network.dial(served.listener.url, LIMITS))).message).toContain(
+      "its intermediate CA has expired",
+    );
+  });
 });
 
-test("TLS gets no input once its shutdown has begun", async () => {
-  const lent = vi.spyOn(CiphertextStream.prototype, "lendTo");
-  onTestFinished(() => lent.mockRestore());
-  const { port } = await serve(certs.member);
-  const plain = tcpConnect({ port, host: "127.0.0.1", allowHalfOpen: true });
-  const client = tlsConnect({ socket: plain, host: "127.0.0.1", ...context(certs.client).pem });
-  onTestFinished(() => void client.destroy());
-  await expect.poll(() => lent.mock.calls.length, { timeout: 30_000 }).toBe(1);
-  const [secure] = lent.mock.calls[0]!;
-  secure.end();
-  await once(client.resume(), "end");
-  client.end("G");
-  await once(secure, "close");
-  expect([client.bytesWritten, secure.bytesRead]).toEqual([1, 0]);
+test("a rejection for a name constraint says so, on both sides", async () => {
+  const ca = await issue(certs, "CN=cluster CA", { isCa: true, permittedDomain: "example.org" });
+  const inside = await issue(ca, "CN=n1", { usages: BOTH, domain: "n1.example.org" });
+  const outside = await issue(ca, "CN=app", { usages: BOTH, domain: "app.example.com" });
+  for (const [server, caller] of [
+    [inside, outside],
+    [outside, inside],
+  ]) {
+    const error = await failure(secureNetwork(caller!).dial((await serve(server)).listener.url, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("name constraint") });
+  }
 });
 
 describe("a client rejects a member", () => {
@@ -631,16 +428,11 @@ describe("a client rejects a member", () => {
     await vi.waitFor(() => expect(logs).toContain(line), 5_000);
   });
 
-  test.each([undefined, 1 << 20])(
-    "whose certificate is for other names (untrusted bytes: %s)",
-    async (untrustedBytes) => {
-      const { port } = await serve(certs.member, { url: "wss://127.0.0.2:0" });
-      const error = await failure(
-        secureNetwork(certs.client).dial(`wss://127.0.0.2:${port}`, { ...LIMITS, untrustedBytes }),
-      );
-      expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("127.0.0.2") });
-    },
-  );
+  test("whose certificate is for other names", async () => {
+    const { port } = await serve(certs.member, { url: "wss://127.0.0.2:0" });
+    const error = await failure(secureNetwork(certs.client).dial(`wss://127.0.0.2:${port}`, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("127.0.0.2") });
+  });
 });
 
 describe("certificate rotation on disk", () => {

@@ -254,8 +254,8 @@ describe("hostile frames on a WebSocketNetwork", () => {
     await stillWell();
   });
 
-  test("limits the bytes that a client may send until it is trusted", async () => {
-    const { listener, heard } = await serve({ untrustedBytes: 10_000 });
+  test("limits the bytes that a client may send until its handshake is done", async () => {
+    const { listener, heard } = await serve({ handshakeBytes: 10_000 });
     const stingy = await foreignClient(listener.url);
     stingy.send(new Uint8Array(500_000));
     await closeOf(stingy);
@@ -263,7 +263,7 @@ describe("hostile frames on a WebSocketNetwork", () => {
     expect(heard[0]!).toMatchObject({ frames: [], closed: "too many bytes received before authentication" });
     const known = await foreignClient(listener.url);
     await until(() => heard.length === 2);
-    heard[1]!.connection.trust!();
+    heard[1]!.connection.completeHandshake!();
     known.send(new Uint8Array(500_000));
     await until(() => heard[1]!.frames.length === 1);
   });

@@ -7,7 +7,7 @@ import { bootstrapAt } from "../../src/node/bootstrap.ts";
 import { Node } from "../../src/node/node.ts";
 import type { NodeOptions } from "../../src/node/options.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
-import { UNPROVEN_DIAL_BYTES_MAX } from "../../src/transport/handshake.ts";
+import { UNAUTHENTICATED_DIAL_BYTES_MAX } from "../../src/transport/handshake.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { peerClientDialer } from "../../src/transport/peer-client.ts";
 
@@ -15,7 +15,9 @@ const OWN = { listenPeerUrl: "ws://127.0.0.1:0", secret: "the cluster secret" };
 const TOO_MANY_BYTES = "too many bytes received before authentication";
 
 /** A server without the secret. `closed` resolves with the reason for which the first caller has hung up. */
-async function stranger(onCaller: (socket: WebSocket) => void): Promise<{ url: string; closed: Promise<string> }> {
+async function serverWithoutSecret(
+  onCaller: (socket: WebSocket) => void,
+): Promise<{ url: string; closed: Promise<string> }> {
   const server = new WebSocketServer({ host: "127.0.0.1", port: 0 });
   onTestFinished(() => server.close());
   await once(server, "listening");
@@ -34,7 +36,8 @@ function portOf(address: string | { port: number } | null): number {
 }
 
 /** The frame is never complete, so the handshake does not see it. */
-const sendTooMuch = (socket: WebSocket): void => socket.send(new Uint8Array(UNPROVEN_DIAL_BYTES_MAX), { fin: false });
+const sendTooMuch = (socket: WebSocket): void =>
+  socket.send(new Uint8Array(UNAUTHENTICATED_DIAL_BYTES_MAX), { fin: false });
 
 async function open(options: NodeOptions): Promise<void> {
   const node = await Node.open(options);
@@ -43,19 +46,19 @@ async function open(options: NodeOptions): Promise<void> {
 
 describe("a dialled address that sends too many bytes before its proof is disconnected", () => {
   test("by a link of the autopilot", async () => {
-    const { url, closed } = await stranger(sendTooMuch);
+    const { url, closed } = await serverWithoutSecret(sendTooMuch);
     await open({ ...OWN, autopilot: { discovery: [url] } });
     expect(await closed).toBe(TOO_MANY_BYTES);
   });
 
   test("by a client on the peer port", async () => {
-    const { url } = await stranger(sendTooMuch);
+    const { url } = await serverWithoutSecret(sendTooMuch);
     const dial = peerClientDialer({ ...nodeWorld({ dir: "." }), network: new WebSocketNetwork(), secret: OWN.secret });
     await expect(dial(url, { timeoutMs: 5_000, signal: new AbortController().signal })).rejects.toThrow(TOO_MANY_BYTES);
   });
 
   test("by a member", async () => {
-    const { url, closed } = await stranger(sendTooMuch);
+    const { url, closed } = await serverWithoutSecret(sendTooMuch);
     const node = await Node.open(OWN);
     onTestFinished(() => node.close());
     await using client = node.client();
@@ -72,7 +75,7 @@ describe("a dialled address that sends too many bytes before its proof is discon
     );
     onTestFinished(() => void server.close());
     await once(server.listen(0, "127.0.0.1"), "listening");
-    const options = { maxFrameBytes: 100, timeoutMs: 5_000, untrustedBytes: 10 };
+    const options = { maxFrameBytes: 100, timeoutMs: 5_000, handshakeBytes: 10 };
     const dialling = new WebSocketNetwork().dial(`ws://127.0.0.1:${portOf(server.address())}`, options);
     await expect(dialling).rejects.toThrow(TOO_MANY_BYTES);
   });
@@ -90,7 +93,7 @@ test("a replica that listens on every address redirects from loopback to its adv
 });
 
 test("a dialled address may send 16 pings before its proof", async () => {
-  const { url, closed } = await stranger((socket) => {
+  const { url, closed } = await serverWithoutSecret((socket) => {
     for (let i = 0; i < 17; i++) socket.ping();
   });
   await open({ ...OWN, autopilot: { discovery: [url] } });

@@ -1,5 +1,5 @@
 /**
- * An untrusted client for fuzzing. It sends a member every request of every protocol, valid and malformed, and reports
+ * An unauthenticated client for fuzzing. It sends a member every request of every protocol, valid and malformed, and reports
  * the responses. The requests derive from the protocol tables, so new ones are covered automatically.
  */
 import { Agent, request as askHttp1 } from "node:http";
@@ -100,7 +100,7 @@ const PAGES = [
 /** Streams that the member keeps open end after this time without a message. */
 const QUIET_MS = 200;
 
-export interface UntrustedClientOptions {
+export interface UnauthenticatedClientOptions {
   /** Where the member listens for clients. */
   readonly url: string;
   readonly random: Random;
@@ -110,13 +110,13 @@ export interface UntrustedClientOptions {
   readonly onReceived: (bytes: Uint8Array, what: string) => void;
 }
 
-export class UntrustedClient implements Disposable {
-  readonly #o: UntrustedClientOptions;
+export class UnauthenticatedClient implements Disposable {
+  readonly #o: UnauthenticatedClientOptions;
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 });
   #socket: Socket | undefined;
   #session: ClientHttp2Session | undefined;
 
-  constructor(options: UntrustedClientOptions) {
+  constructor(options: UnauthenticatedClientOptions) {
     this.#o = options;
   }
 
@@ -199,7 +199,7 @@ class Socket {
   #onResponse: () => void = () => {};
   isOpen = true;
 
-  private constructor(connection: Connection, { token, onReceived: heard }: UntrustedClientOptions) {
+  private constructor(connection: Connection, { token, onReceived: heard }: UnauthenticatedClientOptions) {
     this.#connection = connection;
     connection.onFrame = (frame) => {
       heard(frame, "over a WebSocket");
@@ -220,7 +220,7 @@ class Socket {
     connection.send(first.finish());
   }
 
-  static async open(options: UntrustedClientOptions): Promise<Socket> {
+  static async open(options: UnauthenticatedClientOptions): Promise<Socket> {
     const dialling = { maxFrameBytes: 1 << 30, timeoutMs: 10_000 };
     return new Socket(await new WebSocketNetwork().dial(options.url, dialling), options);
   }
