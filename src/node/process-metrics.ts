@@ -1,6 +1,6 @@
 /**
  * Process metrics, under the names that most dashboards use. The usual library for them is not used, because it cannot
- * be stopped, and it crashes if anything was added to `Object.prototype`.
+ * be stopped (docs/internals/decisions/0042).
  */
 import { constants, monitorEventLoopDelay, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics } from "node:v8";

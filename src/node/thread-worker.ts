@@ -73,7 +73,7 @@ class MemberWorker {
     };
     process.on("exit", done);
     process.argv[1] = script;
-    // Without this handler, Node.js would end the thread while LevelDB may be writing, which can abort the process.
+    // The member closes its databases before its thread ends, also after a bug.
     process.on("uncaughtException", (cause) => {
       this.#crash ??= new StoreError("INTERNAL", {
         outcome: "unknown",

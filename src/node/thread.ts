@@ -36,10 +36,7 @@ const EXIT_WAIT_MS = 10_000;
 /** The threads whose members have not stopped. */
 const running = new Set<MemberThread>();
 
-/**
- * When the process exits, Node.js terminates its workers. If LevelDB is writing in one of them, that can abort the
- * process. An exit handler cannot await, so this one blocks.
- */
+/** Members close their databases before the process exits. An exit handler cannot await, so this one blocks. */
 function closeBeforeExit(): void {
   const deadline = now() + EXIT_WAIT_MS;
   for (const thread of running) thread.stopNow();

@@ -7,7 +7,7 @@ import type { MemoryAccount } from "./memory-budget.ts";
 /** Lower-case names. Several values of one name are joined by ", ". */
 export type Headers = Readonly<Record<string, string>>;
 
-/** V8 stores such a name as an array index. A few of them can take many kilobytes, which no budget counts. */
+/** No client needs such a header, and the memory budget would not count all that it takes. */
 export function isNumericName(name: string): boolean {
   // Most names begin with a letter, and comparing it is cheaper than the regular expression.
   return name.charCodeAt(0) <= 0x39 && /^\d+$/.test(name);

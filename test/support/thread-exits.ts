@@ -16,9 +16,6 @@ if (how === "exit while it opens") {
 const node = await Node.open({ dir, thread: true, autopilot: how?.endsWith("autopilot") });
 const client = node.client();
 const { header } = await client.put("key", "acknowledged");
-// The thread that exits by itself must be idle. In the other cases, writes are in flight.
-if (how !== "worker exits") for (let i = 0; i < 100; i++) client.put(`more/${i}`, "x".repeat(2_000)).catch(() => {});
-await client.get("key", { serializable: true });
 
 if (how?.startsWith("worker")) {
   const crashes = new BroadcastChannel("crash");

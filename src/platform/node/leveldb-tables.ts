@@ -1,7 +1,6 @@
 /**
  * Corruption detection: verifies the tables of a LevelDB database before LevelDB opens it. LevelDB writes a checksum
- * for each block, but the binding cannot make it verify them. A corrupt byte would reach readers, hide keys, or crash
- * the process at each start.
+ * for each block, but the binding cannot make it verify them. So corruption would go unnoticed.
  *
  * LevelDB verifies its logs itself. The formats are in its doc/log_format.md and doc/table_format.md.
  */

@@ -110,10 +110,7 @@ export class HealthEndpoints {
   }
 }
 
-/**
- * Decodes only the escapes of ASCII characters, which are all that the probes need. Node.js takes about 10 µs for each
- * parameter that is not valid UTF-8, and header compression lets a caller repeat a long query for a few bytes.
- */
+/** Decodes only the escapes of ASCII characters, which are all that the probes need. */
 export function parametersOf(query: string): URLSearchParams {
   return new URLSearchParams(query.replaceAll(/%(?![0-7][\da-f])/gi, "%25"));
 }

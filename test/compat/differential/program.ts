@@ -13,7 +13,7 @@ import type {
 } from "../../../src/protocol/requests.ts";
 import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
 import { bytes } from "../../support/state.ts";
-import { operations, SHORT_LEASES } from "./normalisers.ts";
+import { SHORT_LEASES } from "./normalisers.ts";
 import type { Pair } from "./pair.ts";
 import type { CallRequest, LeaseRequest } from "./response.ts";
 import { NOW } from "./revisions.ts";
@@ -222,17 +222,20 @@ const compare: fc.Arbitrary<Compare> = fc
   .map(({ operand, ...rest }) => ({ ...rest, ...operand }));
 const compares = fc.array(compare, { maxLength: 2 });
 
-const txn: fc.Arbitrary<TxnRequest> = fc.letrec<{ txn: TxnRequest }>((tie) => {
-  const op = fc.oneof(
-    { maxDepth: 3, withCrossShrink: true },
-    { weight: 4, arbitrary: range },
-    { weight: 4, arbitrary: put },
-    { weight: 2, arbitrary: deleteRange },
-    { weight: 3, arbitrary: tie("txn") },
-  );
-  const ops = fc.array(op, { maxLength: 4 });
-  return { txn: fc.record({ kind: fc.constant("txn"), compare: compares, success: ops, failure: ops }) };
-}).txn;
+/** Nested transactions of these operations. */
+function txnOf(...others: readonly fc.Arbitrary<TxnRequest["success"][number]>[]): fc.Arbitrary<TxnRequest> {
+  return fc.letrec<{ txn: TxnRequest }>((tie) => {
+    const op = fc.oneof(
+      { maxDepth: 3, withCrossShrink: true },
+      { weight: 10, arbitrary: fc.oneof(...others) },
+      { weight: 3, arbitrary: tie("txn") },
+    );
+    const ops = fc.array(op, { maxLength: 4 });
+    return { txn: fc.record({ kind: fc.constant("txn"), compare: compares, success: ops, failure: ops }) };
+  }).txn;
+}
+
+const txn = fc.oneof(txnOf(range, range, rightPut, leasedPut, deleteRange), txnOf(range, put));
 
 /** A read-only transaction takes another path through the server. */
 const readOnlyTxn: fc.Arbitrary<TxnRequest> = fc.record({
@@ -251,7 +254,7 @@ const longTxn: fc.Arbitrary<TxnRequest> = fc
     place: fc.constantFrom("success" as const, "failure" as const, undefined),
     compare,
     op: fc.oneof(range, deleteRange),
-    inner: put,
+    inner: fc.oneof(rightPut, leasedPut),
   })
   .map(({ list, length, over, place, compare, op, inner }) => {
     const lists = { compare: [compare], success: [op], failure: [op] };
@@ -261,22 +264,6 @@ const longTxn: fc.Arbitrary<TxnRequest> = fc
     const nested: TxnRequest = { kind: "txn", compare: [], success: [inner], failure: Array(left).fill(op) };
     return { kind: "txn", ...outer, [place]: [...outer[place], nested] };
   });
-
-/**
- * One kind of request crashes etcd, so the programs leave out a wider class of transactions.
- * test/unit/kv/store.property.test.ts compares that class with a model.
- */
-function sparing(txn: TxnRequest): TxnRequest {
-  return [...operations(txn)].some((op) => op.kind === "deleteRange") ? withoutKeeping(txn) : txn;
-}
-
-function withoutKeeping(txn: TxnRequest): TxnRequest {
-  const change = (op: TxnRequest["success"][number]): TxnRequest["success"][number] => {
-    if (op.kind === "txn") return withoutKeeping(op);
-    return op.kind === "put" ? { ...op, ignoreValue: false, ignoreLease: false } : op;
-  };
-  return { ...txn, success: txn.success.map(change), failure: txn.failure.map(change) };
-}
 
 /** Long enough to outlive any program. */
 const ttl = fc.oneof(
@@ -362,9 +349,9 @@ const request: fc.Arbitrary<CallRequest> = fc.oneof(
   { weight: 10, arbitrary: deleteRange },
   { weight: 22, arbitrary: range },
   { weight: 3, arbitrary: limitedRange },
-  { weight: 30, arbitrary: txn.map(sparing) },
+  { weight: 30, arbitrary: txn },
   { weight: 4, arbitrary: readOnlyTxn },
-  { weight: 1, arbitrary: longTxn.map(sparing) },
+  { weight: 1, arbitrary: longTxn },
   { weight: 3, arbitrary: fc.record({ kind: fc.constant("compact"), revision, physical: often(fc.boolean()) }) },
 );
 

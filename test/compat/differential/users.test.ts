@@ -84,10 +84,7 @@ const password = fc.constantFrom("x", "y", "");
 const key = fc.constantFrom("a", "b", "c", "d", "e").map(base64);
 const end = fc.constantFrom("", "b", "c", "e", "\0", "a\0").map(base64);
 const range = fc.record({ key, range_end: end });
-/**
- * In etcd, an older permission with the same key and another range end may stay in force. So each key has one range end
- * here.
- */
+/** Each key has one range end. test/unit/auth/permissions.test.ts has the other cases. */
 const permission = fc
   .constantFrom(["a", ""], ["b", "d"], ["c", "\0"], ["d", "e"], ["\0", "\0"], ["e", "b"], ["", ""])
   .map(([from, to]) => ({ key: base64(from!), range_end: base64(to!) }));
@@ -108,7 +105,6 @@ const { txn } = fc.letrec<{ txn: Json; op: Json }>((tie) => ({
       range.map((one) => ({ ...one, target: "VERSION", result: "GREATER", version: "0" })),
       { maxLength: 1 },
     ),
-    // etcd allows an empty transaction to anonymous callers.
     success: fc.array(tie("op"), { minLength: 1, maxLength: 2 }),
     failure: fc.array(tie("op"), { maxLength: 2 }),
   }),
