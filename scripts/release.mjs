@@ -88,7 +88,7 @@ if (isTrial) {
   tryOut(version, changelog, changes);
   process.exit();
 }
-console.log(`Checking ${version}. This takes about half an hour.`);
+console.log(`Checking ${version}. This runs the nightly suite, and takes hours.`);
 run("npm", "run", "release:check");
 
 // npm publishes only if this address names the repository in which the workflow runs.

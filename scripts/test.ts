@@ -1,6 +1,7 @@
 /**
- * `npm test`: lint, types and the short suites. `npm run test:all`: also the long ones, knip, the documentation site, the API reports
- * and the microbenchmarks, and with `--rest` only these, which CI runs after `npm test`.
+ * Runs a suite: see "Test suites" in CONTRIBUTING.md. `--all` and `--nightly` choose the longer ones. `--all --rest` leaves out what
+ * `npm test` has done.
+ *
  * Each check counts as one test; the last line is `N passed, N failed`. Other arguments go to vitest,
  * so `npm test -- test/unit/kv` narrows the suites.
  */
@@ -26,13 +27,24 @@ interface Report {
     readonly assertionResults: readonly {
       readonly fullName: string;
       readonly status: string;
+      readonly tags: readonly string[];
       readonly failureMessages?: readonly string[] | null;
     }[];
   }[];
 }
 
 const root = fileURLToPath(new URL("..", import.meta.url));
-const USAGE = "usage: npm test -- [VITEST ARGUMENTS...]\n       npm run test:all -- [--rest] [VITEST ARGUMENTS...]";
+const USAGE = `usage: npm test -- [VITEST ARGUMENTS...]
+       npm run test:all -- [--rest] [VITEST ARGUMENTS...]
+       npm run test:nightly -- [VITEST ARGUMENTS...]`;
+/** The soak tests and the mutants of the nightly suite, as arguments of `npm run`. */
+const NIGHTLY_RUNS = [
+  "sim -- --seconds 600",
+  "sim -- --churn --seconds 300",
+  "jepsen -- --seconds 300 --faults all",
+  "test:applications",
+  "test:mutation",
+];
 /** How many of the slowest files are named. */
 const SLOWEST = 10;
 /** CI keeps only the end of the output, so the summary of a failure is short. */
@@ -40,11 +52,17 @@ const REASON_LINES = 4;
 const REASON_WIDTH = 700;
 
 const given = process.argv.slice(2);
-const forVitest = given.filter((argument) => argument !== "--all" && argument !== "--rest");
+const forVitest = given.filter((argument) => !["--all", "--rest", "--nightly"].includes(argument));
+const isNightly = given.includes("--nightly");
+const isAll = isNightly || given.includes("--all");
 const isRest = given.includes("--rest");
-const isAll = given.includes("--all") && !isRest;
-/** Projects of `vitest.config.ts`. A file that is named runs wherever it belongs. */
-const projects = isAll || forVitest.some((argument) => !argument.startsWith("-")) ? "*" : isRest ? "long*" : "short*";
+/** A file that is named runs as a whole, wherever it belongs. */
+const isNamed = forVitest.some((argument) => !argument.startsWith("-"));
+const isFiltered = !isNightly && !isNamed;
+/** Projects of `vitest.config.ts`. */
+const projects = isRest ? ["slow"] : isAll ? ["short", "slow"] : ["short"];
+const filters = isFiltered ? [...projects.map((name) => `--project=${name}`), "--tags-filter=!nightly"] : [];
+if (isNightly) Object.assign(process.env, { QUORATE_NIGHTLY: "1", QUORATE_BUILD_ETCD: "1" });
 if (forVitest.includes("--help")) {
   console.log(USAGE);
   process.exit(0);
@@ -101,7 +119,7 @@ function suites(): void {
       "--reporter=default",
       "--reporter=json",
       `--outputFile.json=${file}`,
-      `--project=${projects}`,
+      ...filters,
       ...forVitest,
     ];
     const ok = node("suites", ["node_modules/vitest/vitest.mjs", ...args]);
@@ -131,7 +149,7 @@ function count(report: Report): void {
       if (test.status === "passed") passed += 1;
       else if (test.status === "failed")
         failures.push(withReason(`${file}: ${test.fullName}`, test.failureMessages?.[0]));
-      else skipped.push(`${file}: ${test.fullName}`);
+      else if (!(isFiltered && test.tags.includes("nightly"))) skipped.push(`${file}: ${test.fullName}`);
     }
   }
 }
@@ -151,7 +169,7 @@ if (!isRest) {
   // Stricter: every export of the library shows its type.
   check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
 }
-if (isAll || isRest) {
+if (isAll) {
   // In parallel, because each uses only one core.
   const checks = [
     startCheck("unused files, exports and dependencies", [
@@ -165,9 +183,12 @@ if (isAll || isRest) {
   for (const finish of checks) await finish();
 }
 // Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts).
-const finishGuard = isAll || isRest ? startCheck("microbenchmarks", [...RUN_TS, "bench/micro/main.ts"]) : undefined;
+const finishGuard = isAll ? startCheck("microbenchmarks", [...RUN_TS, "bench/micro/main.ts"]) : undefined;
 suites();
 await finishGuard?.();
+if (isNightly && !isNamed) {
+  for (const run of NIGHTLY_RUNS) check(`npm run ${run}`, [process.env.npm_execpath!, "run", ...run.split(" ")]);
+}
 
 console.log("");
 for (const name of skipped) console.log(`skipped: ${name}`);

@@ -1,4 +1,4 @@
-# Checks each pull request on Linux, macOS and Windows. The long suites run in `.ci/run`. See docs/operations/platforms.md.
+# Checks each pull request on Linux, macOS and Windows. The slow tests run in `.ci/run`. See docs/operations/platforms.md.
 name: test
 on:
   pull_request:

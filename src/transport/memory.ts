@@ -290,7 +290,7 @@ class Direction {
   }
 }
 
-class ConnectionEnd implements Connection {
+export class ConnectionEnd implements Connection {
   readonly host: string;
   readonly remote: string;
   readonly #net: NetworkContext;

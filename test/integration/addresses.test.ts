@@ -1,4 +1,8 @@
-/** Listen addresses, advertise addresses, and client endpoints. */
+/**
+ * Listen addresses, advertise addresses, and client endpoints.
+ *
+ * @module-tag slow
+ */
 import { existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { connect as connectSocket, type Socket } from "node:net";

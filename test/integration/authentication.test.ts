@@ -1,4 +1,8 @@
-/** Authentication with quorate's client: `connect({ username, password })` and tokens. */
+/**
+ * Authentication with quorate's client: `connect({ username, password })` and tokens.
+ *
+ * @module-tag slow
+ */
 import { beforeEach, describe, expect, test } from "vitest";
 import type { Client } from "../../src/client/client.ts";
 import { type ConnectOptions, connect } from "../../src/node/connect.ts";

@@ -1,4 +1,8 @@
-/** `Node.open({ autopilot })` with real sockets and directories. The simulator's tests have the other flows. */
+/**
+ * `Node.open({ autopilot })` with real sockets and directories. The simulator's tests have the other flows.
+ *
+ * @module-tag slow
+ */
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../src/base/deferred.ts";

@@ -1,5 +1,7 @@
 /**
  * Snapshot catch-up with real sockets and disks: a member returns after log compaction while 100 writers are served.
+ *
+ * @module-tag slow
  */
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";

@@ -2,7 +2,10 @@
  * Disk corruption: a member starts on a directory with one flipped byte, or one missing or truncated file. It must
  * serve every acknowledged write, or fail to start with a specific error, twice in a row.
  * test/unit/storage/corruption.test.ts tests the storage layer alone, more densely.
+ *
+ * @module-tag slow
  */
+
 import { cp, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -10,12 +13,13 @@ import { decodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { prng, randomInt } from "../../src/base/prng.ts";
 import { Node } from "../../src/node/node.ts";
+import { budget } from "../support/budget.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { testSeed } from "../support/seed.ts";
 
 const seed = testSeed();
 const KEYS = 150;
-const FLIPS_PER_FILE = 3;
+const FLIPS_PER_FILE = budget(1, 3);
 const CORRUPTION_CODES = ["WAL_CORRUPT", "STATE_CORRUPT", "MEMBER_DATA_LOST"];
 
 const root = temporaryDir(afterAll);

@@ -1,4 +1,8 @@
-/** The data directory lock: only one member at a time may use a directory. */
+/**
+ * The data directory lock: only one member at a time may use a directory.
+ *
+ * @module-tag slow
+ */
 import { fork } from "node:child_process";
 import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join, relative } from "node:path";

@@ -1,4 +1,8 @@
-/** Compaction reclaims the disk space of deleted and overwritten values. */
+/**
+ * Compaction reclaims the disk space of deleted and overwritten values.
+ *
+ * @module-tag slow
+ */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";

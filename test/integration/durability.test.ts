@@ -1,6 +1,8 @@
 /**
  * Durability: a member acknowledges a write only after the fdatasync of its record has returned. Killing the process
  * cannot test this, because the page cache survives. So the test traces the system calls.
+ *
+ * @module-tag slow
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";

@@ -2,6 +2,8 @@
  * Tests the advice in docs/reference/errors.md: provoke each error, follow its advice, and expect success. This file
  * uses real members. Errors that need faults or minutes are in error-advice-simulated.ts, and those that need processes are
  * listed at the end.
+ *
+ * @module-tag slow
  */
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm, truncate } from "node:fs/promises";

@@ -1,6 +1,8 @@
 /**
  * Requests that applications written for etcd send. Each response matches that of etcd 3.7.4, unless the test says
  * otherwise.
+ *
+ * @module-tag slow
  */
 
 import { join } from "node:path";

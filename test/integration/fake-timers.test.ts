@@ -1,5 +1,5 @@
 /** Applications test with fake timers. An embedded member must keep running on real time. */
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { connect, Mutex, Node, Session } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";
 
@@ -47,6 +47,8 @@ test("clients over both protocols write, watch and hold locks while timers are f
 
 test("a member works if it is imported after timers are faked", { timeout: ENOUGH_MS }, async () => {
   vi.resetModules();
+  // Later files of this process must not get these copies.
+  onTestFinished(() => void vi.resetModules());
   const late = await import("../../src/index.ts");
   await using node = await late.Node.open();
   const { revision } = await node.client().put("a", "1");

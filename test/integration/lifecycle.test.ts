@@ -1,4 +1,8 @@
-/** An application opens and closes its embedded member, for example at each save under `tsx watch`. */
+/**
+ * An application opens and closes its embedded member, for example at each save under `tsx watch`.
+ *
+ * @module-tag slow
+ */
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { describe, expect, onTestFinished, test, vi } from "vitest";

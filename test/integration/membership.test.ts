@@ -1,6 +1,8 @@
 /**
  * A member's identity comes from its data directory. The configured member list is used only for the first start, and
  * for addresses.
+ *
+ * @module-tag slow
  */
 import { mkdtemp, rename, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -86,7 +88,7 @@ test("a member list updated after `member add` starts the old members and the ne
     expect(await Promise.all(nodes.map(valueAt))).toEqual(["1", "1", "1"]);
     await cluster.stop();
   }
-}, 60_000);
+});
 
 test("a healthy member also starts with a shorter list, or with an unknown member in it", async () => {
   const cluster = await PlannedCluster.plan(4);
@@ -102,7 +104,7 @@ test("a healthy member also starts with a shorter list, or with an unknown membe
   expect(await rejection(cluster.start("n4", cluster.all))).toMatch(
     /BAD_CONFIG .*`quorate member add n4 --peer-urls ws:/,
   );
-}, 60_000);
+});
 
 test("a member that was removed and added again under its name starts as before, also after a move of all addresses", async () => {
   const cluster = await PlannedCluster.plan(3);
@@ -126,7 +128,7 @@ test("a member that was removed and added again under its name starts as before,
   // Without the first member, the others must find each other by themselves.
   const two = await Promise.all([open("n2", 1), open("n3", 2)]);
   expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
-}, 60_000);
+});
 
 test("another member's directory is rejected with a specific error", async () => {
   const cluster = await PlannedCluster.plan(3);
@@ -141,7 +143,7 @@ test("another member's directory is rejected with a specific error", async () =>
   await rename(cluster.dir("other"), cluster.dir("n1"));
   expect(await rejection(cluster.start("n1", cluster.all))).toMatch(/^DATA_DIR_MISMATCH .*n3/);
   expect(await rejection(cluster.start("n3", cluster.all))).toMatch(/^DATA_DIR_MISMATCH .*n1/);
-}, 60_000);
+});
 
 test("a member that was not restored with its cluster does not serve an empty store", async () => {
   const cluster = await PlannedCluster.plan(3);
@@ -156,7 +158,7 @@ test("a member that was not restored with its cluster does not serve an empty st
   const two = await Promise.all(["n1", "n2"].map((name) => cluster.start(name, cluster.all, { clusterToken })));
   expect(await rejection(cluster.start("n3", cluster.all, { clusterToken }))).toMatch(/^MEMBER_DATA_LOST /);
   expect(await Promise.all(two.map(valueAt))).toEqual(["1", "1"]);
-}, 60_000);
+});
 
 test("a member without a peer URL rejects adding a second member, which could never reach it", async () => {
   await using node = await Node.open();
@@ -181,7 +183,7 @@ test("the steps in docs/operations/troubleshooting.md fix a second member that w
   const both = await Promise.all([open("n1", first!), open("n2", second!, { peers: undefined, join })]);
   await both[0]!.client().put("a", "1", { timeoutMs: TIMEOUT_MS });
   expect(await valueAt(both[1]!)).toBe("1");
-}, 60_000);
+});
 
 test("after a host is renamed, the error says how its member can keep its data", async () => {
   const cluster = await PlannedCluster.plan(2);
@@ -191,7 +193,7 @@ test("after a host is renamed, the error says how its member can keep its data",
   const dir = cluster.dir("n1");
   const opening = cluster.start("n1", renamed, { name: "web1", dir });
   expect(await rejection(opening)).toMatch(/^DATA_DIR_MISMATCH .*To keep using its data, start it as n1/);
-}, 60_000);
+});
 
 test("repeating an interrupted `member add` gives an error that says how to continue", async () => {
   const cluster = await PlannedCluster.plan(2);
@@ -203,4 +205,4 @@ test("repeating an interrupted `member add` gives an error that says how to cont
   expect((await quorate(add)).stderr).toContain("if it is unstarted, it only has to be started");
   const replace = await quorate(["member", "replace", "n2", "--endpoints", node.clientUrl!]);
   expect(replace.stderr).toContain(`${peerUrl} (never started)`);
-}, 60_000);
+});

@@ -1,4 +1,8 @@
-/** Members that lose data, or get data that does not belong to them. */
+/**
+ * Members that lose data, or get data that does not belong to them.
+ *
+ * @module-tag slow
+ */
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";

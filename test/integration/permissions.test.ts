@@ -1,4 +1,8 @@
-/** Authentication and RBAC: a user sees exactly what it may read, among other users' keys and leases. */
+/**
+ * Authentication and RBAC: a user sees exactly what it may read, among other users' keys and leases.
+ *
+ * @module-tag slow
+ */
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import type { ReadableStream } from "node:stream/web";

@@ -1,4 +1,8 @@
-/** Members behind a reverse proxy or a load balancer. */
+/**
+ * Members behind a reverse proxy or a load balancer.
+ *
+ * @module-tag slow
+ */
 import { createServer, request, type Server } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
 import type { AddressInfo } from "node:net";

@@ -1,4 +1,8 @@
-/** Several processes with one data directory, one name and one port, as a process manager starts them. */
+/**
+ * Several processes with one data directory, one name and one port, as a process manager starts them.
+ *
+ * @module-tag slow
+ */
 import cluster, { type Worker } from "node:cluster";
 import { once } from "node:events";
 import { statSync, writeFileSync } from "node:fs";

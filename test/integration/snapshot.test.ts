@@ -1,4 +1,8 @@
-/** Backups through the library: saved from a member, restored into new directories, opened again. */
+/**
+ * Backups through the library: saved from a member, restored into new directories, opened again.
+ *
+ * @module-tag slow
+ */
 import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";

@@ -1,4 +1,8 @@
-/** `thread: true`: a member in a worker thread. */
+/**
+ * `thread: true`: a member in a worker thread.
+ *
+ * @module-tag slow
+ */
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, renameSync } from "node:fs";

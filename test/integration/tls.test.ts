@@ -1,4 +1,8 @@
-/** TLS between members, and between members and clients. */
+/**
+ * TLS between members, and between members and clients.
+ *
+ * @module-tag slow
+ */
 import { readFileSync } from "node:fs";
 import { request } from "node:https";
 import { join } from "node:path";

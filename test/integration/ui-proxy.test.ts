@@ -1,4 +1,8 @@
-/** `quorate ui`: a proxy for the web UI of members that require client certificates, which the browser lacks. */
+/**
+ * `quorate ui`: a proxy for the web UI of members that require client certificates, which the browser lacks.
+ *
+ * @module-tag slow
+ */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";

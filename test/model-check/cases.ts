@@ -1,5 +1,5 @@
 /**
- * The model checking cases, by name. `npm test` runs those with a number of worlds, and `npm run test:model` any of
+ * The model checking cases, by name. The tests run those with a number of worlds, and `npm run test:model` any of
  * them.
  */
 import type { Options as MembershipOptions } from "./autopilot-membership.ts";
@@ -25,7 +25,7 @@ export interface Case {
    * the case is too large for the tests.
    */
   readonly worlds: number | undefined;
-  /** Takes minutes, so only `npm run test:all` runs it. */
+  /** Takes minutes, so only `npm run test:nightly` runs it. */
   readonly long?: boolean;
 }
 

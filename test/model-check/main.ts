@@ -3,7 +3,7 @@
  * violated.
  *
  * usage: npm run test:model -- [CASE...] [--seconds S] [--worlds N]
- *   CASE         default: all cases that `npm test` runs
+ *   CASE         default: all cases that `npm run test:all` runs
  *   --seconds S  CPU time for each case (default: 3600)
  *   --worlds N   stops a case after so many worlds. 100 million take about 10 GB (default: 100000000)
  */

@@ -46,7 +46,9 @@ function copyProject(): string {
 function run(dir: string, probe: Probe): Promise<ProbeResult> {
   return new Promise((resolve) => {
     const args = ["--import", "tsx", "test/mutation/probe.ts", JSON.stringify(probe)];
-    const child = spawn(process.execPath, args, { cwd: dir, stdio: ["ignore", "pipe", "pipe"] });
+    // The probes need the full budgets of their tests.
+    const env = { ...process.env, QUORATE_NIGHTLY: "1" };
+    const child = spawn(process.execPath, args, { cwd: dir, env, stdio: ["ignore", "pipe", "pipe"] });
     let out = "";
     let err = "";
     child.stdout.on("data", (data) => {

@@ -1,4 +1,8 @@
-/** The larger model checking cases, and the mutants that the cases of the Raft core must detect. */
+/**
+ * The larger model checking cases, and the mutants that the cases of the Raft core must detect.
+ *
+ * @module-tag nightly
+ */
 import { describe, expect, test } from "vitest";
 import { CASES } from "../model-check/cases.ts";
 import { checkAll } from "../model-check/check.ts";

@@ -6,6 +6,7 @@ export default defineConfig({
     include: ["test/{unit/*,robustness/simulation}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
+    tags: [{ name: "slow" }, { name: "nightly" }],
     // A timeout on a busy machine must not count as a detection.
     testTimeout: 120_000,
   },

@@ -1,6 +1,8 @@
 /**
  * The steps that CONTRIBUTING.md and docs/internals/tour.md show work: they are applied to a copy of the sources, which is compiled, and the tests
  * that they add run. The first line of a step says where it goes: `// src/protocol/requests.ts, before \`put: {\``.
+ *
+ * @module-tag slow
  */
 import { spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";

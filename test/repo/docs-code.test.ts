@@ -1,6 +1,8 @@
 /**
  * Runs the code blocks of the docs unmodified, each against its own member. A block must print what its comments say:
  * `console.log(x); // what it prints`, with several lines separated by ` | `. A string literal needs no comment.
+ *
+ * @module-tag slow
  */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, resolve } from "node:path";

@@ -17,7 +17,7 @@ export interface Program {
   readonly name: string;
   /** The tool that must be there. */
   readonly tool: string;
-  /** In `npm test`. Others run by `npx tsx test/compat/etcd-clients/run.ts`. */
+  /** In `npm run test:nightly`. Others run by `npx tsx test/compat/etcd-clients/run.ts`. */
   readonly inCi: boolean;
   /**
    * Builds or installs what it needs, and returns the command line. Throws `Unreachable` if a registry does not

@@ -1,4 +1,8 @@
-/** quorate's client against a real etcd with a non-default configuration. */
+/**
+ * quorate's client against a real etcd with a non-default configuration.
+ *
+ * @module-tag nightly
+ */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { expect, onTestFinished, test } from "vitest";

@@ -6,8 +6,10 @@
  * Without an etcd the test is skipped, or fails if `QUORATE_REQUIRE_ETCD=1` (CI). Intended differences are listed in
  * docs/reference/etcd-compatibility.md, and those between etcd versions in normalisers.ts.
  */
+
 import { expect, test } from "vitest";
 import { ERRORS } from "../../../src/base/errors.ts";
+import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 import { compareStores } from "./compare.ts";
 import { Etcd, findEtcd } from "./etcd.ts";
@@ -16,7 +18,7 @@ import { Quorate } from "./quorate.ts";
 import { QuorateViaEtcdApi } from "./quorate-etcd-api.ts";
 
 /**
- * The entry points to quorate, and each one's share of the operations in `npm test`. Below the entry points, all run
+ * The entry points to quorate, and each one's share of the operations. Below the entry points, all run
  * the same code.
  */
 const ENTRY_POINTS = {
@@ -24,7 +26,7 @@ const ENTRY_POINTS = {
   grpc: { start: () => QuorateViaEtcdApi.start("grpc"), share: 0.1 },
   gateway: { start: () => QuorateViaEtcdApi.start("gateway"), share: 0.1 },
 } as const;
-const OPERATIONS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? 20_000);
+const OPERATIONS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? budget(4_000, 20_000));
 const through = process.env.QUORATE_ETCD_THROUGH;
 if (through !== undefined && !(through in ENTRY_POINTS))
   throw new RangeError(`--through ${Object.keys(ENTRY_POINTS).join(" or ")}`);

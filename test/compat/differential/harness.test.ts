@@ -1,6 +1,8 @@
 /** Tests the differential harness without an etcd: it must detect a store that responds wrongly, and report how. */
+
 import { describe, expect, test } from "vitest";
 import type { WatchRequest } from "../../../src/protocol/watch.ts";
+import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes } from "../../support/state.ts";
 import { type Comparison, compareStores } from "./compare.ts";
@@ -174,15 +176,18 @@ const DEFECTS: readonly (readonly [name: string, defect: Defect])[] = [
 ];
 
 describe("the harness detects a faulty store", () => {
-  test.each(DEFECTS)(`that %s, in at most ${STEPS_MAX} steps (seed ${seed})`, async (_name, defect) => {
-    const text = await failureOf(compareWith(defect, 5_000));
-    expect(text.match(/^\d+\. /gm)!.length).toBeLessThanOrEqual(STEPS_MAX);
-    expect(text).toMatch(/^ {3}etcd: {4}\{.+\n {3}quorate: \{/m);
+  test.each(budget(DEFECTS.slice(1, 3), DEFECTS))(
+    `that %s, in at most ${STEPS_MAX} steps (seed ${seed})`,
+    async (_name, defect) => {
+      const text = await failureOf(compareWith(defect, 5_000));
+      expect(text.match(/^\d+\. /gm)!.length).toBeLessThanOrEqual(STEPS_MAX);
+      expect(text).toMatch(/^ {3}etcd: {4}\{.+\n {3}quorate: \{/m);
 
-    const [, again, path] = /^Again: npm run test:etcd -- --seed (-?\d+) --path ([\d:]+)$/m.exec(text)!;
-    const replayed = failureOf(compareWith(defect, 5_000, path, Number(again)));
-    expect(await replayed).toContain(text.slice(0, text.indexOf("Again:")));
-  });
+      const [, again, path] = /^Again: npm run test:etcd -- --seed (-?\d+) --path ([\d:]+)$/m.exec(text)!;
+      const replayed = failureOf(compareWith(defect, 5_000, path, Number(again)));
+      expect(await replayed).toContain(text.slice(0, text.indexOf("Again:")));
+    },
+  );
 
   test("that does not respond, and reports the request", async () => {
     const silent: Defect = {

@@ -16,6 +16,7 @@ const { values } = flags({
   },
 });
 const given = {
+  QUORATE_NIGHTLY: "1",
   QUORATE_ETCD_OPERATIONS: values.operations,
   QUORATE_ETCD_THROUGH: values.through,
   QUORATE_SEED: values.seed,

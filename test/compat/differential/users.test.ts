@@ -2,6 +2,8 @@
  * Differential test of authentication and RBAC: random programs run on quorate and on a real etcd, through the JSON
  * gateway. Each call is anonymous, has an invalid token, or comes from an authenticated user. The responses must be
  * equal, including error messages.
+ *
+ * @module-tag nightly
  */
 import { Agent, request as httpRequest } from "node:http";
 import fc from "fast-check";

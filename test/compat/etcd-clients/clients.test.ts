@@ -29,10 +29,10 @@ function skipIfUnreachable(error: unknown, skip: TestContext["skip"]): never {
 }
 
 for (const program of PROGRAMS.filter(({ inCi }) => inCi)) {
-  // Go compiles gRPC for minutes the first time.
+  // The first run downloads the clients for Python, and Go compiles gRPC for minutes.
   test.skipIf(!isRequired && !hasTool(program))(
     `${program.name} prints what it prints on etcd (needs ${program.tool})`,
-    { timeout: 600_000, concurrent: true },
+    { timeout: 600_000, concurrent: true, tags: program.tool === "node" ? [] : ["nightly"] },
     async ({ skip }) => {
       const printed = await transcript(program, QUORATE).catch((error: unknown) => skipIfUnreachable(error, skip));
       expect(printed).toBe(readFileSync(expectedFile(program), "utf8"));
@@ -101,7 +101,7 @@ async function takeTurns(client: Client, go: ReturnType<typeof goMutex>): Promis
 
 test.skipIf(!isRequired && !hasTool({ tool: "go" }))(
   "Go's Mutex takes turns with locks, read locks and semaphores, in FIFO order (needs go)",
-  { timeout: 600_000 },
+  { tags: ["nightly"], timeout: 600_000 },
   async ({ skip }) => {
     try {
       buildGo(".");

@@ -1,4 +1,8 @@
-/** The HTTP/2 conformance suite h2spec against the client port. Skipped without Go or its module registry. */
+/**
+ * The HTTP/2 conformance suite h2spec against the client port. Skipped without Go or its module registry.
+ *
+ * @module-tag nightly
+ */
 import { execFile } from "node:child_process";
 import { expect, onTestFinished, test } from "vitest";
 import { sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";

@@ -116,7 +116,7 @@ test("a cluster starts, serves every command, stops on one SIGTERM and recovers 
 
   const again = await startCluster(dir);
   expect(await quorate(["get", "a", "--endpoints", again.endpoints])).toMatchObject({ stdout: "a\n5\n" });
-}, 120_000);
+});
 
 test("leases are granted, kept alive, inspected, revoked, and expire with their keys", async () => {
   const { endpoints } = await startCluster(temporaryDir());

@@ -60,4 +60,4 @@ test("member replace brings a lost member back, without a warning that the forme
   expect(launcher.stdout + launcher.stderr).not.toContain("MEMBER_REMOVED");
   launcher.kill("SIGTERM");
   await launcher.ended;
-}, 60_000);
+});

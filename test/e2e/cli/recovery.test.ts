@@ -91,7 +91,7 @@ test("a corrupt member is reported, the others serve, and the printed advice res
   await two.launcher.until(({ stderr }) => stderr.includes("It then restarts automatically"));
   expect(two.launcher.stderr).toMatch(/member replace n3 .* &&\n +rm -r /);
   await followAdvice(two, /n3 .*corrupt/);
-}, 120_000);
+});
 
 test("with two of three directories gone, the printed commands restore the remaining data into a new cluster", async () => {
   const dir = await stoppedCluster();
@@ -112,7 +112,7 @@ test("with two of three directories gone, the printed commands restore the remai
   expect(endpoints.split(",")).toHaveLength(3);
   expect(await valueAt(endpoints)).toBe("1\n");
   expect(existsSync(join(dir, "n1", "wal"))).toBe(true);
-}, 120_000);
+});
 
 test("quorum loss is also reported if the last member with data was replaced earlier and has a new id", async () => {
   const dir = await stoppedCluster();
@@ -123,7 +123,7 @@ test("quorum loss is also reported if the last member with data was replaced ear
   for (const name of ["n1", "n2"]) rmSync(join(dir, name), { recursive: true });
   const rejected = await quorate(["cluster", "--base-port", "0", "--dir", dir]);
   expect(rejected).toMatchObject({ code: 1, stderr: expect.stringMatching(/not a quorum[\s\S]*snapshot save/) });
-}, 120_000);
+});
 
 test("a member that was added starts with what `member add` printed: the command, or etcd's variables as flags", async () => {
   const { endpoints } = await startCluster(temporaryDir(), "--nodes", "1");
@@ -154,7 +154,7 @@ test("a member that was added starts with what `member add` printed: the command
     expect(await quorate(["put", "a", name, "--endpoints", endpoints])).toMatchObject({ code: 0 });
     expect(await valueAt(`127.0.0.1:${port}`)).toBe(`${name}\n`);
   }
-}, 120_000);
+});
 
 test("the command that `member add` prints also works with a peer secret", async () => {
   const cwd = temporaryDir();
@@ -175,7 +175,7 @@ test("the command that `member add` prints also works with a peer secret", async
   // It is reachable like the others, not only from its own machine.
   const { stdout } = await quorate(["member", "list", ...endpoints]);
   expect(stdout).toContain(`n2, ws://${host}:${port + 3}, ws://${host}:${port + 2},`);
-}, 60_000);
+});
 
 test("a member started with the wrong directory names that directory", async () => {
   const dir = temporaryDir();
@@ -188,4 +188,4 @@ test("a member started with the wrong directory names that directory", async () 
   const addresses = ["--listen-client-urls", clientUrl, "--listen-peer-urls", peerUrl];
   const rejected = await quorate(["server", "--name", "n3", "--config", config, "--dir", other, ...addresses]);
   expect(rejected).toMatchObject({ code: 1, stderr: expect.stringContaining(other) });
-}, 60_000);
+});

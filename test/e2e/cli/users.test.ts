@@ -49,7 +49,7 @@ test("manages users, roles and permissions, and enables and disables authenticat
   expect(await run("user get ann --detail --user root:secret")).toMatch(/^User: ann\n\nRole app\n/);
   expect(await run("auth disable --user root:secret")).toBe("Authentication Disabled\n");
   expect(await run("get app/1")).toBe("app/1\nx\n");
-}, 120_000);
+});
 
 test("a command authenticates with an externally issued token, as etcdctl does", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0", jwtKeyFile: jwtKeyFile() });

@@ -2,6 +2,7 @@
  * Tests the alert rules in `deploy/prometheus` and the dashboard panels against the members' metrics. The simulator
  * produces each alert's cause on virtual time, and `promtool` evaluates the rules on the scrapes.
  */
+
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
@@ -9,6 +10,7 @@ import { afterAll, expect, test } from "vitest";
 import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
+import { IS_NIGHTLY } from "../../support/budget.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { writeEtcdRules } from "../../support/etcd-mixin.ts";
 import {
@@ -31,7 +33,8 @@ const panels = dashboard.panels.flatMap(({ targets }) => targets.map(({ expr }) 
 const root = temporaryDir(afterAll);
 
 const ETCD_RULES = join(root, "etcd.yml");
-const hasEtcdRules = hasPromtool && writeEtcdRules(ETCD_RULES) !== undefined;
+/** Only the nightly tests use them, because Go has to download them. */
+const hasEtcdRules = IS_NIGHTLY && hasPromtool && writeEtcdRules(ETCD_RULES) !== undefined;
 
 /** Alerts on process metrics, which the simulator does not have. */
 const PROCESS = ["QuorateEventLoopLag", "QuorateFileDescriptorsLow"];
@@ -83,7 +86,7 @@ const FAULT_SCENARIOS: readonly (readonly [what: string, alerts: readonly string
 
 test.skipIf(!hasPromtool)(
   "no alert fires in an hour of normal load, and each panel has data",
-  { timeout: 120_000 },
+  { tags: ["nightly"], timeout: 120_000 },
   async () => {
     // The load includes one leader change.
     const load = (cluster: Cluster, second: number): void => {
@@ -194,12 +197,16 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
   scrapes.check(PROCESS, `,alertname=~"${PROCESS.join("|")}"`);
 });
 
-test.skipIf(!hasEtcdRules)("etcd's fragmentation alert fires for a store that is mostly free space", () => {
-  const scrapes = new Scrapes([ETCD_RULES]);
-  const page = "etcd_mvcc_db_total_size_in_bytes 500000000\netcd_mvcc_db_total_size_in_use_in_bytes 200000000\n";
-  for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page]]));
-  scrapes.check(["etcdDatabaseHighFragmentationRatio warning"], ',alertname=~".*Fragment.*"');
-});
+test.skipIf(!hasEtcdRules)(
+  "etcd's fragmentation alert fires for a store that is mostly free space",
+  { tags: ["nightly"] },
+  () => {
+    const scrapes = new Scrapes([ETCD_RULES]);
+    const page = "etcd_mvcc_db_total_size_in_bytes 500000000\netcd_mvcc_db_total_size_in_use_in_bytes 200000000\n";
+    for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page]]));
+    scrapes.check(["etcdDatabaseHighFragmentationRatio warning"], ',alertname=~".*Fragment.*"');
+  },
+);
 
 test.skipIf(!hasPromtool)("an alert fires if the autopilot has found a second cluster", () => {
   const scrapes = new Scrapes();

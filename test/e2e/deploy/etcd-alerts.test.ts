@@ -1,4 +1,8 @@
-/** etcd's published alert rules work with quorate's metrics: each alert fires for its cause. */
+/**
+ * etcd's published alert rules work with quorate's metrics: each alert fires for its cause.
+ *
+ * @module-tag nightly
+ */
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";

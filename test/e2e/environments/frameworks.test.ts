@@ -29,28 +29,32 @@ const VALTIO = {
 it.for([
   ["vue", "3.5.48", {}],
   ["valtio", "2.3.2", VALTIO],
-] as const)("a client works in the state of %s", LONG_TIMEOUT, async ([framework, version, names], { skip }) => {
-  const tools = await installed(`${framework}@${version}`);
-  if (tools === undefined) return skip(`needs ${framework} from npm's registry`);
-  const node = await openNode();
-  const dir = temporaryDir();
-  withPackages(dir, "quorate");
-  symlinkSync(join(tools, "node_modules", framework), join(dir, "node_modules", framework));
-  const piece = Object.entries(names).reduce(
-    (code, [old, name]) => code.replace(old, name),
-    codeBlockAfter("browsers.md", "## Reactive state in Vue and Valtio"),
-  );
-  const program = `import { connect } from "quorate";
+] as const)(
+  "a client works in the state of %s",
+  { ...LONG_TIMEOUT, tags: ["nightly"] },
+  async ([framework, version, names], { skip }) => {
+    const tools = await installed(`${framework}@${version}`);
+    if (tools === undefined) return skip(`needs ${framework} from npm's registry`);
+    const node = await openNode();
+    const dir = temporaryDir();
+    withPackages(dir, "quorate");
+    symlinkSync(join(tools, "node_modules", framework), join(dir, "node_modules", framework));
+    const piece = Object.entries(names).reduce(
+      (code, [old, name]) => code.replace(old, name),
+      codeBlockAfter("browsers.md", "## Reactive state in Vue and Valtio"),
+    );
+    const program = `import { connect } from "quorate";
     const client = await connect({ endpoints: "${node.clientUrl}" });
     await client.put("greeting", "hello");
     ${piece}
     console.log(state.greeting);
     await client.close();`;
-  writeFileSync(join(dir, "program.mjs"), program);
-  expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
-});
+    writeFileSync(join(dir, "program.mjs"), program);
+    expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
+  },
+);
 
-it("an edge function opens a client for each request", LONG_TIMEOUT, async ({ skip }) => {
+it("an edge function opens a client for each request", { ...LONG_TIMEOUT, tags: ["nightly"] }, async ({ skip }) => {
   const machine = `${process.platform}-${process.arch === "x64" ? "64" : process.arch}`;
   const workerd = await binaryOf(`@cloudflare/workerd-${machine}`, "1.20261211.1", "workerd");
   if (workerd === undefined) return skip("needs workerd from npm's registry");
@@ -85,7 +89,7 @@ it("an edge function opens a client for each request", LONG_TIMEOUT, async ({ sk
   expect(await Promise.all([ask(), ask(), ask()])).toEqual(["hello", "hello", "hello"]);
 });
 
-it("Jest tests browser code with jsdom", LONG_TIMEOUT, async ({ skip }) => {
+it("Jest tests browser code with jsdom", { ...LONG_TIMEOUT, tags: ["nightly"] }, async ({ skip }) => {
   const tools = await installed("jest@30.5.2", "jest-environment-jsdom@30.5.2", "jest-fixed-jsdom@0.0.11");
   if (tools === undefined) return skip("needs Jest from npm's registry");
   const dir = temporaryDir();
@@ -132,7 +136,7 @@ it("the error for a bundled LevelDB, as in Next.js, names the setting to change"
   expect(await run(dir, "node", outfile)).toContain('in Next.js: set serverExternalPackages: ["quorate"]');
 });
 
-it("Angular does not wait for an idle client", LONG_TIMEOUT, async ({ skip }) => {
+it("Angular does not wait for an idle client", { ...LONG_TIMEOUT, tags: ["nightly"] }, async ({ skip }) => {
   // From this release on, Node.js has the `WebSocket` of browsers.
   const [tools, newer] = [await installed("zone.js@0.16.3"), await nodeOf("24.24.0")];
   if (tools === undefined || newer === undefined) return skip("needs zone.js and Node.js 24 from npm's registry");

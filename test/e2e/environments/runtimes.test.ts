@@ -14,7 +14,9 @@ function run(command: string, args: readonly string[], cwd?: string) {
   return { status, signal, output: stdout + stderr };
 }
 
-it("commands run on another patch release of Node.js than the one that built them", async ({ skip }) => {
+it("commands run on another patch release of Node.js than the one that built them", { tags: ["nightly"] }, async ({
+  skip,
+}) => {
   const node = await nodeOf("20.19.5");
   if (node === undefined) return skip("needs Node.js 20.19.5 from npm's registry");
   const asked = run(node, [MAIN, "get", "a", "--endpoints", "127.0.0.1:1"]);
@@ -25,7 +27,9 @@ it("commands run on another patch release of Node.js than the one that built the
   expect(read.output).toContain("/no/such/file");
 });
 
-it("a Node.js release that is too old gets an error with the required version", async ({ skip }) => {
+it("a Node.js release that is too old gets an error with the required version", { tags: ["nightly"] }, async ({
+  skip,
+}) => {
   const node = await nodeOf("18.20.8");
   if (node === undefined) return skip("needs Node.js 18.20.8 from npm's registry");
   const project = temporaryDir();

@@ -79,13 +79,13 @@ const OTHER_RELEASES = ["20.19.5", "24.24.0", "26.15.1"].filter(
   (each) => parseInt(each, 10) !== parseInt(process.versions.node, 10),
 );
 
-test.for(OTHER_RELEASES)("Node.js %s gives the same trace", async (version, { skip }) => {
+test.for(OTHER_RELEASES)("Node.js %s gives the same trace", { tags: ["nightly"] }, async (version, { skip }) => {
   const node = await nodeOf(version);
   if (node === undefined) return skip("needs Node.js from npm's registry");
   expect(await inNodeTest(node)).toBe(await expected());
 });
 
-test("Jest gives the same trace", async ({ skip }) => {
+test("Jest gives the same trace", { tags: ["nightly"] }, async ({ skip }) => {
   const tools = await installed("jest@30.5.2", "jest-environment-jsdom@30.5.2", "jest-fixed-jsdom@0.0.11");
   if (tools === undefined) return skip("needs Jest from npm's registry");
   const dir = project("a.test.cjs", `${REQUIRES}${TESTS}${CONCURRENT}`);

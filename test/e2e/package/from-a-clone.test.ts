@@ -1,4 +1,8 @@
-/** Using quorate from a clone that was never built. */
+/**
+ * Using quorate from a clone that was never built.
+ *
+ * @module-tag nightly
+ */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";

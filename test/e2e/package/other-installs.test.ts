@@ -1,4 +1,8 @@
-/** Unusual installations: Yarn's zip archives, a single executable application, and Node's permission model. */
+/**
+ * Unusual installations: Yarn's zip archives, a single executable application, and Node's permission model.
+ *
+ * @module-tag nightly
+ */
 import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { build } from "esbuild";

@@ -72,7 +72,7 @@ it("creates certificates and serves TLS", async () => {
   expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
 });
 
-it("passes publint and attw", { timeout: 600_000 }, async ({ skip }) => {
+it("passes publint and attw", { tags: ["nightly"], timeout: 600_000 }, async ({ skip }) => {
   const file = join(project, readdirSync(project).find((name) => name.endsWith(".tgz"))!);
   const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.5");
   if (tools === undefined) return skip("needs publint and attw from npm's registry");
@@ -82,7 +82,9 @@ it("passes publint and attw", { timeout: 600_000 }, async ({ skip }) => {
   expect(checked).toContain("No problems found");
 });
 
-it("type-checks with a recent TypeScript, under any `types` setting", { timeout: 600_000 }, async ({ skip }) => {
+it("type-checks with a recent TypeScript, under any `types` setting", { tags: ["nightly"], timeout: 600_000 }, async ({
+  skip,
+}) => {
   const tools = await installed("typescript@7.1.2", "@types/node@26.6.12");
   if (tools === undefined) return skip("needs typescript from npm's registry");
   const tsc = join(tools, "node_modules/.bin/tsc");
@@ -172,7 +174,10 @@ it.each([
 
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const LONG_TIMEOUT = { timeout: 600_000 };
-it.concurrent.for([
+/** What has to be downloaded first runs only at night and before a release. */
+const optionsOf = (isInstalled: boolean) => ({ ...LONG_TIMEOUT, tags: isInstalled ? [] : ["nightly"] });
+
+for (const [name, find, ...words] of [
   ["Node.js 20, which built it", async () => process.execPath],
   ["Node.js 20.19", () => nodeOf("20.19.5")],
   ["Node.js 22", () => nodeOf("22.24.0")],
@@ -180,17 +185,16 @@ it.concurrent.for([
   ["Node.js 26", () => nodeOf("26.15.1")],
   ["Bun", findBun],
   ["Deno", () => binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.6", "deno"), "run", "-A"],
-] as const)(
-  "%s runs a member, a client, a lock, a watch and the command",
-  LONG_TIMEOUT,
-  async ([name, find, ...words], { skip }) => {
+] as const) {
+  const options = optionsOf(name === "Node.js 20, which built it");
+  it.concurrent(`${name} runs a member, a client, a lock, a watch and the command`, options, async ({ skip }) => {
     const runtime = await find();
     if (runtime === undefined) return skip(`needs ${name} from npm's registry`);
     const main = join(project, "node_modules/quorate/dist/cli/main.js");
     const printed = await run(folder(name), runtime, ...words, program, ...words, main);
     expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
-  },
-);
+  });
+}
 
 it("a bundle needs no other package for a member in memory and a client", async ({ onTestFinished }) => {
   const [source, dir] = [join(folder("in-memory"), "program.mjs"), temporaryDir(onTestFinished)];
@@ -211,7 +215,7 @@ const TOOLS = [
   ...["@rollup/plugin-node-resolve@16.1.0", "webpack@5.114.1", "@vercel/ncc@0.45.0", "@vercel/nft@1.11.23"],
 ];
 
-it.concurrent.for([
+for (const [tool, find, ...beside] of [
   ["esbuild", async () => ROOT, "level"],
   ["esbuild-esm", async () => ROOT, "level"],
   ["rolldown", async () => ROOT, "level"],
@@ -219,10 +223,9 @@ it.concurrent.for([
   ["webpack", () => installed(...TOOLS), "level"],
   ["ncc", () => installed(...TOOLS)],
   ["nft", () => installed(...TOOLS)],
-] as const)(
-  "an application bundled with %s runs in another directory",
-  LONG_TIMEOUT,
-  async ([tool, find, ...beside], { skip, onTestFinished }) => {
+] as const) {
+  const title = `an application bundled with ${tool} runs in another directory`;
+  it.concurrent(title, optionsOf(/^(esbuild|rolldown)/.test(tool)), async ({ skip, onTestFinished }) => {
     const tools = await find();
     if (tools === undefined) return skip(`needs ${tool} from npm's registry`);
     const dir = temporaryDir(onTestFinished);
@@ -240,5 +243,5 @@ it.concurrent.for([
     symlinkSync(join(project, "node_modules/quorate"), join(dir, "node_modules/quorate"));
     for (const name of ["data", "restored", "backup.snap"]) rmSync(join(dir, name), { recursive: true });
     expect(await run(dir, "node", "index.js")).toBe(printed(""));
-  },
-);
+  });
+}

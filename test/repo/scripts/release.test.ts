@@ -1,4 +1,8 @@
-/** `npm run release` in a small repository whose origin is a local directory. */
+/**
+ * `npm run release` in a small repository whose origin is a local directory.
+ *
+ * @module-tag slow
+ */
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

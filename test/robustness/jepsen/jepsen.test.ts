@@ -50,7 +50,7 @@ describe("npm run jepsen", () => {
     ["config", "configs converge to the newest", "kill,broken connections"],
     // The harness and the new member must authenticate too.
     ["permissions", "permissions are enforced", "member replacement"],
-  ])("%s: %s", async (workload, guarantee, faults) => {
+  ])("%s: %s", { tags: ["nightly"] }, async (workload, guarantee, faults) => {
     const out = temporaryDir();
     const args = ["--seconds", "5", "--workload", workload, "--faults", faults, "--seed", "3", "--out", out, "--json"];
     const { stdout, stderr } = await jepsen(...args);

@@ -14,6 +14,7 @@ test.for<ChurnOptions>([
 });
 
 test("a voter that has missed the swaps of all other voters catches up (seed 451016986)", {
+  tags: ["nightly"],
   timeout: 300_000,
 }, async () => {
   // The faults that this seed drew when it found the bug.

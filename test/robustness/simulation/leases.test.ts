@@ -320,7 +320,7 @@ test("a thousand leases that expire together are gone within seconds, while othe
   expect(await story.settle(client.get("many/", { prefix: true, countOnly: true }))).toMatchObject({ count: 0 });
 });
 
-describe("a thousand leases across ten leader changes", () => {
+describe("a thousand leases across ten leader changes", { tags: ["nightly"] }, () => {
   const LEASES = 1_000;
   const CHANGES = 10;
 

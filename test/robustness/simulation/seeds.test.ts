@@ -1,10 +1,12 @@
 /**
- * Deterministic simulation of whole clusters under random faults. The fixed seeds catch regressions, and the seed from
- * the commit explores new runs.
+ * Deterministic simulation of whole clusters under random faults. The fixed seeds catch regressions. In the nightly
+ * suite, a seed from the commit explores new runs.
  */
+
 import { execFileSync } from "node:child_process";
 import { describe, expect, test } from "vitest";
 import { FAULT_KINDS } from "../../../src/testing/nemesis.ts";
+import { budget, IS_NIGHTLY } from "../../support/budget.ts";
 import { Counters, RARE_AT_LEAST, RARE_EVENTS } from "../framework/counters.ts";
 import { REGRESSIONS } from "./regressions.ts";
 import { type SimOptions, type SimReport, simulate } from "./simulate.ts";
@@ -25,6 +27,9 @@ function commitSeed(): number {
 const coverage = new Counters();
 const drawn = commitSeed();
 
+/** The nightly suite runs all fixed seeds, and the commit's. Otherwise only the first one runs. */
+const seeds = (...fixed: number[]): number[] => budget(fixed.slice(0, 1), [...fixed, drawn]);
+
 async function holds(options: SimOptions): Promise<SimReport> {
   const report = await simulate(options);
   if (options.seed !== drawn) {
@@ -43,13 +48,8 @@ async function holds(options: SimOptions): Promise<SimReport> {
 }
 
 describe("a cluster under faults keeps its guarantees", () => {
-  test.each([1, 2, 3, 4, 5, 6, 7, 8])("seed %i", async (seed) => {
+  test.each(seeds(1, 2, 3, 4, 5, 6, 7, 8))("seed %i", async (seed) => {
     await holds({ seed, seconds: 20 });
-  });
-
-  test(`seed ${drawn}, drawn from the commit`, async () => {
-    console.log(`seed drawn from the commit: npm run sim -- --seed ${drawn} --virtual 20`);
-    await holds({ seed: drawn, seconds: 20 });
   });
 
   test("every kind of fault is injected at once, and hashes are compared", async () => {
@@ -65,19 +65,19 @@ describe("a cluster under faults keeps its guarantees", () => {
 });
 
 describe("users do what their roles allow, and nothing else", () => {
-  test.each([2, 3])("seed %i", async (seed) => {
+  test.each(budget([2], [2, 3]))("seed %i", async (seed) => {
     const { metrics } = await holds({ seed, seconds: 12, nodes: 3, workload: "permissions" });
     expect(metrics.denied).toBeGreaterThan(50);
   });
 });
 
 describe("leases under faults keep their guarantees", () => {
-  test.each([21, 22, 23, 24, 25, 26, drawn])("seed %i", async (seed) => {
+  test.each(seeds(21, 22, 23, 24, 25, 26))("seed %i", async (seed) => {
     const report = await holds({ seed, seconds: 25, workload: "leases" });
     expect(report.verdicts).toHaveProperty(["no lease is left behind"]);
   });
 
-  test("every kind of fault at once, with frequent lease checkpoints", async () => {
+  test("every kind of fault at once, with frequent lease checkpoints", { tags: ["nightly"] }, async () => {
     await holds({
       seed: 27,
       nodes: 3,
@@ -102,7 +102,7 @@ describe("leases under faults keep their guarantees", () => {
 });
 
 describe("watches under faults keep their guarantees", () => {
-  test.each([31, 32, 33, 34, 35, 36, drawn])("seed %i", async (seed) => {
+  test.each(seeds(31, 32, 33, 34, 35, 36))("seed %i", async (seed) => {
     const report = await holds({
       seed,
       seconds: 25,
@@ -114,7 +114,7 @@ describe("watches under faults keep their guarantees", () => {
     }
   });
 
-  test("every kind of fault at once, with catch-up by snapshot", async () => {
+  test("every kind of fault at once, with catch-up by snapshot", { tags: ["nightly"] }, async () => {
     await holds({
       seed: 37,
       nodes: 3,
@@ -127,7 +127,6 @@ describe("watches under faults keep their guarantees", () => {
 });
 
 describe("a quota that is hit repeatedly under faults, with little history kept", () => {
-  const drawn = commitSeed();
   const options = { nodes: 3, clients: 6 } as const;
   // A tenth of the quota, which is free when the alarm clears, exceeds the estimated size of a put.
   const server = {
@@ -137,14 +136,14 @@ describe("a quota that is hit repeatedly under faults, with little history kept"
     autoCompactionIntervalMs: 6_000,
     flushIntervalMs: 200,
   } as const;
-  test.each([41, 43, drawn])("seed %i", async (seed) => {
+  test.each(seeds(41, 43))("seed %i", async (seed) => {
     const report = await holds({ ...options, seed, seconds: 20, server });
     // Rejected writes are checked against the store: none of them may appear.
     expect(report.errors.NO_SPACE).toBeGreaterThan(5);
     expect(report.verdicts).toHaveProperty(["alarms clear by themselves"]);
   });
 
-  test("every kind of fault at once", async () => {
+  test("every kind of fault at once", { tags: ["nightly"] }, async () => {
     const faults = FAULT_KINDS;
     const report = await holds({
       ...options,
@@ -158,13 +157,12 @@ describe("a quota that is hit repeatedly under faults, with little history kept"
 });
 
 describe("writes are applied exactly once under faults", () => {
-  const drawn = commitSeed();
-  test.each([41, 42, 43, drawn])("seed %i", async (seed) => {
+  test.each(seeds(41, 42, 43))("seed %i", async (seed) => {
     const report = await holds({ seed, seconds: 12, workload: "exactly-once" });
     expect(report.verdicts).toHaveProperty(["exactly once"]);
   });
 
-  test("every kind of fault at once, with client sessions expiring constantly", async () => {
+  test("every kind of fault at once, with client sessions expiring constantly", { tags: ["nightly"] }, async () => {
     await holds({
       seed: 45,
       nodes: 3,
@@ -177,13 +175,12 @@ describe("writes are applied exactly once under faults", () => {
 });
 
 describe("locks, elections and configs under faults keep their guarantees", () => {
-  const drawn = commitSeed();
   const SEEDS = {
-    lock: [51, 52, drawn],
-    election: [53, 55, 58, drawn],
-    "lock-service": [61, 62, drawn],
-    "election-service": [63, 64, drawn],
-    config: [57, drawn],
+    lock: seeds(51, 52),
+    election: seeds(53, 55, 58),
+    "lock-service": seeds(61, 62),
+    "election-service": seeds(63, 64),
+    config: seeds(57),
   } as const;
   const GUARANTEES = [
     ...["no write with a stale fencing token commits", "writes match their responses", "fencing tokens increase"],
@@ -202,6 +199,7 @@ describe("locks, elections and configs under faults keep their guarantees", () =
         if (seed === drawn) continue;
         for (const name of ["acquisitions", "lost", "pauses"] as const) totals[name] += metrics[name] ?? 0;
       }
+      if (!IS_NIGHTLY) return;
       // The runs must lose some locks to test anything. Count only the fixed seeds, because the commit's may give a
       // quiet run.
       expect(totals.acquisitions).toBeGreaterThan(20);
@@ -231,7 +229,7 @@ describe("locks, elections and configs under faults keep their guarantees", () =
     }
   });
 
-  test("every kind of fault at once", async () => {
+  test("every kind of fault at once", { tags: ["nightly"] }, async () => {
     await holds({ seed: 59, nodes: 3, seconds: 30, workload: "lock", faults: FAULT_KINDS });
   });
 });
@@ -265,7 +263,7 @@ describe("requests batched into one entry keep their guarantees under faults", (
 });
 
 /** Dense faults of every kind, and those that cause rare events. With the seeds above, they cover every counter. */
-describe("every fault and rare event is covered", () => {
+describe("every fault and rare event is covered", { tags: ["nightly"] }, () => {
   const all = { nodes: 3, seconds: 60, faults: FAULT_KINDS, meanPauseMs: 300 };
   /** Faults are what these runs are for: a few dozen operations between two of them are enough. */
   const calm = { ...all, thinkMs: 300 };
@@ -311,6 +309,6 @@ test("the same seed gives the same trace, byte for byte, and another seed anothe
   expect(other.traceHash).not.toBe(one.traceHash);
 });
 
-describe.skipIf(REGRESSIONS.length === 0)("regression seeds", () => {
+describe.skipIf(REGRESSIONS.length === 0)("regression seeds", { tags: ["nightly"] }, () => {
   for (const { found, ...options } of REGRESSIONS) test(`seed ${options.seed}: ${found}`, () => holds(options));
 });

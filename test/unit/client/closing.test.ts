@@ -65,4 +65,4 @@ test("aborts a connection attempt in progress", async () => {
   await client.close();
   expect(await call).toBe("CANCELLED");
   await ended;
-}, 20_000);
+});

@@ -289,7 +289,7 @@ describe("a watch resumes", () => {
       if (round % 2 === 0) at.cluster.kill(name, "process");
       else at.cluster.start(name);
     });
-  }, 30_000);
+  });
 
   test("on another member when its own is partitioned", async () => {
     const at = await Fixture.open(3);
@@ -313,7 +313,7 @@ describe("a watch resumes", () => {
     expect(delivered).toBeUndefined();
     cluster.heal();
     expect(await world.until(() => delivered === revision, 60_000)).toBe(true);
-  }, 30_000);
+  });
 
   test("or fails if the missed revisions are compacted", async () => {
     const at = await Fixture.open(3);

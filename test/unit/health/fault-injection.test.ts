@@ -1,6 +1,8 @@
 /**
  * Health checks on a simulated cluster: with injected faults that no alert can see or that only a process has, and with
  * no fault. The other faults are in test/e2e/deploy/alerts.test.ts.
+ *
+ * @module-tag slow
  */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";

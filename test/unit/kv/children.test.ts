@@ -1,4 +1,5 @@
 /** Checks `children` against a naive model: take all keys, truncate their names, sort. */
+
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { checkChildren } from "../../../src/kv/validate.ts";
@@ -6,6 +7,7 @@ import { childrenSpan } from "../../../src/protocol/folders.ts";
 import { prefixEnd, type Span, spanOf } from "../../../src/protocol/range.ts";
 import type { ChildrenRequest } from "../../../src/protocol/requests.ts";
 import type { ChildrenResult } from "../../../src/protocol/responses.ts";
+import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, finishRead, Member, text } from "../../support/state.ts";
 
@@ -82,7 +84,7 @@ describe("children", () => {
           }
         },
       ),
-      { seed, numRuns: 150 },
+      { seed, numRuns: budget(50, 150) },
     );
   });
 

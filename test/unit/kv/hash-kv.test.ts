@@ -1,4 +1,5 @@
 /** Checks HashKV against etcd's own responses and against the definition. The model checks it on random programs. */
+
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { concatBytes } from "../../../src/base/bytes.ts";
@@ -7,6 +8,7 @@ import { partsOf, recordKey } from "../../../src/kv/hash-kv.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { HashKvResult } from "../../../src/protocol/responses.ts";
+import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, finishRead, Member, resultOrCode } from "../../support/state.ts";
 import { Model, slowCrc32c } from "./model.ts";
@@ -86,7 +88,7 @@ describe("hashKv", () => {
           expect(resultOrCode(() => member.ask(hash))).toEqual(model.run(hash));
         }
       }),
-      { seed, numRuns: 500 },
+      { seed, numRuns: budget(100, 500) },
     );
   });
 

@@ -1,4 +1,8 @@
-/** The counts of live keys in the B+ tree: ranges count and skip whole subtrees, and must still be exact. */
+/**
+ * The counts of live keys in the B+ tree: ranges count and skip whole subtrees, and must still be exact.
+ *
+ * @module-tag slow
+ */
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";

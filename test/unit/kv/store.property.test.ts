@@ -1,8 +1,10 @@
 /** Checks the store against the reference model on random programs, and checks properties that need no model. */
+
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
 import type { Request, RequestOp } from "../../../src/protocol/requests.ts";
+import { budget } from "../../support/budget.ts";
 import { program, put, request } from "../../support/requests.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, finishRead, Member, resultOrCode, show } from "../../support/state.ts";
@@ -35,7 +37,7 @@ describe("Store", () => {
           expect(resultOrCode(() => member.ask(all, 3))).toEqual(model.run(all));
         }
       }),
-      { seed, numRuns: 400 },
+      { seed, numRuns: budget(100, 400) },
     );
     // The programs must have covered every case.
     expect([...seen].sort()).toEqual(

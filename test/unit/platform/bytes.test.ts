@@ -12,7 +12,7 @@ test("native byte strings match at any length and buffer offset", () => {
   for (const [i, view] of views.entries()) {
     const text = toByteString(view);
     expect(text === plain[i]).toBe(true);
-    expect(fromByteString(text)).toEqual(view);
+    expect(Buffer.compare(fromByteString(text), view)).toBe(0);
   }
 });
 

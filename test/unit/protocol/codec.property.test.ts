@@ -1,4 +1,5 @@
 /** Properties of the codec: messages round-trip, and any other input is rejected with a specific error. */
+
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -24,6 +25,7 @@ import {
   anyWatchRequest,
   anyWatchResponse,
 } from "../../support/arbitraries.ts";
+import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
@@ -160,7 +162,7 @@ function survives(bytes: Uint8Array): void {
 
 describe(`hostile bytes (seed ${seed})`, () => {
   test("random bytes never crash a decoder", () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), survives), { seed, numRuns: 2_000 });
+    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), survives), { seed, numRuns: budget(400, 2_000) });
   });
 
   test("bytes that resemble messages never crash a decoder", () => {
@@ -178,7 +180,7 @@ describe(`hostile bytes (seed ${seed})`, () => {
       ),
       {
         seed,
-        numRuns: 2_000,
+        numRuns: budget(400, 2_000),
       },
     );
   });

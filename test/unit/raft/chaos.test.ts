@@ -2,14 +2,16 @@
  * Groups of three and five through loss, duplication, reordering, partitions, crashes, slow disks, transfers, snapshots
  * and changes of membership. A failure names its seed: QUORATE_SEED=<seed> npx vitest run test/unit/raft/chaos.test.ts
  */
+
 import { describe, expect, test } from "vitest";
+import { budget } from "../../support/budget.ts";
 import { chaos } from "./chaos.ts";
 import type { Group } from "./group.ts";
 import type { Counts } from "./oracle.ts";
 
 const STEPS = 3_000;
 const fixed = process.env.QUORATE_SEED;
-const count = Number(process.env.QUORATE_SEEDS ?? 500);
+const count = Number(process.env.QUORATE_SEEDS ?? budget(50, 500));
 const seeds = fixed === undefined ? Array.from({ length: count }, (_, i) => i + 1) : [Number(fixed)];
 
 function run(seed: number): Group {
@@ -22,7 +24,7 @@ function run(seed: number): Group {
 }
 
 /**
- * The minimum coverage of the fixed seeds, far below the real counts. It reveals a harness that no longer injects its
+ * The minimum coverage of 500 seeds, far below the real counts. It reveals a harness that no longer injects its
  * faults.
  */
 const AT_LEAST: Counts = {
@@ -49,8 +51,8 @@ describe("chaos", () => {
       for (const name of names) total[name] += counts[name];
     }
     if (process.env.QUORATE_COUNTS !== undefined) console.log(total);
-    if (fixed !== undefined || seeds.length < 500) return;
-    for (const name of names) expect(total[name], name).toBeGreaterThanOrEqual(AT_LEAST[name]);
+    if (fixed !== undefined || count < 50) return;
+    for (const name of names) expect(total[name], name).toBeGreaterThanOrEqual((AT_LEAST[name] * count) / 500);
   }, 300_000);
 
   test("the same seed gives the same run (O12)", () => {

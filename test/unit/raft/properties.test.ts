@@ -3,8 +3,10 @@
  * (O1-O9, O13 of docs/raft-notes.md). After the last move the faults stop, and the group must recover (O11). fast-check
  * shrinks a failure to the fewest moves, and prints the seed and path that reproduce it.
  */
+
 import fc from "fast-check";
 import { describe, test } from "vitest";
+import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 import { recover } from "./chaos.ts";
 import { Group } from "./group.ts";
@@ -13,8 +15,8 @@ import { anyMove, perform } from "./moves.ts";
 const seed = testSeed();
 
 describe.each([
-  [3, 250],
-  [5, 150],
+  [3, budget(60, 250)],
+  [5, budget(40, 150)],
 ])("a group of %i", (voters, numRuns) => {
   test(`election safety, log matching, leader completeness, state machine safety, monotonic commits, safe configurations, linearizable reads (seed ${seed})`, () => {
     const moves = fc.array(anyMove(voters), { minLength: 20, maxLength: 150, size: "max" });

@@ -22,7 +22,7 @@ test("the maximum number of reads survives rejections and retries, one more is r
   reads.applied(logIndex(7));
   await Promise.all(waits);
   expect([completed, reads.count]).toEqual([MOST, 0]);
-}, 30_000);
+});
 
 test("stopping fails all pending reads", async () => {
   const reads = new Reads(1);

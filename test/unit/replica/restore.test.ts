@@ -1,6 +1,8 @@
 /**
  * A power loss or a kill between any two disk steps of a restore leaves an empty directory or a complete member.
  * Running the same restore again then succeeds.
+ *
+ * @module-tag slow
  */
 import { describe, expect, test } from "vitest";
 import { decodeUtf8, toHex } from "../../../src/base/bytes.ts";

@@ -1,4 +1,8 @@
-/** With authentication enabled, an unauthenticated caller gets nothing, over any transport and for any request. */
+/**
+ * With authentication enabled, an unauthenticated caller gets nothing, over any transport and for any request.
+ *
+ * @module-tag slow
+ */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";

@@ -1,5 +1,7 @@
 /**
  * Cross-origin requests: a page on another origin, in a real browser, tries to write through a member's JSON gateway.
+ *
+ * @module-tag slow
  */
 import { spawn } from "node:child_process";
 import { createServer } from "node:http";

@@ -1,6 +1,8 @@
 /**
  * One caller of a real member misbehaves, while another works on its own connection. Each test ends with a write by the
  * other caller, and expects its event on a watch that was opened before all tests.
+ *
+ * @module-tag slow
  */
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";

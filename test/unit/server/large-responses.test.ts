@@ -1,6 +1,8 @@
 /**
  * Many large values after small ones. They can be read in pages, but a single response with all of them is rejected
  * with a specific error.
+ *
+ * @module-tag slow
  */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";

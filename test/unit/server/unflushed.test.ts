@@ -1,6 +1,8 @@
 /**
  * Applied but unflushed changes are held in memory. That memory is bounded, whatever fills it, and every wait for a
  * flush ends.
+ *
+ * @module-tag slow
  */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";

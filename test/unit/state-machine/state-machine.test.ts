@@ -2,6 +2,7 @@
  * The replicated state machine is deterministic: the same log gives the same results and the same state hash, however
  * it is sliced, restarted, compacted or transferred.
  */
+
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../../src/base/assert.ts";
@@ -15,6 +16,7 @@ import { encodeEntry, encodeEnvelope } from "../../../src/state-machine/entry-co
 import { encodeMeta, META_KEY } from "../../../src/state-machine/records.ts";
 import { type Applied, memberRecords } from "../../../src/state-machine/state-machine.ts";
 import { revisionKey } from "../../../src/storage/revision-list.ts";
+import { budget } from "../../support/budget.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { program } from "../../support/requests.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -179,7 +181,7 @@ describe("one log, one state", () => {
           expect(machine.stateHash).toBe(hashes[i + 1]);
         });
       }),
-      { seed, numRuns: 120 },
+      { seed, numRuns: budget(30, 120) },
     );
     expect(interrupted).toBeGreaterThan(300);
   });
@@ -197,7 +199,7 @@ describe("one log, one state", () => {
           expect([member.machine.applied.index, member.machine.stateHash]).toEqual([i + 1, hashes[i + 1]]);
         });
       }),
-      { seed, numRuns: 120 },
+      { seed, numRuns: budget(30, 120) },
     );
   });
 
@@ -231,7 +233,7 @@ describe("one log, one state", () => {
           expect(member.machine.stateHash).toBe(hashes[i]);
         }
       }),
-      { seed, numRuns: 120 },
+      { seed, numRuns: budget(30, 120) },
     );
   });
 
@@ -261,7 +263,7 @@ describe("one log, one state", () => {
           resultOrCode(() => whole.ask({ kind: "hashKv" })),
         );
       }),
-      { seed, numRuns: 120 },
+      { seed, numRuns: budget(30, 120) },
     );
   });
 
@@ -311,7 +313,7 @@ describe("one log, one state", () => {
           expect(member.machine.stateHash).toBe(hashes[at + 1]);
         }
       }),
-      { seed, numRuns: 120 },
+      { seed, numRuns: budget(30, 120) },
     );
   });
 
@@ -330,7 +332,7 @@ describe("one log, one state", () => {
           expect(machine.stateHash).toBe(hashes[i + 1]);
         });
       }),
-      { seed, numRuns: 100 },
+      { seed, numRuns: budget(30, 100) },
     );
   });
 });
@@ -482,7 +484,7 @@ describe("results", () => {
         });
         expect([...member.flushed().records].sort()).toEqual([...states[commands.length]!.records].sort());
       }),
-      { seed, numRuns: 120 },
+      { seed, numRuns: budget(30, 120) },
     );
   });
 

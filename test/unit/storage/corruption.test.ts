@@ -2,7 +2,10 @@
  * Corruption anywhere in a real data directory: one wrong byte, or a missing or truncated file. A restart either finds
  * everything that was acknowledged, or fails with a specific error, and fails again the next time. It never serves
  * wrong data (design section 5, B38, N14).
+ *
+ * @module-tag slow
  */
+
 import { linkSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -10,6 +13,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
+import { budget } from "../../support/budget.ts";
 import { fastDirectory, temporaryDir } from "../../support/directory.ts";
 import { testSeed } from "../../support/seed.ts";
 import { at, create, expectRecords, restart, resume, run } from "../../support/storage-member.ts";
@@ -184,7 +188,7 @@ describe(`a corrupt data directory (seed ${seed})`, () => {
     expect(await afterCorruption(async () => {})).toBeUndefined();
   });
 
-  // 365 flips here and 150 below. The number of flips is part of the guarantee.
+  // At night, 365 flips here and 150 below. The number of flips is part of the guarantee.
   test.each([
     ["wal table", 60, ["WAL_CORRUPT"]],
     ["wal MANIFEST", 30, ["WAL_CORRUPT"]],
@@ -198,15 +202,17 @@ describe(`a corrupt data directory (seed ${seed})`, () => {
     ["lock", 40, ["recovered"]],
     ["wal LOG", 4, ["recovered"]],
     ["state LOG", 4, ["recovered"]],
-  ] as const)("%s: %i flips, and among the outcomes %j", async (kind, count, outcomes) => {
+  ] as const)("%s: up to %i flips, and among the outcomes %j", async (kind, most, outcomes) => {
+    const count = budget(Math.ceil(most / 4), most);
     const seen = await flips(kind, count, anywhere);
     for (const one of outcomes) expect(Object.keys(seen)).toContain(one);
     if (kind === "lock") expect(seen).toEqual({ recovered: count });
   });
 
-  test("detects each of 150 flips in the last 64 KiB of the log", async () => {
-    const seen = await flips("wal log", 150, (random, size) => size - 1 - randomInt(random, 0, (64 << 10) - 1));
-    expect(seen).toEqual({ WAL_CORRUPT: 150 });
+  test("detects each flip in the last 64 KiB of the log", async () => {
+    const count = budget(20, 150);
+    const seen = await flips("wal log", count, (random, size) => size - 1 - randomInt(random, 0, (64 << 10) - 1));
+    expect(seen).toEqual({ WAL_CORRUPT: count });
   });
 
   test.each<[string, (file: string, size: number) => Promise<void>]>([

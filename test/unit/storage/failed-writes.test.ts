@@ -1,4 +1,8 @@
-/** A full disk or a failed write stops the writer with a specific error, and loses nothing that was acknowledged. */
+/**
+ * A full disk or a failed write stops the writer with a specific error, and loses nothing that was acknowledged.
+ *
+ * @module-tag slow
+ */
 import { execFile } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -2,6 +2,8 @@
  * Torn writes. The power fails while the WAL's last record is written, and any part of it reaches the disk. If the
  * record was never acknowledged, the member starts without it. If it may have been, startup fails. Also tests single
  * corrupt bytes in the newest records.
+ *
+ * @module-tag slow
  */
 import { cp, mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";

@@ -1,4 +1,8 @@
-/** The linearizability checker's search: as correct as brute force, and fast even if many writes have no response. */
+/**
+ * The linearizability checker's search: as correct as brute force, and fast even if many writes have no response.
+ *
+ * @module-tag slow
+ */
 import { execFileSync } from "node:child_process";
 import { resolve } from "node:path";
 import { serialize } from "node:v8";

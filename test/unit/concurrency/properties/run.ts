@@ -1,8 +1,10 @@
 /** Runs a generated program on a simulated cluster. Throws if it violates a guarantee. */
+
 import fc from "fast-check";
 import { StoreError } from "../../../../src/base/errors.ts";
 import { op } from "../../../../src/client/txn.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
+import { budget } from "../../../support/budget.ts";
 import { testSeed } from "../../../support/seed.ts";
 import { Holders } from "./holders.ts";
 import { busyLoop, leaveIterator } from "./loops.ts";
@@ -14,7 +16,7 @@ import { runStm, runWideStm, stmKey } from "./stm.ts";
 export type PropertyName = keyof typeof PROGRAMS;
 
 /** `QUORATE_RUNS` sets the number of programs for each property. */
-const RUNS = Number(process.env.QUORATE_RUNS || 30);
+const RUNS = Number(process.env.QUORATE_RUNS || budget(6, 30));
 /** After an election, a lease has its whole TTL again, and an election timeout more. */
 const LEASES_GONE_MS = TTL * 1_000 + 2_500;
 

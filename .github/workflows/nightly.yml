@@ -1,0 +1,27 @@
+# The long model checks, the soak tests and all mutants. See "Test suites" in CONTRIBUTING.md.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  nightly:
+    runs-on: ubuntu-latest
+    container: node:20-bookworm # .ci/run installs packages of Debian
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run --nightly
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: reports
+          include-hidden-files: true
+          path: |
+            .sim
+            .jepsen
