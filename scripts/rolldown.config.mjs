@@ -20,7 +20,10 @@ const CHECK_OF_NODE = `if (typeof require("zlib").crc32 !== "function") {
 /** An application's bundler may make an ES module of our CommonJS, which has no `__filename`. */
 const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string" ? __filename : process.argv[1]).href';
 
-/** The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. */
+/**
+ * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. Only libraries
+ * that cannot be required are bundled, as `devDependencies`.
+ */
 export const forNode = (commit) => ({
   input: ENTRIES,
   platform: "node",

@@ -1,9 +1,10 @@
 /** A benchmark's progress: one line per step on stderr, a bar on a terminal, and the remaining time. */
-import { barText } from "../../src/cli/progress.ts";
+import { ProgressBar } from "../../src/cli/progress.ts";
 
 export class Progress {
   readonly #total: number;
   readonly #begun = performance.now();
+  readonly #bar = new ProgressBar(duration);
   #expected = 0;
 
   /** Seconds that all steps are expected to take. */
@@ -19,9 +20,7 @@ export class Progress {
     this.#clear();
     const share = Math.round((100 * this.#expected) / this.#total);
     process.stderr.write(`${`${share} %`.padStart(5)}  ${what}  (${duration(left)} left)\n`);
-    if (process.stderr.isTTY) {
-      process.stderr.write(barText(this.#expected, this.#total, took, (value) => duration(value)));
-    }
+    this.#bar.show(this.#expected, this.#total);
   }
 
   /** Prints a message that is not a step. */

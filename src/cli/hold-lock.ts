@@ -14,7 +14,6 @@ import { READERS } from "../lock-queue/sharing.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import { CommandError, EXIT, fail, SilentExit } from "./exit.ts";
 import { type CallLimits, type Globals, print, requireReachable, withClient } from "./globals.ts";
-import { runCommand } from "./subprocess.ts";
 
 const ELECTION_TTL = 60;
 /**
@@ -54,6 +53,8 @@ export async function holdLock(
   const { ttl, and = [] } = flags;
   if ([name, ...and].includes("")) fail("badArguments", "a lock needs a name");
   if (words[0] === "") fail("badArguments", "the command to run is empty");
+  // execa loads slowly. So load it only for a command, and before the lock is held.
+  if (words.length > 0) await import("./subprocess.ts");
   if (flags.read && flags.permits !== undefined) fail("badArguments", "use either --read or --permits");
   const permits = flags.read ? READERS : flags.permits;
   const waits = flags.try !== true;
@@ -228,6 +229,7 @@ async function runLocked({ session, key, revision, lost }: HeldLock, words: read
     warningMs: Math.min(MAX_WARNING_MS, session.ttl * 1_000 * WARNING_TTL_FRACTION),
     lost,
   };
+  const { runCommand } = await import("./subprocess.ts");
   const result = await runCommand(words, env, { hold });
   if (result === undefined) throw new StoreError("SESSION_LOST", { details: { leaseId: session.lease } });
   if (typeof result === "string") fail("error", result);

@@ -1,39 +1,28 @@
-/** A progress bar, shown only if stderr is a terminal. */
-const WIDTH = 30;
-const REDRAW_MS = 100;
+import { SingleBar } from "cli-progress";
 
+/** A progress bar, shown only if stderr is a terminal: `12 / 60 [------>________________________] 20% 12s`. */
 export class ProgressBar {
-  readonly #out: NodeJS.WriteStream;
-  readonly #unit: (value: number) => string;
-  readonly #startedAt = performance.now();
-  #drawnAt = -Infinity;
-  #drawn = false;
+  readonly #bar: SingleBar;
 
-  constructor(unit: (value: number) => string, out: NodeJS.WriteStream = process.stderr) {
-    this.#out = out;
-    this.#unit = unit;
+  constructor(unit: (value: number) => string, stream: NodeJS.WritableStream = process.stderr) {
+    this.#bar = new SingleBar({
+      stream,
+      format: "{value} / {total} [{bar}] {percentage}% {duration}s",
+      formatValue: (value, _, name) => (name === "value" || name === "total" ? unit(value) : String(value)),
+      ...{ barsize: 30, barCompleteChar: "-", barGlue: ">", barIncompleteChar: "_" },
+      // Otherwise the library turns off the terminal's line wrapping, which a killed process would not turn on again.
+      linewrap: true,
+    });
   }
 
   show(value: number, total: number): void {
-    if (!this.#out.isTTY) return;
-    const now = performance.now();
-    if (now - this.#drawnAt < REDRAW_MS && value < total) return;
-    this.#drawnAt = now;
-    this.#drawn = true;
-    this.#out.write(`\r\x1b[K${barText(value, total, (now - this.#startedAt) / 1000, this.#unit)}`);
+    if (!this.#bar.isActive) this.#bar.start(total, value);
+    this.#bar.setTotal(total);
+    this.#bar.update(value);
   }
 
   /** Ends the line, so that the last state of the bar stays visible. */
   end(): void {
-    if (this.#drawn) this.#out.write("\n");
-    this.#drawn = false;
+    this.#bar.stop();
   }
-}
-
-/** `12 / 60 [------>_______________________] 20.00% 12s` */
-export function barText(value: number, total: number, seconds: number, unit: (value: number) => string): string {
-  const part = total > 0 ? Math.min(1, value / total) : 0;
-  const done = Math.round(part * WIDTH);
-  const bar = done === WIDTH ? "-".repeat(WIDTH) : `${"-".repeat(done)}>${"_".repeat(WIDTH - done - 1)}`;
-  return `${unit(value)} / ${unit(total)} [${bar}] ${(part * 100).toFixed(2)}% ${Math.floor(seconds)}s`;
 }

@@ -2,11 +2,12 @@
  * Runs a child process for `lock` and `watch`, and terminates all of its descendants. The child gets its own process
  * group, so that one signal reaches them all. Windows has neither process groups nor signals: see `signalTree`.
  */
-import { type ChildProcess, type StdioOptions, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import { execa } from "execa";
 import { MAX_TIMER_MS } from "../platform/node/clock.ts";
 import { isWindows } from "../platform/node/windows.ts";
 
@@ -44,19 +45,13 @@ export async function runCommand(
 ): Promise<number | string | undefined> {
   // On Windows, Node.js itself kills a child that is not detached when this process exits.
   const watchdog = isWindows ? undefined : startWatchdog();
-  let child: ChildProcess;
-  try {
-    const stdio: StdioOptions = [input === undefined ? "inherit" : "pipe", "inherit", "inherit"];
-    child = spawn(file, args, { stdio, detached: !isWindows, env: { ...process.env, ...env } });
-  } catch (error) {
-    watchdog?.stdin?.end();
-    throw error;
-  }
-  child.stdin?.on("error", () => {}); // The command need not read its input.
-  child.stdin?.end(input);
-  const ended = new Promise<number | string>((resolve) => {
-    child.once("error", (error) => resolve(error.message));
-    child.once("exit", (code, by) => resolve(code ?? 128 + constants.signals[by!]));
+  const stdin = input === undefined ? "inherit" : input;
+  // This function terminates the command itself, because execa does not reach its descendants.
+  const options = { env, detached: !isWindows, cleanup: false, forceKillAfterDelay: false, reject: false } as const;
+  const child = execa(file, args, { ...options, stdio: [stdin, "inherit", "inherit"] });
+  const ended = child.then(({ exitCode, signal, code, cause, originalMessage }) => {
+    if (code === "E2BIG") throw cause;
+    return exitCode ?? (signal === undefined ? String(originalMessage) : 128 + constants.signals[signal]);
   });
   if (child.pid === undefined) {
     watchdog?.stdin?.end();

@@ -9,7 +9,6 @@ import { addWatchFlags, parseInputLine, type WatchFlags } from "./flags.ts";
 import { afterDashes, type CallLimits, envName, type Globals, requireReachable, withClient } from "./globals.ts";
 import { quote, quoteText } from "./go-quote.ts";
 import { rangeSelection } from "./operations.ts";
-import { runCommand } from "./subprocess.ts";
 
 /** Every OS accepts environment variables of this length. */
 const SAFE_ENV_LENGTH = 4_096;
@@ -158,6 +157,7 @@ async function runFor({ header, events }: WatchResponse, words: readonly string[
 
 /** The OS limits the size of a process's environment. Linux allows 128 KiB per variable. */
 async function runWith(words: readonly string[], input: Uint8Array, env: Readonly<Record<string, string>>) {
+  const { runCommand } = await import("./subprocess.ts");
   try {
     return await runCommand(words, env, { input });
   } catch (error) {

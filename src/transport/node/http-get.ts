@@ -1,5 +1,6 @@
-import { type IncomingMessage, get as plainGet, type RequestOptions } from "node:http";
-import { get as secureGet } from "node:https";
+import { Agent as PlainAgent } from "node:http";
+import { Agent as SecureAgent } from "node:https";
+import axios from "axios";
 import { onceAborted } from "../../base/abort.ts";
 import { pauseAwareTimeout } from "../../platform/clock.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
@@ -8,39 +9,25 @@ import { lookup } from "./lookup.ts";
 
 const clock = new NodeClock();
 
-const BYTES_MAX = 64 << 10;
+/** The application may use axios too. A new instance has none of its interceptors, and none of its default headers. */
+const http = new axios.Axios({ adapter: "http", proxy: false, maxRedirects: 0, maxContentLength: 64 << 10 });
 
 /** Fetches a short text. Rejects if there is no response within `timeoutMs`, and for every status other than 200. */
-export function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<string> {
-  return new Promise((resolve, reject) => {
-    const receive = (response: IncomingMessage): void => {
-      let text = "";
-      response.setEncoding("utf8");
-      response.on("data", (part: string) => {
-        text += part;
-        if (text.length > BYTES_MAX) response.destroy(new Error("the response is too large"));
-      });
-      response.on("error", reject);
-      response.on("end", () => {
-        if (response.statusCode === 200) resolve(text);
-        else reject(new Error(`status ${response.statusCode}`));
-      });
-    };
-    const options: RequestOptions = {
-      ...(tls === undefined
-        ? { agent: false, lookup }
-        : { createConnection: ({ host, port }) => tls.connect({ host: String(host), port: Number(port) }) }),
-    };
-    const request = url.startsWith("https:") ? secureGet(url, options, receive) : plainGet(url, options, receive);
-    // Node's own timeout restarts with each byte. This one limits the whole request.
-    const timer = pauseAwareTimeout(clock, timeoutMs, () =>
-      request.destroy(new Error(`no response within ${timeoutMs} ms`)),
-    );
-    const forget = onceAborted(signal, () => request.destroy(new Error("cancelled")));
-    request.on("close", () => {
-      timer.cancel();
-      forget();
-    });
-    request.on("error", reject);
-  });
+export async function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<string> {
+  const [httpAgent, httpsAgent] = [new PlainAgent({ lookup }), new SecureAgent({ lookup })];
+  if (tls !== undefined)
+    httpsAgent.createConnection = ({ host, port }) => tls.connect({ host: String(host), port: Number(port) });
+  const stop = new AbortController();
+  // The library's own timeout restarts with each byte. This one limits the whole request.
+  const timer = pauseAwareTimeout(clock, timeoutMs, () => stop.abort(new Error(`no response within ${timeoutMs} ms`)));
+  const forget = onceAborted(signal, () => stop.abort(new Error("cancelled")));
+  try {
+    const validateStatus = (status: number): boolean => status === 200;
+    return (await http.get<string>(url, { httpAgent, httpsAgent, validateStatus, signal: stop.signal })).data;
+  } catch (error) {
+    throw stop.signal.reason ?? error;
+  } finally {
+    timer.cancel();
+    forget();
+  }
 }

@@ -3,9 +3,10 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, lstatSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
 import { humanBytes } from "../../../src/cli/output.ts";
-import { barText } from "../../../src/cli/progress.ts";
+import { ProgressBar } from "../../../src/cli/progress.ts";
 import { Node } from "../../../src/index.ts";
 import { connect } from "../../../src/node/connect.ts";
 import { MAIN, quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
@@ -175,11 +176,15 @@ test("saving replaces no pipe or device, and does not modify the target of a lin
   expect(readdirSync(dir).toSorted()).toEqual(["latest.snap", "monday.snap", "pipe"]);
 });
 
-test("the progress bar", () => {
-  const plain = String;
-  expect(barText(0, 60, 0, plain)).toBe(`0 / 60 [>${"_".repeat(29)}] 0.00% 0s`);
-  expect(barText(12, 60, 12.7, plain)).toBe(`12 / 60 [${"-".repeat(6)}>${"_".repeat(23)}] 20.00% 12s`);
-  expect(barText(60, 60, 60, plain)).toBe(`60 / 60 [${"-".repeat(30)}] 100.00% 60s`);
+test.each([true, false])("the progress bar shows its last state only on a terminal: %s", (isTTY) => {
+  const stream = Object.assign(new PassThrough(), { isTTY, columns: 80 });
+  const bar = new ProgressBar((value) => `${value} kB`, stream);
+  bar.show(0, 50);
+  bar.show(12, 60);
+  bar.end();
+  const text = String(stream.read() ?? "");
+  if (isTTY) expect(text).toMatch(/12 kB \/ 60 kB \[-{6}>_{24}\] 20% \d+s.*\n$/);
+  else expect(text).toBe("");
 });
 
 /** Runs a command in a mount namespace in which `dir` is read-only. */

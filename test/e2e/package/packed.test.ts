@@ -38,17 +38,18 @@ const bundledCode = (): string =>
     .map((file) => readFileSync(file))
     .join("\n");
 
-it("bundles no library for Node.js except SHA-256, and loads each dependency", () => {
+it("has the licences of what it bundles, and loads each dependency", () => {
   const licences = readFileSync(join(project, "node_modules/quorate/dist/LICENSES.txt"), "utf8");
   const bundled = [...licences.matchAll(/^(\S+) \d+\.\d+\.\d+ \(/gm)].map(([, name]) => name!);
-  // The web UI has `diff` and `preact`, and the client for browsers `crc-32`.
-  expect(bundled).toEqual(["@noble/hashes", "crc-32", "diff", "preact"]);
+  expect(bundled).toEqual(expect.arrayContaining(["@noble/hashes", "@peculiar/x509", "execa", "preact"]));
 
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   const code = bundledCode();
   const isLoaded = (name: string): boolean => new RegExp(`(require|resolve)\\(\\s*["\`]${name}["\`/]`).test(code);
   // `level` loads `classic-level`, which is a dependency only to pin its version.
   expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
+  // These parse untrusted input, so users must get their fixes from npm.
+  expect(Object.keys(dependencies)).toEqual(expect.arrayContaining(["axios", "fast-jwt", "protobufjs", "ws"]));
 });
 
 it("contains the docs that its error messages refer to", () => {

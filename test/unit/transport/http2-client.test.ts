@@ -1,5 +1,6 @@
 import { createServer as createHttpServer } from "node:http";
 import { createSecureServer } from "node:http2";
+import { createServer as createHttpsServer } from "node:https";
 import { createServer } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { silent } from "../../../src/platform/log.ts";
@@ -50,6 +51,25 @@ test("times out on a server that sends its response byte by byte", async () => {
   });
   const reading = get(`http://127.0.0.1:${await listen(server)}/`, { timeoutMs: 200 });
   await expect(reading).rejects.toThrow("no response within 200 ms");
+});
+
+test("a text request rejects a large response, a redirect and an abort, and uses our certificates", async () => {
+  const certs = await CertificateFolder.make();
+  onTestFinished(() => certs.remove());
+  const { pem } = new CertificateFiles(certs.member, silent).current;
+  const server = createHttpsServer({ ...pem, requestCert: true, rejectUnauthorized: true }, ({ url }, response) => {
+    if (url === "/moved") response.writeHead(302, { location: "/" });
+    if (url !== "/silent") response.end(url === "/large" ? "x".repeat(100_000) : '{ "as": "text" }');
+  });
+  const origin = `https://127.0.0.1:${await listen(server)}`;
+  const options = { timeoutMs: 20_000, tls: new Tls({ dialling: new CertificateFiles(certs.client, silent) }) };
+  expect(await get(`${origin}/`, options)).toBe('{ "as": "text" }');
+  await expect(get(`${origin}/`, { timeoutMs: 20_000 })).rejects.toThrow("certificate");
+  await expect(get(`${origin}/large`, options)).rejects.toThrow("exceeded");
+  await expect(get(`${origin}/moved`, options)).rejects.toThrow("302");
+  const abort = new AbortController();
+  server.once("request", () => abort.abort());
+  await expect(get(`${origin}/silent`, { ...options, signal: abort.signal })).rejects.toThrow("cancelled");
 });
 
 test("reports an invalid client certificate, whether a member rejects the call or a server aborts the handshake", async () => {
