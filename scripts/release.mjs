@@ -5,7 +5,7 @@
  * With `--dry-run`, it makes and checks the package in a folder of its own, says what would be published, and changes nothing.
  */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -36,13 +36,33 @@ function write(version, changelog) {
   writeFileSync("CHANGELOG.md", changelog.replace(UNRELEASED, `${UNRELEASED}\n## ${version} (${today})\n`));
 }
 
+/** What `npm pack` reports about the tarball. */
+function npmPack(...options) {
+  const said = execFileSync("npm", ["pack", "--json", ...options], { encoding: "utf8", shell });
+  // The build may print before the JSON.
+  return JSON.parse(said.slice(said.search(/^\[/m)))[0];
+}
+
 /** Packs the tarball from a clean build. */
 function pack(to) {
   rmSync("dist", { recursive: true, force: true });
   mkdirSync(to);
-  const said = execFileSync("npm", ["pack", "--json", "--pack-destination", to], { encoding: "utf8", shell });
-  // The build may print before the JSON.
-  return JSON.parse(said.slice(said.search(/^\[/m)))[0];
+  return npmPack("--pack-destination", to);
+}
+
+/** The size of the tarball, and of its dependencies as they are installed here. */
+function sizeOf({ files, size, unpackedSize }) {
+  const listed = execFileSync("npm", ["ls", "--omit=dev", "--all", "--parseable"], { encoding: "utf8", shell });
+  const packages = listed.trim().split(/\r?\n/).slice(1);
+  const paths = new Set(
+    packages.flatMap((dir) => readdirSync(dir, { recursive: true }).map((name) => join(dir, name))),
+  );
+  const bytes = [...paths]
+    .map((path) => statSync(path))
+    .reduce((sum, file) => sum + (file.isFile() ? file.size : 0), 0);
+  const megabytes = (count) => `${(count / 1e6).toFixed(1)} MB`;
+  const own = `${files.length} files, ${megabytes(size)} to download, ${megabytes(unpackedSize)} installed`;
+  return `${own}, and ${megabytes(bytes)} in ${packages.length} dependencies`;
 }
 
 function tryOut(version, changelog, changes) {
@@ -54,10 +74,8 @@ function tryOut(version, changelog, changes) {
     run("npm", "run", "release:package");
     const [first, second] = [pack(join(dir, "first")), pack(join(dir, "second"))];
     if (first.integrity !== second.integrity) fail("two builds of the same sources differ");
-    const kilobytes = (bytes) => `${Math.round(bytes / 1000)} kB`;
-    const size = `${first.files.length} files, ${kilobytes(first.size)}, installed ${kilobytes(first.unpackedSize)}`;
     console.log(`\nThe package is fine. \`npm run release\` would publish ${first.id} with the tag v${version}:`);
-    console.log(`${size}\n${first.integrity}\n\nChanges:\n${changes.trim()}`);
+    console.log(`${sizeOf(first)}\n${first.integrity}\n\nChanges:\n${changes.trim()}`);
   } finally {
     process.chdir(root);
     rmSync(dir, { recursive: true, force: true });
@@ -90,6 +108,7 @@ if (isTrial) {
 }
 console.log(`Checking ${version}. This runs the nightly suite, and takes hours.`);
 run("npm", "run", "release:check");
+console.log(`The package has ${sizeOf(npmPack("--dry-run"))}.`);
 
 // npm publishes only if this address names the repository in which the workflow runs.
 const repository = git("remote", "get-url", "origin").replace(/^git@([^:]+):/, "https://$1/");

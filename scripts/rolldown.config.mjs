@@ -42,8 +42,9 @@ export const forNode = (commit) => ({
     // Each file slows the start. A group takes its modules with all that they import, unless an earlier group has it.
     codeSplitting: {
       groups: [
-        { name: "base", test: /src.base./ },
-        { name: "client", test: /src.(node.connect\.ts|concurrency.)/ },
+        // What every command needs.
+        { name: "base", test: /src.(base.|(cli.exit|client.addresses|platform.(log|node.(clock|files)))\.ts)/ },
+        { name: "client", test: /src.(concurrency.|(node.connect|health.autopilot)\.ts)/ },
         { name: "member", test: /src.node.(node|autopilot|snapshot)\.ts/ },
       ],
     },

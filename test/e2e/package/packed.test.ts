@@ -5,6 +5,7 @@
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
+import { Node } from "../../../src/index.ts";
 import { findBun } from "../../support/bun.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { installPacked, ROOT, run } from "../../support/packages.ts";
@@ -119,6 +120,17 @@ it("loads few files, because each one slows the start", async () => {
   const own = files.filter((file) => /quorate.dist/.test(file));
   expect(own.length).toBeGreaterThan(0);
   expect(own.length).toBeLessThanOrEqual(25);
+});
+
+it("the command loads the client and the member only if it needs them", async () => {
+  await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+  const dir = folder("command-files");
+  writeFileSync(join(dir, "list.cjs"), 'process.on("exit", () => console.log(Object.keys(require.cache).join()));');
+  const main = join(project, "node_modules/quorate/dist/cli/main.js");
+  const loaded = async (...args: readonly string[]) =>
+    (await run(dir, "node", "-r", "./list.cjs", main, ...args)).match(/(?<=dist.cjs.)(base|client|member)(?=\.js)/g);
+  expect(await loaded("version")).toEqual(["base"]);
+  expect(await loaded("get", "a", "--endpoints", node.clientUrl!)).toEqual(["base", "client"]);
 });
 
 it.each([

@@ -40,7 +40,7 @@ test("a release sets its version everywhere, and its tag triggers publishing", (
   expect([git("status", "--porcelain"), git("tag")]).toEqual(["", ""]);
   expect(() => release("--dry-run", "1")).toThrow('"1" is not a version');
 
-  expect(release()).toMatch(/checked[\s\S]+Publish this first release by hand/);
+  expect(release()).toMatch(/checked[\s\S]+ MB installed[\s\S]+Publish this first release by hand/);
   expect(git("ls-remote", "--tags", "origin")).toContain("refs/tags/v0.1.0");
   expect(readFileSync(join(clone, "CHANGELOG.md"), "utf8")).toMatch(
     /## Unreleased\n\n## 0\.1\.0 \(.+\)\n\n- The first line/,
