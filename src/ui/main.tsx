@@ -240,7 +240,8 @@ function App() {
             </button>
           </p>
         )}
-        {disconnectedAt !== undefined && (
+        {/* A member closes the connection of a user who takes long to log in. The login opens a new one. */}
+        {disconnectedAt !== undefined && !showsLogin && (
           <p class="banner" role="status">
             No connection to {members.find(({ id }) => id === own)?.name || "the member"}. Reconnecting.{" "}
             {others.length > 0 && "The other members also serve the web UI:"}

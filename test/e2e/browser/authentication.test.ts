@@ -2,6 +2,8 @@
 import type { Page } from "playwright-core";
 import { beforeAll, describe, expect, test } from "vitest";
 import { acquireLock } from "../../../src/index.ts";
+import { LOGIN_TICKS } from "../../../src/transport/node/admission.ts";
+import { watchPort } from "../../support/admission.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
@@ -46,6 +48,22 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     const [known, stranger] = await Promise.all([open("--user", `ann:${PASSWORD}`), open()]);
     await known.getByRole("treeitem", { name: "price" }).waitFor();
     await stranger.getByText("Authentication is enabled.").waitFor();
+  });
+
+  test("a user can log in after the deadline for the login, and sees no lost connection", async () => {
+    const port = watchPort();
+    const { node, root } = await memberWithAnn();
+    await root.put("shop/price", "1");
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/shop/price`);
+    await page.getByText("Authentication is enabled.").waitFor();
+    port.advance(LOGIN_TICKS);
+    await expect.poll(port.open).toBe(0);
+    await page.getByLabel("Name").fill("ann");
+    await page.getByLabel("Password").fill(PASSWORD);
+    expect(await page.getByText("No connection").count()).toBe(0);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.getByRole("treeitem", { name: "price" }).waitFor();
   });
 
   test("if authentication is enabled during an edit, the web UI asks for credentials and keeps the text", async () => {

@@ -3,33 +3,17 @@ import { once } from "node:events";
 import { Agent, type IncomingMessage, request } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { type HttpExchange, sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection, ListenOptions } from "../../../src/transport/network.ts";
-import { Admission, LOGIN_GRACE_TICKS, LOGIN_TICKS } from "../../../src/transport/node/admission.ts";
+import { LOGIN_GRACE_TICKS, LOGIN_TICKS } from "../../../src/transport/node/admission.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { watchPort } from "../../support/admission.ts";
 import { GrpcClient } from "../../support/grpc-client.ts";
 import { openClient, openNode } from "../../support/node.ts";
 import { enableUsers, PASSWORD } from "../../support/users.ts";
-
-/** Call this before the first connection to the port. From then on, only the test advances the port's time. */
-function watchPort() {
-  const { tick } = Admission.prototype;
-  const [admit, ticker] = [vi.spyOn(Admission.prototype, "admit"), vi.spyOn(Admission.prototype, "tick")];
-  ticker.mockImplementation(() => {});
-  onTestFinished(() => [admit, ticker].forEach((spy) => void spy.mockRestore()));
-  const admission = (): Admission | undefined => admit.mock.contexts[0] as Admission | undefined;
-  return {
-    advance(seconds: number): void {
-      for (let i = 0; i < seconds; i++) tick.call(admission()!);
-    },
-    admitted: (): number => admit.mock.calls.length,
-    open: (): number => [...(admission()?.sockets ?? [])].filter(({ socket }) => !socket.destroyed).length,
-    identified: (): number => [...(admission()?.sockets ?? [])].filter(({ handler }) => handler).length,
-  };
-}
 
 async function listen(options: Partial<ListenOptions> = {}): Promise<string> {
   const listener = await new WebSocketNetwork().listen({
