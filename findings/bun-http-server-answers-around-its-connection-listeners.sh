@@ -2,7 +2,7 @@
 # Bun: an HTTP server answers connections that its program has taken over.
 #
 # Guess:    As in Node.js, `http.Server` reads a connection in its own listener for "connection". A program that replaces this listener
-#           decides what happens to each socket, for example that nobody is answered without TLS.
+#           decides what happens to each socket.
 # Reality:  Bun's server reads the connection itself. The program's listener gets a socket without data, and the request handler answers. A
 #           `net.Server` in front, which hands its sockets to an HTTP server that does not listen, behaves alike on both.
 # Version:  Bun 1.4.4 (npm @oven/bun-linux-x64)

@@ -55,7 +55,7 @@ export async function dialWebSocket(
     createConnection: (connect && connectAndCount) as typeof createConnection,
   });
   return new Promise((resolve, reject) => {
-    // The library's own timeout restarts with each byte. This one limits the whole attempt.
+    // The deadline is for the whole attempt.
     const timer = pauseAwareTimeout(clock, timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
     const forget = onceAborted(signal, () => socket.terminate());
     const settled = (): void => {
