@@ -4,7 +4,9 @@
  *
  * - Above three quarters of the limit, new requests are rejected, except on connections that hold little.
  * - Above the limit, the connection that holds most is closed. So clients that do not read cannot lock others out.
- * - Unauthenticated connections have the same two rules among themselves, with a sixteenth of the limit.
+ * - A closed connection frees its memory only at the end of the event loop iteration. If these bytes fill the limit too,
+ *   each large connection that grows is closed at once.
+ * - Unauthenticated connections have the same rules among themselves, with a sixteenth of the limit.
  */
 
 export const CLIENT_MEMORY_BYTES: number = 1 << 30;
@@ -14,6 +16,8 @@ const UNAUTHENTICATED_SHARE = 0.0625;
 const ADMITTED_SHARE = 3 / 4;
 /** A connection below this share of a limit may send requests even if other connections have exhausted the budget. */
 const SMALL_SHARE = 1 / 64;
+/** A connection with more bytes than this is not just one read of its socket. */
+const LARGE_BYTES = 128 << 10;
 const READ_SHARE = 0.5;
 const CHUNK_OVERHEAD = 256;
 /** Small chunks are allocated from shared buffers of this size. */
@@ -26,6 +30,8 @@ class Pool {
   openBytes = 0;
   /** Requests of closed connections that are still in flight. Closing another connection would not free these bytes. */
   closedBytes = 0;
+  /** The buffers of evicted connections whose sockets have not closed yet. */
+  evictedBytes = 0;
 
   constructor(limit: number) {
     this.limit = limit;
@@ -37,7 +43,8 @@ class Pool {
     return accountBytes + more <= limit * SMALL_SHARE && closedBytes <= limit * (1 - ADMITTED_SHARE);
   }
 
-  enforce(): void {
+  enforce(grown: MemoryAccount): void {
+    if (this.evictedBytes > this.limit && grown.bytes > LARGE_BYTES) grown.evict();
     while (this.openBytes > this.limit) {
       let victim: MemoryAccount | undefined;
       for (const account of this.open) if (victim === undefined || account.bytes > victim.bytes) victim = account;
@@ -98,6 +105,8 @@ export class MemoryAccount {
   #onEvicted: (() => void) | undefined;
   #bufferedBytes = 0;
   #heldBytes = 0;
+  /** The buffers that an evicted connection keeps until `close`. */
+  #evictedBytes = 0;
   #hasAuthenticated = false;
   #isClosed = false;
   /** Like `buffer`, for requests that have not arrived completely. `bytes` is their total. */
@@ -163,12 +172,14 @@ export class MemoryAccount {
     this.#charge(bytes);
   }
 
+  /** Call this when the socket has closed, also after an eviction. */
   close(): void {
+    for (const pool of this.#ownPools) pool.evictedBytes -= this.#evictedBytes;
+    this.#evictedBytes = 0;
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#onEvicted = undefined;
-    const { all, unauthenticated } = this.#pools;
-    for (const pool of this.#hasAuthenticated ? [all] : [all, unauthenticated]) {
+    for (const pool of this.#ownPools) {
       pool.open.delete(this);
       pool.openBytes -= this.bytes;
       pool.closedBytes += this.#heldBytes;
@@ -177,9 +188,17 @@ export class MemoryAccount {
   }
 
   evict(): void {
-    const onEvicted = this.#onEvicted;
+    const [onEvicted, bytes] = [this.#onEvicted, this.#bufferedBytes];
+    if (onEvicted === undefined) return;
     this.close();
-    onEvicted?.();
+    this.#evictedBytes = bytes;
+    for (const pool of this.#ownPools) pool.evictedBytes += bytes;
+    onEvicted();
+  }
+
+  get #ownPools(): readonly Pool[] {
+    const { all, unauthenticated } = this.#pools;
+    return this.#hasAuthenticated ? [all] : [all, unauthenticated];
   }
 
   #charge(bytes: number): void {
@@ -192,8 +211,8 @@ export class MemoryAccount {
     all.openBytes += bytes;
     if (!this.#hasAuthenticated) unauthenticated.openBytes += bytes;
     if (bytes <= 0) return;
-    if (this.isUnauthenticated) unauthenticated.enforce();
-    all.enforce();
+    if (this.isUnauthenticated) unauthenticated.enforce(this);
+    all.enforce(this);
   }
 }
 

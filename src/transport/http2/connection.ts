@@ -164,7 +164,8 @@ export class Http2Connection implements StreamOwner {
         this.fail(CODE.protocol, "invalid HTTP/2 connection preface");
     }
     if (this.#hasSettings) this.#silentTicks = 0;
-    while (at < bytes.length && !this.isOver) {
+    // Nothing would be charged for the further frames of an evicted connection.
+    while (at < bytes.length && !this.isOver && !this.account.isClosed) {
       if (this.#partial !== undefined) {
         at += this.#complete(this.#partial, bytes, at);
         continue;

@@ -1,6 +1,7 @@
 /** HTTP/1.1 on the sockets that a listener has accepted. Node.js parses the requests. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { setImmediate } from "../../platform/node/real-time.ts";
 import { type HttpExchange, type HttpResponse, isNumericName, sendResponse, textResponse } from "../http-exchange.ts";
 import type { AcceptedSocket, ProtocolHandler } from "./admission.ts";
 import { certificateNameOf } from "./certificate-name.ts";
@@ -9,6 +10,8 @@ import { rejectAtCapacity, rejectSocket } from "./rejection.ts";
 
 /** The maximum number of pipelined requests per connection. */
 const PIPELINED_MAX = 128;
+/** The maximum number of requests that are dropped in one event loop iteration. They take memory until its end. */
+const DROPPED_MAX = 4_096;
 /** The maximum number of headers in a request, as in Apache and Envoy. Each takes far more memory than its text. */
 const HEADERS_MAX = 100;
 const TOO_MANY_HEADERS = `the request has more than ${HEADERS_MAX} headers`;
@@ -59,7 +62,8 @@ export class Http1Server {
   readonly #events: Http1Events;
   /** It gets its sockets from `serve`, and does not listen itself. */
   readonly #server: Server;
-  readonly #connections = new WeakMap<Socket, Http1Connection>();
+  readonly #connections = new Map<Socket, Http1Connection>();
+  #dropped = 0;
 
   constructor(events: Http1Events) {
     this.#events = events;
@@ -72,8 +76,8 @@ export class Http1Server {
       shouldUpgradeCallback: isWebSocketUpgrade,
     };
     const handle = ({ socket }: IncomingMessage, work: (connection: Http1Connection) => void): void => {
-      const connection = this.#connections.get(socket)!;
-      events.guarded(connection.accepted, () => work(connection));
+      const connection = this.#connections.get(socket);
+      if (connection !== undefined) events.guarded(connection.accepted, () => work(connection));
     };
     this.#server = createServer(options)
       .on("request", (request, response) => handle(request, (to) => this.#onRequest(to, request, response)))
@@ -87,10 +91,26 @@ export class Http1Server {
   }
 
   serve(accepted: AcceptedSocket): void {
+    const { socket } = accepted;
     const connection = new Http1Connection(accepted);
     accepted.handler = connection;
-    this.#connections.set(accepted.socket, connection);
-    this.#server.emit("connection", accepted.socket);
+    this.#connections.set(socket, connection);
+    socket.once("close", () => this.#connections.delete(socket));
+    if (this.#dropped >= DROPPED_MAX) socket.destroy();
+    else this.#server.emit("connection", socket);
+  }
+
+  /**
+   * Closes the connection of a request that is not served. Above the limit, the other connections must not be read in
+   * this iteration either, so they are closed too. An unauthenticated caller costs no authenticated one its connection.
+   */
+  #drop({ socket, account }: AcceptedSocket): void {
+    socket.destroy();
+    if (this.#dropped++ === 0) setImmediate(() => (this.#dropped = 0));
+    if (this.#dropped % DROPPED_MAX !== 0) return;
+    for (const { accepted } of this.#connections.values()) {
+      if (accepted.account.isUnauthenticated || !account.isUnauthenticated) accepted.socket.destroy();
+    }
   }
 
   #onRequest(
@@ -104,7 +124,7 @@ export class Http1Server {
     // Node.js has already stored the headers, so such a name cannot be dropped as it is over HTTP/2.
     const hasNumericName = Object.keys(request.headers).some(isNumericName);
     if (socket.destroyed || exchanges.size >= PIPELINED_MAX || hasNumericName) {
-      socket.destroy();
+      this.#drop(accepted);
       return;
     }
     const exchange = new Http1Exchange(request, response, account, remote, certificateNameOf(socket));
@@ -124,8 +144,11 @@ export class Http1Server {
     // A socket has one owner at a time.
     if (exchanges.size > 0) socket.destroy();
     else if (hasTooManyHeaders(request)) rejectSocket(socket, 431, TOO_MANY_HEADERS);
-    else if (isWebSocketUpgrade(request)) this.#events.onWebSocket(accepted, request, head);
-    else this.#declineUpgrade(request, socket, head);
+    else if (!isWebSocketUpgrade(request)) this.#declineUpgrade(request, socket, head);
+    else {
+      this.#connections.delete(socket);
+      this.#events.onWebSocket(accepted, request, head);
+    }
   }
 
   /** Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1. */

@@ -106,7 +106,7 @@ export class TlsAcceptor {
     const fail: HandshakeEvents["onFailed"] = (reason, by) => {
       if (this.#handshakes.get(addresses)?.plain === plain) this.#take(addresses)?.events.onFailed(reason, by);
     };
-    // Node's own timeout restarts with each byte.
+    // The deadline is for the whole handshake.
     const timer = pauseAwareTimeout(clock, this.#handshakeMs, () => {
       fail("the TLS handshake timed out", "this side");
       plain.destroy();
@@ -138,6 +138,8 @@ export class TlsAcceptor {
     const certificate = certificateOf(socket);
     if (certificate === undefined) return "the certificate cannot be read";
     if (Object.keys(certificate).length === 0) return NO_CERTIFICATE;
+    // A resumed session has the result of its first handshake.
+    if (Date.parse(certificate.valid_to) < clock.wallNow()) return CERTIFICATE_ERRORS.CERT_HAS_EXPIRED;
     // Clients and members may have the same CA. Only members' certificates are also for servers.
     const usages = certificate.ext_key_usage;
     if (!this.#forMembers || usages?.includes(SERVER_AUTH_OID) === true) return undefined;

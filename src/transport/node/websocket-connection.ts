@@ -170,7 +170,8 @@ export class WebSocketConnection implements Connection {
     socket.on("ping", (data) => {
       if (this.#ended) return;
       const before = this.bufferedBytes;
-      socket.pong(data);
+      // A view would keep the whole received chunk in memory while the pong waits.
+      socket.pong(new Uint8Array(data));
       this.#unsent?.wrote(before, this.bufferedBytes);
     });
   }

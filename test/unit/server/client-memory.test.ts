@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
@@ -14,7 +14,7 @@ import { encodeClientHello } from "../../../src/protocol/codec.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { ReadScheduler } from "../../../src/server/services/read-scheduler.ts";
 import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
-import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import { type MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
@@ -45,6 +45,59 @@ test("a full budget rejects large requests, and closes the connection that holds
   large.hold(-100);
   small.close();
   expect(budget.bytes).toBe(0);
+});
+
+test("while evicted connections still hold the whole limit, a large connection may not grow", () => {
+  const budget = new MemoryBudget(1 << 20);
+  const open = (bytes: number): MemoryAccount => {
+    const account = budget.open(() => {});
+    account.buffer(bytes);
+    return account;
+  };
+  const first = open((1 << 20) + 1);
+  const [small, large] = [open(100 << 10), open(200 << 10)];
+  expect([first, small, large].map(({ isClosed }) => isClosed)).toEqual([true, false, true]);
+  first.close();
+  expect(open(200 << 10).isClosed).toBe(false);
+});
+
+test("an evicted HTTP/2 connection starts no more requests", async () => {
+  let begun = 0;
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    onRequest({ account }) {
+      begun += 1;
+      account.evict();
+    },
+  });
+  onTestFinished(() => listener.close());
+  const session = connectHttp2(httpUrl(listener.url)).on("error", () => {});
+  for (let i = 0; i < 3; i++) session.request().on("error", () => {});
+  await new Promise((resolve) => session.on("close", resolve));
+  expect(begun).toBe(1);
+});
+
+test("after 4,096 dropped requests in one iteration, only authenticated HTTP/1.1 connections stay", async () => {
+  let begun = 0;
+  const listener = await new WebSocketNetwork().listen({
+    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    budget: new MemoryBudget(1 << 30, () => true),
+    onRequest({ request, account }) {
+      begun += 1;
+      if (request.path === "/user") account.authenticate();
+    },
+  });
+  onTestFinished(() => listener.close());
+  const get = (path: string): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`;
+  const [user, other, ...busy] = Array.from({ length: 7 }, () => socketTo(listener.url));
+  user!.write(get("/user"));
+  for (const socket of [other!, ...busy]) socket.write(get("/"));
+  await expect.poll(() => begun).toBe(7);
+  for (const socket of busy) socket.write(get("/").repeat(1_000));
+  await closed(other!);
+  user!.write(get("/user"));
+  const before = begun;
+  await expect.poll(() => begun).toBe(before + 1);
 });
 
 test("unauthenticated connections share a sixteenth of the budget", () => {
@@ -197,6 +250,15 @@ test("pongs that a caller does not read are charged", async () => {
   // A masked ping without a payload.
   socket.write(Uint8Array.of(0x89, 0x80, 0, 0, 0, 0));
   await expect.poll(() => budget.bytes).toBeGreaterThanOrEqual(before + (8 << 10));
+});
+
+test("a pong does not keep the chunk in which its ping came", async () => {
+  const pong = vi.spyOn(WebSocket.prototype, "pong");
+  onTestFinished(() => pong.mockRestore());
+  const [, socket] = await rawWebSocket(new MemoryBudget(1 << 30));
+  socket.write(Uint8Array.of(0x89, 0x81, 0, 0, 0, 0, 7));
+  await once(socket, "data");
+  expect(pong.mock.calls[0]![0].buffer.byteLength).toBe(1);
 });
 
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {

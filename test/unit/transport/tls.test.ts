@@ -343,6 +343,24 @@ describe("as in etcd", () => {
     expect(await failure(secureNetwork(certs.member).dial(url, LIMITS))).toMatchObject({ code: "TLS_FAILED" });
   });
 
+  test("a session is not resumed after its certificate has expired", async () => {
+    const { port, logs } = await serve(certs.member);
+    const options = { port, host: "127.0.0.1", ...context(certs.client).pem };
+    const first = tlsConnect(options).resume();
+    onTestFinished(() => void first.destroy());
+    const [session] = await once(first, "session");
+    const now = vi.spyOn(NodeClock.prototype, "wallNow").mockReturnValue(Date.now() + 2 * 86_400_000);
+    onTestFinished(() => now.mockRestore());
+    const second = tlsConnect({ ...options, session });
+    onTestFinished(() => void second.destroy());
+    second.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    expect([String(await once(second, "data")), second.isSessionReused()]).toEqual([
+      expect.stringContaining(" 400 "),
+      true,
+    ]);
+    expect(logs).toEqual(["warn rejected a connection: the certificate has expired"]);
+  });
+
   test("the last of several common names is the user", async () => {
     const { listener, connections } = await serve(certs.member);
     await secureNetwork(await issue(certs, "DC=org, CN=Users, CN=app", { usages: BOTH })).dial(listener.url, LIMITS);
