@@ -1,7 +1,7 @@
 /**
  * Compaction reclaims the disk space of deleted and overwritten values.
  *
- * @module-tag slow
+ * @module-tag nightly
  */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";

@@ -7,10 +7,11 @@ import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import type { ReadableStream } from "node:stream/web";
 import { Etcd3 } from "etcd3";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import { acquireLock, type Node, op } from "../../src/index.ts";
+import { NodeClock } from "../../src/platform/node/clock.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { jwtKeyFile, signed } from "../support/jwt.ts";
 import { openClient, openNode } from "../support/node.ts";
@@ -123,7 +124,8 @@ test("a user without read permission can write keys with a TTL", async () => {
 });
 
 describe("etcd clients after their token has expired", () => {
-  const TTL_MS = 300;
+  /** Longer than any test, so that a token expires only when `untilOver` says so. */
+  const TTL_MS = 3_600_000;
 
   const post = (node: Node, path: string, body: object, token = "", signal?: AbortSignal): Promise<Response> =>
     fetch(`${node.clientUrl!.replace("ws:", "http:")}/v3/${path}`, {
@@ -136,10 +138,12 @@ describe("etcd clients after their token has expired", () => {
     const answer = await post(node, "auth/authenticate", { name: "ann", password: PASSWORD });
     return ((await answer.json()) as { readonly token: string }).token;
   };
-  /** Resolves once all tokens issued before this call have expired. */
+  /** Advances the member's wall clock, so that all tokens issued before this call have expired. */
   const untilOver = async (node: Node): Promise<void> => {
     const token = await logIn(node);
-    await expect.poll(async () => (await post(node, "kv/range", { key: base64("shop/1") }, token)).status).toBe(401);
+    const clock = vi.spyOn(NodeClock.prototype, "wallNow").mockImplementation(() => Date.now() + 2 * TTL_MS);
+    onTestFinished(() => clock.mockRestore());
+    expect((await post(node, "kv/range", { key: base64("shop/1") }, token)).status).toBe(401);
   };
   const base64 = (text: string): string => Buffer.from(text).toString("base64");
 

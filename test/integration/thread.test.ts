@@ -134,6 +134,7 @@ test("with the autopilot, a replica closes while it moves to its thread", async 
   await Promise.all([node.bootstrap(), started.then(() => node.close())]);
   expect(await node.closed).toBeUndefined();
   const again = await openNode({ dir, thread: true, autopilot: true, listenPeerUrl: node.peerUrl });
+  await again.ready();
   await again.client().put("key", "value");
 });
 

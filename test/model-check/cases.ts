@@ -25,7 +25,7 @@ export interface Case {
    * the case is too large for the tests.
    */
   readonly worlds: number | undefined;
-  /** Takes minutes, so only `npm run test:nightly` runs it. */
+  /** Takes more than a few seconds, so only `npm run test:nightly` runs it. */
   readonly long?: boolean;
 }
 
@@ -116,6 +116,7 @@ export const CASES: readonly Case[] = [
     what: "a lease of 3 s, a renewal, a new leader, and a second in which nothing happens",
     model: leases({ seconds: 4, renew: 1, elect: 1, late: 1 }),
     worlds: 24_171,
+    long: true,
   },
   {
     name: "leases/restart",
@@ -172,6 +173,7 @@ export const CASES: readonly Case[] = [
     what: "a caller asks two members for a held lock. It cancels one call, and a write gets no response",
     model: lockQueue({ kind: "service", leases: [1, 1], isTaken: true, budget: { lock: 2, giveUp: 1, lose: 1 } }),
     worlds: 14_839,
+    long: true,
   },
   {
     name: "lock-queue/claim",
@@ -197,6 +199,7 @@ export const CASES: readonly Case[] = [
     what: "a client calls withLock for a held lock. A write gets no response, another a late one, and the client is paused",
     model: lockQueue({ kind: "claim", leases: [1], isTaken: true, budget: { lock: 1, lose: 1, delay: 1, pause: 1 } }),
     worlds: 11_646,
+    long: true,
   },
   {
     name: "lock-queue/mixed",
@@ -268,6 +271,7 @@ export const CASES: readonly Case[] = [
     what: "a client has a reader that waits and one that tries, and another client writes",
     model: sharedLocks({ clients: [["read:a", "try read:a"], ["write:a"]], budget: {} }),
     worlds: 4_030,
+    long: true,
   },
   {
     name: "shared-locks/disagree",

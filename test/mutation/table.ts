@@ -864,7 +864,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-group-large",
     what: "the revoke of a large lease is batched",
-    edits: [{ in: "Replica.#driverHost", find: "> QUICK_REVOKE_KEYS", replace: "> Infinity" }],
+    edits: [{ in: "Replica.#driverHost", find: "<= QUICK_REVOKE_KEYS", replace: "<= Infinity" }],
     probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "a lease with many keys" },
   },
   {

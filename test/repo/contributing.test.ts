@@ -4,11 +4,13 @@
  *
  * @module-tag slow
  */
+
 import { spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { build } from "esbuild";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { budget } from "../support/budget.ts";
 
 const PAGES = ["CONTRIBUTING.md", "docs/internals/tour.md"];
 /** Inside the project, so that packages resolve, and ignored by git. */
@@ -92,10 +94,10 @@ beforeAll(() => {
   }
   for (const step of steps) apply(step);
   writeFileSync(join(copy, "src/protocol/forgotten.ts"), forgotten());
-  writeFileSync(
-    join(copy, "tsconfig.json"),
-    '{ "extends": "../../tsconfig.json", "include": ["src", "test", "bench", "scripts", "*.ts"], "exclude": ["src/ui"] }',
-  );
+  // The steps could also break older tests, but checking all of them takes much longer.
+  const include = budget(["src", ...steps.map(({ file }) => file)], ["src", "test", "bench", "scripts", "*.ts"]);
+  const config = { extends: "../../tsconfig.json", include, exclude: ["src/ui"] };
+  writeFileSync(join(copy, "tsconfig.json"), JSON.stringify(config));
 });
 
 afterAll(() => rmSync(copy, { recursive: true, force: true }));

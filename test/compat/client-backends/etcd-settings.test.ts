@@ -30,14 +30,16 @@ async function etcd(): Promise<number> {
     ],
     { stdio: ["ignore", "ignore", "pipe"] },
   );
+  const closed = once(child, "close");
   onTestFinished(async () => {
-    const gone = once(child, "exit");
     child.kill("SIGKILL");
-    await gone;
+    await closed;
   });
   let said = "";
-  while (!said.includes("ready to serve client requests")) said += String(await once(child.stderr, "data"));
-  child.stderr.resume();
+  await new Promise((resolve, reject) => {
+    child.stderr.on("data", (data) => (said += data).includes("ready to serve client requests") && resolve(undefined));
+    void closed.then(() => reject(new Error(`etcd has exited, perhaps because it is too old:\n${said.slice(0, 500)}`)));
+  });
   return port;
 }
 

@@ -20,8 +20,8 @@ beforeAll(async () => {
 }, 900_000);
 afterAll(() => cluster?.[Symbol.asyncDispose]());
 
-const it = (name: string, run: (cluster: EtcdCluster) => Promise<void>): void =>
-  test(name, async ({ skip }) => {
+const it = (name: string, run: (cluster: EtcdCluster) => Promise<void>, tags: string[] = []): void =>
+  test(name, { tags }, async ({ skip }) => {
     if (cluster === undefined) return skip("needs etcd from 3.5 on, in PATH or as ETCD_BIN");
     await run(cluster);
   });
@@ -141,6 +141,7 @@ it("users stay authenticated across changes of password and permissions, and acr
   expect(told).toEqual(["app/a", "app/b"]);
 });
 
+// Fails on etcd 3.5.1, which CI has. The nightly suite builds a recent etcd.
 it("the client fetches a new token from the application when a change of users invalidates the old one", async () => {
   const key = jwtKeyFile();
   const flags = [`--auth-token=jwt,priv-key=${key},sign-method=HS256,ttl=5m`];
@@ -162,4 +163,4 @@ it("the client fetches a new token from the application when a change of users i
   await program.request({ kind: "roleAdd", name: "app" });
   await program.put("a", "2");
   expect([await program.getText("a"), tokens]).toEqual(["2", 2]);
-});
+}, ["nightly"]);

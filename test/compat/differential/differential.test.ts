@@ -26,12 +26,12 @@ const ENTRY_POINTS = {
   grpc: { start: () => QuorateViaEtcdApi.start("grpc"), share: 0.1 },
   gateway: { start: () => QuorateViaEtcdApi.start("gateway"), share: 0.1 },
 } as const;
-const OPERATIONS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? budget(4_000, 20_000));
+const OPERATIONS = Number(process.env.QUORATE_ETCD_OPERATIONS ?? budget(2_000, 20_000));
 const through = process.env.QUORATE_ETCD_THROUGH;
 if (through !== undefined && !(through in ENTRY_POINTS))
   throw new RangeError(`--through ${Object.keys(ENTRY_POINTS).join(" or ")}`);
 /** Each lane has its own etcd, so that their waits overlap. */
-const LANES = 6;
+const LANES = budget(2, 6);
 /** A long run reports its progress. */
 const REPORT_EVERY = 50_000;
 const path = process.env.QUORATE_ETCD_PATH;

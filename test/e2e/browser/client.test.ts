@@ -98,6 +98,7 @@ const visit = (name: string, endpoint: string): string =>
 
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
   test("a browser, Deno and Bun share a lock and a configuration, and discover each other", {
+    tags: ["nightly"],
     timeout: 600_000,
   }, async () => {
     const url = await site();

@@ -1,4 +1,8 @@
-/** The web UI in a real browser, in the situations from docs/internals/exploratory-testing.md. */
+/**
+ * The web UI in a real browser, in the situations from docs/internals/exploratory-testing.md.
+ *
+ * @module-tag nightly
+ */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { connect, createServer as createProxy, type Socket } from "node:net";

@@ -71,7 +71,7 @@ async function timeoutsOf(page: Page, kind: Request["kind"]): Promise<readonly n
 }
 
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
-  describe("with a million keys on a cluster of three", () => {
+  describe("with a million keys on a cluster of three", { tags: ["nightly"] }, () => {
     let cluster: FilledCluster;
     let client: Client;
     const leaderNow = async () => {
@@ -646,7 +646,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     );
   });
 
-  test("restores large values", async () => {
+  test("restores large values", { tags: ["nightly"] }, async () => {
     const { node, client } = await member();
     const value = new Uint8Array(1_000_000);
     for (let i = 0; i < 30; i++) await client.put(`bag/${i}`, value);
@@ -736,7 +736,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.getByRole("alert").waitFor({ state: "detached" });
   });
 
-  test("`quorate ui` shows a real etcd", async ({ skip }) => {
+  test("`quorate ui` shows a real etcd", { tags: ["nightly"] }, async ({ skip }) => {
     const binary = realEtcd();
     if (binary === undefined) return skip("needs etcd from 3.5 on, in PATH or as ETCD_BIN");
     await using cluster = await EtcdCluster.start(binary, 3);

@@ -184,7 +184,9 @@ test("a member that dies is reported, and restarted with --restart", async () =>
   expect(await launcher.ended).toMatchObject({ code: 0 });
 });
 
-test("after a member is killed, the launcher reports whether writes still work, and `status` shows the remaining members", async () => {
+test("after a member is killed, the launcher reports whether writes still work, and `status` shows the remaining members", {
+  tags: ["nightly"],
+}, async () => {
   const { launcher, ready, endpoints } = await startCluster(temporaryDir());
   const at = ["status", "--endpoints", endpoints];
   const addressOf = (name: string) => ready.members.find((member) => member.name === name)!.clientUrl.slice(5);
@@ -211,7 +213,7 @@ test("after a member is killed, the launcher reports whether writes still work, 
   expect(alone.stdout).toMatch(/^n3 .* (no leader|leader|follower)$/m);
 });
 
-test("the launcher reports when the quorum is restored", async () => {
+test("the launcher reports when the quorum is restored", { tags: ["nightly"] }, async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
   await launcher.until(({ stderr }) =>
@@ -232,7 +234,9 @@ test("the commands that the launcher prints work in any directory, also with npx
   expect(launcher.stderr).toContain(`second terminal: cd ${dir} && npx quorate put greeting hello`);
 });
 
-test("the launcher reports the loss of quorum when two of three members are killed at once", async () => {
+test("the launcher reports the loss of quorum when two of three members are killed at once", {
+  tags: ["nightly"],
+}, async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   for (const { pid } of ready.members.slice(1)) process.kill(pid, "SIGKILL");
   await launcher.until(({ stderr }) =>

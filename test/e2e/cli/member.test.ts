@@ -48,7 +48,9 @@ test("an interrupted replacement prints the command that completes it, and a run
   expect(added).toEqual([lost.peerUrls, lost.peerUrls]);
 });
 
-test("member replace brings a lost member back, without a warning that the former one was removed", async () => {
+test("member replace brings a lost member back, without a warning that the former one was removed", {
+  tags: ["nightly"],
+}, async () => {
   const dir = temporaryDir();
   const { launcher, ready, endpoints } = await startCluster(dir);
   const { pid } = ready.members.find(({ name }) => name === "n3")!;

@@ -64,6 +64,7 @@ async function followAdvice({ launcher, endpoints }: RunningCluster, code: RegEx
 
 test.each([{ args: [] }, { args: ["--restart"] }])(
   "without n3's directory two members serve, and the printed advice restores n3 permanently ($args)",
+  { tags: ["nightly"], timeout: 120_000 },
   async ({ args }) => {
     const dir = await stoppedCluster();
     rmSync(join(dir, "n3"), { recursive: true });
@@ -78,7 +79,6 @@ test.each([{ args: [] }, { args: ["--restart"] }])(
     expect(again.ready.members.map(({ name }) => name)).toEqual(["n1", "n2", "n3"]);
     expect(await valueAt(again.endpoints)).toBe("1\n");
   },
-  120_000,
 );
 
 test("a corrupt member is reported, the others serve, and the printed advice restores it", async () => {
@@ -114,7 +114,9 @@ test("with two of three directories gone, the printed commands restore the remai
   expect(existsSync(join(dir, "n1", "wal"))).toBe(true);
 });
 
-test("quorum loss is also reported if the last member with data was replaced earlier and has a new id", async () => {
+test("quorum loss is also reported if the last member with data was replaced earlier and has a new id", {
+  tags: ["nightly"],
+}, async () => {
   const dir = await stoppedCluster();
   rmSync(join(dir, "n3"), { recursive: true });
   const two = await startCluster(dir);
@@ -125,7 +127,9 @@ test("quorum loss is also reported if the last member with data was replaced ear
   expect(rejected).toMatchObject({ code: 1, stderr: expect.stringMatching(/not a quorum[\s\S]*snapshot save/) });
 });
 
-test("a member that was added starts with what `member add` printed: the command, or etcd's variables as flags", async () => {
+test("a member that was added starts with what `member add` printed: the command, or etcd's variables as flags", {
+  tags: ["nightly"],
+}, async () => {
   const { endpoints } = await startCluster(temporaryDir(), "--nodes", "1");
   for (const [i, name] of ["n2", "n3"].entries()) {
     const port = await freeBlock(2);
@@ -177,7 +181,7 @@ test("the command that `member add` prints also works with a peer secret", async
   expect(stdout).toContain(`n2, ws://${host}:${port + 3}, ws://${host}:${port + 2},`);
 });
 
-test("a member started with the wrong directory names that directory", async () => {
+test("a member started with the wrong directory names that directory", { tags: ["nightly"] }, async () => {
   const dir = temporaryDir();
   const { ready, launcher } = await startCluster(dir);
   const { clientUrl, peerUrl } = ready.members[2]!;

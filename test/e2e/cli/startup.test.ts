@@ -91,7 +91,7 @@ it("one of several clusters started at once in a new directory runs, and the oth
   expect((await running.ended).code).toBe(0);
 });
 
-it("only the member that hangs is killed, and the others still stop by themselves", async () => {
+it("only the member that hangs is killed, and the others still stop by themselves", { tags: ["nightly"] }, async () => {
   const { launcher, ready } = await startCluster(temporaryDir());
   const { pid } = ready.members[0]!;
   process.kill(pid, "SIGSTOP");

@@ -96,7 +96,7 @@ describe("quorate lock", () => {
     expect(await holder.ended).toMatchObject({ code: 1, stderr: "Error: session expired\n" });
   });
 
-  it("sends SIGTERM before the session expires, and SIGKILL by the expiry", async () => {
+  it("sends SIGTERM before the session expires, and SIGKILL by the expiry", { tags: ["nightly"] }, async () => {
     const { node, run } = await member();
     const holder = run(
       "lock",

@@ -125,6 +125,7 @@ test.skipIf(!hasPromtool)(
 
 test.skipIf(!hasPromtool)(
   "QuorateNoBackup fires a day after the last backup, or after the first day without one",
+  { tags: ["nightly"] },
   () => {
     const page = (at: number): string => `quorate_last_backup_timestamp_seconds ${at}\n`;
     // Only this rule, because `promtool` would evaluate all the others too for each of 7,000 minutes.

@@ -62,7 +62,7 @@ test("a file", async () => {
   expect(readdirSync(dir).filter((name) => name.startsWith("race"))).toEqual(["race"]);
 });
 
-test("a row in PostgreSQL", async ({ skip }) => {
+test("a row in PostgreSQL", { tags: ["nightly"] }, async ({ skip }) => {
   // Debian does not put the server's programs into the PATH.
   const [version] = existsSync("/usr/lib/postgresql") ? readdirSync("/usr/lib/postgresql") : [];
   const bin = `/usr/lib/postgresql/${version}/bin`;

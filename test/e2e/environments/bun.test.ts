@@ -1,4 +1,8 @@
-/** Members on Bun, whose HTTP server does not expose the first bytes of a connection. */
+/**
+ * Members on Bun, whose HTTP server does not expose the first bytes of a connection.
+ *
+ * @module-tag nightly
+ */
 import { readFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
 import { join } from "node:path";

@@ -1,3 +1,4 @@
+/** @module-tag nightly */
 import { execFile } from "node:child_process";
 import { chmodSync, mkdirSync, readdirSync, statSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -187,8 +187,8 @@ it.each([
 
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const LONG_TIMEOUT = { timeout: 600_000 };
-/** What has to be downloaded first runs only at night and before a release. */
-const optionsOf = (isInstalled: boolean) => ({ ...LONG_TIMEOUT, tags: isInstalled ? [] : ["nightly"] });
+/** CI tests one runtime and one bundler. The others run at night and before a release. */
+const optionsOf = (isInCi: boolean) => ({ ...LONG_TIMEOUT, tags: isInCi ? [] : ["nightly"] });
 
 for (const [name, find, ...words] of [
   ["Node.js 20, which built it", async () => process.execPath],
@@ -238,7 +238,7 @@ for (const [tool, find, ...beside] of [
   ["nft", () => installed(...TOOLS)],
 ] as const) {
   const title = `an application bundled with ${tool} runs in another directory`;
-  it.concurrent(title, optionsOf(/^(esbuild|rolldown)/.test(tool)), async ({ skip, onTestFinished }) => {
+  it.concurrent(title, optionsOf(tool === "esbuild"), async ({ skip, onTestFinished }) => {
     const tools = await find();
     if (tools === undefined) return skip(`needs ${tool} from npm's registry`);
     const dir = temporaryDir(onTestFinished);

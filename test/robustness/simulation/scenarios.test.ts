@@ -217,7 +217,9 @@ describe("scenarios", () => {
     };
   }
 
-  test("a snapshot that outlasts the trailing window is delivered while 100 writers are served", async () => {
+  test("a snapshot that outlasts the trailing window is delivered while 100 writers are served", {
+    tags: ["nightly"],
+  }, async () => {
     const story = new Scenario(105, { server: { trailingEntries: 20, trailingBytes: 4_000, flushIntervalMs: 100 } });
     const { cluster, world } = story;
     const leader = await story.leader();

@@ -255,7 +255,7 @@ describe("requests batched into one entry keep their guarantees under faults", (
     expect(report.rareEvents["shared entry"]).toBeGreaterThan(50);
   });
 
-  test("while members die, several at a time", async () => {
+  test("while members die, several at a time", { tags: ["nightly"] }, async () => {
     const faults = ["kill of several", "kill"] as const;
     const report = await holds({ ...busy, seed: 83, seconds: 8, faults });
     expect(report.rareEvents["shared entry"]).toBeGreaterThan(50);

@@ -43,7 +43,7 @@ test("detects each fault, and the leader logs when it starts and when it is reso
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
 });
 
-test("a healthy cluster under load raises nothing for ten minutes", async () => {
+test("a healthy cluster under load raises nothing for ten minutes", { tags: ["nightly"] }, async () => {
   const cluster = new Cluster();
   const { world } = cluster;
   await cluster.open({});

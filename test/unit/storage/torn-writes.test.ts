@@ -5,6 +5,7 @@
  *
  * @module-tag slow
  */
+
 import { cp, mkdir, readdir, readFile, rm, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -14,12 +15,14 @@ import { NodeDisk } from "../../../src/platform/node/disk.ts";
 import { createDataDir, openDataDir } from "../../../src/storage/data-dir.ts";
 import { recoverWal } from "../../../src/storage/wal.ts";
 import { Tail } from "../../../src/storage/wal-tail.ts";
+import { budget } from "../../support/budget.ts";
 import { fastDirectory, temporaryDir } from "../../support/directory.ts";
 import { testSeed } from "../../support/seed.ts";
 import { batch, checksum, conf, entry, hard, identity } from "../../support/storage.ts";
 
 const STEP = 512;
 const seed = testSeed();
+const FLIPS = budget(100, 500);
 
 test.each([400, 4_000, 15_000])("a last record of %i bytes, torn at every 512 bytes", async (bytes) => {
   const root = temporaryDir(onTestFinished, fastDirectory());
@@ -54,7 +57,7 @@ test.each([400, 4_000, 15_000])("a last record of %i bytes, torn at every 512 by
   }
 });
 
-test(`each of 500 corrupt bytes in the WAL's newest records is detected or harmless (seed ${seed})`, async () => {
+test(`each of ${FLIPS} corrupt bytes in the WAL's newest records is detected or harmless (seed ${seed})`, async () => {
   const root = temporaryDir(onTestFinished, fastDirectory());
   const disk = new NodeDisk(join(root, "image"));
   await createDataDir(disk, { identity, conf, checksum });
@@ -73,7 +76,7 @@ test(`each of 500 corrupt bytes in the WAL's newest records is detected or harml
 
   const random = prng(seed);
   const outcomes = { found: 0, harmless: 0 };
-  for (let i = 0; i < 500; i++) {
+  for (let i = 0; i < FLIPS; i++) {
     const [at, mask] = [randomInt(random, 0, log.length - 1), randomInt(random, 1, 255)];
     const copy = join(root, `copy-${i}`);
     await mkdir(copy);
@@ -92,6 +95,6 @@ test(`each of 500 corrupt bytes in the WAL's newest records is detected or harml
       await database.close();
     }
   }
-  expect(outcomes.found + outcomes.harmless).toBe(500);
-  expect(outcomes.found).toBeGreaterThan(400);
+  expect(outcomes.found + outcomes.harmless).toBe(FLIPS);
+  expect(outcomes.found).toBeGreaterThan(0.8 * FLIPS);
 });

@@ -131,7 +131,7 @@ test.each([
   },
 );
 
-test(`the memory of a long search is bounded (seed ${seed})`, () => {
+test(`the memory of a long search is bounded (seed ${seed})`, { tags: ["nightly"] }, () => {
   const operations = generateHistory(prng(seed), { operations: 1_500, keys: 6, unknown: 0.85, applied: 0.5, width: 6 });
   // A heap limit counts only live objects. `heapUsed` would also count whatever garbage is not collected yet.
   const program = `const operations = v8.deserialize(fs.readFileSync(0));
