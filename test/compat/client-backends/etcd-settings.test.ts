@@ -45,7 +45,7 @@ async function etcd(): Promise<number> {
 
 onEtcd("an etcd whose client port speaks gRPC alone is found out, by the client and by the command", async () => {
   const endpoints = `127.0.0.1:${await etcd()}`;
-  await using client = await connect({ endpoints });
+  await using client = await connect({ endpoints, timeoutMs: 60_000 });
   await client.put("a", "1");
   expect((await quorate(["get", "a", "--print-value-only", "--endpoints", endpoints])).stdout).toBe("1\n");
 });
