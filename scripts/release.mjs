@@ -7,7 +7,7 @@
 import { execFileSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 
 const git = (...args) => execFileSync("git", args, { encoding: "utf8" }).trim();
 const shell = process.platform === "win32";
@@ -53,7 +53,9 @@ function pack(to) {
 /** The size of the tarball, and of its dependencies as they are installed here. */
 function sizeOf({ files, size, unpackedSize }) {
   const listed = execFileSync("npm", ["ls", "--omit=dev", "--all", "--parseable"], { encoding: "utf8", shell });
-  const packages = listed.trim().split(/\r?\n/).slice(1);
+  const [, ...all] = listed.trim().split(/\r?\n/);
+  // npm lists TypeScript as an optional peer of valibot, but does not install it for users.
+  const packages = all.filter((dir) => basename(dir) !== "typescript");
   const paths = new Set(
     packages.flatMap((dir) => readdirSync(dir, { recursive: true }).map((name) => join(dir, name))),
   );

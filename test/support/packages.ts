@@ -60,6 +60,8 @@ function dependOn(dir: string, { filename, integrity, version }: Packed): void {
   const dependencies = { quorate: `file:${filename}` };
   const { bin, dependencies: needed } = packages[""]!;
   const quorate = { version, integrity, resolved: dependencies.quorate, bin, dependencies: needed };
+  // An optional peer of valibot, which npm does not install for users.
+  delete packages["node_modules/typescript"];
   const libraries = Object.entries(packages).filter(([path, { dev }]) => path !== "" && dev !== true);
   const locked = { "": { dependencies }, "node_modules/quorate": quorate, ...Object.fromEntries(libraries) };
   writeFileSync(join(dir, "package.json"), JSON.stringify({ dependencies }));
