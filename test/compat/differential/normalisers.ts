@@ -298,7 +298,7 @@ const hasBothPutChecks = (op: RequestOp): boolean => hasLease(op) && needsKey(op
 const hasRevision = (op: RequestOp): boolean => op.kind === "range" && (op.revision ?? 0) !== 0;
 
 /** Yields the operations of both branches and of nested transactions. */
-export function* operations(txn: TxnRequest): Generator<RequestOp> {
+function* operations(txn: TxnRequest): Generator<RequestOp> {
   for (const op of [...txn.success, ...txn.failure]) {
     yield op;
     if (op.kind === "txn") yield* operations(op);

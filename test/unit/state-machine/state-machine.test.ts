@@ -183,7 +183,7 @@ describe("one log, one state", () => {
       }),
       { seed, numRuns: budget(30, 120) },
     );
-    expect(interrupted).toBeGreaterThan(300);
+    expect(interrupted).toBeGreaterThan(budget(75, 300));
   });
 
   test(`restarts, compaction steps and slices do not affect any hash (seed ${seed})`, () => {
