@@ -12,7 +12,7 @@ import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
 import { type FromWorker, forwardingLogger } from "../../src/node/thread-messages.ts";
 import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../support/directory.ts";
-import { failure } from "../support/failure.ts";
+import { failure, outcome } from "../support/failure.ts";
 import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
 import { run } from "../support/program.ts";
@@ -117,8 +117,10 @@ test("with the autopilot, a spare starts its thread only when it gets a vote, an
   await expect.poll(() => discoveries, { timeout: 60_000 }).toBeGreaterThan(before);
   expect(await failure(Node.open({ dir }))).toMatchObject({ code: "DATA_DIR_IN_USE" });
 
-  // In one step, because the member is still writing files.
+  // In one step, because the member may still be writing files.
   renameSync(dir, join(temporaryDir(), "moved"));
+  // An idle member does not notice. This put may fail.
+  await outcome(spare.client().put("key", "value"));
   expect(await spare.closed).toMatchObject({ code: "DISK_FAILED" });
 });
 
