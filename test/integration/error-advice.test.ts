@@ -578,7 +578,7 @@ const ELSEWHERE: Partial<Record<ErrorCode, string>> = {
   MEMBER_MISMATCH: "test/unit/transport/peers.test.ts",
   WAL_CORRUPT: "test/e2e/cli/recovery.test.ts",
   MEMBER_DATA_LOST: "test/e2e/cli/recovery.test.ts",
-  TOO_MANY_CONNECTIONS: "test/regression/file-descriptors.test.ts",
+  TOO_MANY_CONNECTIONS: "test/e2e/cli/file-descriptors.test.ts",
   TOO_MANY_CONFLICTS: "test/unit/concurrency/stm.test.ts",
   TLS_FAILED: "test/e2e/cli/certs.test.ts",
   PERMISSION_DENIED: "test/compat/client-backends/etcd.test.ts",

@@ -18,7 +18,7 @@ export async function get(url: string, { timeoutMs, signal, tls }: Http2DialOpti
   if (tls !== undefined)
     httpsAgent.createConnection = ({ host, port }) => tls.connect({ host: String(host), port: Number(port) });
   const stop = new AbortController();
-  // The library's own timeout restarts with each byte. This one limits the whole request.
+  // The deadline is for the whole request.
   const timer = pauseAwareTimeout(clock, timeoutMs, () => stop.abort(new Error(`no response within ${timeoutMs} ms`)));
   const forget = onceAborted(signal, () => stop.abort(new Error("cancelled")));
   try {

@@ -6,9 +6,9 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect as connectTcp, type Socket } from "node:net";
 import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
-import { type Client, connect } from "../../src/index.ts";
-import { httpUrl } from "../../src/protocol/urls.ts";
-import { isAlive, MAIN, temporaryDir } from "../support/cli.ts";
+import { type Client, connect } from "../../../src/index.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
+import { isAlive, MAIN, temporaryDir } from "../../support/cli.ts";
 
 const DESCRIPTORS = 128;
 
