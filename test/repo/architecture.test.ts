@@ -10,7 +10,7 @@ import { describe, expect, test } from "vitest";
 const LAYERS = [
   "test/mutation",
   "test/model-check",
-  "test/unit  test/integration  test/e2e  test/compat  test/regression  test/repo  bench",
+  "test/unit  test/integration  test/e2e  test/compat  test/repo  bench",
   "test/robustness",
   "test/support",
   "scripts",
