@@ -8,12 +8,15 @@
  */
 import type { Socket } from "node:net";
 import { StoreError } from "../../base/errors.ts";
+import { NodeClock } from "../../platform/node/clock.ts";
 import { descriptorLimit, freeDescriptors } from "../../platform/node/fd-limit.ts";
 import { formatAddress } from "../address.ts";
 import { type MemoryAccount, MemoryBudget } from "../memory-budget.ts";
 import type { ListenOptions } from "../network.ts";
 import type { RejectionLog } from "../rejection-log.ts";
 import { AT_CAPACITY, rejectAtCapacity } from "./rejection.ts";
+
+const clock = new NodeClock();
 
 /** The maximum number of sockets per listener, far more than any cluster needs. */
 const SOCKETS_MAX = 10_000;
@@ -32,8 +35,8 @@ const STORAGE_FDS = 40;
 export const LOGIN_TICKS = 60;
 /** How long the requests in flight may take after that deadline. A login or a probe may wait for a leader. */
 export const LOGIN_GRACE_TICKS = 15;
-/** At capacity, unauthenticated sockets are closed if they have seen this many ticks, so at least one whole second. */
-const EVICTION_TICKS = 2;
+/** At capacity, unauthenticated sockets of this age are closed. A rejected client retries for longer than that. */
+const EVICTION_MS = 1_000;
 
 /** The server of one connection: WebSocket, HTTP/1.1 or HTTP/2. */
 export interface ProtocolHandler {
@@ -50,6 +53,7 @@ export interface AcceptedSocket {
   socket: Socket;
   /** "host:port" */
   readonly remote: string;
+  readonly acceptedAt: number;
   /** It is closed as soon as the socket is closed or evicted. */
   account: MemoryAccount;
   /** Undefined until the protocol is known. */
@@ -64,7 +68,7 @@ export class Admission {
   readonly #budget: MemoryBudget;
   readonly #rejections: RejectionLog;
   readonly #sockets = new Set<AcceptedSocket>();
-  /** Oldest first, each with its age in ticks. Some may have authenticated since the last tick. */
+  /** Oldest first, each with the ticks towards its deadline. Some may have authenticated since the last tick. */
   readonly #unauthenticated = new Map<AcceptedSocket, number>();
   /** Sockets that arrived when the listener was at capacity. */
   readonly #surplus = new Set<AcceptedSocket>();
@@ -91,6 +95,7 @@ export class Admission {
     const accepted: AcceptedSocket = {
       socket,
       remote: formatAddress(remoteAddress, remotePort).slice("ws://".length),
+      acceptedAt: clock.now(),
       account: this.#budget.open(() => this.#onBudgetExhausted(accepted)),
       handler: undefined,
       isHandshakeDone: false,
@@ -125,11 +130,8 @@ export class Admission {
         this.#unauthenticated.delete(accepted);
         continue;
       }
-      // Authentication may be enabled at any time, and the socket then gets the time for its login.
-      const ticks = Math.min(
-        (this.#unauthenticated.get(accepted) ?? 0) + 1,
-        this.#requiresLogin ? Infinity : EVICTION_TICKS,
-      );
+      // Authentication may be enabled at any time, and the socket then gets the whole time for its login.
+      const ticks = this.#requiresLogin ? (this.#unauthenticated.get(accepted) ?? 0) + 1 : 0;
       this.#unauthenticated.set(accepted, ticks);
       if (ticks === LOGIN_TICKS) accepted.handler?.close("login timed out");
       else if (ticks === LOGIN_TICKS + LOGIN_GRACE_TICKS) accepted.socket.destroy();
@@ -160,8 +162,8 @@ export class Admission {
     const free = freeDescriptors(this.#sockets.size);
     if (this.#sockets.size <= maxSockets && free >= Math.max(STORAGE_FDS, reservedFds)) return;
     // Free some capacity for the next attempt.
-    for (const [each, ticks] of this.#unauthenticated) {
-      if (ticks < EVICTION_TICKS) break;
+    for (const each of this.#unauthenticated.keys()) {
+      if (clock.now() - each.acceptedAt < EVICTION_MS) break;
       if (!this.#isAuthenticated(each)) this.#evict(each);
     }
     if (this.#surplus.size < SURPLUS_MAX && free >= STORAGE_FDS) this.#surplus.add(accepted);
