@@ -158,7 +158,7 @@ it.skipIf(!hasScript)("the progress bar of a saved snapshot ends at 100 %", asyn
   const script = `${file}.sh`;
   writeFileSync(script, `'${process.execPath}' '${MAIN}' snapshot save '${file}' --endpoints ${endpoints}\n`);
   const bars = (await shownBy(`sh '${script}'`)).split("\r").filter((line) => line.includes("%"));
-  expect(bars.at(-1)).toContain("100.00%");
+  expect(bars.join("").match(/\d+%/g)?.at(-1)).toBe("100%");
 });
 
 describe("at a terminal", () => {

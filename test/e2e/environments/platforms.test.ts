@@ -1,5 +1,5 @@
 /** quorate on Windows and macOS, emulated on Linux by a preloaded module. test/e2e/smoke runs on the real systems. */
-import { existsSync } from "node:fs";
+import { existsSync, symlinkSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -41,7 +41,10 @@ describe.skipIf(process.platform !== "linux")("on Windows", () => {
 
   test("a command is killed when its lock is lost", async () => {
     await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
-    const command = [process.execPath, "-e", 'console.log("started"); setTimeout(console.log, 30_000, "survived")'];
+    // Windows needs cmd.exe for a program with any other name.
+    const program = join(temporaryDir(), "node.exe");
+    symlinkSync(process.execPath, program);
+    const command = [program, "-e", 'console.log("started"); setTimeout(console.log, 30_000, "survived")'];
     const holder = start(["lock", "job", "--endpoints", node.clientUrl!, "--", ...command], ON_WINDOWS);
     await holder.until(({ stdout }) => stdout.includes("\n"));
     await node.client().delete("job/", { prefix: true });
