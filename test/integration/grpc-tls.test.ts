@@ -14,7 +14,10 @@ const { host } = new URL(member.clientUrl!);
 
 test("npm's etcd3 and quorate's client over gRPC report that a certificate is required", async () => {
   const rootCertificate = readFileSync(certs.client.trustedCaFile);
-  const client = new Etcd3({ hosts: `https://${host}`, credentials: { rootCertificate } });
+  const client = new Etcd3({
+    hosts: `https://${host.replace("127.0.0.1", "localhost")}`,
+    credentials: { rootCertificate },
+  });
   await expect(client.get("a")).rejects.toThrow("a certificate is required");
   client.close();
   const { trustedCaFile } = certs.client;

@@ -133,16 +133,12 @@ test("lease keep-alives pass while the budget rejects other requests", async () 
   const node = await openNode({ maxClientMemoryBytes: 64 << 10 });
   const client = await openClient({ endpoints: [node.clientUrl!] });
   const { id } = (await node.client().request({ kind: "leaseGrant", ttl: 600 })).result;
-  // A message that never ends fills three quarters of the budget.
-  const [filler, hello] = [new WebSocket(node.clientUrl!), new FrameWriter(64)];
-  onTestFinished(() => filler.terminate());
-  hello.plain(FROM_CLIENT.hello, encodeClientHello());
-  await once(filler, "open");
-  filler.send(hello.finish());
-  await once(filler, "message");
-  filler.send(new Uint8Array(50_000), { fin: false });
-  filler.ping();
-  await once(filler, "pong");
+  await client.get("a");
+  const open = vi.spyOn(MemoryBudget.prototype, "open");
+  onTestFinished(() => open.mockRestore());
+  socketTo(node.clientUrl!);
+  // A silent connection fills three quarters of the budget.
+  (await vi.waitUntil(() => open.mock.results[0]?.value as MemoryAccount | undefined, 60_000)).buffer(50_000);
   await expect(client.get("a")).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS" });
   expect((await client.request({ kind: "leaseKeepAlive", id })).result.ttl).toBe(600);
   expect(await (await post(node, "/lease/keepalive", { ID: String(id) })).text()).toContain('"TTL":"600"');
@@ -246,10 +242,9 @@ test("pongs that a caller does not read are charged", async () => {
   socket.pause();
   // More than the buffers of the operating system take.
   for (let i = 0; i < 32; i++) connection.send(new Uint8Array(1 << 20));
-  const before = budget.bytes;
-  // A masked ping without a payload.
-  socket.write(Uint8Array.of(0x89, 0x80, 0, 0, 0, 0));
-  await expect.poll(() => budget.bytes).toBeGreaterThanOrEqual(before + (8 << 10));
+  // Masked pings without a payload.
+  socket.write(Buffer.concat(Array(1_000).fill(Uint8Array.of(0x89, 0x80, 0, 0, 0, 0))));
+  await expect.poll(() => budget.bytes - connection.bufferedBytes).toBeGreaterThan(1_000 * (8 << 10));
 });
 
 test("a pong does not keep the chunk in which its ping came", async () => {

@@ -1,4 +1,5 @@
 /** HTTP/1.1, HTTP/2 and WebSockets on one port, with real sockets and Node's own clients. */
+import { once } from "node:events";
 import { request as httpRequest } from "node:http";
 import { type ClientHttp2Session, connect } from "node:http2";
 import { type Socket, connect as tcpConnect } from "node:net";
@@ -138,8 +139,12 @@ describe("one port", () => {
     };
     const post = (path: string, offer = ""): string =>
       `POST ${path} HTTP/1.1\r\nHost: localhost\r\n${offer}Content-Length: 2000\r\n\r\n${"x".repeat(2_000)}`;
-    const requests = post("/", "Connection: Upgrade\r\nUpgrade: h2c\r\n") + post("/").repeat(98) + post("/last");
-    expect((await raw((await listen({ onRequest })).port, requests)).match(/ 200 OK/g)).toHaveLength(100);
+    const socket = tcpConnect((await listen({ onRequest })).port, "127.0.0.1");
+    onTestFinished(() => void socket.destroy());
+    socket.write(post("/", "Connection: Upgrade\r\nUpgrade: h2c\r\n"));
+    await once(socket, "readable");
+    socket.write(post("/").repeat(98) + post("/last"));
+    expect((await socket.toArray()).join("").match(/ 200 OK/g)).toHaveLength(100);
   });
 
   test("opens no WebSocket for a handshake with a body", async () => {
