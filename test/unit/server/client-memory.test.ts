@@ -17,6 +17,7 @@ import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts"
 import { type MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { watchPort } from "../../support/admission.ts";
 import { CertificateFolder, secureNetwork } from "../../support/certificates.ts";
 import { GrpcClient } from "../../support/grpc-client.ts";
 import { openClient, openNode } from "../../support/node.ts";
@@ -77,7 +78,12 @@ test("an evicted HTTP/2 connection starts no more requests", async () => {
   expect(begun).toBe(1);
 });
 
-test("after 4,096 dropped requests in one iteration, only authenticated HTTP/1.1 connections stay", async () => {
+// Newer releases of Node.js report no requests on a closed connection.
+const isNode20 = process.version.startsWith("v20.");
+
+test.runIf(isNode20)("after 4,096 dropped requests, only authenticated HTTP/1.1 connections stay", async () => {
+  // The deadline for the login must not be what closes them.
+  watchPort();
   let begun = 0;
   const listener = await new WebSocketNetwork().listen({
     ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
