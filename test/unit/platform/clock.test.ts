@@ -1,5 +1,5 @@
 /** The system clock, in real time. Upper bounds are generous, but forbidden behaviour is checked exactly. */
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 
 const clock = new NodeClock();
@@ -56,22 +56,16 @@ describe("NodeClock", () => {
     for (const timer of far) timer.cancel();
   });
 
-  test("every does not drift: a late tick shortens the next wait", async () => {
-    const startedAt = clock.now();
-    const step = 10;
-    const beats: number[] = [];
-    await new Promise<void>((resolve) => {
-      const timer = clock.every(step, () => {
-        beats.push(clock.now() - startedAt);
-        if (beats.length < 60) return block(beats.length % 3 === 0 ? 4 : 0);
-        timer.cancel();
-        resolve();
-      });
-    });
-    // Never before its scheduled time. Late by whole periods only if the machine stalled.
-    for (const [i, at] of beats.entries()) expect(at).toBeGreaterThanOrEqual((i + 1) * step - 0.001);
-    const drift = beats.map((at) => at % step);
-    expect(drift.filter((late) => late < step / 2).length).toBeGreaterThan(30);
+  test("every does not drift: a late tick shortens the next wait", () => {
+    const scripted = new NodeClock();
+    const now = vi.spyOn(scripted, "now").mockReturnValue(0);
+    const after = vi.spyOn(scripted, "after").mockReturnValue({ cancel() {} });
+    scripted.every(10, () => {});
+    for (const at of [14, 20, 37]) {
+      now.mockReturnValue(at);
+      after.mock.lastCall![1]();
+    }
+    expect(after.mock.calls.map(([ms]) => ms)).toEqual([10, 6, 10, 3]);
   });
 
   test("every skips ticks missed in a stall instead of catching up, and keeps its schedule", async () => {
