@@ -715,8 +715,7 @@ export class Autopilot {
     const isOverdue = this.#clock.now() >= deadline;
     const isHopeless =
       view?.leader === undefined && this.#lostQuorum(view ?? { members: server.members() }, peers) !== undefined;
-    const hasOlderLeader = view?.leader !== undefined && view.leader !== server.id && !this.#addresses.has(view.leader);
-    if (!isOverdue && !isHopeless && !hasOlderLeader && verdict?.released.includes(server.id) !== true) return;
+    if (!isOverdue && !isHopeless && verdict?.released.includes(server.id) !== true) return;
     if (isOverdue && server.isRunning && !this.#isRemoved && this.#settings.closeTimeoutMs !== 0) {
       this.#world.log.warn({ pending: verdict?.status.pending }, "closing before a spare has taken over");
     }

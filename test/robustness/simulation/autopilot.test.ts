@@ -312,6 +312,20 @@ describe("close", () => {
     expect(await get("a")).toBe("1");
   });
 
+  test.for([0, 1, 2])("all voters close at once, and the spares take over (voter %i leads)", async (position) => {
+    const spares = ["x", "y", "z"];
+    const { world, replicas, start, ready, until, stateOf, get } = await started(42, THREE);
+    await start(spares);
+    await ready();
+    const { replica } = replicas.get(replicas.leader!).autopilot.member!;
+    const leader = replica.conf.voters[position]!;
+    replica.transferLeader(leader);
+    await until(() => [...THREE, ...spares].every((host) => stateOf(host).leader === leader), 1_000);
+    await world.settle(Promise.all(THREE.map((host) => replicas.close(host))));
+    await until(() => replicas.voters.join() === spares.join(), 2_000);
+    expect(await get("x")).toBe("1");
+  });
+
   test("a voter without a spare keeps its vote, unless it leaves", async () => {
     const { replicas, start, ready, close, put, until } = await started(43, THREE);
     await close("c");
