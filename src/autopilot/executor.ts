@@ -22,7 +22,7 @@ import {
   type Shutdown,
   type Step,
 } from "./decide.ts";
-import type { Report, Verdict } from "./report.ts";
+import type { Plan, Report } from "./report.ts";
 
 const STEP_TIMEOUT_MS = 5_000;
 const RETRY_MS = 100;
@@ -30,7 +30,7 @@ const RETRY_MS = 100;
  * A learner that has created its data, and has not connected yet, may be moving to a worker thread. On a busy machine,
  * its port is then closed for seconds. The next spare would take as long, so replacing the learner gains nothing.
  */
-const HANDOVER_MS = 5_000;
+const THREAD_START_MS = 5_000;
 /** How often the leader looks at a learner that is catching up. */
 const POLL_MS = 10;
 /** A name is replaced at once only once within this time. */
@@ -80,8 +80,8 @@ export class Executor {
   /** What is in flight. */
   #pending: Decision | undefined;
   #timer: Timer | undefined;
-  /** The last steps, oldest first. A follower copies them from the leader, so they outlive a leader change. */
-  steps: readonly AutopilotStep[] = [];
+  /** The last steps, oldest first. */
+  #steps: readonly AutopilotStep[] = [];
 
   constructor(options: ExecutorOptions) {
     this.#o = options;
@@ -91,7 +91,7 @@ export class Executor {
    * Call this after every change. `reports` are those of the cluster's replicas, including this one. With `transfers`,
    * this member gives up its leadership first. Returns undefined unless this member leads.
    */
-  run(policy: Policy, reports: readonly Report[], transfers: boolean): Omit<Verdict, "isForming"> | undefined {
+  run(policy: Policy, reports: readonly Report[], transfers: boolean): Omit<Plan, "isForming"> | undefined {
     const { replica, clock } = this.#o;
     const now = clock.now();
     this.#record(reports, now);
@@ -119,7 +119,12 @@ export class Executor {
       if (decision.kind === "wait") this.#wakeSoon();
       else if (decision.kind !== "idle") this.#track(decision, this.#execute(decision, observation, term));
     }
-    return verdictOf(policy, observation, decision, this.steps);
+    return planOf(policy, observation, decision, this.#steps);
+  }
+
+  /** A follower copies the steps from its leader, so that they outlive a leader change. */
+  follow({ status }: Plan): void {
+    if (this.#o.replica.soft.role !== "leader") this.#steps = status.steps;
   }
 
   #record(reports: readonly Report[], now: number): void {
@@ -160,7 +165,7 @@ export class Executor {
     const { machine, id: self } = this.#o.replica;
     const members = machine.members().map((member): ObservedMember => {
       const { since, aliveAt, hasAutopilot, shutdown, hasData, hasConnected } = this.#known.get(member.id)!;
-      const excusedMs = member.isLearner && hasData && !hasConnected ? HANDOVER_MS : 0;
+      const excusedMs = member.isLearner && hasData && !hasConnected ? THREAD_START_MS : 0;
       const round = member.isLearner ? this.#followLearner(member, now) : undefined;
       return {
         ...{ ...member, hasAutopilot, shutdown },
@@ -234,7 +239,7 @@ export class Executor {
     }
     if (remove?.isLearner === false) this.#replacedAt.set(remove.name, clock.now());
     log.info(fields, "the autopilot has changed the membership");
-    this.steps = [...this.steps, { time: Math.round(clock.wallNow()), ...fields }].slice(-STEPS_MAX);
+    this.#steps = [...this.#steps, { time: Math.round(clock.wallNow()), ...fields }].slice(-STEPS_MAX);
   }
 }
 
@@ -259,12 +264,12 @@ export function commandOf(
   return { command: { kind: "memberReconfigure", voters, promote, remove }, steps };
 }
 
-function verdictOf(
+function planOf(
   policy: Policy,
   { members, spares }: Observation,
   decision: Decision,
   steps: AutopilotStatus["steps"],
-): Omit<Verdict, "isForming"> {
+): Omit<Plan, "isForming"> {
   const isIdle = decision.kind === "idle";
   const chosen = decision.kind === "add" ? decision.spare.id : undefined;
   // While a voter is missing, any spare may be the next one.

@@ -140,9 +140,9 @@ export class Links {
     return [...newest.values()].map(({ report }) => report);
   }
 
-  /** Every target has responded or failed once. */
-  get hasTriedAll(): boolean {
-    return [...this.#targets.values()].every(({ wasTried }) => wasTried);
+  /** The targets that have responded or failed once. */
+  get tried(): ReadonlySet<string> {
+    return new Set([...this.#targets.values()].flatMap(({ url, wasTried }) => (wasTried ? [url] : [])));
   }
 
   /** Why a target rejects this replica, for example because of a wrong secret. */

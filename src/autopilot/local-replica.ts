@@ -1,10 +1,96 @@
 /** The replica in this process, as a node and its clients see it. */
-import type { Router } from "../client/router.ts";
-import type { CloseOptions, Successor } from "./autopilot.ts";
+import type { StoreError } from "../base/errors.ts";
+import type { ClusterId, MemberId } from "../base/ids.ts";
+import type { RoutedMember, Router } from "../client/router.ts";
+import type { Member } from "../protocol/key-value.ts";
+import type { NodeStatus } from "./status.ts";
 
-/** `Autopilot` implements this. The replica may run in another thread, so only plain data crosses it. */
-export interface LocalReplica extends Successor {
+/** Plain data, so that it can be sent to another thread. */
+export interface ReplicaState extends NodeStatus {
+  readonly name: string;
+  /** The id of its member, or the id under which it would join. */
+  readonly id: MemberId;
+  readonly clusterId: ClusterId | undefined;
+  readonly leader: MemberId | undefined;
+  readonly members: readonly Member[];
+  /** The peer addresses of the voters that clients should use. The leader comes first. */
+  readonly voterUrls: readonly string[];
+  readonly peerUrl: string | undefined;
+  readonly clientUrl: string | undefined;
+  /** See `ServerOptions.localSecret`. */
+  readonly localUrl?: string | undefined;
+}
+
+export interface CloseOptions {
+  readonly transferLeadership?: boolean | undefined;
+  readonly leave?: boolean | undefined;
+}
+
+export interface LocalReplica {
+  readonly state: ReplicaState;
+  /** The member that calls of this process should use. Undefined if they should use `state.voterUrls`. */
+  readonly server: RoutedMember | undefined;
+  /** Resolves when the replica has stopped: with the fatal error, or with `undefined` after `close`. */
+  readonly stopped: Promise<StoreError | undefined>;
+  /** Calls `listener` after each change of `state` or `server`. Returns a function that removes it. */
+  onChange(listener: () => void): () => void;
+  /** The caller vouches that no cluster exists. Throws `BAD_CONFIG` if the replica knows otherwise, and `STOPPED`. */
   bootstrap(): Promise<void>;
+  /** A voter first waits until a spare has taken over, for at most `closeTimeoutMs`. Idempotent. */
+  close(options: CloseOptions): Promise<void>;
+}
+
+/**
+ * Where a replica runs for a part of its life. It has up to three stages: it waits for a directory that another process
+ * has (node/shared-directory.ts), runs in the application's thread, and continues in a worker thread (node/thread.ts).
+ */
+export interface Stage extends LocalReplica {
+  /** Resolves if the replica continues elsewhere. From then on, only `stopped` of this stage has a meaning. */
+  readonly next?: Promise<Stage>;
+}
+
+export class Listeners {
+  readonly #all = new Set<() => void>();
+
+  readonly add = (listener: () => void): (() => void) => {
+    this.#all.add(listener);
+    return () => void this.#all.delete(listener);
+  };
+
+  notify(): void {
+    for (const listener of [...this.#all]) listener();
+  }
+}
+
+/** One replica through all its stages. */
+export function throughStages(first: Stage): LocalReplica {
+  const listeners = new Listeners();
+  let current: Stage;
+  let closing: CloseOptions | undefined;
+  const enter = (stage: Stage): void => {
+    current = stage;
+    stage.onChange(() => current === stage && listeners.notify());
+    listeners.notify();
+    if (closing !== undefined) void stage.close(closing);
+    void stage.next?.then(enter);
+  };
+  enter(first);
+  return {
+    get state() {
+      return current.state;
+    },
+    get server() {
+      return current.server;
+    },
+    stopped: first.stopped,
+    onChange: listeners.add,
+    bootstrap: () => current.bootstrap(),
+    async close(options) {
+      closing ??= options;
+      void current.close(closing);
+      await first.stopped;
+    },
+  };
 }
 
 /** Makes the clients of the router follow the role of a replica with the autopilot, until it stops. */

@@ -24,13 +24,13 @@ export interface ClusterView {
   /** The ids of linked replicas whose removal is complete. */
   readonly removed: readonly MemberId[];
   /** Set by the leader. */
-  readonly verdict?: Verdict | undefined;
+  readonly plan?: Plan | undefined;
   /** Set in a joint configuration: the voters before the swap. */
   readonly votersOutgoing?: readonly MemberId[] | undefined;
 }
 
-/** The result of the leader's last decision. */
-export interface Verdict {
+/** What the leader's last decision means for the other replicas. */
+export interface Plan {
   /** Closing members that need not wait any longer. */
   readonly released: readonly MemberId[];
   /** Spares and learners that the leader knows, and is not about to make voters. */
@@ -77,8 +77,8 @@ const REPORT: Field<Report> = tuple<Report>({
       leader: optional(member),
       members: listOf(memberInfo),
       removed: listOf(member),
-      verdict: optional(
-        tuple<Verdict>({
+      plan: optional(
+        tuple<Plan>({
           released: listOf(member),
           settled: listOf(member),
           isForming: boolean,

@@ -21,7 +21,7 @@ export type Peer = Pick<Report, "instance" | "name" | "hasData" | "cluster" | "l
 };
 
 /** A replica without data, which has not known a cluster since its process started. */
-export interface Newcomer {
+export interface EmptyReplica {
   readonly instance: string;
   readonly name: string;
   /** The id of the cluster that it would bootstrap. Only this process knows it. */
@@ -47,7 +47,7 @@ const isEmpty = ({ hasData, cluster }: Peer): boolean => !hasData && cluster ===
  * same processes, then all were running and empty when the last one started. So no cluster existed then, because only
  * listed names vote. It is not enough that each was empty at some time: the data can move from one to another.
  */
-export function confirmedBy({ instance, name, authority }: Newcomer, peers: readonly Peer[]): string | undefined {
+export function confirmedBy({ instance, name, authority }: EmptyReplica, peers: readonly Peer[]): string | undefined {
   if (authority.kind !== "list" || !authority.names.includes(name)) return undefined;
   if (missingOf(name, authority, peers).length > 0) return undefined;
   return authority.names.map((each) => (each === name ? instance : named(peers, each)[0]!.instance)).join();
@@ -70,7 +70,7 @@ function missingOf(
 }
 
 /** The id to pass to the hook. An existing cluster comes first, because it may be older than the hook. */
-export function idToStore({ candidate }: Newcomer, peers: readonly Peer[]): ClusterId | undefined {
+export function idToStore({ candidate }: EmptyReplica, peers: readonly Peer[]): ClusterId | undefined {
   if (peers.every(isEmpty)) return candidate;
   return peers.find(({ view, cluster }) => view !== undefined && cluster !== undefined)?.cluster?.id;
 }
@@ -82,7 +82,7 @@ export function objectionTo(peers: readonly Peer[]): string | undefined {
   return `${other.name} ${other.cluster === undefined ? "has data" : `belongs to cluster ${formatId(other.cluster.id)}`}`;
 }
 
-export function startupStep(self: Newcomer, peers: readonly Peer[]): StartupStep {
+export function startupStep(self: EmptyReplica, peers: readonly Peer[]): StartupStep {
   const { authority, name, command, obstacle } = self;
   const stored = authority.kind === "hook" ? authority.stored : undefined;
   const { cluster } =

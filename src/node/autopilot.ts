@@ -1,7 +1,7 @@
 /** Assembles a replica with the autopilot on Node.js. */
-import { Autopilot, type Handover, type TakeOver } from "../autopilot/autopilot.ts";
+import { Autopilot, type Resume, type Suspended } from "../autopilot/autopilot.ts";
 import { withoutLock } from "../autopilot/directory.ts";
-import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { type LocalReplica, throughStages } from "../autopilot/local-replica.ts";
 import { type AutopilotOptions, addressesIn } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
@@ -13,17 +13,17 @@ import { parseListenAddress } from "../transport/address.ts";
 import { discoverByDns, hostName } from "../transport/node/discovery.ts";
 import { assemble, type MemberHooks, type MemberOptions } from "./member.ts";
 import { ReplicaFileWriter } from "./replica-file.ts";
-import { openOrStandBy } from "./standby.ts";
+import { openOrWait } from "./shared-directory.ts";
 
 interface ReplicaHooks extends MemberHooks {
   /** With `thread`: starts the worker, in which the replica will continue with these options. */
-  readonly startThread?: ((options: MemberOptions) => Promise<TakeOver>) | undefined;
+  readonly startThread?: ((options: MemberOptions) => Promise<Resume>) | undefined;
   /** Set in that worker. */
-  readonly handover?: Handover | undefined;
+  readonly resumes?: Suspended | undefined;
 }
 
 /** Throws the errors of `Node.open`. If another process has the directory, this one waits for it as a spare. */
-export function openAutopilot(
+export async function openAutopilot(
   given: MemberOptions,
   autopilot: AutopilotOptions,
   hooks: ReplicaHooks,
@@ -35,22 +35,18 @@ export function openAutopilot(
     );
   }
   const name = given.name ?? defaultName(given, new NodeRandom());
-  if (given.dir === undefined) return startReplica({ ...given, name }, autopilot, hooks);
+  if (given.dir === undefined) return throughStages(await startReplica({ ...given, name }, autopilot, hooks));
   // The application may change its working directory before the takeover.
   const options = { ...given, name, dir: absolutePath(given.dir) };
   const { log, signal } = hooks;
-  return openOrStandBy({
-    ...options,
-    log,
-    signal,
-    open: (signal) => startReplica(options, autopilot, { ...hooks, signal }),
-  });
+  const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { ...hooks, signal });
+  return throughStages(await openOrWait({ ...options, log, signal, open }));
 }
 
 export async function startReplica(
   options: MemberOptions,
   { discovery, ...settings }: AutopilotOptions,
-  { log, signal, startThread, handover }: ReplicaHooks,
+  { log, signal, startThread, resumes }: ReplicaHooks,
 ): Promise<Autopilot> {
   const { peers, clusterToken, join, skipWaitForPeers } = options;
   if (join !== undefined) throw badConfig("the autopilot joins by itself: use autopilot.discovery instead of join");
@@ -60,13 +56,13 @@ export async function startReplica(
   if (signal?.aborted === true) throw cancelled();
   const { world: base, serverOptions, newMetrics } = await assemble(options, log);
   const hasPeerPort = (serverOptions.listenPeerUrl ?? peers) !== undefined;
-  // After a handover, the application's thread still holds the lock, and writes the file.
-  const hasFile = options.dir !== undefined && handover === undefined;
+  // For a worker, the application's thread still holds the lock, and writes the file.
+  const hasFile = options.dir !== undefined && resumes === undefined;
   const file = hasFile ? new ReplicaFileWriter(options.dir, base, hasPeerPort) : undefined;
-  if (handover !== undefined && base.disk instanceof NodeDisk) await base.disk.borrowLock();
-  const world = { ...base, disk: handover === undefined ? (file?.disk ?? base.disk) : withoutLock(base.disk) };
+  if (resumes !== undefined && base.disk instanceof NodeDisk) await base.disk.borrowLock();
+  const world = { ...base, disk: resumes === undefined ? (file?.disk ?? base.disk) : withoutLock(base.disk) };
   const localSecret = file?.secret ?? options.localSecret;
-  const prepareSuccessor = startThread && (() => startThread({ ...options, localSecret }));
+  const threads = { startThread: startThread && (() => startThread({ ...options, localSecret })), resumes };
   const autopilot = {
     ...settings,
     discovery: typeof discovery === "string" ? (addressesIn(discovery) ?? (() => discoverByDns(discovery))) : discovery,
@@ -75,13 +71,13 @@ export async function startReplica(
   try {
     const replica = await Autopilot.start(
       world,
-      { ...serverOptions, peers, clusterToken, autopilot, localSecret, prepareSuccessor, handover },
+      { ...serverOptions, peers, clusterToken, autopilot, localSecret, ...threads },
       metrics,
     );
-    file?.follow(replica);
+    file?.follow(throughStages(replica));
     void replica.stopped.then(() => metrics.close());
     if (!signal?.aborted) return replica;
-    await replica.close();
+    await throughStages(replica).close({});
     throw cancelled();
   } catch (error) {
     metrics.close();

@@ -1,15 +1,12 @@
 /** A replica without the autopilot: one member, for as long as the node is open. */
-import type { ReplicaState } from "../autopilot/autopilot.ts";
-import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { Listeners, type LocalReplica, type ReplicaState } from "../autopilot/local-replica.ts";
 import { badConfig } from "../base/errors.ts";
 import type { LocalMember } from "./member.ts";
 
 export function fixedReplica(member: LocalMember): LocalReplica {
-  const listeners = new Set<() => void>();
+  const listeners = new Listeners();
   let isClosing = false;
-  const notify = (): void => {
-    for (const listener of [...listeners]) listener();
-  };
+  const notify = (): void => listeners.notify();
   const stop = (): void => {
     isClosing = true;
     notify();
@@ -29,10 +26,7 @@ export function fixedReplica(member: LocalMember): LocalReplica {
     },
     server: member,
     stopped: member.stopped,
-    onChange(listener) {
-      listeners.add(listener);
-      return () => void listeners.delete(listener);
-    },
+    onChange: listeners.add,
     bootstrap: () => Promise.reject(badConfig("bootstrap() needs the autopilot")),
     close({ transferLeadership = true }) {
       stop();

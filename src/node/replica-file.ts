@@ -1,11 +1,10 @@
 /**
  * The file `lock/replica`. The process that has a data directory writes it. Other processes with the same directory
- * read it, and so find the voters (standby.ts). It is small and rarely changes, so all I/O is synchronous: no write may
+ * read it, and so find the voters (shared-directory.ts). It is small and rarely changes, so all I/O is synchronous: no write may
  * still be in flight when the next process takes the lock.
  */
-import type { ReplicaState } from "../autopilot/autopilot.ts";
 import { withoutLock } from "../autopilot/directory.ts";
-import type { LocalReplica } from "../autopilot/local-replica.ts";
+import type { LocalReplica, ReplicaState } from "../autopilot/local-replica.ts";
 import { toHex } from "../base/bytes.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Timer } from "../platform/clock.ts";

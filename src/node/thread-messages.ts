@@ -1,5 +1,6 @@
 /** What the application's thread (thread.ts) and the member's thread (thread-worker.ts) exchange. */
-import type { CloseOptions, Handover, ReplicaState } from "../autopilot/autopilot.ts";
+import type { Suspended } from "../autopilot/autopilot.ts";
+import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import type { Logger } from "../platform/log.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
@@ -40,7 +41,7 @@ export interface Plan {
     /** Without the functions, which `hooks` names. */
     readonly settings: AutopilotOptions;
     readonly hooks: readonly Hook[];
-    readonly handover: Handover;
+    readonly resumes: Suspended;
   };
 }
 

@@ -1,6 +1,6 @@
 /** The entry point of the worker thread that runs a member (decision 49). The build makes it `dist/cjs/thread-worker.js`. */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
-import type { CloseOptions, ReplicaState } from "../autopilot/autopilot.ts";
+import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
@@ -118,9 +118,9 @@ class MemberWorker {
           error === undefined ? void server.close({ transferLeadership: false }) : server.fail(error),
       };
     }
-    const { settings, hooks, handover } = autopilot;
+    const { settings, hooks, resumes } = autopilot;
     const forwarded = Object.fromEntries(hooks.map((name) => [name, (id?: string) => this.#callHook(name, id)]));
-    const replica = await startReplica(options, { ...settings, ...forwarded }, { log, handover });
+    const replica = await startReplica(options, { ...settings, ...forwarded }, { log, resumes });
     const send = (): void => this.#sendState(replica.state, replica.server && replica.member);
     replica.onChange(send);
     send();

@@ -5,7 +5,8 @@ import { createRequire as requireFrom } from "node:module";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
-import type { CloseOptions, ReplicaState, Successor, TakeOver } from "../autopilot/autopilot.ts";
+import type { Resume } from "../autopilot/autopilot.ts";
+import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import { onceAborted } from "../base/abort.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
@@ -107,15 +108,15 @@ export async function openInThread(options: MemberOptions, { log, signal }: Memb
 export async function threadStarter(
   given: AutopilotOptions,
   log: Logger,
-): Promise<(options: MemberOptions) => Promise<TakeOver>> {
+): Promise<(options: MemberOptions) => Promise<Resume>> {
   const file = await workerFile();
   const hooks = HOOKS.filter((name) => typeof given[name] === "function");
   const settings = { ...given, ...Object.fromEntries(hooks.map((name) => [name, undefined])) };
   return async (options) => {
     const thread = new MemberThread(file, log, given);
     await thread.loaded;
-    return async (handover) => {
-      await thread.open({ options, autopilot: { settings, hooks, handover } });
+    return async (resumes) => {
+      await thread.open({ options, autopilot: { settings, hooks, resumes } });
       return thread;
     };
   };
@@ -130,7 +131,7 @@ interface MemberProxy {
   view: MemberView;
 }
 
-class MemberThread implements Successor {
+class MemberThread implements Stage {
   readonly shared: Int32Array = new Int32Array(new SharedArrayBuffer(8));
   readonly #loaded = deferred<void>();
   readonly #opened = deferred<void>();
@@ -144,7 +145,8 @@ class MemberThread implements Successor {
   readonly #hooks: Pick<AutopilotOptions, Hook>;
   readonly #outbox: Outbox<ToWorker>;
   readonly #members = new Map<number, MemberProxy>();
-  readonly #listeners = new Set<() => void>();
+  readonly #listeners = new Listeners();
+  readonly onChange = this.#listeners.add;
 
   constructor(file: string, log: Logger, hooks: Pick<AutopilotOptions, Hook>) {
     this.#log = log;
@@ -179,9 +181,9 @@ class MemberThread implements Successor {
     return this.#opened.promise;
   }
 
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
+  /** A replica moves to its thread only when it has data. */
+  async bootstrap(): Promise<void> {
+    throw badConfig(`cannot bootstrap a cluster: ${this.state.name} belongs to one`);
   }
 
   async close({ transferLeadership, leave }: CloseOptions = {}): Promise<void> {
@@ -222,7 +224,7 @@ class MemberThread implements Successor {
         this.state = message[1]!;
         this.server = message[2] === undefined ? undefined : this.#members.get(message[2])?.member;
         this.#opened.resolve();
-        for (const changed of this.#listeners) changed();
+        this.#listeners.notify();
         break;
       case "hook":
         void this.#callHook(message[1], message[2], message[3]);

@@ -7,8 +7,8 @@ import { mayVote } from "../../src/autopilot/decide.ts";
 import {
   type Authority,
   confirmedBy,
+  type EmptyReplica,
   idToStore,
-  type Newcomer,
   type Peer,
   startupStep,
 } from "../../src/autopilot/startup.ts";
@@ -123,7 +123,7 @@ export class StartupModel extends ActionModel<State> {
     if (machines.some(({ cluster }) => cluster === undefined)) throw new Error("a replica waits for ever");
   }
 
-  #newcomer(state: State, i: number): Newcomer {
+  #asEmpty(state: State, i: number): EmptyReplica {
     const { life, stored, hookHasFailed } = state.machines[i]!;
     const failure = hookHasFailed ? "no response" : undefined;
     const authority: Authority =
@@ -145,7 +145,7 @@ export class StartupModel extends ActionModel<State> {
 
   #hear(state: State, i: number, j: number): void {
     const { hasData, cluster } = state.machines[j]!;
-    const sender = this.#newcomer(state, j);
+    const sender = this.#asEmpty(state, j);
     const confirms = cluster === undefined ? confirmedBy(sender, this.#peers(state, j)) : undefined;
     // Only a list compares processes.
     const instance = this.#listed !== undefined && cluster === undefined ? sender.instance : "";
@@ -154,7 +154,7 @@ export class StartupModel extends ActionModel<State> {
   }
 
   #callHook(state: State, i: number, responds: boolean): void {
-    const id = idToStore(this.#newcomer(state, i), this.#peers(state, i));
+    const id = idToStore(this.#asEmpty(state, i), this.#peers(state, i));
     if (id === undefined) return;
     state.row ??= Number(id);
     const machine = state.machines[i]!;
@@ -163,7 +163,7 @@ export class StartupModel extends ActionModel<State> {
   }
 
   #step(state: State, i: number): void {
-    const step = startupStep(this.#newcomer(state, i), this.#peers(state, i));
+    const step = startupStep(this.#asEmpty(state, i), this.#peers(state, i));
     if (step.kind === "wait") return;
     const { life } = state.machines[i]!;
     const cluster = step.kind === "adopt" ? Number(step.cluster.id) : candidateOf(state, i);

@@ -1830,7 +1830,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "hook-mismatch",
     "a member keeps running although the hook has stored another cluster",
-    { in: "Autopilot.#askHook", find: "hook.value !== cluster.id", replace: "false" },
+    { in: "Life.#hookCall", find: "hook.value !== cluster.id", replace: "false" },
     "if the hook has stored another cluster",
     "autopilot",
   ),
@@ -1884,7 +1884,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "retires-early",
     "a removed member moves its data aside after one report",
-    { in: "Autopilot.#steerMember", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
+    { in: "Life.#closeMember", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
     "keeps its data until a quorum",
   ),
   pilot(
@@ -1964,7 +1964,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "ready-early",
     "a new replica is ready before it has its vote",
-    { in: "Autopilot.#whyNotReady", find: "this.#hasSettled ?", replace: "true ?" },
+    { in: "Life.#whyNotReady", find: "hasSettled ?", replace: "true ?" },
     "is not ready before it has the vote",
   ),
   pilot(

@@ -125,7 +125,8 @@ const PURE: readonly Rule[] = [
   rule(/\blocaleCompare\b|\btoLocale\w*\b|(?<![\w.])Intl\b/g, "the locale", PURE_REASON, "compare bytes or code units"),
 ];
 
-const PURE_FOLDERS = /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\//;
+const PURE_FOLDERS =
+  /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\/|^src\/autopilot\/(life|startup|decide)\./;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
   /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;

@@ -1,12 +1,13 @@
 /** Replicas with the autopilot in a simulated world. Each is what `Node.open({ autopilot })` starts. */
-import {
-  Autopilot,
-  type AutopilotReplicaOptions,
-  type CloseOptions,
-  type TakeOver,
-} from "../../src/autopilot/autopilot.ts";
+import { Autopilot, type AutopilotReplicaOptions, type Resume } from "../../src/autopilot/autopilot.ts";
 import { withoutLock } from "../../src/autopilot/directory.ts";
-import { closeReplica, followReplica } from "../../src/autopilot/local-replica.ts";
+import {
+  type CloseOptions,
+  closeReplica,
+  followReplica,
+  type LocalReplica,
+  throughStages,
+} from "../../src/autopilot/local-replica.ts";
 import type { AutopilotSettings } from "../../src/autopilot/options.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Router } from "../../src/client/router.ts";
@@ -17,15 +18,15 @@ import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
 import { peerClientDialer } from "../../src/transport/peer-client.ts";
 
 export interface SimulatedReplica {
-  readonly autopilot: Autopilot;
+  readonly autopilot: LocalReplica & Pick<Autopilot, "member" | "kill">;
   readonly router: Router;
   /** Like `node.client()`. */
   readonly client: Client;
 }
 
 export interface ReplicaOptions extends Partial<AutopilotReplicaOptions> {
-  /** As with `thread: true`, a successor takes over before the first member opens. The port is closed for this long. */
-  readonly handoverMs?: number;
+  /** As with `thread: true`, the replica moves before its first member opens. The port is closed for this long. */
+  readonly threadStartMs?: number | undefined;
 }
 
 export const SECRET = "the cluster secret";
@@ -67,13 +68,18 @@ export class SimulatedReplicas {
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
-    const { handoverMs, ...own } = { autopilot: {}, ...all };
-    const takeOver: TakeOver = async (handover) => {
-      await sleep(process.clock, handoverMs!);
-      return Autopilot.start({ ...process, disk: withoutLock(process.disk) }, { ...own, handover });
+    const { threadStartMs, ...own } = { autopilot: {}, ...all };
+    const resume: Resume = async (resumes) => {
+      await sleep(process.clock, threadStartMs!);
+      stages.push(await Autopilot.start({ ...process, disk: withoutLock(process.disk) }, { ...own, resumes }));
+      return stages[1]!;
     };
-    const prepareSuccessor = handoverMs === undefined ? undefined : async () => takeOver;
-    const autopilot = await Autopilot.start(process, { ...own, prepareSuccessor });
+    const startThread = threadStartMs === undefined ? undefined : async () => resume;
+    const stages = [await Autopilot.start(process, { ...own, startThread })];
+    const autopilot = Object.defineProperties(throughStages(stages[0]!), {
+      member: { get: () => stages.at(-1)!.member },
+      kill: { value: () => stages.map((stage) => stage.kill()) },
+    }) as SimulatedReplica["autopilot"];
     const dial = peerClientDialer({ ...process, secret: all.secret });
     const router = new Router({ ...process, dial, outlivesMember: true, holder: host });
     followReplica(router, autopilot);

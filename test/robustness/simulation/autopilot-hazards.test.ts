@@ -3,7 +3,7 @@
  * protects against each.
  */
 import { describe, expect, test } from "vitest";
-import { type Newcomer, type Peer, startupStep } from "../../../src/autopilot/startup.ts";
+import { type EmptyReplica, type Peer, startupStep } from "../../../src/autopilot/startup.ts";
 import { clusterId, formatId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
@@ -93,7 +93,7 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
 
   test("a report that a founder was empty counts only if it confirms the processes that run now", () => {
     const authority = { kind: "list", names: ["a", "b"], list: "a b" } as const;
-    const self: Newcomer = { instance: "a2", name: "a", candidate: clusterId(1), authority, command: "" };
+    const self: EmptyReplica = { instance: "a2", name: "a", candidate: clusterId(1), authority, command: "" };
     const b: Peer = { instance: "b1", name: "b", hasData: false, list: "a b" };
     expect(startupStep(self, [{ ...b, confirms: "a1,b1" }]).kind).toBe("wait");
     expect(startupStep(self, [{ ...b, confirms: "a2,b1" }]).kind).toBe("bootstrap");

@@ -364,7 +364,7 @@ describe("close", () => {
 
 test("a learner that is slow to move to its thread keeps its place, and takes over from a closing voter", async () => {
   const { world, replicas, start, ready } = await started(49, THREE);
-  await start(["d", "e"], { handoverMs: 3_000 });
+  await start(["d", "e"], { threadStartMs: 3_000 });
   await ready();
   await world.settle(replicas.close(THREE.find((host) => host !== replicas.leader)!), 30_000);
   const { steps } = replicas.get(replicas.leader!).autopilot.state.autopilot!;

@@ -1,5 +1,5 @@
 /** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
-import type { CloseOptions } from "../../../../src/autopilot/autopilot.ts";
+import type { CloseOptions } from "../../../../src/autopilot/local-replica.ts";
 import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";

@@ -1,9 +1,10 @@
 /**
  * Several processes with one data directory, as under pm2 or `node:cluster`. One runs the replica. Each of the others is
- * a standby: a spare that listens nowhere, and takes over when the directory is free (docs/internals/decisions/0048).
+ * a spare that listens nowhere, and takes over when the directory is free (docs/internals/decisions/0048).
  */
-import { type CloseOptions, NOT_READY, type ReplicaState } from "../autopilot/autopilot.ts";
-import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { NOT_READY } from "../autopilot/autopilot.ts";
+import { waitingState } from "../autopilot/life.ts";
+import { Listeners, type ReplicaState, type Stage } from "../autopilot/local-replica.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { memberId } from "../base/ids.ts";
@@ -15,19 +16,19 @@ import { NodeRandom } from "../platform/node/random.ts";
 import { randomId } from "../replica/bootstrap.ts";
 import { readReplicaFile, replicaFileOf } from "./replica-file.ts";
 
-export interface StandbyOptions {
+export interface SharedDirectoryOptions {
   readonly dir: string;
   readonly name: string;
   readonly log: Logger;
   /** Cancels only the first attempt. */
   readonly signal?: AbortSignal | undefined;
   /** Opens the replica, or throws `DATA_DIR_IN_USE`. */
-  readonly open: (signal: AbortSignal | undefined) => Promise<LocalReplica>;
+  readonly open: (signal: AbortSignal | undefined) => Promise<Stage>;
 }
 
 type Holder = ReturnType<typeof readReplicaFile>;
 
-/** How often a standby reads the file, and tries the lock while a takeover is likely. */
+/** How often a waiting process reads the file, and tries the lock while a takeover is likely. */
 const POLL_MS = 100;
 /** A takeover is likely for this long after a change of the holder. A killed process may have the port for as long. */
 const TAKEOVER_MS = 10_000;
@@ -39,27 +40,30 @@ const WARN_AFTER_MS = 5_000;
 const NO_HOLDER = "another process has the data directory, and does not say where the voters are";
 const HOLDER_CHANGES = "another process is opening or closing the data directory";
 
-/** Opens the replica, or a standby if another process has the directory. Throws the other errors of `open`. */
-export async function openOrStandBy(options: StandbyOptions): Promise<LocalReplica> {
+/** Opens the replica, or waits for the directory if another process has the directory. Throws the other errors of `open`. */
+export async function openOrWait(options: SharedDirectoryOptions): Promise<Stage> {
   try {
     return await options.open(options.signal);
   } catch (error) {
     if (!StoreError.is(error, "DATA_DIR_IN_USE")) throw error;
     if (options.signal?.aborted === true) throw new StoreError("CANCELLED", { cause: options.signal.reason });
-    return new Standby(options);
+    return new DirectoryWaiter(options);
   }
 }
 
-class Standby implements LocalReplica {
-  readonly stopped: Promise<StoreError | undefined>;
-  readonly #o: StandbyOptions;
+class DirectoryWaiter implements Stage {
+  readonly #stopped = deferred<StoreError | undefined>();
+  readonly #next = deferred<Stage>();
+  readonly #listeners = new Listeners();
+  readonly stopped = this.#stopped.promise;
+  readonly next = this.#next.promise;
+  readonly onChange = this.#listeners.add;
+  readonly server = undefined;
+  state: ReplicaState;
+  readonly #o: SharedDirectoryOptions;
   readonly #path: string;
   readonly #clock = new NodeClock();
-  readonly #listeners = new Set<() => void>();
-  readonly #stopped = deferred<StoreError | undefined>();
-  #state: ReplicaState;
-  /** Set after the takeover. */
-  #replica: LocalReplica | undefined;
+  #hasTakenOver = false;
   #timer: Timer | undefined;
   #attempt: Promise<void> | undefined;
   #triedAt: number;
@@ -72,46 +76,25 @@ class Standby implements LocalReplica {
   #hasWarned = false;
   #isClosing = false;
 
-  constructor(options: StandbyOptions) {
+  constructor(options: SharedDirectoryOptions) {
     this.#o = options;
     this.#path = replicaFileOf(options.dir);
-    this.stopped = this.#stopped.promise;
     this.#triedAt = this.#clock.now();
-    this.#state = {
-      ...{ name: options.name, id: memberId(randomId(new NodeRandom())), role: "waiting", isReady: false },
-      ...{ reason: NO_HOLDER, clusterId: undefined, leader: undefined, members: [], voterUrls: [] },
-      ...{ peerUrl: undefined, clientUrl: undefined, autopilot: undefined },
-    };
+    this.state = waitingState(options.name, memberId(randomId(new NodeRandom())), NO_HOLDER);
     options.log.info({ dir: options.dir }, "another process has the data directory: this one is a spare");
     this.#read();
     this.#timer = this.#clock.every(POLL_MS, () => this.#poll());
   }
 
-  get state(): ReplicaState {
-    return this.#replica?.state ?? this.#state;
-  }
-
-  get server(): LocalReplica["server"] {
-    return this.#replica?.server;
-  }
-
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
-  }
-
   async bootstrap(): Promise<void> {
-    if (this.#replica === undefined)
-      throw badConfig("cannot bootstrap a cluster: another process has the data directory");
-    await this.#replica.bootstrap();
+    throw badConfig("cannot bootstrap a cluster: another process has the data directory");
   }
 
-  async close(options: CloseOptions): Promise<void> {
+  async close(): Promise<void> {
     this.#isClosing = true;
     this.#timer?.cancel();
     await this.#attempt;
-    if (this.#replica === undefined) this.#stop(undefined);
-    else await this.#replica.close(options);
+    if (!this.#hasTakenOver) this.#stop(undefined);
     await this.stopped;
   }
 
@@ -153,20 +136,20 @@ class Standby implements LocalReplica {
     // A holder that closes or starts is no outage: calls use the other voters, or wait for the next holder.
     let { reason } = holder;
     if (reason === "starting" || isLeaving(holder)) {
-      reason = this.#state.isReady || leader !== undefined ? undefined : HOLDER_CHANGES;
+      reason = this.state.isReady || leader !== undefined ? undefined : HOLDER_CHANGES;
     }
-    const role = (clusterId ?? this.#state.clusterId) === undefined ? "waiting" : "spare";
-    this.#state = { ...this.#state, role, isReady: reason === undefined, reason, leader, voterUrls };
-    if (clusterId !== undefined) this.#state = { ...this.#state, clusterId, members };
-    this.#notify();
+    const role = (clusterId ?? this.state.clusterId) === undefined ? "waiting" : "spare";
+    this.state = { ...this.state, role, isReady: reason === undefined, reason, leader, voterUrls };
+    if (clusterId !== undefined) this.state = { ...this.state, clusterId, members };
+    this.#listeners.notify();
   }
 
   async #takeOver(isLikely: boolean): Promise<void> {
     const { dir, open, log } = this.#o;
-    let replica: LocalReplica;
+    let replica: Stage;
     try {
       // `open` first loads certificates, and repeats its warnings. But during a takeover, this probe would only keep the
-      // other standbys from the lock.
+      // other processes from the lock.
       if (!isLikely) await (await new NodeDisk(dir).lock()).close();
       replica = await open(undefined);
     } catch (cause) {
@@ -183,21 +166,16 @@ class Standby implements LocalReplica {
     }
     log.info({ dir }, "the data directory is free: this process takes over");
     this.#timer?.cancel();
-    this.#replica = replica;
-    replica.onChange(() => this.#notify());
+    this.#hasTakenOver = true;
+    this.#next.resolve(replica);
     void replica.stopped.then(this.#stopped.resolve);
-    this.#notify();
   }
 
   #stop(error: StoreError | undefined): void {
     this.#timer?.cancel();
-    this.#state = { ...this.#state, isReady: false, reason: error?.message ?? "closed", leader: undefined };
-    this.#notify();
+    this.state = { ...this.state, isReady: false, reason: error?.message ?? "closed", leader: undefined };
+    this.#listeners.notify();
     this.#stopped.resolve(error);
-  }
-
-  #notify(): void {
-    for (const listener of [...this.#listeners]) listener();
   }
 }
 
