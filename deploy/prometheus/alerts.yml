@@ -62,6 +62,22 @@ groups:
           summary: "the autopilot of {{ $labels.job }} has found another cluster with the same secret, so a lock may have two holders"
           action: Stop the replicas of one of the two clusters, and move their data directories away. If both are intended, give each its own secret.
 
+      - alert: QuorateNoFailureTolerance
+        expr: max by (job) (quorate_autopilot_failure_tolerance and quorate_autopilot_target_voters > 1) == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} tolerates no failure: it stops if one more voter fails"
+          action: Start more replicas. The autopilot needs three that run.
+
+      - alert: QuorateNoZoneFailureTolerance
+        expr: max by (job) (quorate_autopilot_zone_failure_tolerance and quorate_autopilot_failure_tolerance > 0) == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} stops if one of its zones fails"
+          action: Run replicas in at least three zones.
+
       - alert: QuorateLeaseRenewalsFail
         expr: |
           sum by (job) (rate(quorate_lease_renewals_failed_total[5m]))

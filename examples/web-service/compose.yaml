@@ -1,5 +1,5 @@
 # QUORATE_SECRET=$(openssl rand -hex 32) docker compose -f examples/web-service/compose.yaml up
-# Add replicas with `--scale web=8`. Remove them one at a time, so that each voter can hand its vote to a spare.
+# Add or remove replicas with `--scale web=8`. `stop` and `start` keep the data.
 # `down` discards the volumes of all voters, and so the data. Use `down --volumes`, which also deletes the cluster's id.
 services:
   web:

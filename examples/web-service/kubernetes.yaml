@@ -1,7 +1,7 @@
 # An autoscaled Deployment. Each pod has a new name and an empty disk, and nobody types a membership command.
 #   kubectl create secret generic web --from-literal=quorate-secret="$(openssl rand -hex 32)"
 #   kubectl apply -f examples/web-service/kubernetes.yaml
-# The data lives only in the three pods that vote. It is lost if two of them go at once: never scale to zero, never use
+# The data lives only in up to five of the pods. It is lost if they all go at once: never scale to zero, never use
 # the strategy Recreate, and take backups. If that is not enough, use a StatefulSet with persistent volumes.
 apiVersion: v1
 kind: Service
@@ -47,6 +47,7 @@ roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: web }
 subjects:
   - { kind: ServiceAccount, name: web }
 ---
+# So that draining nodes never evicts all pods at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -62,28 +63,18 @@ metadata:
   name: web
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: web }
-  # Three voters and a spare, so that an evicted voter can hand over its vote.
+  # Three voters and a standby, so that a crash is repaired at once.
   minReplicas: 4
   maxReplicas: 12
   metrics:
     - type: Resource
       resource: { name: cpu, target: { type: Utilization, averageUtilization: 70 } }
-  behavior:
-    # One pod at a time.
-    scaleDown:
-      policies:
-        - { type: Pods, value: 1, periodSeconds: 30 }
 ---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: web
 spec:
-  strategy:
-    # A new pod is ready before an old one stops.
-    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
-  # Kubernetes does not wait for a terminating pod. This gives it the time to hand over its vote before the next one stops.
-  minReadySeconds: 10
   selector:
     matchLabels: { app: web }
   template:
@@ -113,6 +104,10 @@ spec:
             - { name: DISCOVERY, value: "dns:web-peers" }
             - { name: ID_CONFIGMAP, value: web-cluster }
             - { name: DATA_DIR, value: /data/quorate }
+            # The voters are spread over the nodes.
+            - name: ZONE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
             - name: QUORATE_SECRET
               valueFrom:
                 secretKeyRef: { name: web, key: quorate-secret }

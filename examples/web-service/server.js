@@ -17,7 +17,7 @@ const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
   listenPeerUrl: env.PEER_URL,
   secret: env.QUORATE_SECRET,
-  autopilot: { discovery: env.DISCOVERY, bootstrap },
+  autopilot: { discovery: env.DISCOVERY, zone: env.ZONE, bootstrap },
   thread: true,
 });
 const client = node.client();
@@ -100,16 +100,19 @@ const server = createServer(async (request, response) => {
     StoreError.is(error) ? 503 : 500,
     { error: error.message, outcome: error.outcome },
   ]);
+  // A busy keep-alive connection would keep the server from closing.
+  if (stop.signal.aborted) response.setHeader("connection", "close");
   response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
 });
 server.listen(Number(env.PORT ?? 8080), env.HOST, () => log("listening", { port: server.address().port }));
 void openFlags();
 void runCron();
 
-// First finish the requests in flight. Then `close()` releases the locks, and hands this replica's vote to a spare.
 for (const signal of ["SIGINT", "SIGTERM"]) {
   process.once(signal, () => {
     stop.abort();
+    // Give the vote away now, because an open request may outlast the grace period. The client keeps working.
+    void node.handover();
     server.close(() => void node.close());
   });
 }

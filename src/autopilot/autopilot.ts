@@ -143,21 +143,24 @@ export class Autopilot implements Stage {
     await this.#until(() => this.#member ?? (this.#options.startThread && this.#suspended.created), "unknown");
   }
 
+  handover(options: CloseOptions): void {
+    if (!this.#life.isClosing) this.#exit(options, false);
+  }
+
   async close(options: CloseOptions = {}): Promise<void> {
-    const { clock } = this.#world;
-    if (!this.#life.isClosing) {
-      // No spare has to take over from a member that is removed already.
-      const timeoutMs = this.state.role === "spare" ? 0 : rulesOf(this.#options).closeTimeoutMs;
-      this.#life.close(options, clock.now() + timeoutMs);
-      clock.after(timeoutMs, this.#wake);
-      this.#update();
-    }
+    if (!this.#life.isClosing) this.#exit(options, true);
     await this.stopped;
+  }
+
+  #exit(options: CloseOptions, stops: boolean): void {
+    const { clock } = this.#world;
+    clock.after(this.#life.exit(options, stops, clock.now()), this.#wake);
+    this.#update();
   }
 
   /** Stops without waiting for a spare: because the process exits, or with a fatal error. */
   stopNow(error?: StoreError): void {
-    this.#life.close({ transferLeadership: false }, this.#world.clock.now());
+    this.#life.exit({ transferLeadership: false }, true, this.#world.clock.now(), 0);
     if (error !== undefined && this.#member !== undefined) this.#member.server.fail(error);
     else if (error !== undefined) this.#fail(error);
     this.#update();
@@ -180,7 +183,8 @@ export class Autopilot implements Stage {
     await finishRetiring(disk);
     const hasData = (await probeDataDir(disk)) === "present";
     if (created !== undefined && !hasData) await createMember(world, ...created);
-    const memory = resumes?.memory ?? firstMemory(name, drawId(), hasData, await readCluster(disk));
+    const known = { id: drawId(), cluster: await readCluster(disk), startedAt: Math.round(clock.wallNow()) };
+    const memory = resumes?.memory ?? firstMemory(name, hasData, known);
     const seeds = peers.map((peer) => peer.peerUrl);
     let peerUrl: string | undefined;
     if (listenPeerUrl !== undefined) {
@@ -356,9 +360,11 @@ export class Autopilot implements Stage {
     if (task !== undefined) this.#start(task);
     if (plan !== undefined) executor?.follow(plan);
     if (closeMember?.isOverdue === true && server?.isRunning === true) {
-      this.#world.log.warn({ pending: plan?.status.pending }, "closing before a spare has taken over");
+      this.#world.log.warn({ pending: plan?.status.pending }, "closing before another replica has taken over");
     }
-    if (closeMember !== undefined) void server?.close(closeMember);
+    // A graceful close would wait for the calls in flight, which get no response after a removal.
+    if (life.memory.data === "obsolete") server?.fail(new StoreError("MEMBER_REMOVED"));
+    else if (closeMember !== undefined) void server?.close(closeMember);
     if (output.report.peerUrl !== "") this.#links.publish(output.report);
     this.#publish(life.memory.state, output.usesMember ? server : undefined);
   }
@@ -446,7 +452,7 @@ function checkOptions({
   }
 }
 
-function rulesOf(options: AutopilotReplicaOptions): Pick<LifeOptions, "list" | "policy" | "closeTimeoutMs"> {
+function rulesOf(options: AutopilotReplicaOptions): Pick<LifeOptions, "list" | "policy" | "closeTimeoutMs" | "zone"> {
   const { peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot } = options;
   const names = autopilot.bootstrap === undefined ? peers?.map(({ name }) => name).sort() : undefined;
   return {
@@ -454,9 +460,11 @@ function rulesOf(options: AutopilotReplicaOptions): Pick<LifeOptions, "list" | "
     policy: {
       listed: names,
       voters: autopilot.voters ?? AUTOPILOT_DEFAULTS.voters,
+      standbys: autopilot.standbys ?? AUTOPILOT_DEFAULTS.standbys,
       swapAfterMs: autopilot.swapAfterMs ?? AUTOPILOT_DEFAULTS.swapAfterMs,
       stabilizationMs: autopilot.stabilizationMs ?? AUTOPILOT_DEFAULTS.stabilizationMs,
     },
+    zone: autopilot.zone,
     closeTimeoutMs: autopilot.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs,
   };
 }

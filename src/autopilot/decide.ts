@@ -1,20 +1,35 @@
 /**
- * The decisions of the autopilot about membership, as pure functions (docs/internals/decisions/0047). Each step is an
- * ordinary membership change that the existing quorum commits. So a wrong guess about who is dead costs a snapshot,
- * and never a write.
+ * The decisions of the autopilot about membership, as pure functions (docs/internals/decisions/0047 and 0051). Each
+ * step is an ordinary membership change that the existing quorum commits. So a wrong guess about who is dead costs a
+ * snapshot, and never a write.
  */
 import type { MemberId } from "../base/ids.ts";
-import { isSameAddress, parseAddress } from "../transport/address.ts";
+import { majority } from "../raft/quorum.ts";
+import { LEARNERS_MAX } from "../state-machine/members.ts";
+import { isSameAddress } from "../transport/address.ts";
+import { betterZone, crowded, spread } from "./zones.ts";
 
-/** "leaving": the application has called `close({ leave: true })`. */
+/** "closing" begins with `handover()` or `close()`. "leaving": the application has called `close({ leave: true })`. */
 export type Shutdown = "no" | "closing" | "leaving";
 
-/** A member, as the leader sees it. */
-export interface ObservedMember {
+interface ObservedReplica {
   readonly id: MemberId;
   readonly name: string;
+  /** Its option `zone`, or else its host. */
+  readonly zone: string;
+  /** When its process started, by its own wall clock. So all leaders agree on which replica is the newest. */
+  readonly startedAt: number;
+  /** For how long the leader has known this process. */
+  readonly ageMs: number;
+  /** How often it has lately restarted without closing. */
+  readonly crashes: number;
+}
+
+/** A member, as the leader sees it. */
+export interface ObservedMember extends ObservedReplica {
   readonly peerUrls: readonly string[];
   readonly isLearner: boolean;
+  readonly isLeader: boolean;
   /** It has a Raft connection to the leader, or is the leader. */
   readonly isConnected: boolean;
   /** It is connected, or its process reports that it is still opening its data. */
@@ -23,28 +38,23 @@ export interface ObservedMember {
   readonly silentMs: number;
   /** What it reported last, even if it has exited since. */
   readonly shutdown: Shutdown;
-  /** False if it has connected without an autopilot. It may then run a release that cannot read a swap. */
-  readonly hasAutopilot: boolean;
+  /** For how long it has reported that. Each new leader counts from 0. */
+  readonly shutdownMs: number;
+  /** It is connected, and follows the log closely. */
   readonly isCaughtUp: boolean;
-  /** For how long a learner that has not caught up has made no progress. */
+  /** For how long it has made no progress, although it has not caught up. */
   readonly stalledMs: number;
-  /** For how long the leader has known this id. */
-  readonly ageMs: number;
 }
 
-/** A replica without data that is not closing. */
-export interface ObservedSpare {
-  /** The id under which it would join. No member has ever had it. */
-  readonly id: MemberId;
-  readonly name: string;
+/** A replica without data that is not closing. No member has ever had its id. */
+interface ObservedSpare extends ObservedReplica {
   readonly peerUrl: string;
-  /** For how long the leader has known this id. */
-  readonly ageMs: number;
 }
 
 export interface Policy {
-  /** The target number of voters. */
+  /** The target numbers. */
   readonly voters: number;
+  readonly standbys: number;
   /** The only names that may vote. Undefined if every name may. */
   readonly listed: readonly string[] | undefined;
   readonly swapAfterMs: number;
@@ -54,166 +64,310 @@ export interface Policy {
 export interface Observation {
   readonly members: readonly ObservedMember[];
   readonly spares: readonly ObservedSpare[];
+  /** Some linked replica is not closing. It may be neither a member nor a spare yet, while it moves old data aside. */
+  readonly isAnyStaying: boolean;
   /** Names whose voter was replaced within the last minute. */
   readonly recentlyReplaced: readonly string[];
 }
 
-export type Step = { readonly reason: string } & (
-  | { readonly kind: "add"; readonly spare: ObservedSpare }
-  | { readonly kind: "promote"; readonly promote: ObservedMember }
-  /** One joint change. */
-  | { readonly kind: "swap"; readonly promote: ObservedMember; readonly remove: ObservedMember }
-  | { readonly kind: "remove"; readonly remove: ObservedMember }
-);
+/** One entry in the log. If it changes several voters, Raft uses a joint configuration. */
+interface Change {
+  readonly kind: "change";
+  readonly promote: readonly ObservedMember[];
+  readonly remove: readonly ObservedMember[];
+  readonly reason: string;
+  /** A timer has caused it, so the removed voter may only be slow. */
+  readonly isGuess?: boolean;
+}
+
+export type Step = Change | { readonly kind: "add"; readonly spare: ObservedSpare; readonly reason: string };
 
 export type Decision =
   | Step
-  /** A step will follow when the learner has caught up. */
+  /** A closing voter must not stop yet. */
   | { readonly kind: "wait"; readonly reason: string }
-  /** No step is possible or needed. `reason` is set if the cluster is not as it should be. */
-  | { readonly kind: "idle"; readonly reason?: string };
+  /**
+   * No step is possible or needed now. `reason` is set if the cluster is not as it should be. `settled` are the spares
+   * and learners that may be ready.
+   */
+  | { readonly kind: "idle"; readonly reason: string | undefined; readonly settled: readonly MemberId[] };
 
+/** The members and spares, by what the leader can do with them. */
+interface Groups {
+  readonly voters: readonly ObservedMember[];
+  /** The voters that work, and are not closing. */
+  readonly staying: readonly ObservedMember[];
+  /** The voters whose processes wait for a successor. */
+  readonly closing: readonly ObservedMember[];
+  /** The other voters that should be replaced now. */
+  readonly failed: readonly ObservedMember[];
+  /** The learners and spares that may become voters. */
+  readonly candidates: readonly Candidate[];
+  /** The candidates that can become voters at once. */
+  readonly standbys: readonly ObservedMember[];
+}
+
+type Candidate = ObservedMember | ObservedSpare;
+
+/** A platform's signals arrive a few milliseconds apart. The leader waits this long, so that one change is enough. */
+const GATHER_MS = 50;
+/** The same before a single voter is left. If that one gets its signal too, all voters keep their data. */
+const GATHER_LAST_MS = 500;
 /** A new learner may drop its links for a moment, for example to move to a worker thread. */
 const LEARNER_GRACE_MS = 1_500;
+/** A learner is removed after this long without progress. Its successor needs a snapshot, so there is no hurry. */
+const LEARNER_TIMEOUT_MS = 30_000;
 
-const quorumOf = (voters: number): number => Math.floor(voters / 2) + 1;
+const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
+const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
+export const namesOf = (replicas: readonly ObservedReplica[]): string => replicas.map(({ name }) => name).join(", ");
 
 export function mayVote({ listed }: Pick<Policy, "listed">, name: string): boolean {
   return listed === undefined || listed.includes(name);
 }
 
+export function isStalled({ swapAfterMs }: Policy, { stalledMs }: ObservedMember): boolean {
+  return stalledMs >= swapAfterMs;
+}
+
+/** Whether the cluster can count on this member. */
+export function isStaying(policy: Policy, member: ObservedMember): boolean {
+  return member.isConnected && member.shutdown === "no" && !isStalled(policy, member);
+}
+
 /** The leader's next step. Call this only while no membership change is in flight. */
 export function decide(policy: Policy, observation: Observation): Decision {
-  const { members } = observation;
-  const voters = members.filter(({ isLearner }) => !isLearner);
-  const learner = members.find(({ isLearner }) => isLearner);
-  const older = members.find(({ hasAutopilot, silentMs }) => !hasAutopilot && silentMs < policy.swapAfterMs);
-  if (older !== undefined) return { kind: "idle", reason: `${older.name} runs without the autopilot` };
-  if (voters.filter(({ isConnected }) => isConnected).length < quorumOf(voters.length)) {
-    return { kind: "idle", reason: "there is no quorum" };
+  const groups = groupsOf(policy, observation);
+  const { voters, closing } = groups;
+  if (voters.filter(({ isConnected }) => isConnected).length < majority(voters.length)) {
+    const reason = "there is no quorum";
+    return isNeededLater(policy, observation, groups)
+      ? { kind: "wait", reason }
+      : { kind: "idle", reason, settled: [] };
   }
-
-  const eligible = observation.spares.filter((spare) => isEligible(policy, members, spare));
-  const candidates = ranked(
-    eligible.filter((spare) => !members.some((member) => hasAddress(member, spare))),
-    voters,
-  );
-  const closing = voters.filter(({ isAlive, shutdown }) => isAlive && shutdown !== "no");
-  const outgoing = [
-    // These come first, because their processes wait for the swap.
-    ...closing.map((member) => ({ member, reason: `${member.name} is shutting down` })),
-    ...voters.flatMap((member) => {
-      const reason = whyGone(policy, observation, member);
-      return reason === undefined ? [] : [{ member, reason }];
-    }),
-  ][0];
-  const isShort = voters.length < policy.voters;
-
-  const hasSuccessor = learner !== undefined || candidates.length > 0;
-  for (const member of closing) {
-    const isSurplus = voters.length > policy.voters;
-    if (!isSurplus && (member.shutdown !== "leaving" || hasSuccessor)) continue;
-    const staying = voters.filter(({ isConnected, shutdown }) => isConnected && shutdown === "no");
-    if (staying.length < quorumOf(voters.length - 1)) continue;
-    const reason = isSurplus ? "is shutting down, and there are more voters than needed" : "leaves the cluster";
-    return { kind: "remove", remove: member, reason: `${member.name} ${reason}` };
-  }
-
-  if (learner !== undefined) {
-    const useless =
-      isShort || outgoing !== undefined
-        ? whyUseless(policy, observation, learner, candidates.length > 0 || closing.length > 0)
-        : "no voter is needed any more";
-    if (useless !== undefined) return { kind: "remove", remove: learner, reason: useless };
-    if (!learner.isConnected || !learner.isCaughtUp) return { kind: "wait", reason: `${learner.name} is catching up` };
-    const promote = { kind: "promote", promote: learner, reason: shortage(policy, voters) } as const;
-    // One more voter does not raise the quorum of an even number.
-    if (isShort && voters.length % 2 === 0) return promote;
-    if (outgoing !== undefined) {
-      return { kind: "swap", promote: learner, remove: outgoing.member, reason: outgoing.reason };
-    }
-    // Two voters fail twice as often as one. So grow only if the next voter is there too, and neither keeps crashing.
-    const isStable = ({ ageMs }: { readonly ageMs: number }): boolean => ageMs >= policy.stabilizationMs;
-    if (isStable(learner) && candidates.some(isStable)) return promote;
-    return { kind: "idle", reason: `${learner.name} gets its vote when it and one more replica are stable` };
-  }
-
-  const reason = outgoing?.reason ?? (isShort ? shortage(policy, voters) : undefined);
-  if (reason === undefined) return { kind: "idle" };
-  if (candidates[0] !== undefined) return { kind: "add", spare: candidates[0], reason };
-  // Two members cannot have one address, so here the old id goes first. It is down, so the quorum loses nothing. Until
-  // its successor votes, the number of voters is even, and no other voter is removed in this way.
-  const replaced = voters.find((member) => eligible.some((spare) => hasAddress(member, spare)));
-  if (replaced !== undefined && (voters.length % 2 === 1 || voters.length > policy.voters)) {
-    return { kind: "remove", remove: replaced, reason: lostData(replaced) };
-  }
-  return { kind: "idle", reason: `${reason}, and there is no spare` };
-}
-
-/** A spare never replaces a member that is alive, or two processes with one name would replace each other for ever. */
-function isEligible(policy: Policy, members: readonly ObservedMember[], spare: ObservedSpare): boolean {
-  const collides = (member: ObservedMember): boolean =>
-    member.isAlive && (hasAddress(member, spare) || (member.name === spare.name && member.shutdown === "no"));
-  return mayVote(policy, spare.name) && !members.some(collides);
-}
-
-/** Spares on a host without a voter come first, then the oldest. */
-function ranked(spares: readonly ObservedSpare[], voters: readonly ObservedMember[]): readonly ObservedSpare[] {
-  const hostOf = (url: string): string => parseAddress(url).host;
-  const staying = voters.filter(({ isAlive, shutdown }) => isAlive && shutdown === "no");
-  const taken = new Set(staying.flatMap(({ peerUrls }) => peerUrls.map(hostOf)));
-  const shares = ({ peerUrl }: ObservedSpare): number => Number(taken.has(hostOf(peerUrl)));
-  return spares.toSorted((a, b) => shares(a) - shares(b) || b.ageMs - a.ageMs);
-}
-
-/** Undefined while the member may be about to come back. */
-function whyGone(
-  policy: Policy,
-  { members, spares, recentlyReplaced }: Observation,
-  member: ObservedMember,
-): string | undefined {
-  const { name } = member;
-  if (member.isAlive) return undefined;
-  // The claim must outlast the step that makes the spare a learner, or that learner would be removed again.
-  const claimants = [...spares, ...members.filter(({ isLearner, isAlive }) => isLearner && isAlive)];
-  const isClaimed = claimants.some((each) => each.name === name) && !recentlyReplaced.includes(name);
-  if (isClaimed || spares.some((spare) => hasAddress(member, spare))) return lostData(member);
-  if (member.shutdown !== "no") return `${name} has shut down`;
-  return member.silentMs >= policy.swapAfterMs ? `${name} has been silent for ${policy.swapAfterMs} ms` : undefined;
+  const change = shrink(policy, groups) ?? replaceVoters(policy, observation, groups) ?? moveVote(policy, groups);
+  if (change === undefined) return keepLearners(policy, observation, groups);
+  const isLast = voters.length > 1 && voters.length + change.promote.length - change.remove.length === 1;
+  const isGathering = closing.some(({ shutdownMs }) => shutdownMs < (isLast ? GATHER_LAST_MS : GATHER_MS));
+  return isGathering ? { kind: "wait", reason: change.reason } : change;
 }
 
 /**
- * A cluster has only one learner, so a learner that will not become a voter must make room. `isUrgent`: another
- * spare or a closing voter waits for this learner.
- */
-function whyUseless(
-  policy: Policy,
-  observation: Observation,
-  learner: ObservedMember,
-  isUrgent: boolean,
-): string | undefined {
-  const { name } = learner;
-  if (learner.shutdown !== "no") return `${name} is shutting down`;
-  if (!mayVote(policy, name)) return `${name} is not in the list of peers`;
-  if (learner.silentMs >= LEARNER_GRACE_MS && isUrgent) return `${name} does not respond`;
-  if (learner.stalledMs >= policy.swapAfterMs) return `${name} has made no progress for ${policy.swapAfterMs} ms`;
-  return whyGone(policy, observation, learner);
-}
-
-export function hasAddress({ peerUrls }: ObservedMember, { peerUrl }: ObservedSpare): boolean {
-  return peerUrls.some((url) => isSameAddress(url, peerUrl));
-}
-
-const lostData = ({ name }: ObservedMember): string => `a replica without data has the name or address of ${name}`;
-
-function shortage(policy: Policy, voters: readonly ObservedMember[]): string {
-  return `the cluster has ${voters.length} of ${policy.voters} voters`;
-}
-
-/**
- * Whether the closing members may stop now. All of them stay until the last step is complete, because a swap needs the
- * quorum of the old voters too.
+ * Whether the closing members may stop now. All of them stay until the last step is complete, because a joint change
+ * needs the quorum of the old voters too.
  */
 export function releasesClosing(decision: Decision): boolean {
   return decision.kind === "idle";
+}
+
+function groupsOf(policy: Policy, observation: Observation): Groups {
+  const { members, spares } = observation;
+  const voters = members.filter(({ isLearner }) => !isLearner);
+  const closing = voters.filter(({ isAlive, shutdown }) => isAlive && shutdown !== "no");
+  const failed = voters.filter((voter) => !closing.includes(voter) && whyFailed(policy, observation, voter));
+  const learners = members.filter((member) => member.isLearner && !whyUseless(policy, observation, member));
+  const free = spares.filter((spare) => !members.some((member) => hasAddress(member, spare)));
+  return {
+    ...{ voters, closing, failed, staying: voters.filter((voter) => isStaying(policy, voter)) },
+    candidates: [...learners, ...free.filter((spare) => isEligible(policy, members, spare))],
+    standbys: learners.filter(({ isCaughtUp }) => isCaughtUp),
+  };
+}
+
+/** If the closing voters would take the quorum with them, the replicas that stay and have the data become the only voters. */
+function shrink(policy: Policy, groups: Groups): Change | undefined {
+  if (!takesQuorum(policy, groups)) return undefined;
+  const { voters, staying, standbys, closing } = groups;
+  const kept = staying.filter(({ isCaughtUp }) => isCaughtUp);
+  const promote = successors(standbys, kept, Math.min(voters.length, policy.voters) - kept.length);
+  if (kept.length + promote.length === 0) return undefined;
+  const remove = voters.filter((voter) => !kept.includes(voter));
+  return { kind: "change", promote, remove, reason: shuttingDown(closing) };
+}
+
+/** The replicas of a list come back with their disks, so their exits do no lasting harm. */
+function takesQuorum({ listed }: Policy, { voters, staying, closing }: Groups): boolean {
+  return listed === undefined && closing.length > 0 && staying.length < majority(voters.length);
+}
+
+/** Whether the closing voters would take the quorum from a replica that cannot take over yet. */
+function isNeededLater(policy: Policy, { members, isAnyStaying }: Observation, groups: Groups): boolean {
+  // A member that has only just fallen silent may be the last one that stays.
+  const mayReturn = ({ shutdown, silentMs }: ObservedMember): boolean =>
+    shutdown === "no" && silentMs < policy.swapAfterMs;
+  return takesQuorum(policy, groups) && (isAnyStaying || members.some(mayReturn));
+}
+
+function replaceVoters(policy: Policy, observation: Observation, groups: Groups): Change | undefined {
+  const { voters, staying, closing, failed, candidates, standbys } = groups;
+  const isSurplus = voters.length > policy.voters;
+  const leaving = closing.find(({ shutdown }) => isSurplus || (shutdown === "leaving" && candidates.length === 0));
+  if (leaving !== undefined && staying.length >= majority(voters.length - 1)) {
+    const reason = isSurplus ? "is shutting down, and there are more voters than needed" : "leaves the cluster";
+    return { kind: "change", promote: [], remove: [leaving], reason: `${leaving.name} ${reason}` };
+  }
+  const grow = (promote: readonly ObservedMember[]): Change => ({
+    ...{ kind: "change", promote, remove: [] },
+    reason: shortage(policy, voters),
+  });
+  const isShort = voters.length < policy.voters;
+  // One more voter does not raise the quorum of an even number.
+  if (isShort && voters.length % 2 === 0 && standbys.length > 0) return grow(successors(standbys, staying, 1));
+  // Closing voters come first, because their processes wait.
+  const remove = [...closing, ...failed].slice(0, standbys.length);
+  if (remove.length > 0) {
+    const isGuess = remove.some((voter) => voter.shutdown === "no" && !isClaimed(observation, voter));
+    const reason = whyOutgoing(policy, observation, groups, remove);
+    return { kind: "change", promote: successors(standbys, staying, remove.length), remove, reason, isGuess };
+  }
+  // Two voters fail twice as often as one. So grow by two, and not with a release that crashes at its start.
+  const stable = standbys.filter(({ ageMs }) => ageMs >= policy.stabilizationMs);
+  if (isShort && stable.length >= 2) return grow(successors(stable, staying, 2));
+  // Two members cannot have one address, so here the old id goes first. It is down, so the quorum loses nothing. Until
+  // its successor votes, the number of voters is even, and no other voter is removed in this way.
+  const eligible = observation.spares.filter((spare) => isEligible(policy, observation.members, spare));
+  const replaced = voters.find((member) => eligible.some((spare) => hasAddress(member, spare)));
+  if (replaced === undefined || candidates.length > 0 || !(voters.length % 2 === 1 || isSurplus)) return undefined;
+  return { kind: "change", promote: [], remove: [replaced], reason: lostData(replaced) };
+}
+
+/** Swaps a voter that works now, if it keeps crashing, or if its zone has too many votes. */
+function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change | undefined {
+  const sound = standbys.filter((standby) => standby.ageMs >= policy.stabilizationMs && !isCrashLooping(standby));
+  const swap = (voter: ObservedMember, among: readonly ObservedMember[], reason: string): Change | undefined => {
+    const others = staying.filter((other) => other !== voter);
+    const promote = successors(among, others, 1);
+    return promote.length === 0 ? undefined : { kind: "change", promote, remove: [voter], reason };
+  };
+  const looping = voters.find(isCrashLooping);
+  if (looping !== undefined) return swap(looping, sound, `${looping.name} keeps crashing`);
+  if (staying.length < voters.length) return undefined;
+  const voter = crowded(voters).find(({ isLeader }) => !isLeader);
+  return voter && swap(voter, sound.filter(betterZone(voters)), `the loss of ${voter.zone} would stop the cluster`);
+}
+
+/** The standbys that should get a vote beside these voters. Within a zone, the one that has run longest is best. */
+function successors(
+  standbys: readonly ObservedMember[],
+  voters: readonly ObservedMember[],
+  count: number,
+): readonly ObservedMember[] {
+  const ranked = standbys.toSorted((a, b) => a.crashes - b.crashes || a.startedAt - b.startedAt);
+  return spread(ranked, voters, count, isCrashLooping);
+}
+
+/** Adds and removes learners, while no change of the voters is possible. */
+function keepLearners(policy: Policy, observation: Observation, groups: Groups): Decision {
+  const { voters, closing, failed, candidates, standbys } = groups;
+  const { members, spares } = observation;
+  const learners = members.filter(({ isLearner }) => isLearner);
+  const wanted = wantedLearners(policy, groups);
+  // The old standbys stay until the new ones have the data.
+  const hasAll = wanted.every((each) => isMember(each) && each.isCaughtUp);
+  for (const learner of learners) {
+    const isSurplus = !wanted.includes(learner) && (hasAll || learners.length >= LEARNERS_MAX);
+    const reason =
+      whyUseless(policy, observation, learner) ?? (isSurplus && `${learner.name} is not needed as a standby`);
+    if (reason) return { kind: "change", promote: [], remove: [learner], reason };
+  }
+  const outgoing = [...closing, ...failed];
+  let need = voters.length < policy.voters ? shortage(policy, voters) : undefined;
+  if (outgoing.length > 0) need = whyOutgoing(policy, observation, groups, outgoing);
+  // One copy at a time: the first is then complete sooner, and the leader keeps serving.
+  const copying = learners.find((learner) => isCopying(policy, learner));
+  const spare = wanted.find((each): each is ObservedSpare => !isMember(each));
+  if (spare !== undefined && copying === undefined) {
+    return { kind: "add", spare, reason: need ?? `${spare.name} is to be a standby` };
+  }
+  let reason = need;
+  if (copying !== undefined) reason = `${copying.name} is catching up`;
+  else if (need !== undefined && candidates.length === 0) reason = `${need}, and there is no spare`;
+  else if (need !== undefined && standbys.length > 0) reason = `${need}, and grows when two standbys are stable`;
+  const hasHope = candidates.length > 0 || isNeededLater(policy, observation, groups);
+  if (closing.length > 0 && hasHope) return { kind: "wait", reason: reason! };
+  // A deploy stops an old replica for each new one that is ready. So no spare is ready before the copies are complete.
+  const isComplete = spare === undefined && !wanted.some((each) => isMember(each) && isCopying(policy, each));
+  // The member that had a spare's address may still seem connected.
+  const free = spares.filter((each) => isComplete && !members.some((member) => hasAddress(member, each)));
+  return { kind: "idle", reason, settled: [...standbys, ...free].map(({ id }) => id) };
+}
+
+/** The candidates that should have the data: one for each missing voter, and then the standbys. */
+function wantedLearners(policy: Policy, { voters, closing, failed, candidates }: Groups): readonly Candidate[] {
+  const kept = voters.filter((voter) => !closing.includes(voter) && !failed.includes(voter) && !isCrashLooping(voter));
+  const missing = Math.max(policy.voters, voters.length) - kept.length;
+  const isLastResort = (each: Candidate): boolean =>
+    isCrashLooping(each) || (missing > 0 && isMember(each) && !each.isCaughtUp && !isCopying(policy, each));
+  // A deploy keeps the newest replicas.
+  const ranked = candidates.toSorted((a, b) => b.startedAt - a.startedAt || (a.name < b.name ? 1 : -1));
+  const improves = (each: Candidate): boolean => !isLastResort(each) && betterZone(voters)(each);
+  const first = missing > 0 ? spread(ranked, kept, missing, isLastResort) : ranked.filter(improves).slice(0, 1);
+  const others = ranked.filter((each) => !first.includes(each));
+  // The standbys are spread only among themselves, so that the newest replica is always one of them.
+  return [...first, ...spread(others, [], policy.standbys, isLastResort)];
+}
+
+function isCopying(policy: Policy, learner: ObservedMember): boolean {
+  return !learner.isCaughtUp && learner.silentMs < LEARNER_GRACE_MS && !isStalled(policy, learner);
+}
+
+/** A replica never replaces a member that is alive, or two processes with one name would replace each other for ever. */
+function isEligible(policy: Policy, members: readonly ObservedMember[], candidate: Candidate): boolean {
+  const collides = (member: ObservedMember): boolean =>
+    member.isAlive &&
+    ((member.name === candidate.name && member.shutdown === "no") ||
+      (!isMember(candidate) && hasAddress(member, candidate)));
+  return mayVote(policy, candidate.name) && !members.some(collides);
+}
+
+/** Whether a replica that had no data has the name or the address of this member, which is not alive. */
+function isClaimed({ members, spares, recentlyReplaced }: Observation, member: ObservedMember): boolean {
+  if (member.isAlive) return false;
+  // The claim must outlast the step that makes the spare a learner, or that learner would be removed again.
+  const claimants = [...spares, ...members.filter(({ isLearner, isAlive }) => isLearner && isAlive)];
+  const hasName = claimants.some(({ name }) => name === member.name) && !recentlyReplaced.includes(member.name);
+  return hasName || spares.some((spare) => hasAddress(member, spare));
+}
+
+/** Undefined while the voter works, or may be about to come back. */
+function whyFailed(policy: Policy, observation: Observation, voter: ObservedMember): string | undefined {
+  const { name } = voter;
+  if (isClaimed(observation, voter)) return lostData(voter);
+  if (voter.shutdown !== "no") return `${name} has shut down`;
+  if (voter.silentMs >= policy.swapAfterMs) return `${name} has been silent for ${policy.swapAfterMs} ms`;
+  return voter.isAlive && isStalled(policy, voter) ? noProgress(voter, policy.swapAfterMs) : undefined;
+}
+
+/** Why this learner will never be a voter. */
+function whyUseless(policy: Policy, observation: Observation, learner: ObservedMember): string | undefined {
+  const { name } = learner;
+  const voters = observation.members.filter(({ isLearner }) => !isLearner);
+  if (learner.shutdown !== "no") return `${name} is shutting down`;
+  if (!isEligible(policy, voters, learner)) return `${name} may not vote`;
+  if (isClaimed(observation, learner)) return lostData(learner);
+  return learner.stalledMs >= LEARNER_TIMEOUT_MS ? noProgress(learner, LEARNER_TIMEOUT_MS) : undefined;
+}
+
+function whyOutgoing(
+  policy: Policy,
+  observation: Observation,
+  { closing }: Groups,
+  voters: readonly ObservedMember[],
+): string {
+  const waiting = voters.filter((voter) => closing.includes(voter));
+  const reasons = voters.flatMap((voter) => (waiting.includes(voter) ? [] : whyFailed(policy, observation, voter)));
+  return (waiting.length > 0 ? [shuttingDown(waiting), ...reasons] : reasons).join("; ");
+}
+
+function hasAddress({ peerUrls }: ObservedMember, { peerUrl }: ObservedSpare): boolean {
+  return peerUrls.some((url) => isSameAddress(url, peerUrl));
+}
+
+const shuttingDown = (voters: readonly ObservedMember[]): string =>
+  `${namesOf(voters)} ${voters.length === 1 ? "is" : "are"} shutting down`;
+const lostData = ({ name }: ObservedMember): string => `a replica without data has the name or address of ${name}`;
+const noProgress = ({ name }: ObservedMember, ms: number): string => `${name} has made no progress for ${ms} ms`;
+
+function shortage(policy: Policy, voters: readonly ObservedMember[]): string {
+  return `the cluster has ${voters.length} of ${policy.voters} voters`;
 }

@@ -2,10 +2,10 @@
  * The life of a replica with the autopilot, as a pure state machine (docs/internals/decisions/0047). The shell
  * (autopilot.ts) calls `update` after every change, and does what the result says.
  *
- *     waiting --finds a cluster--> spare --is added as a learner--> joining --is promoted--> voter
- *        |                           ^                                 |                      | ^
- *        |                           +------ is removed, and moves its data aside ------------+ |
- *        +-------------------------------- bootstraps the cluster ------------------------------+
+ *     waiting --finds a cluster--> spare --is added--> joining --catches up--> standby --is promoted--> voter
+ *        |                           ^                    |                       |                     | ^
+ *        |                           +--------------- is removed, and moves its data aside -------------+ |
+ *        +-------------------------------------- bootstraps the cluster ----------------------------------+
  */
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
@@ -24,6 +24,7 @@ import type { Role } from "./status.ts";
 /** What never changes in a process. */
 export interface LifeOptions {
   readonly name: string;
+  readonly zone: string | undefined;
   /** Random for each start. */
   readonly instance: string;
   /** The id of the cluster that this replica would bootstrap. */
@@ -58,6 +59,10 @@ export interface Memory {
   cluster: ClusterIdentity | undefined;
   /** The addresses that members have reported. They may be newer than the recorded ones. */
   addresses: ReadonlyMap<MemberId, string>;
+  /** The other members whose last report said that they stay. */
+  staying: ReadonlySet<MemberId>;
+  /** Unix time in milliseconds. */
+  readonly startedAt: number;
   /** When this process bootstrapped the cluster. Undefined once the cluster has grown. */
   formingSince: number | undefined;
   hasSettled: boolean;
@@ -153,10 +158,14 @@ export function waitingState(name: string, id: MemberId, reason: string): Replic
   };
 }
 
-export function firstMemory(name: string, id: MemberId, hasData: boolean, cluster: Memory["cluster"]): Memory {
+export function firstMemory(
+  name: string,
+  hasData: boolean,
+  known: Pick<Memory, "id" | "cluster" | "startedAt">,
+): Memory {
   return {
-    ...{ id, data: hasData ? "unopened" : "none", cluster, addresses: new Map() },
-    ...{ formingSince: undefined, hasSettled: false, state: waitingState(name, id, "starting") },
+    ...{ ...known, data: hasData ? "unopened" : "none", addresses: new Map(), staying: new Set() },
+    ...{ formingSince: undefined, hasSettled: false, state: waitingState(name, known.id, "starting") },
   };
 }
 
@@ -165,7 +174,10 @@ export class Life {
   /** The fatal error. The first one counts. */
   failure: StoreError | undefined;
   readonly #o: LifeOptions;
-  #closing: (CloseOptions & { readonly deadline: number }) | undefined;
+  /** Set once the replica wants to give its vote away. With `stops`, it also stops then. */
+  #exit:
+    | (CloseOptions & { readonly stops: boolean; readonly timeoutMs: number; readonly deadline: number })
+    | undefined;
   #targets: ReadonlySet<string> = new Set();
   #holdsClients = false;
   /** Why the replica has not joined or bootstrapped a cluster. */
@@ -182,7 +194,7 @@ export class Life {
   }
 
   get isClosing(): boolean {
-    return this.#closing !== undefined;
+    return this.#exit?.stops === true;
   }
 
   get #isRemoved(): boolean {
@@ -195,13 +207,19 @@ export class Life {
     return [
       this.memory.formingSince === undefined ? policy : { ...policy, stabilizationMs: 0 },
       [this.#ownReport, ...this.#peersAmong(reports)],
-      this.#closing !== undefined && this.#closing.transferLeadership !== false,
+      this.#exit !== undefined && this.#exit.transferLeadership !== false,
     ];
   }
 
-  /** The replica stops when the cluster does not need it any more, and at `deadline` at the latest. */
-  close(options: CloseOptions, deadline: number): void {
-    this.#closing = { ...options, deadline };
+  /**
+   * The replica gives its vote away, and never takes one again. With `stops`, it stops when the cluster does not need it
+   * any more. Returns for how many milliseconds it waits for that.
+   */
+  exit(options: CloseOptions, stops: boolean, now: number, givenMs?: number): number {
+    // No replica has to take over from a member that was removed before.
+    const timeoutMs = givenMs ?? this.#exit?.timeoutMs ?? (this.#isRemoved ? 0 : this.#o.closeTimeoutMs);
+    this.#exit = { ...options, stops, timeoutMs, deadline: now + timeoutMs };
+    return timeoutMs;
   }
 
   /** The replica is about to create the first member of a cluster. A cluster grows from it by ordinary steps. */
@@ -254,9 +272,10 @@ export class Life {
 
     const discoveryIntervalMs = this.#search(situation);
     const hookCall = this.#hookCall(situation);
-    const closeMember = member && this.#closeMember(situation, member);
+    if (member !== undefined) this.#noticeRemoval(peers);
+    const closeMember = member && this.#closeMember(situation);
     const task = input.isIdle ? this.#nextTask(situation) : undefined;
-    const isEmpty = !this.hasData && memory.cluster === undefined && this.#closing === undefined;
+    const isEmpty = !this.hasData && memory.cluster === undefined && !this.isClosing;
     const report = {
       ...this.#ownReport,
       confirms: isEmpty ? confirmedBy(this.#asEmpty(input), reports) : undefined,
@@ -314,11 +333,11 @@ export class Life {
 
   /** The part of the report that depends on no other replica. */
   get #ownReport(): Report {
-    const { instance, name, peerUrl = "", list } = this.#o;
-    const { id, data, cluster } = this.memory;
-    const shutdown: Shutdown = this.#closing === undefined ? "no" : this.#closing.leave ? "leaving" : "closing";
+    const { instance, name, peerUrl = "", list, zone } = this.#o;
+    const { id, data, cluster, startedAt } = this.memory;
+    const shutdown: Shutdown = this.#exit === undefined ? "no" : this.#exit.leave ? "leaving" : "closing";
     return {
-      ...{ instance, name, peerUrl, shutdown, cluster, list: list?.list, memberUrls: [] },
+      ...{ instance, name, peerUrl, zone, startedAt, shutdown, cluster, list: list?.list, memberUrls: [] },
       ...{ id: data === "unopened" ? undefined : id, hasData: this.hasData },
     };
   }
@@ -349,6 +368,11 @@ export class Life {
         return url === undefined ? [] : [[id, url]];
       }),
     );
+    const stays = (id: MemberId): boolean => {
+      const report = peers.find((peer) => peer.id === id);
+      return report === undefined ? memory.staying.has(id) : report.shutdown === "no";
+    };
+    memory.staying = new Set(members.map(({ id }) => id).filter(stays));
     const urls = members.flatMap((each) => (each.id === memory.id ? [] : this.#urlsOf(each)));
     const isLeader = member !== undefined && view?.leader === member.id;
     if (plan === undefined || isLeader) urls.push(...seeds, ...(discovery?.value ?? []));
@@ -375,7 +399,7 @@ export class Life {
   #hookCall(input: Input): Output["hookCall"] {
     const { hook, member, reports } = input;
     const { cluster } = this.memory;
-    if (hook === undefined || this.#closing !== undefined || this.failure !== undefined) return undefined;
+    if (hook === undefined || this.isClosing || this.failure !== undefined) return undefined;
     if (cluster === undefined) {
       const id = this.hasData ? undefined : idToStore(this.#asEmpty(input), reports);
       if (id === undefined || (id === this.#o.candidate && !this.#hasSearched(input))) return undefined;
@@ -397,7 +421,7 @@ export class Life {
   #nextTask(situation: Situation): Task | undefined {
     const { memory } = this;
     const { peers, reports, now } = situation;
-    if (this.#closing !== undefined || this.failure !== undefined) return { kind: "stop" };
+    if (this.isClosing || this.failure !== undefined) return { kind: "stop" };
     if (memory.cluster === undefined) {
       const step = startupStep(this.#asEmpty(situation), reports);
       if (step.kind === "bootstrap") return this.bootstrap(this.#o.candidate, now);
@@ -412,24 +436,35 @@ export class Life {
     return { kind: "join", id: memory.id, clusterId: memory.cluster.peerId, members };
   }
 
-  #closeMember(situation: Situation, member: RunningMember): Output["closeMember"] {
+  #noticeRemoval(peers: readonly Report[]): void {
     const { memory } = this;
-    const { peers, view, plan, now } = situation;
-    const reporters = peers.filter((peer) => peer.view?.removed.includes(member.id));
+    const reporters = peers.filter((peer) => peer.view?.removed.includes(memory.id));
     const ids = new Set(reporters.flatMap(({ id }) => id ?? []));
     if (reporters.length > 0 && memory.data === "member") memory.data = "removed";
     // The voters that the member knows may all have been replaced, so use those that the reporters know.
     if (reporters.some(({ view }) => isRemovalDurable(votersOf(view!), ids))) memory.data = "obsolete";
-    if (memory.data === "obsolete" || this.failure !== undefined)
-      return { transferLeadership: false, isOverdue: false };
-    if (this.#closing === undefined) return undefined;
-    const { deadline, transferLeadership = true } = this.#closing;
-    const isHopeless = view?.leader === undefined && quorumLoss(view ?? member, situation) !== undefined;
-    const isFree = isHopeless || plan?.released.includes(member.id) === true;
-    if (!isFree && now < deadline) return undefined;
-    const waits = this.#o.closeTimeoutMs > 0;
+  }
+
+  #closeMember(situation: Situation): Output["closeMember"] {
+    if (this.failure !== undefined) return { transferLeadership: false, isOverdue: false };
+    if (this.#exit?.stops !== true) return undefined;
+    const { deadline, timeoutMs, transferLeadership = true } = this.#exit;
+    const isFree = this.#isFree(situation);
+    if (!isFree && situation.now < deadline) return undefined;
     // The executor has already tried to transfer the leadership, unless there was no time.
-    return { transferLeadership: transferLeadership && !waits, isOverdue: !isFree && waits && !this.#isRemoved };
+    return { transferLeadership: transferLeadership && timeoutMs === 0, isOverdue: !isFree && timeoutMs > 0 };
+  }
+
+  /** Whether a replica that wants to exit gains nothing by waiting. */
+  #isFree(situation: Situation): boolean {
+    const { id, data, staying } = this.memory;
+    const { member, peers, view, plan } = situation;
+    if (data === "none" || data === "obsolete" || plan?.released.includes(id) === true) return true;
+    if (member === undefined || view?.leader !== undefined) return false;
+    if (quorumLoss(view ?? member, situation) === undefined) return false;
+    if (this.#o.list !== undefined || member.cluster === undefined) return true;
+    // The quorum may come back, and need this vote to go on with the replicas that stay.
+    return this.#hasSearched(situation) && staying.size === 0 && peers.every(({ shutdown }) => shutdown !== "no");
   }
 
   /** Returns whether the calls of this process should use its member. */
@@ -444,12 +479,15 @@ export class Life {
     let role: Role = memory.cluster === undefined ? "waiting" : "spare";
     // A member that stops keeps its role, because it keeps its data.
     if (this.hasData && !this.#isRemoved) {
-      role = votes || (member === undefined && before.role === "voter") ? "voter" : "joining";
+      if (votes || before.role === "voter") role = "voter";
+      else role = before.role === "standby" || (member?.cluster && plan?.settled.includes(id)) ? "standby" : "joining";
     }
     const voters = members
       .filter((each) => !each.isLearner && each.id !== id)
       .sort((a, b) => Number(b.id === view?.leader) - Number(a.id === view?.leader));
-    const staying = voters.filter((voter) => peers.some((peer) => peer.id === voter.id && peer.shutdown === "no"));
+    const staying = voters.filter(
+      ({ id }) => peers.some((peer) => peer.id === id && peer.shutdown === "no") && !plan?.stalled.includes(id),
+    );
     const usable = this.#holdsClients ? [] : staying.length > 0 ? staying : voters;
 
     memory.hasSettled ||= votes || plan?.settled.includes(id) === true;
@@ -463,15 +501,22 @@ export class Life {
       },
       ...{ peerUrl: this.#o.peerUrl, clientUrl: running?.clientUrl, localUrl: running?.localUrl },
       autopilot: plan?.status ?? before.autopilot,
+      isHandedOver: this.#exit !== undefined && (this.#isFree(situation) || situation.now >= this.#exit.deadline),
     };
-    return running?.cluster !== undefined && !this.#holdsClients && !(this.isClosing && staying.length > 0);
+    const prefersOthers = (this.#exit !== undefined || this.#isStalled(situation)) && staying.length > 0;
+    return running?.cluster !== undefined && !this.#holdsClients && !prefersOthers;
+  }
+
+  #isStalled({ plan }: Situation): boolean {
+    return plan?.stalled.includes(this.memory.id) === true;
   }
 
   #whyNotReady(situation: Situation, leader: MemberId | undefined): string | undefined {
     const { cluster, hasSettled } = this.memory;
     const { view, member, reports, discovery } = situation;
-    if (this.#closing !== undefined) return "closing";
+    if (this.isClosing) return "closing";
     if (leader !== undefined) {
+      if (this.#isStalled(situation)) return "this voter does not keep up with the log: its disk may hang";
       if (this.#holdsClients) return "the new cluster is adding its voters";
       return hasSettled ? undefined : "joining the cluster";
     }

@@ -1,4 +1,5 @@
 /** The replica in this process, as a node and its clients see it. */
+import { deferred } from "../base/deferred.ts";
 import type { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import type { RoutedMember, Router } from "../client/router.ts";
@@ -19,6 +20,8 @@ export interface ReplicaState extends NodeStatus {
   readonly clientUrl: string | undefined;
   /** See `ServerOptions.localSecret`. */
   readonly localUrl?: string | undefined;
+  /** After `handover`: the cluster does not need this replica any more, or the time is up. */
+  readonly isHandedOver?: boolean | undefined;
 }
 
 export interface CloseOptions {
@@ -36,7 +39,9 @@ export interface LocalReplica {
   onChange(listener: () => void): () => void;
   /** The caller vouches that no cluster exists. Throws `BAD_CONFIG` if the replica knows otherwise, and `STOPPED`. */
   bootstrap(): Promise<void>;
-  /** A voter first waits until a spare has taken over, for at most `closeTimeoutMs`. Idempotent. */
+  /** Begins to give the vote away. `state.isHandedOver` says when that is over. */
+  handover(options: CloseOptions): void;
+  /** Includes the handover. Idempotent. */
   close(options: CloseOptions): Promise<void>;
 }
 
@@ -66,12 +71,14 @@ export class Listeners {
 export function throughStages(first: Stage): LocalReplica {
   const listeners = new Listeners();
   let current: Stage;
+  let handingOver: CloseOptions | undefined;
   let closing: CloseOptions | undefined;
   const enter = (stage: Stage): void => {
     current = stage;
     stage.onChange(() => current === stage && listeners.notify());
-    listeners.notify();
+    if (handingOver !== undefined) stage.handover(handingOver);
     if (closing !== undefined) void stage.close(closing);
+    listeners.notify();
     void stage.next?.then(enter);
   };
   enter(first);
@@ -85,6 +92,9 @@ export function throughStages(first: Stage): LocalReplica {
     stopped: first.stopped,
     onChange: listeners.add,
     bootstrap: () => current.bootstrap(),
+    handover(options) {
+      if (handingOver === undefined) current.handover((handingOver = options));
+    },
     async close(options) {
       closing ??= options;
       void current.close(closing);
@@ -104,7 +114,20 @@ export function followReplica(router: Router, replica: LocalReplica): void {
   void replica.stopped.then((error) => (error === undefined ? undefined : router.stop()));
 }
 
+/** Resolves when the handover is over, or the replica has stopped. */
+export async function handOver(replica: LocalReplica): Promise<void> {
+  const over = deferred<void>();
+  const check = (): void => void (replica.state.isHandedOver === true && over.resolve());
+  const unsubscribe = replica.onChange(check);
+  replica.handover({});
+  check();
+  await Promise.race([over.promise, replica.stopped]);
+  unsubscribe();
+}
+
 export async function closeReplica(router: Router, replica: LocalReplica, options: CloseOptions): Promise<void> {
+  // At once, or the leader could choose this replica as a successor while it revokes its sessions.
+  replica.handover(options);
   const revoking = router.revokeSessions();
   if (revoking !== undefined) await revoking;
   // Calls in flight get their responses while the server drains.

@@ -1,10 +1,20 @@
 import { badConfig } from "../base/errors.ts";
 import { aboveZero, count, listOf, object, type Schema, schema, text } from "../base/validate.ts";
 
-/** The options of the autopilot. All replicas should have the same ones. */
+/** The options of the autopilot. All replicas should have the same ones, except for `zone`. */
 export interface AutopilotOptions {
-  /** How many replicas vote: 1, 3, 5 or 7. The others are spares without data. Default 3. */
+  /** How many replicas vote: 1, 3, 5 or 7. Default 3. */
   readonly voters?: number | undefined;
+  /**
+   * How many more replicas keep the data without voting, so that they can take over a vote at once: 0 to 5. The newest
+   * replicas are preferred. The others are spares without data. Default 2.
+   */
+  readonly standbys?: number | undefined;
+  /**
+   * What this replica may fail together with: the name of its machine, or of its availability zone. The voters are
+   * spread over the zones, and so are the standbys. Default: the host of its peer address.
+   */
+  readonly zone?: string | undefined;
   /**
    * Where to look for the other replicas, besides `peers`:
    * - a list of addresses, such as "ws://10.0.0.7:7401", "10.0.0.7:7401" or "10.0.0.7". The default scheme and port
@@ -27,16 +37,18 @@ export interface AutopilotOptions {
    */
   readonly bootstrap?: "manual" | ((id: string) => Promise<string>) | undefined;
   /**
-   * Milliseconds after which a silent voter is swapped for a spare, and a learner without progress is removed. Without
-   * a spare, a voter is never removed. Default 30,000.
+   * Milliseconds after which a voter that is silent, or whose log does not grow, is swapped for a standby. Each such swap
+   * doubles the time, up to eight times this value, until ten minutes have passed without one. Without a successor, a
+   * voter is never removed. Default 5,000.
    */
   readonly swapAfterMs?: number | undefined;
   /**
    * Milliseconds for which two more replicas must run before the cluster grows from one voter to three, or from three
-   * to five. A new cluster and a swap do not wait. Default 10,000.
+   * to five. A standby must also run this long before it gets the vote of a voter that works. A new cluster does not
+   * wait. Default 10,000.
    */
   readonly stabilizationMs?: number | undefined;
-  /** Milliseconds for which `close()` waits until a spare has taken over this replica's vote. Default 20,000. */
+  /** Milliseconds for which `handover()` and `close()` each try to give this replica's vote away. Default 20,000. */
   readonly closeTimeoutMs?: number | undefined;
 }
 
@@ -59,6 +71,8 @@ function isDiscoveryText(source: string): boolean {
 
 export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptions>({
   voters: schema("1, 3, 5 or 7", (value) => value === 1 || value === 3 || value === 5 || value === 7),
+  standbys: schema("a whole number from 0 to 5", (value) => [0, 1, 2, 3, 4, 5].includes(value as number)),
+  zone: schema("a string of 1 to 253 characters", (value) => typeof value === "string" && /^.{1,253}$/s.test(value)),
   discovery: schema(
     '"dns:HOST[:PORT]", "srv:NAME", "HOST:PORT,HOST:PORT", a list of addresses, a function or undefined',
     (value) =>
@@ -73,7 +87,8 @@ export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptio
 
 export const AUTOPILOT_DEFAULTS = {
   voters: 3,
-  swapAfterMs: 30_000,
+  standbys: 2,
+  swapAfterMs: 5_000,
   stabilizationMs: 10_000,
   // Fits the 30 s that Kubernetes grants. If a platform kills the process sooner, that is no worse than giving up.
   closeTimeoutMs: 20_000,

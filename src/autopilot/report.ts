@@ -1,7 +1,19 @@
 /** What replicas tell each other. Each sends its whole report after every change, and once a second. */
 import type { ClusterId, MemberId, Term } from "../base/ids.ts";
 import { autopilotStatus, cluster, memberInfo } from "../protocol/common-messages.ts";
-import { boolean, type Field, listOf, member, oneOf, optional, term, text, tuple } from "../protocol/fields.ts";
+import {
+  boolean,
+  count,
+  type Field,
+  integer,
+  listOf,
+  member,
+  oneOf,
+  optional,
+  term,
+  text,
+  tuple,
+} from "../protocol/fields.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { MsgpackReader, pack } from "../protocol/msgpack.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
@@ -33,8 +45,12 @@ export interface ClusterView {
 export interface Plan {
   /** Closing members that need not wait any longer. */
   readonly released: readonly MemberId[];
-  /** Spares and learners that the leader knows, and is not about to make voters. */
+  /** Standbys, and spares that need no data. The leader is not about to make them voters. */
   readonly settled: readonly MemberId[];
+  /** Voters that are connected, but whose logs do not grow. */
+  readonly stalled: readonly MemberId[];
+  /** How often `swapAfterMs` is doubled now. */
+  readonly backoff: number;
   /** A new cluster from a list does not have all its voters yet, and serves no clients. */
   readonly isForming: boolean;
   readonly status: AutopilotStatus;
@@ -45,6 +61,9 @@ export interface Report {
   readonly instance: string;
   readonly name: string;
   readonly peerUrl: string;
+  readonly zone?: string | undefined;
+  /** When its process started, as Unix time in milliseconds. */
+  readonly startedAt: number;
   /** The id of its member, or the id under which it would join. Absent while it opens or retires its data. */
   readonly id?: MemberId | undefined;
   readonly hasData: boolean;
@@ -64,6 +83,8 @@ const REPORT: Field<Report> = tuple<Report>({
   instance: text,
   name: text,
   peerUrl: text,
+  zone: optional(text),
+  startedAt: integer,
   id: optional(member),
   hasData: boolean,
   shutdown: oneOf<Shutdown>({ no: 0, closing: 1, leaving: 2 }, "shutdown"),
@@ -81,6 +102,8 @@ const REPORT: Field<Report> = tuple<Report>({
         tuple<Plan>({
           released: listOf(member),
           settled: listOf(member),
+          stalled: listOf(member),
+          backoff: count,
           isForming: boolean,
           status: autopilotStatus,
         }),

@@ -345,6 +345,8 @@ export function formatHealthIssues(
       })),
       autopilot: autopilot && {
         ...{ voters: autopilot.voters, pending: autopilot.pending, spares: autopilot.spares },
+        ...{ standbys: autopilot.standbys, failureTolerance: autopilot.failureTolerance },
+        zoneFailureTolerance: autopilot.zoneFailureTolerance,
         steps: autopilot.steps.map((step) => ({ ...step })),
         otherClusters: autopilot.otherClusters.map(({ name, clusterId }) => ({ name, clusterId: formatId(clusterId) })),
       },

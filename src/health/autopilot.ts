@@ -15,12 +15,21 @@ export function describeStep({ action, name, replaces, reason }: AutopilotStep):
     promote: `promoted ${name} to a voter`,
     swap: `swapped ${replaces} for ${name}`,
     remove: `removed ${name}`,
+    shrink: `removed ${replaces}, and left the votes to ${name}`,
   };
   return `${steps[action]}: ${reason}`;
 }
 
-/** Such as "target 3 voters, 2 spares, nothing to do". */
-export function describeAutopilot({ voters, spares, pending = "nothing to do" }: AutopilotStatus): string {
+/** Such as "target 3 voters, 2 standbys, 1 spare, tolerates the failure of 1 voter or 1 zone, nothing to do". */
+export function describeAutopilot(status: AutopilotStatus): string {
+  const { voters, standbys, spares, failureTolerance, zoneFailureTolerance, pending = "nothing to do" } = status;
   const counted = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? "" : "s"}`;
-  return `target ${counted(voters, "voter")}, ${counted(spares.length, "spare")}, ${pending}`;
+  let zones = "";
+  if (zoneFailureTolerance !== undefined) {
+    zones = zoneFailureTolerance === 0 ? " but of no zone" : ` or ${counted(zoneFailureTolerance, "zone")}`;
+  }
+  const tolerated =
+    failureTolerance === 0 ? "no failure" : `the failure of ${counted(failureTolerance, "voter")}${zones}`;
+  const replicas = [counted(voters, "voter"), counted(standbys.length, "standby"), counted(spares.length, "spare")];
+  return `target ${replicas.join(", ")}, tolerates ${tolerated}, ${pending}`;
 }

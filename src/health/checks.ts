@@ -20,6 +20,8 @@ export type HealthCheckId =
   | "IndexMemoryHigh"
   | "DiskFull"
   | "MemberDown"
+  | "NoFailureTolerance"
+  | "NoZoneFailureTolerance"
   | "MemberUnstarted"
   | "LeaderChanges"
   | "HighFsyncDurations"
@@ -204,11 +206,32 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "{member} does not respond",
     action: "Start the member. If its data is lost, replace it. If it is no longer needed, remove it.",
-    autopilotAction: "Start this replica or a new one. The autopilot swaps a silent voter for a spare.",
+    autopilotAction: "Start this replica or a new one. The autopilot swaps a silent voter for a standby.",
     find: ({ all }) =>
       all
         .filter(({ now, member }) => now === undefined && member.name !== "")
         .map((member) => ({ member, runOnMember: true, command: START })),
+  },
+  NoFailureTolerance: {
+    severity: "warning",
+    limit: 0,
+    text: "{cluster} tolerates no failure: it stops if one more voter fails",
+    action: "Start more replicas. The autopilot needs three that run.",
+    find: ({ all }, limit) => {
+      const status = autopilotOf(all);
+      // With `voters: 1`, the application has chosen this.
+      return once(status !== undefined && status.voters > 1 && status.failureTolerance <= limit, STATUS);
+    },
+  },
+  NoZoneFailureTolerance: {
+    severity: "warning",
+    limit: 0,
+    text: "{cluster} stops if one of its zones fails",
+    action: "Run replicas in at least three zones.",
+    find: ({ all }, limit) => {
+      const { failureTolerance = 0, zoneFailureTolerance = Infinity } = autopilotOf(all) ?? {};
+      return once(failureTolerance > 0 && zoneFailureTolerance <= limit, STATUS);
+    },
   },
   MemberUnstarted: {
     severity: "warning",
@@ -386,11 +409,11 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "{cluster} has two voting members: if one fails, it loses its quorum",
     action: "Add a third member.",
-    autopilotAction: "Start a third replica.",
     hasNoAlert: true,
     find: ({ all }) =>
       once(
-        all.filter(({ member }) => !member.isLearner).length === 2,
+        // With the autopilot, this is a case of NoFailureTolerance.
+        autopilotOf(all) === undefined && all.filter(({ member }) => !member.isLearner).length === 2,
         "quorate member add n3 --peer-urls https://n3.example.org:7401",
       ),
   },

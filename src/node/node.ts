@@ -1,5 +1,5 @@
 import { NOT_READY, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
-import { closeReplica, followReplica, type LocalReplica } from "../autopilot/local-replica.ts";
+import { closeReplica, followReplica, handOver, type LocalReplica } from "../autopilot/local-replica.ts";
 import type { NodeStatus, Role } from "../autopilot/status.ts";
 import { onceAborted } from "../base/abort.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
@@ -257,6 +257,19 @@ export class Node implements AsyncDisposable {
   }
 
   /**
+   * Gives this replica's vote away, while its clients keep working. Call it at SIGTERM, beside the draining of your own
+   * requests, and call `close()` afterwards. The replica never takes a vote again. Safe to call twice.
+   *
+   * A standby takes over. If there are too few, and the exits would take the quorum, the replicas that stay become the
+   * only voters. Otherwise, without a successor, the replica keeps its vote and its data. Resolves when the cluster does
+   * not need this replica any more, and after `closeTimeoutMs` at the latest. Throws `BAD_CONFIG` without the autopilot.
+   */
+  async handover(): Promise<void> {
+    if (!this.#hasAutopilot) throw badConfig("handover() needs the autopilot");
+    await handOver(this.#replica);
+  }
+
+  /**
    * Shuts the member down gracefully. It transfers leadership to another member (unless `transferLeadership` is false), responds
    * to the calls in flight and flushes its state. Safe to call twice.
    *
@@ -265,9 +278,8 @@ export class Node implements AsyncDisposable {
    * revoked. Without a quorum, revoking fails after a few seconds, and the leases expire later. Orphaned sessions,
    * sessions that were opened with a `lease`, and keys with a `ttl` are not revoked.
    *
-   * With the autopilot, a voter then hands its vote to a spare, and waits for at most `closeTimeoutMs`. Without a spare,
-   * it keeps its vote and its data. With `leave`, it gives up its vote even then, if the other voters have a quorum: use
-   * this to shrink a cluster below `voters`.
+   * With the autopilot, it includes `handover()`. With `leave`, a voter gives up its vote even without a successor, if
+   * the other voters have a quorum: use this to shrink a cluster with fixed `peers`.
    */
   async close(options: { readonly transferLeadership?: boolean; readonly leave?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);

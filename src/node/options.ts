@@ -31,9 +31,10 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    */
   readonly peers?: readonly StaticMember[] | undefined;
   /**
-   * The replicas manage the membership by themselves. Three of them vote, and the others are spares without data. A
-   * dead or departing voter is swapped for a spare, and a replica with an empty disk replaces its old identity.
-   * `Node.open` then does not wait for other replicas: use `node.isReady` or `node.ready()`. Default false.
+   * The replicas manage the membership by themselves. Three of them vote, two are standbys with the data, and the others
+   * are spares without data. A dead or departing voter is swapped for a standby, and a replica with an empty disk
+   * replaces its old identity. `Node.open` then does not wait for other replicas: use `node.isReady` or `node.ready()`.
+   * Default false.
    */
   readonly autopilot?: boolean | AutopilotOptions | undefined;
   /** The cluster token. It distinguishes clusters whose members have the same names. Default "quorate-cluster". */

@@ -90,6 +90,11 @@ class DirectoryWaiter implements Stage {
     throw badConfig("cannot bootstrap a cluster: another process has the data directory");
   }
 
+  /** This process has no vote. If it gets the directory later, the next stage hands that one over. */
+  handover(): void {
+    this.state = { ...this.state, isHandedOver: true };
+  }
+
   async close(): Promise<void> {
     this.#isClosing = true;
     this.#timer?.cancel();

@@ -50,7 +50,7 @@ export type ToWorker =
   | readonly ["open", Plan]
   | readonly ["channel", member: number, ToListener]
   | readonly ["result", call: number, value: unknown, PlainError | undefined]
-  | readonly ["close", CloseOptions]
+  | readonly ["handover" | "close", CloseOptions]
   /** Closes as fast as possible, or cancels the opening. */
   | readonly ["stop"];
 

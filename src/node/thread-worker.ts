@@ -28,6 +28,7 @@ export const workerUrl: string = import.meta.url;
 /** A member, or a replica with the autopilot. */
 interface Running {
   readonly stopped: Promise<StoreError | undefined>;
+  handover?(options: CloseOptions): void;
   close(options: CloseOptions): Promise<void>;
   stopNow(error?: StoreError): void;
 }
@@ -182,6 +183,9 @@ class MemberWorker {
         else call?.result.reject(fromPlainError(error));
         break;
       }
+      case "handover":
+        this.#running?.handover?.(message[1]);
+        break;
       case "close":
         void this.#running?.close(message[1]);
         break;

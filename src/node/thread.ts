@@ -186,6 +186,10 @@ class MemberThread implements Stage {
     throw badConfig(`cannot bootstrap a cluster: ${this.state.name} belongs to one`);
   }
 
+  handover({ transferLeadership, leave }: CloseOptions): void {
+    this.#outbox.send(["handover", { transferLeadership, leave }]);
+  }
+
   async close({ transferLeadership, leave }: CloseOptions = {}): Promise<void> {
     this.#outbox.send(["close", { transferLeadership, leave }]);
     await this.stopped;

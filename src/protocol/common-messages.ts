@@ -116,11 +116,14 @@ export const memberInfo: Field<Member> = tuple<Member>({
 
 export const autopilotStatus: Field<AutopilotStatus> = tuple<AutopilotStatus>({
   voters: count,
+  failureTolerance: count,
+  zoneFailureTolerance: optional(count),
+  standbys: listOf(text),
   spares: listOf(tuple<AutopilotStatus["spares"][number]>({ name: text, peerUrl: text, mayVote: boolean })),
   steps: listOf(
     tuple<AutopilotStep>({
       time: integer,
-      action: oneOf({ add: 0, promote: 1, swap: 2, remove: 3 }, "step"),
+      action: oneOf({ add: 0, promote: 1, swap: 2, remove: 3, shrink: 4 }, "step"),
       name: text,
       reason: text,
       replaces: optional(text),

@@ -251,6 +251,12 @@ export interface WireStats {
 export interface AutopilotStatus {
   /** The target number of voters. */
   readonly voters: number;
+  /** How many more voters may fail before the cluster loses its quorum. A voter that is closing counts as failed. */
+  readonly failureTolerance: number;
+  /** The same for whole zones, whichever they are. Absent if no replica has a `zone`. */
+  readonly zoneFailureTolerance?: number | undefined;
+  /** The names of the learners that have the data, and can take over a vote at once. */
+  readonly standbys: readonly string[];
   /** The replicas without data, at most 64. `mayVote` is false for one that is not in the fixed list of peers. */
   readonly spares: readonly { readonly name: string; readonly peerUrl: string; readonly mayVote: boolean }[];
   /** The last 16 membership changes, oldest first. They are kept in memory, and survive a leader change. */
@@ -264,13 +270,16 @@ export interface AutopilotStatus {
 export interface AutopilotStep {
   /** Unix time in milliseconds, by the leader's clock. */
   readonly time: number;
-  /** "add" makes a spare a learner, and "promote" a learner a voter. "swap" promotes one and removes a voter at once. */
-  readonly action: "add" | "promote" | "swap" | "remove";
-  /** The replica that was added, promoted or removed. */
+  /**
+   * "add" makes a spare a learner, and "promote" makes learners voters. "swap" promotes learners and removes as many
+   * voters at once. "shrink" removes several voters, and promotes fewer.
+   */
+  readonly action: "add" | "promote" | "swap" | "remove" | "shrink";
+  /** The replicas that were added, promoted or removed, with commas between them. After a shrink: all voters. */
   readonly name: string;
   /** Why, such as "web-2 is shutting down". */
   readonly reason: string;
-  /** The voter that a swap has removed. */
+  /** The voters that a swap or a shrink has removed. */
   readonly replaces?: string | undefined;
 }
 export interface StartCommand {

@@ -81,6 +81,10 @@ export class CatchUp {
     return this.#sender?.lowestIndex();
   }
 
+  chunksOf(to: MemberId): number {
+    return this.#sender?.chunksOf(to) ?? 0;
+  }
+
   /** Starts and aborts snapshots as the Raft core requests. */
   send(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void {
     for (const { to, session } of abort) this.#sender?.abort(to, session);

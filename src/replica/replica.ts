@@ -408,6 +408,11 @@ export class Replica {
     return this.#mesh?.connectedSince(member);
   }
 
+  /** Grows while a snapshot for that member makes progress. 0 if there is none. */
+  snapshotChunksOf(member: MemberId): number {
+    return this.#catchUp.chunksOf(member);
+  }
+
   /** Whether this member has persisted the removal of that one. */
   rejects(member: MemberId): boolean {
     return this.#membership.rejects(member);

@@ -53,6 +53,8 @@ class OutgoingSnapshot {
   readonly session: number;
   readonly state: StateSnapshot;
   isAborted = false;
+  /** How many frames the receiver has stored. Once it has them all, its keep-alives count too: it then loads the state. */
+  chunks = 0;
   /** Wakes the wait for the receiver's next response. */
   wake: () => void = () => {};
 
@@ -92,6 +94,10 @@ export class SnapshotSender {
       if (lowest === undefined || state.index < lowest) lowest = state.index;
     }
     return lowest;
+  }
+
+  chunksOf(to: MemberId): number {
+    return this.#sessions.get(to)?.chunks ?? 0;
   }
 
   start(to: MemberId, session: number): void {
@@ -138,8 +144,10 @@ export class SnapshotSender {
     const connection = await this.#mesh.openStream(to);
     let acknowledged = 0;
     let finished: string | undefined;
+    let end = Infinity;
     connection.onFrame = (frame) => {
       if (frame[0] !== WORKING[0]) acknowledged += 1;
+      if (frame[0] !== WORKING[0] || acknowledged >= end) sending.chunks += 1;
       sending.wake();
     };
     connection.onClose = (reason) => {
@@ -171,6 +179,7 @@ export class SnapshotSender {
         sent += 1;
       }
       connection.send(framed(FRAME.end, new Uint8Array(0)));
+      end = sent;
       sent += 1;
       // The last acknowledgement means that the state is on the receiver's disk, and that its Raft core knows of it.
       while (acknowledged < sent && finished === undefined && !sending.isAborted) await progress();

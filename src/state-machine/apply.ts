@@ -115,7 +115,7 @@ export function startCommand(
     case "memberPublish": {
       const member = members.apply(command);
       if (command.kind === "memberRemove") alarms.memberRemoved(command.id);
-      if (command.kind === "memberReconfigure" && command.remove !== undefined) alarms.memberRemoved(command.remove);
+      if (command.kind === "memberReconfigure") for (const id of command.remove) alarms.memberRemoved(id);
       return { result: { kind: "members", member, members: members.list() } };
     }
     default:

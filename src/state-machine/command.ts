@@ -37,10 +37,10 @@ interface MembershipCommands {
   memberUpdate: { id: MemberId; peerUrls: readonly string[] };
   memberPromote: { id: MemberId };
   /**
-   * A step of the autopilot: promotes a learner, removes a member, or both at once. Rejected unless the voters are still
+   * A step of the autopilot: promotes learners, removes members, or both at once. Rejected unless the voters are still
    * `voters`, sorted by id. So a step that is applied late cannot act on another membership than it was decided for.
    */
-  memberReconfigure: { voters: readonly MemberId[]; promote?: MemberId | undefined; remove?: MemberId | undefined };
+  memberReconfigure: { voters: readonly MemberId[]; promote: readonly MemberId[]; remove: readonly MemberId[] };
 }
 
 interface UsersCommands {
@@ -174,7 +174,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   userAdd: [112, password],
   userChangePassword: [113, password],
   clusterBootstrap: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
-  memberReconfigure: [120, { voters: listOf(member), promote: optional(member), remove: optional(member) }],
+  memberReconfigure: [120, { voters: listOf(member), promote: listOf(member), remove: listOf(member) }],
 });
 
 /** A command, with the pending call that waits for it, and the client and user that sent it. */

@@ -7,8 +7,8 @@ import { encodeMember, type MemberRecord, memberKey } from "./records.ts";
 import type { StateHash } from "./state-hash.ts";
 import type { StateStore } from "./state-store.ts";
 
-/** etcd's default for `max-learners`. */
-const LEARNERS_MAX = 1;
+/** The autopilot needs one for each standby and each missing voter. etcd's default for `max-learners` is 1. */
+export const LEARNERS_MAX = 16;
 
 export class MemberStore {
   readonly #store: Pick<StateStore, "write">;
@@ -81,9 +81,10 @@ export class MemberStore {
         const voters = this.list().flatMap(({ id, isLearner }) => (isLearner ? [] : [id]));
         if (voters.join() !== command.voters.join()) throw new StoreError("MEMBER_NOT_FOUND");
         // Check first, so that a rejected command changes nothing.
-        if (remove !== undefined) this.#require(remove);
-        if (promote !== undefined) this.apply({ kind: "memberPromote", id: promote });
-        if (remove !== undefined) this.apply({ kind: "memberRemove", id: remove });
+        for (const id of remove) this.#require(id);
+        if (promote.some((id) => !this.#require(id).isLearner)) throw new StoreError("MEMBER_NOT_LEARNER");
+        for (const id of promote) this.apply({ kind: "memberPromote", id });
+        for (const id of remove) this.apply({ kind: "memberRemove", id });
         return undefined;
       }
       case "memberPublish": {

@@ -1,18 +1,23 @@
-/** The part of the "Cluster" view about the autopilot: the spares, and the last steps with their reasons. */
+/** The part of the "Cluster" view about the autopilot: the standbys, the spares, and the last steps with their reasons. */
 import { describeAutopilot, describeStep } from "../health/autopilot.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 import { timeOfDay } from "./text.ts";
 
 export function Autopilot({ status }: { readonly status: AutopilotStatus | undefined }) {
   if (status === undefined) return null;
-  const { spares, steps } = status;
+  const { standbys, spares, steps } = status;
   return (
     <section aria-label="Autopilot">
       <div class="section-header">
         <h2>Autopilot</h2> <span class="muted">{describeAutopilot(status)}</span>
       </div>
-      {spares.length + steps.length > 0 && (
+      {standbys.length + spares.length + steps.length > 0 && (
         <ul class="card autopilot">
+          {standbys.map((name) => (
+            <li key={name}>
+              <b>{name}</b> <span class="chip">standby</span>
+            </li>
+          ))}
           {spares.map(({ name, peerUrl, mayVote }) => (
             <li key={peerUrl}>
               <b>{name}</b> <span class="chip">{mayVote ? "spare" : "spare, may not vote"}</span>{" "}

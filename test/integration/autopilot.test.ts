@@ -61,11 +61,13 @@ test("a closing voter hands its vote to a replica that DNS has led to it, and ne
   await second.ready();
   const client = second.client();
   await client.put("a", "1");
-  expect(second.role).toBe("spare");
+  expect(second.role).toBe("standby");
   await vi.waitFor(() => expect(stranger.status.reason).toContain("wrong cluster secret"), 10_000);
   // To bootstrap would create a second cluster.
   expect(stranger.status.reason).not.toContain("bootstrap");
 
+  await Promise.all([first.handover(), first.handover()]);
+  expect(await first.client().getText("a")).toBe("1");
   await first.close();
   expect(await client.getText("a")).toBe("1");
   expect(second.members.map(({ name }) => name)).toEqual([second.name]);
@@ -142,6 +144,18 @@ test("a signal that aborts while another node has the directory cancels the open
   await expect(open({ dir, autopilot: true, signal: controller.signal })).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
+test("handover() needs the autopilot, and resolves in a thread, in a waiting process and after close()", async () => {
+  await expect((await open({})).handover()).rejects.toMatchObject({ code: "BAD_CONFIG" });
+  const options = { dir: temporaryDir(), autopilot: true, thread: true };
+  const [holder, waiter] = [await open(options), await open(options)];
+  await holder.ready();
+  await Promise.all([holder.handover(), waiter.handover()]);
+  await holder.client().put("a", "1");
+  await holder.close();
+  await holder.handover();
+  expect(await waiter.client().getText("a", { timeoutMs: 60_000 })).toBe("1");
+});
+
 test("SRV records give the host and the port of each replica", async () => {
   const resolveSrv = async (name: string) => [{ name: `web-0.${name}`, port: 7401, priority: 0, weight: 0 }];
   expect(await discoverByDns("srv:web.internal", { resolveSrv })).toEqual(["web-0.web.internal:7401"]);
@@ -149,6 +163,8 @@ test("SRV records give the host and the port of each replica", async () => {
 
 test.for<[NodeOptions, string]>([
   [{ autopilot: { voters: 2 } }, "autopilot.voters must be 1, 3, 5 or 7"],
+  [{ autopilot: { standbys: 6 } }, "autopilot.standbys must be"],
+  [{ autopilot: { zone: "" } }, "autopilot.zone must be"],
   [{ autopilot: { discovery: "web.internal" } }, "autopilot.discovery must be"],
   [{ autopilot: { discovery: "dns:a,dns:b" } }, "autopilot.discovery must be"],
   [{ autopilot: { discovery: "dns:a:http" } }, "autopilot.discovery must be"],

@@ -81,7 +81,6 @@ const OTHER = { name: "other", clusterToken: "others", peers: [{ name: "other", 
 const ANY_KEY = Uint8Array.of(97);
 const FROM_A_TO_B = { type: "readwrite", key: ANY_KEY, rangeEnd: Uint8Array.of(98) } as const;
 const gets = (count: number) => Array.from({ length: count }, () => op.get("a"));
-const added: { id?: Parameters<Client["members"]["remove"]>[0] } = {};
 
 const CASES: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
   EMPTY_KEY: {
@@ -230,16 +229,16 @@ const CASES: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
       const { members } = await client.members.list();
       return client.members.add(members[0]!.peerUrls, { isLearner: true });
     },
-    follow: async ({ client }) => {
-      const { member } = await client.members.add(["ws://127.0.0.1:1"], { isLearner: true });
-      added.id = member!.id;
-    },
+    follow: ({ client }) => client.members.add(["ws://127.0.0.1:1"], { isLearner: true }),
   },
   TOO_MANY_LEARNERS: {
-    advice: "remove the learner that is there",
-    provoke: ({ client }) => client.members.add(["ws://127.0.0.1:2"], { isLearner: true }),
+    advice: "remove a learner",
+    provoke: async ({ client }) => {
+      for (let i = 0; i < 16; i++) await client.members.add([`ws://127.0.0.1:${10 + i}`], { isLearner: true });
+    },
     follow: async ({ client }) => {
-      await client.members.remove(added.id!);
+      for (const { id, isLearner } of (await client.members.list()).members)
+        if (isLearner) await client.members.remove(id);
       const { member } = await client.members.add(["ws://127.0.0.1:2"], { isLearner: true });
       await client.members.remove(member!.id);
     },

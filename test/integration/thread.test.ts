@@ -94,7 +94,7 @@ test("with the autopilot, a spare starts its thread only when it gets a vote, an
   };
   const bootstrap = async (id: string): Promise<string> => (stored ??= id);
   const options = { thread: true, listenPeerUrl: "ws://127.0.0.1:0", log: silent };
-  const autopilot = { voters: 1, discovery, bootstrap, closeTimeoutMs: 60_000 };
+  const autopilot = { voters: 1, standbys: 0, discovery, bootstrap, closeTimeoutMs: 60_000 };
   const first = await openNode({ ...options, autopilot });
   await first.ready();
   urls.push(first.peerUrl!);

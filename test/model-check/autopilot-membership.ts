@@ -1,10 +1,11 @@
 /**
- * Model checking of the autopilot's membership changes: swap, self-replacement, growth and shutdown. The leader's
- * decision, the member store and Raft's configuration changes are real code. The log is modelled: a change is applied
+ * Model checking of the autopilot's membership changes: swap, shrink, self-replacement, growth, standbys and zones.
+ * The leader's decision, the member store and Raft's configuration changes are real code. The log is modelled: a change is applied
  * at any later time, if a quorum runs. Which member leads does not matter.
  */
-import { type Decision, decide, type Observation, type Policy, releasesClosing } from "../../src/autopilot/decide.ts";
+import { decide, type Observation, type Policy, releasesClosing } from "../../src/autopilot/decide.ts";
 import { commandOf } from "../../src/autopilot/executor.ts";
+import { AUTOPILOT_DEFAULTS } from "../../src/autopilot/options.ts";
 import { EMPTY } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { memberId } from "../../src/base/ids.ts";
@@ -18,34 +19,51 @@ import { type Action, ActionModel, spend } from "./actions.ts";
 export interface Options {
   /** The target is three. */
   readonly voters: number;
+  /** The target, and the number at the start. Default 0, except that a deploy has the default target. */
+  readonly standbys?: number;
   readonly spares: number;
   /** Machines that have not run yet. */
   readonly fresh?: number;
+  /** The replicas are a fixed list. */
+  readonly isListed?: boolean;
+  /** One letter for each machine. By default, each machine is a zone. */
+  readonly zones?: string;
   /**
-   * A rolling deploy: each old replica gets SIGTERM and loses its disk, one at a time. With "surge", its successor is
-   * ready before that, and otherwise starts after it. The quorum must live throughout.
+   * Kubernetes replaces each old replica by a fresh one. It runs up to `surge` more, keeps all but `unavailable` ready,
+   * and does not wait for a closing replica. No copy of the data needs to end within the grace period. With `isInOrder`,
+   * the oldest replica always goes next, so the voters go first.
    */
-  readonly deploy?: "surge" | "no surge";
+  readonly deploy?: { readonly surge: number; readonly unavailable: number; readonly isInOrder?: boolean };
   readonly budget: Budget;
 }
 
 /**
  * "start" starts a stopped machine, and "wipe" restarts one with an empty disk. "move" does that at a new address.
- * "cut" is a network partition of one machine. "park" is a step that times out, and may still be applied later.
+ * "cut" is a network partition of one machine. "park" is a step that times out, and may still be applied later. "hang"
+ * stops a disk, and "loop" makes a replica one that keeps crashing.
  */
-type Budget = Partial<Record<"crash" | "wipe" | "move" | "start" | "sigterm" | "cut" | "park", number>>;
+type Budget = Partial<
+  Record<"crash" | "wipe" | "move" | "start" | "sigterm" | "cut" | "park" | "hang" | "loop", number>
+>;
 
+/** Later machines are newer. */
 interface Machine {
   run: "fresh" | "up" | "closing" | "released" | "down";
   isCut: boolean;
   id: number;
   port: number;
   data: "none" | "empty" | "complete";
+  isHung?: true;
+  isLooping?: true;
+  /** Only a deploy reads this. */
+  isReady?: boolean;
 }
 
 interface Change {
   readonly command: string;
   readonly what: string;
+  /** When it was decided, the exits would have taken the quorum. */
+  readonly mayShrink: boolean;
 }
 
 interface State {
@@ -60,12 +78,17 @@ interface State {
   floor: number;
   /** All timeouts have passed since the last fault. */
   isLate: boolean;
+  /** There was no fault but SIGTERM, and some replica has always stayed. So the quorum must live. */
+  isProtected: boolean;
   budget: Budget;
 }
 
 const TARGET = 3;
 const LONG_MS = 30_000;
-const POLICY: Policy = { voters: TARGET, listed: undefined, swapAfterMs: LONG_MS, stabilizationMs: LONG_MS };
+const policyOf = ({ standbys, deploy, isListed }: Options): Policy => ({
+  ...{ voters: TARGET, standbys: standbys ?? (deploy ? AUTOPILOT_DEFAULTS.standbys : 0) },
+  ...{ listed: isListed ? [..."abcdefgh"] : undefined, swapAfterMs: LONG_MS, stabilizationMs: LONG_MS },
+});
 const nameOf = (machine: number): string => "abcdefgh"[machine]!;
 const urlOf = (machine: number, port: number): string => `ws://${nameOf(machine)}:${port}`;
 const isRunning = ({ run }: Machine): boolean => run !== "down" && run !== "fresh";
@@ -74,52 +97,67 @@ const votersOf = ({ members }: State): number[] => members.flatMap(({ id, isLear
 const isConnected = ({ machines }: State, id: number): boolean =>
   machines.some((machine) => machine.id === id && machine.data !== "none" && isReachable(machine));
 
+const holderOf = ({ machines }: State, id: number): Machine | undefined => machines.find((each) => each.id === id);
+const works = (state: State, id: number): boolean => isConnected(state, id) && !holderOf(state, id)!.isHung;
+
 function hasQuorum(state: State): boolean {
-  const has = (ids: readonly number[]): boolean => 2 * ids.filter((id) => isConnected(state, id)).length > ids.length;
+  const has = (ids: readonly number[]): boolean => 2 * ids.filter((id) => works(state, id)).length > ids.length;
   return has(votersOf(state)) && (state.outgoing.length === 0 || has(state.outgoing));
 }
 
-/** With `isLate`, all timeouts have passed. */
-function observe(state: State, isLate: boolean): Observation {
-  const ms = isLate ? LONG_MS : 0;
+/** The leader may decide at any later time. So its wait for more signals is left out. */
+function observe(o: Options, state: State): Observation {
+  const ms = state.isLate ? LONG_MS : 0;
+  const traitsOf = (id: number, i: number) => ({
+    ...{ id: memberId(id), name: nameOf(i), zone: o.zones?.[i] ?? nameOf(i), startedAt: i, ageMs: ms },
+    crashes: state.machines[i]!.isLooping ? 2 : 0,
+  });
   const members = state.members.map(({ id, machine: i, url, isLearner, hasClosed }) => {
     const machine = state.machines[i]!;
     const isAlive = machine.id === id && isReachable(machine);
     const isClosing = isAlive ? machine.run !== "up" : hasClosed;
     return {
-      ...{ id: memberId(id), name: nameOf(i), peerUrls: [url], isLearner, isAlive, hasAutopilot: true },
-      ...{ isConnected: isConnected(state, id), silentMs: isAlive ? 0 : ms, stalledMs: 0, ageMs: ms },
+      ...{ ...traitsOf(id, i), peerUrls: [url], isLearner, isAlive, isLeader: false, shutdownMs: LONG_MS },
+      ...{ isConnected: isConnected(state, id), silentMs: isAlive ? 0 : ms },
+      stalledMs: isAlive && !machine.isHung ? 0 : ms,
       shutdown: isClosing ? ("closing" as const) : ("no" as const),
-      isCaughtUp: machine.id === id && machine.data === "complete",
+      isCaughtUp: works(state, id) && machine.data === "complete",
     };
   });
   const spares = state.machines.flatMap(({ id, port, run, isCut, data }, i) => {
     const isKnown = state.removed.includes(id) || state.members.some((member) => member.id === id);
-    if (run !== "up" || isCut || data !== "none" || isKnown) return [];
-    return [{ id: memberId(id), name: nameOf(i), peerUrl: urlOf(i, port), ageMs: ms }];
+    return run !== "up" || isCut || data !== "none" || isKnown ? [] : [{ ...traitsOf(id, i), peerUrl: urlOf(i, port) }];
   });
-  return { members, spares, recentlyReplaced: [] };
+  const isAnyStaying = state.machines.some(({ run, isCut }) => run === "up" && !isCut);
+  return { members, spares, isAnyStaying, recentlyReplaced: [] };
 }
 
-function lead(state: State): Decision {
-  const observation = observe(state, state.isLate);
-  const decision = decide(POLICY, observation);
-  if (releasesClosing(decision)) {
-    for (const machine of state.machines) if (machine.run === "closing" && !machine.isCut) machine.run = "released";
+function lead(o: Options, state: State): void {
+  const observation = observe(o, state);
+  const decision = decide(policyOf(o), observation);
+  for (const machine of state.machines) {
+    if (releasesClosing(decision) && machine.run === "closing" && !machine.isCut) machine.run = "released";
+    const isSettled = decision.kind === "idle" && decision.settled.includes(memberId(machine.id));
+    if (o.deploy !== undefined && (isSettled || votersOf(state).includes(machine.id))) machine.isReady = true;
   }
-  if (decision.kind === "idle" || decision.kind === "wait") return decision;
-  const { remove } = "remove" in decision ? decision : {};
-  if (remove?.isLearner === false && remove.isAlive && remove.shutdown === "no") {
+  if (decision.kind === "idle" || decision.kind === "wait") return;
+  const voters = observation.members.filter(({ isLearner }) => !isLearner);
+  const healthy = voters.filter(({ isCaughtUp, shutdown }) => isCaughtUp && shutdown === "no");
+  const removed = decision.kind === "change" ? decision.remove : [];
+  if (o.zones === undefined && removed.some((member) => healthy.includes(member) && member.crashes === 0)) {
     throw new Error("a healthy voter is removed");
   }
   const command = JSON.stringify(commandOf(decision, observation.members), (_, value) =>
     typeof value === "bigint" ? { id: Number(value) } : value,
   );
-  state.pending = { command, what: `${decision.kind}: ${decision.reason}` };
+  const isExiting = voters.some(({ isAlive, shutdown }) => isAlive && shutdown !== "no");
+  const mayShrink = !o.isListed && isExiting && 2 * healthy.length <= voters.length;
+  state.pending = { command, what: `${decision.kind}: ${decision.reason}`, mayShrink };
   const after: State = JSON.parse(JSON.stringify(state));
   apply(after, state.pending);
   if (!hasQuorum(after)) throw new Error(`a step loses the quorum: ${state.pending.what}`);
-  return decision;
+  const left = votersOf(after).filter((id) => holderOf(after, id)?.run !== "up");
+  if (mayShrink && after.outgoing.length > 0 && left.length > 0) throw new Error("a closing voter needs a second step");
 }
 
 function apply(state: State, change: Change): void {
@@ -128,8 +166,10 @@ function apply(state: State, change: Change): void {
     (_, value) => (typeof value?.id === "number" ? memberId(value.id) : value),
   );
   const store = new MemberStore({ write() {} }, new StateHash());
-  for (const member of observe(state, false).members)
-    store.load({ kind: "member", member: { ...member, clientUrls: [] } });
+  for (const { id, machine, url, isLearner } of state.members) {
+    const member = { id: memberId(id), name: nameOf(machine), peerUrls: [url], clientUrls: [], isLearner };
+    store.load({ kind: "member", member });
+  }
   for (const id of state.removed) store.load({ kind: "removed", id: memberId(id) });
   const voters = votersOf(state).map(memberId);
   const learners = state.members.flatMap(({ id, isLearner }) => (isLearner ? [memberId(id)] : []));
@@ -151,14 +191,19 @@ function apply(state: State, change: Change): void {
   state.outgoing = result.conf.votersOutgoing.map(Number);
   if (votersOf(state).join() !== result.conf.voters.join()) throw new Error("Raft and the member list disagree");
   const count = result.conf.voters.length;
-  const lost = before.filter(({ id, machine }) => state.removed.includes(id) && state.machines[machine]!.id !== id);
+  const lost = before.filter(
+    ({ id, machine }) => store.removed.has(memberId(id)) && state.machines[machine]!.id !== id,
+  );
   const isReplacing = lost.length > 0 && count === state.floor - 1 && count >= 2;
+  // No replica has any other removed id again, and fewer ids make fewer worlds.
+  state.removed = state.removed.filter((id) => holderOf(state, id) !== undefined);
+  if (change.mayShrink) state.floor = Math.min(state.floor, count);
   if (count < voters.length && count < state.floor && !isReplacing) throw new Error(`only ${count} voters are left`);
   state.floor = Math.max(state.floor, Math.min(count, TARGET));
 }
 
 /** The events that happen by themselves. */
-function ownActions(state: State): Action<State>[] {
+function ownActions(o: Options, state: State): Action<State>[] {
   const actions: Action<State>[] = [];
   const isLive = hasQuorum(state);
   const { pending, parked, outgoing } = state;
@@ -179,24 +224,30 @@ function ownActions(state: State): Action<State>[] {
   state.machines.forEach((machine, i) => {
     const on = (what: string, change: (own: Machine, s: State) => unknown): void =>
       void actions.push([`${nameOf(i)} ${what}`, (s) => change(s.machines[i]!, s)]);
-    if (!isRunning(machine)) return;
+    if (!isRunning(machine) || machine.isHung) return;
     const { id, data, run, isCut } = machine;
     const isMember = state.members.some((member) => member.id === id);
     const isRemoved = state.removed.includes(id) && !outgoing.includes(id);
     if (isCut) on("is connected again", (own) => Object.assign(own, { isCut: false }));
-    else if (isRemoved) on("learns of its removal", (own) => Object.assign(own, { id: id + 1, data: "none" }));
-    else if (isMember && data === "none" && run === "up") on("joins", (own) => Object.assign(own, { data: "empty" }));
+    else if (isRemoved) {
+      on("learns of its removal", (own, s) => {
+        Object.assign(own, { id: id + 1, data: "none" });
+        s.removed = s.removed.filter((each) => each !== id);
+      });
+    } else if (isMember && data === "none" && run === "up") on("joins", (own) => Object.assign(own, { data: "empty" }));
     else if (isMember && data === "empty" && isLive)
       on("catches up", (own) => Object.assign(own, { data: "complete" }));
     if (run === "released" || (run === "closing" && (data === "none" || !isLive || isCut))) {
-      on("exits", (own, s) => {
-        own.run = "down";
-        for (const member of s.members) if (member.id === id) member.hasClosed = true;
-      });
+      on("exits", exit);
     }
   });
-  if (isLive && outgoing.length === 0 && pending === null) actions.push(["the leader decides", lead]);
+  if (isLive && outgoing.length === 0 && pending === null) actions.push(["the leader decides", (s) => lead(o, s)]);
   return actions;
+}
+
+function exit(machine: Machine, { members }: State): void {
+  machine.run = "down";
+  for (const member of members) if (member.id === machine.id) member.hasClosed = true;
 }
 
 function start(state: State, i: number, losesDisk: boolean): void {
@@ -211,24 +262,30 @@ function start(state: State, i: number, losesDisk: boolean): void {
 
 export class MembershipModel extends ActionModel<State> {
   readonly #o: Options;
+  /** The states whose progress is checked. Most paths soon lead to one of them. */
+  readonly #checked = new Set<string>();
 
   constructor(options: Options) {
-    const { voters, spares, fresh = 0, budget } = options;
-    const machines = Array.from({ length: voters + spares + fresh }, (_, i): Machine => {
-      const run = i < voters + spares ? "up" : "fresh";
-      return { run, isCut: false, id: 100 * (i + 1), port: 1, data: i < voters ? "complete" : "none" };
+    const { voters, standbys = 0, spares, fresh = 0, deploy, isListed, budget } = options;
+    const old = voters + standbys + spares;
+    const machines = Array.from({ length: old + fresh }, (_, i): Machine => {
+      const data = i < voters + standbys ? "complete" : "none";
+      const machine = { run: i < old ? "up" : "fresh", isCut: false, id: 100 * (i + 1), port: 1, data } as const;
+      return deploy === undefined ? machine : { ...machine, isReady: i < old };
     });
     const members = machines
-      .slice(0, voters)
-      .map(({ id }, i) => ({ id, machine: i, url: urlOf(i, 1), isLearner: false, hasClosed: false }));
-    const floor = Math.min(voters, TARGET);
-    super({ machines, members, outgoing: [], removed: [], pending: null, parked: null, floor, isLate: false, budget });
+      .slice(0, voters + standbys)
+      .map(({ id }, i) => ({ id, machine: i, url: urlOf(i, 1), isLearner: i >= voters, hasClosed: false }));
+    super({
+      ...{ machines, members, outgoing: [], removed: [], pending: null, parked: null },
+      ...{ floor: Math.min(voters, TARGET), isLate: false, isProtected: !isListed, budget },
+    });
     this.#o = options;
   }
 
   protected override actions(state: State): Action<State>[] {
     const { budget } = state;
-    const actions = [...ownActions(state), ...this.#deployActions(state)];
+    const actions = [...ownActions(this.#o, state), ...this.#deployActions(state)];
     if (!state.isLate) actions.push(["all timeouts pass", (s) => Object.assign(s, { isLate: true })]);
     if (budget.park && state.pending !== null && state.parked === null) {
       const park = (s: State): unknown => Object.assign(spend(s, "park"), { parked: s.pending, pending: null });
@@ -236,10 +293,13 @@ export class MembershipModel extends ActionModel<State> {
     }
     state.machines.forEach((machine, i) => {
       const on = (event: keyof Budget, what: string, change: (own: Machine, s: State) => unknown): void => {
-        const fault = (s: State): unknown => change(Object.assign(spend(s, event), { isLate: false }).machines[i]!, s);
+        const fault = (s: State): void => {
+          change(Object.assign(spend(s, event), { isLate: false }).machines[i]!, s);
+          s.isProtected &&= (event === "sigterm" || event === "start") && s.machines.some(({ run }) => run === "up");
+        };
         if (budget[event]) actions.push([`${nameOf(i)} ${what}`, fault]);
       };
-      if (machine.run === "down") on("start", "starts", (_, s) => start(s, i, false));
+      if (!isRunning(machine)) on("start", "starts", (_, s) => start(s, i, false));
       if (machine.data !== "none") on("wipe", "restarts with an empty disk", (_, s) => start(s, i, true));
       if (machine.data !== "none") {
         on("move", "restarts with an empty disk at a new address", (own, s) => {
@@ -250,32 +310,38 @@ export class MembershipModel extends ActionModel<State> {
       if (machine.run !== "up") return;
       on("crash", "crashes", (own) => Object.assign(own, { run: "down", isCut: false }));
       on("sigterm", "gets SIGTERM", (own) => Object.assign(own, { run: "closing" }));
+      if (machine.data !== "none") on("hang", "has a disk that hangs", (own) => Object.assign(own, { isHung: true }));
+      on("loop", "keeps crashing", (own) => Object.assign(own, { isLooping: true }));
       if (!machine.isCut) on("cut", "is cut off", (own) => Object.assign(own, { isCut: true }));
     });
     return actions;
   }
 
   #deployActions(state: State): Action<State>[] {
-    const { deploy, voters, spares } = this.#o;
+    const o = this.#o;
+    if (o.deploy === undefined) return [];
     const { machines } = state;
-    if (deploy === undefined || machines.some(({ run }) => run === "closing" || run === "released")) return [];
-    const old = voters + spares;
-    const running = machines.filter(isRunning).length;
+    const old = machines.length - o.fresh!;
+    const up = machines.filter(({ run }) => run === "up");
     const next = machines.findIndex(({ run }) => run === "fresh");
-    if (running < old + (deploy === "surge" ? 1 : 0)) {
-      return next < 0 ? [] : [[`${nameOf(next)} starts`, (s) => start(s, next, false)]];
-    }
-    // The model does not wait for readiness with a surge. Without one, the platform must wait, or it stops two voters.
-    const isSettled = state.pending === null && decide(POLICY, observe(state, false)).kind === "idle";
-    if (deploy === "no surge" && !(isSettled && state.outgoing.length === 0)) return [];
-    return machines.slice(0, old).flatMap(({ run }, i): Action<State>[] => {
+    const actions: Action<State>[] = [];
+    if (next >= 0 && up.length < old + o.deploy.surge)
+      actions.push([`${nameOf(next)} starts`, (s) => start(s, next, false)]);
+    const mayStop = up.filter(({ isReady }) => isReady).length > old - o.deploy.unavailable;
+    const isWaiting = (): boolean =>
+      state.pending === null && state.outgoing.length === 0 && decide(policyOf(o), observe(o, state)).kind === "wait";
+    machines.slice(0, old).forEach(({ run }, i) => {
       const sigterm = (s: State): unknown => Object.assign(s.machines[i]!, { run: "closing" });
-      return run === "up" ? [[`${nameOf(i)} gets SIGTERM`, sigterm]] : [];
+      const isNext = !o.deploy!.isInOrder || machines[i] === up[0];
+      if (run === "up" && mayStop && isNext) actions.push([`${nameOf(i)} gets SIGTERM`, sigterm]);
+      if (run !== "closing" || !isWaiting()) return;
+      actions.push([`${nameOf(i)} is killed while it waits for a copy`, (s) => exit(s.machines[i]!, s)]);
     });
+    return actions;
   }
 
   protected override checkState(state: State): void {
-    if (this.#o.deploy !== undefined && !hasQuorum(state)) throw new Error("a rolling deploy loses the quorum");
+    if (state.isProtected && !hasQuorum(state)) throw new Error("graceful exits take the quorum");
     for (const id of votersOf(state)) {
       const machine = state.machines.find((each) => each.id === id);
       if (machine !== undefined && machine.data !== "complete") throw new Error("a voter does not have the data");
@@ -287,34 +353,68 @@ export class MembershipModel extends ActionModel<State> {
    * that also holds after all replicas have started again.
    */
   protected override checkProgress(state: State): void {
-    const keepsDisks =
-      this.#o.deploy === undefined &&
-      this.#o.budget.wipe === state.budget.wipe &&
-      this.#o.budget.move === state.budget.move;
-    this.#settle(state);
-    if (!keepsDisks || hasQuorum(state)) return;
+    const { deploy, budget } = this.#o;
+    const keepsDisks = !deploy && (["wipe", "move", "hang"] as const).every((key) => budget[key] === state.budget[key]);
+    if (!this.#settle(state) || !keepsDisks || hasQuorum(state)) return;
     state.machines.forEach(({ run }, i) => {
       if (run === "down") start(state, i, false);
     });
-    this.#settle(state);
-    if (!hasQuorum(state)) throw new Error("there is no quorum, although all replicas run with their disks");
+    if (this.#settle(state) && !hasQuorum(state))
+      throw new Error("there is no quorum, although all replicas run with their disks");
   }
 
-  #settle(state: State): void {
+  /** Returns false if the rest of the path was checked before. */
+  #settle(state: State): boolean {
+    const path: string[] = [];
+    const isNew = this.#runToRest(state, path);
+    for (const text of path) this.#checked.add(text);
+    return isNew;
+  }
+
+  #runToRest(state: State, path: string[]): boolean {
     for (let steps = 0, before = ""; ; steps++) {
       if (steps > 200) throw new Error("the autopilot never comes to rest");
       const now = JSON.stringify(state);
+      if (this.#checked.has(now)) return false;
+      path.push(now);
       if (now === before && state.isLate) break;
       // Time passes last, because the autopilot must also come to rest before its timeouts.
       if (now === before) state.isLate = true;
       before = JSON.stringify(state);
-      ownActions(state)[0]?.[1](state);
+      ownActions(this.#o, state)[0]?.[1](state);
     }
-    if (state.machines.some(({ run }) => run === "closing")) throw new Error("a closing replica waits for ever");
-    if (!hasQuorum(state)) return;
-    const running = state.machines.filter(isRunning).length;
-    const voting = votersOf(state).filter((id) => isConnected(state, id)).length;
-    const expected = votersOf(state).length === 1 && running < TARGET ? 1 : Math.min(running, TARGET);
-    if (voting < expected) throw new Error(`${running} replicas run, but only ${voting} of them vote`);
+    if (state.machines.some(({ run, isHung }) => run === "closing" && !isHung)) {
+      throw new Error("a closing replica waits for ever");
+    }
+    if (hasQuorum(state)) this.#checkRest(state);
+    return true;
+  }
+
+  #checkRest(state: State): void {
+    const policy = policyOf(this.#o);
+    const observation = observe(this.#o, state);
+    const running = state.machines.filter((machine) => isRunning(machine) && !machine.isHung);
+    const withData = observation.members.filter(({ isCaughtUp }) => isCaughtUp);
+    const voting = withData.filter(({ isLearner }) => !isLearner);
+    const expected = votersOf(state).length === 1 && running.length < TARGET ? 1 : Math.min(running.length, TARGET);
+    if (voting.length < expected)
+      throw new Error(`${running.length} replicas run, but only ${voting.length} of them vote`);
+    const sound = state.machines.flatMap((machine, i) => (running.includes(machine) && !machine.isLooping ? [i] : []));
+    if (sound.length >= TARGET && voting.some(({ crashes }) => crashes > 0)) throw new Error("a voter keeps crashing");
+    const copies = Math.min(running.length, Math.max(TARGET, voting.length) + policy.standbys);
+    if (withData.length < copies || (withData.length > copies && this.#o.zones === undefined)) {
+      throw new Error(`${withData.length} replicas have the data, not ${copies}`);
+    }
+    const newest = nameOf(sound.at(-1) ?? 0);
+    if (policy.standbys > 0 && sound.length > 0 && !withData.some(({ name }) => name === newest)) {
+      throw new Error("the newest replica does not have the data");
+    }
+    const zones = new Set(sound.map((i) => this.#o.zones?.[i] ?? i)).size;
+    if (zones >= TARGET && new Set(voting.map(({ zone }) => zone)).size < TARGET) {
+      throw new Error("the loss of one zone would stop the cluster");
+    }
+    const decision = decide(policy, observation);
+    const ready = [...voting.map(({ id }) => id), ...(decision.kind === "idle" ? decision.settled : [])];
+    if (running.some(({ id }) => !ready.includes(memberId(id)))) throw new Error("a replica is never ready");
   }
 }

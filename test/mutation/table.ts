@@ -62,6 +62,16 @@ const pilot = (id: string, what: string, edit: Edit, name: string, file = "autop
   probe: { kind: "rule", file: `test/robustness/simulation/${file}.test.ts`, name },
 });
 
+/** The same, for a test of what platforms do. */
+const platform = (id: string, what: string, edit: Edit, name: string): Mutant =>
+  pilot(id, what, edit, name, "autopilot-platform");
+
+/** The same, for a model checking case of the autopilot. */
+const modelled = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  ...{ id: `pilot-${id}`, what, edits: [edit] },
+  probe: { kind: "small", cases: [`autopilot/${name}`] },
+});
+
 /** These show that the checks of a churn run can fail. */
 const churn = (id: string, what: string, edit: Edit, options: Omit<ChurnOptions, "seed">): Mutant => ({
   id: `churn-${id}`,
@@ -1884,7 +1894,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "retires-early",
     "a removed member moves its data aside after one report",
-    { in: "Life.#closeMember", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
+    { in: "Life.#noticeRemoval", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
     "keeps its data until a quorum",
   ),
   pilot(
@@ -1897,7 +1907,7 @@ export const MUTANTS: readonly Mutant[] = [
     "replaces-alive",
     "a member that is alive is replaced by a replica with its name",
     {
-      in: "Executor.#observe",
+      in: "Observer.observe",
       find: "aliveAt === now",
       replace: "aliveAt === now && !reports.some(({ name, id }) => name === member.name && id !== member.id)",
     },
@@ -1906,53 +1916,53 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "replaces-often",
     "two processes with one name replace each other at every crash",
-    { in: "whyGone", find: "!recentlyReplaced.includes(name)", replace: "true" },
+    { in: "isClaimed", find: "!recentlyReplaced.includes(member.name)", replace: "true" },
     "if they crash in turn",
   ),
   pilot(
     "claim-ends",
     "a replica's claim to a name ends when it becomes the learner",
-    { in: "whyGone", find: "isLearner && isAlive", replace: "false" },
+    { in: "isClaimed", find: "isLearner && isAlive", replace: "false" },
     "swapped in two steps",
   ),
   pilot(
     "closing-leaves",
     "a closing voter leaves although no spare takes over",
-    { in: "decide", find: "voters.length > policy.voters;", replace: "true;" },
+    { in: "replaceVoters", find: "voters.length > policy.voters;", replace: "true;" },
     "no voter leaves",
   ),
   pilot(
     "closing-spare",
     "a closing spare becomes the learner",
-    { in: "Executor.#observe", find: 'hasData || shutdown !== "no"', replace: "hasData" },
+    { in: "Observer.observe", find: 'hasData || shutdown !== "no"', replace: "hasData" },
     "a closing spare",
   ),
   pilot(
     "drops-silent",
     "a silent voter is removed although there is no spare",
     {
-      in: "decide",
+      in: "replaceVoters",
       find: "const replaced = voters.find((member) => eligible.some((spare) => hasAddress(member, spare)));",
-      replace: "const replaced = outgoing?.member;",
+      replace: "const replaced = failed[0];",
     },
     "a silent voter keeps its vote",
   ),
   pilot(
     "removes-two",
     "a second voter is removed before the successor of the first one votes",
-    { in: "decide", find: "voters.length % 2 === 1", replace: "true" },
+    { in: "replaceVoters", find: "voters.length % 2 === 1", replace: "true" },
     "of two voters with empty disks",
   ),
   pilot(
     "leaves-quorum",
     "a voter leaves although the others have no quorum",
-    { in: "decide", find: "staying.length < quorumOf(voters.length - 1)", replace: "false" },
+    { in: "replaceVoters", find: "staying.length >= majority(voters.length - 1)", replace: "true" },
     "a voter does not leave",
   ),
   pilot(
     "promotes-early",
     "a learner gets a vote before it has caught up",
-    { in: "decide", find: "!learner.isConnected || !learner.isCaughtUp", replace: "false" },
+    { in: "groupsOf", find: "({ isCaughtUp }) => isCaughtUp", replace: "() => true" },
     "the closing voter waits",
   ),
   pilot(
@@ -1975,27 +1985,203 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   pilot(
     "stuck-learner",
-    "a learner without progress keeps the only place",
-    { in: "whyUseless", find: "learner.stalledMs >= policy.swapAfterMs", replace: "false" },
+    "a learner without progress keeps the next one from its copy",
+    { in: "isCopying", find: "!isStalled(policy, learner)", replace: "true" },
     "hazard 8:",
   ),
   pilot(
     "old-silence",
     "a new leader counts the silence from before its election",
-    { in: "Executor.#observe", find: "Math.max(aliveAt, leadingSince)", replace: "aliveAt" },
+    { in: "Observer.observe", find: "Math.max(aliveAt, since)", replace: "aliveAt" },
     "hazard 10:",
   ),
   pilot(
     "same-host",
-    "the oldest spare is chosen, even beside a voter",
-    { in: "ranked", find: "shares(a) - shares(b) ||", replace: "" },
+    "the newest spare is chosen, even beside a voter",
+    { in: "spread", find: "countIn(taken, each) +", replace: "" },
     "hazard 11:",
   ),
-  pilot(
-    "older-release",
-    "voters are swapped while one runs without the autopilot",
-    { in: "decide", find: "older !== undefined", replace: "false" },
-    "hazard 12:",
+  modelled(
+    "never-shrinks",
+    "closing voters take the quorum with them",
+    { in: "takesQuorum", find: "listed === undefined", replace: "false" },
+    "shrink",
+  ),
+  modelled(
+    "list-shrinks",
+    "a fixed list shrinks",
+    { in: "takesQuorum", find: "listed === undefined", replace: "true" },
+    "listed",
+  ),
+  modelled(
+    "crash-shrinks",
+    "a cluster shrinks although no voter is closing",
+    {
+      in: "takesQuorum",
+      find: "closing.length > 0 && staying.length < majority(voters.length)",
+      replace: "staying.length < voters.length",
+    },
+    "repair",
+  ),
+  modelled(
+    "shrinks-early",
+    "a cluster shrinks although the exits leave it a quorum",
+    { in: "takesQuorum", find: "majority(voters.length)", replace: "voters.length" },
+    "shrink",
+  ),
+  modelled(
+    "shrinks-in-steps",
+    "closing voters leave one at a time",
+    { in: "shrink", find: "voters.filter((voter) => !kept.includes(voter))", replace: "closing.slice(0, 1)" },
+    "shrink-standby",
+  ),
+  modelled(
+    "shrinks-to-empty",
+    "a cluster shrinks to a learner without the data",
+    { in: "shrink", find: "successors(standbys,", replace: "successors(groups.candidates.filter(isMember)," },
+    "shutdown",
+  ),
+  modelled(
+    "no-first-copy",
+    "the last voters stop although a spare stays",
+    { in: "keepLearners", find: "closing.length > 0 && hasHope", replace: "false" },
+    "shutdown",
+  ),
+  modelled(
+    "forgets-retiring",
+    "the last voter stops while a replica moves its old data aside",
+    { in: "isNeededLater", find: "isAnyStaying ||", replace: "" },
+    "shrink",
+  ),
+  modelled(
+    "oldest-standbys",
+    "the oldest replicas are the standbys",
+    { in: "wantedLearners", find: "b.startedAt - a.startedAt", replace: "a.startedAt - b.startedAt" },
+    "repair",
+  ),
+  modelled(
+    "no-standbys",
+    "no learner is kept beyond the missing voters",
+    { in: "wantedLearners", find: "policy.standbys", replace: "0" },
+    "repair",
+  ),
+  modelled(
+    "keeps-standbys",
+    "an old standby is never removed",
+    { in: "keepLearners", find: "hasAll || learners", replace: "learners" },
+    "repair",
+  ),
+  modelled(
+    "ready-without-data",
+    "a new replica is ready before the copies are complete",
+    { in: "keepLearners", find: "isComplete && !members", replace: "!members" },
+    "deploy-eager",
+  ),
+  modelled(
+    "keeps-stalled",
+    "a voter whose disk hangs keeps its vote",
+    { in: "whyFailed", find: "voter.isAlive && isStalled(policy, voter)", replace: "false" },
+    "repair",
+  ),
+  modelled(
+    "keeps-looping",
+    "a voter that keeps crashing keeps its vote",
+    { in: "moveVote", find: "looping !== undefined", replace: "false" },
+    "crash-loop",
+  ),
+  modelled(
+    "promotes-looping",
+    "a standby that keeps crashing gets the vote of another such replica",
+    { in: "moveVote", find: "&& !isCrashLooping(standby)", replace: "" },
+    "no-better-standby",
+  ),
+  modelled(
+    "one-zone",
+    "the votes stay in one zone",
+    { in: "betterZone", find: "worst !== undefined", replace: "false" },
+    "zones",
+  ),
+  modelled(
+    "zone-flaps",
+    "votes move between two zones for ever",
+    { in: "betterZone", find: "countIn(voters, replica) + 1", replace: "countIn(voters, replica)" },
+    "no-better-standby",
+  ),
+  platform(
+    "no-gathering",
+    "each closing voter gets a change of its own",
+    { in: "decide", find: "isGathering ?", replace: "false ?" },
+    "blue/green",
+  ),
+  platform(
+    "drops-old-standby",
+    "an old standby is removed before the new one has the data",
+    { in: "keepLearners", find: "hasAll || learners", replace: "true || learners" },
+    "the old ones stay",
+  ),
+  platform(
+    "parallel-copies",
+    "several replicas get their copies at once",
+    { in: "keepLearners", find: "&& copying === undefined", replace: "" },
+    "one at a time",
+  ),
+  platform(
+    "forgets-silent",
+    "the last voters stop although a member has only just fallen silent",
+    { in: "isNeededLater", find: "members.some(mayReturn)", replace: "false" },
+    "only just fallen silent",
+  ),
+  platform(
+    "gives-up",
+    "a closing voter stops as soon as the quorum is lost",
+    { in: "Life.#isFree", find: "this.#o.list !== undefined", replace: "true" },
+    "waits through a lost quorum",
+  ),
+  platform(
+    "leader-gives-up",
+    "a closing leader releases itself as soon as the quorum is lost",
+    { in: "decide", find: "isNeededLater(policy, observation, groups)", replace: "false" },
+    "waits through a lost quorum",
+  ),
+  platform(
+    "forgets-handover",
+    "a replica forgets its handover when it moves to its thread",
+    { in: "throughStages", find: "handingOver !== undefined", replace: "false" },
+    "still moving to its thread",
+  ),
+  platform(
+    "stalled-ready",
+    "a voter whose disk hangs is ready",
+    { in: "Life.#whyNotReady", find: "this.#isStalled(situation)", replace: "false" },
+    "that voter is not ready",
+  ),
+  platform(
+    "no-backoff",
+    "a slow network causes swap after swap",
+    { in: "Executor.#execute", find: "step.isGuess", replace: "false" },
+    "keeps stalling",
+  ),
+  platform(
+    "backoff-lost",
+    "a new leader forgets the backoff",
+    { in: "Executor.follow", find: "backoff !== this.#backoff.level", replace: "false" },
+    "keeps stalling",
+  ),
+  platform(
+    "no-crashes",
+    "crashes are not counted",
+    { in: "Observer.#recordProcess", find: 'last?.report.shutdown === "no"', replace: "false" },
+    "keeps crashing",
+  ),
+  platform(
+    "standbys-together",
+    "the standbys are not spread over zones",
+    {
+      in: "wantedLearners",
+      find: "spread(others, [], policy.standbys, isLastResort)",
+      replace: "others.slice(0, policy.standbys)",
+    },
+    "standbys are in different zones",
   ),
   churn(
     "two-clusters",
@@ -2006,14 +2192,18 @@ export const MUTANTS: readonly Mutant[] = [
   churn(
     "no-swap",
     "a silent voter is never swapped",
-    { in: "whyGone", find: "member.silentMs >= policy.swapAfterMs", replace: "false" },
+    { in: "whyFailed", find: "voter.silentMs >= policy.swapAfterMs", replace: "false" },
     { severity: "survivable", faults: ["lost replica"] },
   ),
   churn(
     "shrinks",
-    "each closing voter leaves",
-    { in: "decide", find: "voters.length > policy.voters;", replace: "true;" },
-    { severity: "survivable", faults: ["SIGTERM of all"] },
+    "a cluster shrinks after crashes",
+    {
+      in: "takesQuorum",
+      find: "closing.length > 0 && staying.length < majority(voters.length)",
+      replace: "staying.length < voters.length",
+    },
+    { nodes: 5, standbys: 0, severity: "survivable", faults: ["kill", "long outage"] },
   ),
   {
     id: "dial-any-address",

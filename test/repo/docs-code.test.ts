@@ -19,6 +19,7 @@ const GUIDES = readdirSync("docs/guide").filter((name) => name.endsWith(".md") &
 const PAGES = [
   "README.md",
   ...GUIDES.map((name) => `docs/guide/${name}`),
+  "docs/operations/manual-membership.md",
   "docs/internals/raft.md",
   "docs/internals/tour.md",
 ];

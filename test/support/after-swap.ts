@@ -7,7 +7,13 @@ export async function afterSwap(): Promise<Node> {
   const open = (name: string, discovery?: Node): Promise<Node> =>
     openNode({
       ...{ name, listenPeerUrl: "ws://127.0.0.1:0", secret: "the cluster secret" },
-      autopilot: { voters: 1, closeTimeoutMs: 30_000, discovery: discovery && [discovery.peerUrl!] },
+      autopilot: {
+        voters: 1,
+        standbys: 0,
+        zone: name,
+        closeTimeoutMs: 30_000,
+        discovery: discovery && [discovery.peerUrl!],
+      },
     });
   const a = await open("a");
   await a.bootstrap();

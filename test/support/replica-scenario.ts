@@ -1,12 +1,20 @@
 /** Scripted scenarios for replicas with the autopilot, on virtual time. */
 import { expect } from "vitest";
+import type { AutopilotSettings } from "../../src/autopilot/options.ts";
 import { silent } from "../../src/platform/log.ts";
 import { SimulatedWorld } from "../../src/testing/index.ts";
 import { listOf, type ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
 
 export const THREE = ["a", "b", "c"];
-export const FIVE = [...THREE, "d", "e"];
+export const FOUR = [...THREE, "d"];
+export const FIVE = [...FOUR, "e"];
 export const listed = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names) });
+/** As in a Deployment, with these settings. */
+export const withSettings =
+  (settings: AutopilotSettings) =>
+  ({ platform }: SimulatedReplicas): ReplicaOptions => ({ autopilot: { ...platform, ...settings } });
+
+export type Rig = ReturnType<typeof setUp>;
 
 export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
   const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
@@ -44,3 +52,17 @@ export async function started(seed: number, hosts: readonly string[], options?: 
   await rig.put(hosts.at(-1)!, "1");
   return rig;
 }
+
+/** Returns a function that heals the partition. */
+export function partition({ world: { network } }: Rig, some: readonly string[], others: readonly string[]): () => void {
+  const links = some.flatMap((a) => others.flatMap((b) => [[a, b] as const, [b, a] as const]));
+  for (const [from, to] of links) network.cut(from, to);
+  return () => {
+    for (const [from, to] of links) network.heal(from, to);
+  };
+}
+
+export const followersOf = ({ replicas }: Rig): string[] => replicas.voters.filter((name) => name !== replicas.leader);
+/** As the leader reports it. */
+export const statusOf = ({ replicas, stateOf }: Rig) => stateOf(replicas.leader!).autopilot!;
+export const stepsOf = (rig: Rig): string[] => statusOf(rig).steps.map(({ action, name }) => `${action} ${name}`);

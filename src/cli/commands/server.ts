@@ -30,6 +30,8 @@ function parseSingleUrl(text: string): string {
 
 const AUTOPILOT_FLAGS = {
   voters: "voters",
+  standbys: "standbys",
+  zone: "zone",
   discovery: "discovery",
   manualBootstrap: "manual-bootstrap",
   swapAfter: "swap-after",
@@ -43,9 +45,13 @@ function autopilotOf(options: Record<string, unknown>): AutopilotOptions | undef
     const [, flag] = Object.entries(AUTOPILOT_FLAGS).find(([name]) => options[name] !== undefined) ?? [];
     return flag === undefined ? undefined : fail("badArguments", `--${flag} needs --autopilot`);
   }
-  const { voters, discovery, swapAfter } = options as AutopilotOptions & { readonly swapAfter?: number };
+  const { voters, standbys, zone, discovery, swapAfter } = options as AutopilotOptions & {
+    readonly swapAfter?: number;
+  };
   return {
     voters,
+    standbys,
+    zone,
     discovery,
     swapAfterMs: swapAfter,
     bootstrap: options.manualBootstrap === true ? "manual" : undefined,
@@ -75,11 +81,13 @@ export function registerServer(program: QuorateCommand): void {
     .switch("peer-auto-tls", "use TLS between members, without verifying certificates; all members need this flag")
     .setting("initial-cluster", "<list>", "all members, as name=peer-url,...", parseMemberList)
     .setting("join", "<endpoints>", "join the running cluster at these endpoints, after `member add`", commaList)
-    .switch("autopilot", "let the replicas manage the membership: some vote, and the others are spares")
+    .switch("autopilot", "let the replicas manage the membership: some vote, and the others are standbys or spares")
     .setting("voters", "<n>", "with --autopilot: how many replicas vote (3)", wholeNumber(1))
+    .setting("standbys", "<n>", "with --autopilot: how many more replicas keep the data (2)", wholeNumber(0))
+    .setting("zone", "<name>", "with --autopilot: the machine or zone, over which the voters are spread")
     .setting("discovery", "<source>", "with --autopilot: dns:HOST[:PORT], srv:NAME, or peer-url,...", parseDiscovery)
     .switch("manual-bootstrap", "with --autopilot and a list: wait for the bootstrap command, and let any replica vote")
-    .setting("swap-after", "<duration>", "with --autopilot: when a silent voter is swapped (30s)", parseDuration)
+    .setting("swap-after", "<duration>", "with --autopilot: when a silent voter is swapped (5s)", parseDuration)
     .setting("reroute", "<list>", "dial peers through a proxy or a tunnel, as peer-url=url,...", parseReroute)
     .option(
       "--skip-wait-for-peers",

@@ -32,7 +32,10 @@ export function registerStatus(program: QuorateCommand): void {
           ...[name, withoutScheme(peerUrl)],
           mayVote ? "spare" : "spare, may not vote",
         ]);
-        process.stdout.write(aligned([["NAME", "ADDRESS", "STATE"], ...rows, ...spares]) + autopilotText(autopilot));
+        const named = rows.map((row) =>
+          autopilot?.standbys.includes(row[0]!) && row[2] === "learner" ? row.with(2, "standby") : row,
+        );
+        process.stdout.write(aligned([["NAME", "ADDRESS", "STATE"], ...named, ...spares]) + autopilotText(autopilot));
         if (!rows.some(([, , state]) => state === NO_RESPONSE)) return;
         await warnIfNoQuorum(client, call);
         throw new SilentExit(EXIT.error);

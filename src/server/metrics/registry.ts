@@ -206,6 +206,21 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     ofAutopilot(({ voters }) => voters),
   ),
   gauge(
+    "quorate_autopilot_failure_tolerance",
+    "how many more voters may fail before the cluster loses its quorum",
+    ofAutopilot(({ failureTolerance }) => failureTolerance),
+  ),
+  gauge(
+    "quorate_autopilot_zone_failure_tolerance",
+    "how many zones may fail before the cluster loses its quorum, if the replicas have zones",
+    ofAutopilot(({ zoneFailureTolerance }) => zoneFailureTolerance ?? []),
+  ),
+  gauge(
+    "quorate_autopilot_standbys",
+    "learners that have the data, and can replace a voter at once",
+    ofAutopilot(({ standbys }) => standbys.length),
+  ),
+  gauge(
     "quorate_autopilot_spares",
     "replicas without data that may replace a voter",
     ofAutopilot(({ spares }) => spares.filter(({ mayVote }) => mayVote).length),
@@ -222,7 +237,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   ),
   gauge(
     "quorate_autopilot_last_step_seconds",
-    "when the autopilot last took each action (add, promote, swap, remove), as Unix time in seconds",
+    "when the autopilot last took each action (add, promote, swap, remove, shrink), as Unix time in seconds",
     ofAutopilot(({ steps }) => [...new Map(steps.map(({ action, time }) => [`action="${action}"`, time / 1_000]))]),
   ),
   gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>

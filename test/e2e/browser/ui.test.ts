@@ -807,7 +807,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
   test("the cluster view shows the spares, and what the autopilot did and why", async () => {
     const page = await open(await afterSwap(), "cluster", { viewport: { width: 390, height: 900 } });
     const autopilot = page.getByRole("region", { name: "Autopilot" });
-    await autopilot.getByText("target 1 voter, 1 spare, nothing to do").waitFor();
+    await autopilot.getByText("target 1 voter, 0 standbys, 1 spare, tolerates no failure, nothing to do").waitFor();
     await autopilot.getByText("swapped a for b: a is shutting down").waitFor();
     expect(await autopilot.getByRole("listitem").first().textContent()).toMatch(/^c spare 127\.0\.0\.1:\d+$/);
     await page.evaluate(axe.source);

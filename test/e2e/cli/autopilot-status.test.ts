@@ -9,13 +9,14 @@ test("after a swap", async () => {
   const { clientUrl } = await afterSwap();
   const run = async (...args: string[]) => (await quorate(["--endpoints", clientUrl!, ...args])).stdout;
   const steps =
-    /\nautopilot: target 1 voter, 1 spare, nothing to do\n.+Z {2}added b as a learner: a is shutting down\n.+Z {2}swapped a for b: a is shutting down\n$/;
+    /\nautopilot: target 1 voter, 0 standbys, 1 spare, tolerates no failure, nothing to do\n.+Z {2}added b as a learner: a is shutting down\n.+Z {2}swapped a for b: a is shutting down\n$/;
 
   const status = await run("status");
   expect(status).toMatch(/^b +127\.0\.0\.1:\d+ +leader\nc +127\.0\.0\.1:\d+ +spare$/m);
   expect(status).toMatch(steps);
   expect(await run("doctor")).toMatch(steps);
   expect(JSON.parse(await run("doctor", "-w", "json")).autopilot).toMatchObject({
+    ...{ failureTolerance: 0, zoneFailureTolerance: 0, standbys: [] },
     spares: [{ name: "c", mayVote: true }],
     steps: [{ action: "add" }, { action: "swap", name: "b", replaces: "a", reason: "a is shutting down" }],
   });
@@ -23,6 +24,9 @@ test("after a swap", async () => {
   const metrics = await (await fetch(`${clientUrl!.replace("ws:", "http:")}/metrics`)).text();
   expect(metrics.match(/^quorate_autopilot.*/gm)).toEqual([
     "quorate_autopilot_target_voters 1",
+    "quorate_autopilot_failure_tolerance 0",
+    "quorate_autopilot_zone_failure_tolerance 0",
+    "quorate_autopilot_standbys 0",
     "quorate_autopilot_spares 1",
     "quorate_autopilot_pending 0",
     "quorate_autopilot_other_cluster_members 0",

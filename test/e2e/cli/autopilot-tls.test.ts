@@ -18,7 +18,7 @@ async function open(options: NodeOptions): Promise<Node> {
   return node;
 }
 
-test("only a peer certificate bootstraps a cluster, and a spare works and takes over through TLS", async () => {
+test("only a peer certificate bootstraps a cluster, and a standby works and takes over through TLS", async () => {
   const [{ member, client }, foreign] = await Promise.all([certificates(), certificates()]);
   const secure = { listenPeerUrl: "wss://127.0.0.1:0", tls: member };
   const a = await open({ ...secure, autopilot: { voters: 1, closeTimeoutMs: 30_000 } });
@@ -38,7 +38,7 @@ test("only a peer certificate bootstraps a cluster, and a spare works and takes 
   const flags = ["--cacert", trustedCaFile, "--cert", certFile, "--key", keyFile];
   expect(await quorate(["bootstrap", address, ...flags])).toMatchObject({ code: 0 });
   await b.ready();
-  expect(b.role).toBe("spare");
+  expect(b.role).toBe("standby");
   await using spare = b.client();
   await spare.request({ kind: "userAdd", name: "root", password: "password" });
   await spare.request({ kind: "userGrantRole", name: "root", role: "root" });

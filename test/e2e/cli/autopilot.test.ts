@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
 import { freeBlock } from "../../support/ports.ts";
 
-test("replicas wait for `quorate bootstrap`, and SIGTERM hands the vote and the data to a spare", async () => {
+test("replicas wait for `quorate bootstrap`, and SIGTERM hands the vote to a standby", async () => {
   const dir = temporaryDir();
   const port = await freeBlock(4);
   const secret = ["--secret-file", join(dir, "secret")];
@@ -14,17 +14,18 @@ test("replicas wait for `quorate bootstrap`, and SIGTERM hands the vote and the 
   const replica = (name: string, offset: number) =>
     start([
       ...["server", "--autopilot", "--voters", "1", "--discovery", `${url(1)},${url(3)}`, "--json", ...secret],
-      ...["--name", name, "--dir", join(dir, name)],
+      ...["--standbys", "1", "--zone", name, "--name", name, "--dir", join(dir, name)],
       ...["--listen-client-urls", url(offset), "--listen-peer-urls", url(offset + 1)],
     ]);
   const [a, b] = [replica("a", 0), replica("b", 2)];
   await a.until(({ stdout }) => stdout.includes(`bootstrap ${url(1)}`));
   expect((await quorate(["bootstrap", url(1)])).stderr).toContain("requires a cluster secret");
   expect(await quorate(["bootstrap", url(1), ...secret])).toMatchObject({ code: 0 });
-  await b.until(({ stdout }) => stdout.includes('"event":"ready","role":"spare"'));
+  await b.until(({ stdout }) => stdout.includes('"event":"ready","role":"standby"'));
   expect((await quorate(["bootstrap", url(3), ...secret])).stderr).toContain("b belongs to cluster");
 
   expect(await quorate(["--endpoints", url(0), "put", "key", "value"])).toMatchObject({ code: 0 });
+  expect((await quorate(["--endpoints", url(0), "status"])).stdout).toMatch(/^b +\S+ +standby$/m);
   a.child.kill("SIGTERM");
   expect(await a.ended).toMatchObject({ code: 0 });
   expect((await quorate(["--endpoints", url(2), "get", "key"])).stdout).toBe("key\nvalue\n");

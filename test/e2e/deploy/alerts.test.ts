@@ -215,6 +215,17 @@ test.skipIf(!hasPromtool)("an alert fires if the autopilot has found a second cl
   scrapes.check(["QuorateSecondCluster"], ',alertname="QuorateSecondCluster"');
 });
 
+test.skipIf(!hasPromtool).for([
+  [0, "QuorateNoFailureTolerance"],
+  [1, "QuorateNoZoneFailureTolerance"],
+] as const)("one alert fires if the cluster tolerates the failure of %i voters, and of no zone", ([voters, alert]) => {
+  const scrapes = new Scrapes();
+  const values = { target_voters: 3, failure_tolerance: voters, zone_failure_tolerance: 0 };
+  const page = Object.entries(values).map(([name, value]) => `quorate_autopilot_${name} ${value}\n`);
+  for (let i = 0; i < 20; i++) scrapes.add(new Map([["n1", page.join("")]]));
+  scrapes.check([alert], ',alertname=~".*Tolerance"');
+});
+
 test.skipIf(!hasPromtool)("promtool accepts the scrape settings", () => {
   const dir = join(root, "prometheus");
   cpSync("deploy/prometheus", dir, { recursive: true });
@@ -231,5 +242,6 @@ test("every alert is triggered by a test here", () => {
     "QuorateNoBackup",
   ];
   firing.push("QuorateStateHashMismatch", "QuorateApplyStalled", "QuorateSecondCluster");
+  firing.push("QuorateNoFailureTolerance", "QuorateNoZoneFailureTolerance");
   expect(firing.sort()).toEqual([...alerts].sort());
 });

@@ -12,7 +12,7 @@ const USERS = ["ada", "bob", "cy", "di"];
 
 export class Load {
   /** The successful calls, by the role of the replica. */
-  readonly served: Record<Role, number> = { waiting: 0, spare: 0, joining: 0, voter: 0 };
+  readonly served: Record<Role, number> = { waiting: 0, spare: 0, joining: 0, standby: 0, voter: 0 };
   readonly flags: string[] = [];
   /** Calls may fail from now on. */
   isQuorumLost = false;

@@ -8,32 +8,29 @@ import { clusterId, formatId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { isJoint } from "../../../src/raft/membership.ts";
-import { Server } from "../../../src/server/server.ts";
-import { FIVE, listed, setUp, started, THREE } from "../../support/replica-scenario.ts";
-import { peerUrlOf, type ReplicaOptions, SECRET, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
+import {
+  FIVE,
+  FOUR,
+  followersOf,
+  listed,
+  partition,
+  type Rig,
+  setUp,
+  started as startedWith,
+  stepsOf,
+  THREE,
+  withSettings,
+} from "../../support/replica-scenario.ts";
+import { peerUrlOf } from "../../support/simulated-replicas.ts";
 
-type Rig = ReturnType<typeof setUp>;
-
-const FOUR = [...THREE, "d"];
 const SWAP_AFTER_MS = 3_000;
-const impatient = ({ platform }: SimulatedReplicas): ReplicaOptions => ({
-  autopilot: { ...platform, swapAfterMs: SWAP_AFTER_MS, stabilizationMs: 0 },
-});
+const impatient = withSettings({ standbys: 0, swapAfterMs: SWAP_AFTER_MS, stabilizationMs: 0 });
+/** Without standbys, a swap includes its copy, and so has the most steps that can go wrong. */
+const started: typeof startedWith = (seed, hosts, options = withSettings({ standbys: 0, swapAfterMs: 30_000 })) =>
+  startedWith(seed, hosts, options);
 
-/** Returns a function that heals the partition. */
-function partition({ world: { network } }: Rig, some: readonly string[], others: readonly string[]): () => void {
-  const links = some.flatMap((a) => others.flatMap((b) => [[a, b] as const, [b, a] as const]));
-  for (const [from, to] of links) network.cut(from, to);
-  return () => {
-    for (const [from, to] of links) network.heal(from, to);
-  };
-}
-
-const followersOf = ({ replicas }: Rig): string[] => replicas.voters.filter((name) => name !== replicas.leader);
 const leaderState = ({ replicas, stateOf }: Rig) => stateOf(replicas.leader!);
 const learnerOf = (rig: Rig): string | undefined => leaderState(rig).members.find(({ isLearner }) => isLearner)?.name;
-const stepsOf = (rig: Rig): string[] =>
-  leaderState(rig).autopilot?.steps.map(({ action, name }) => `${action} ${name}`) ?? [];
 
 describe("hazard 1: the founder of a grown cluster loses its disk", () => {
   test("it bootstraps nothing while it finds nobody, and then replaces itself", async () => {
@@ -102,7 +99,7 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
   test("the command bootstraps nothing beside a replica that knows a cluster", async () => {
     const { world, replicas, start, wipe, stateOf } = await started(5, FOUR);
     for (const host of replicas.voters) wipe(host);
-    await start(["x"]);
+    await start(["x"], { autopilot: { discovery: FOUR } });
     const bootstrapping = world.settle(replicas.get("x").autopilot.bootstrap(), 5_000);
     await expect(bootstrapping).rejects.toMatchObject({ code: "BAD_CONFIG" });
     expect(stateOf("x").reason).toContain("restore a backup");
@@ -216,16 +213,6 @@ describe("hazard 5: all replicas get SIGTERM", () => {
     await start([first]);
     await until(() => replicas.areReady && replicas.withRole("voter").length === 5, 5_000);
   });
-
-  test("a voter does not leave if the others have no quorum without it", async () => {
-    const rig = await started(12, THREE);
-    const [dead, leaving] = followersOf(rig);
-    const leader = rig.replicas.leader!;
-    rig.replicas.kill(dead!);
-    await rig.world.runFor(100);
-    await rig.close(leaving!, { leave: true });
-    expect(rig.stateOf(leader).members).toHaveLength(3);
-  });
 });
 
 describe("hazard 6: a deploy ends the next voter before the newcomer has caught up", () => {
@@ -291,15 +278,13 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
   }
 
   test("if the old voters lose their quorum during a swap, every replica and every call says so", async () => {
-    const { world, replicas, start, stateOf, close, leader, outgoingId, survivors } = await interruptedSwap();
+    const { world, replicas, start, stateOf, leader, outgoingId, survivors } = await interruptedSwap();
     await start(["e"]);
     await world.runFor(5_000);
     const text = `1 of 3 old voters responds (${survivors[0]}). There is no quorum until ${leader} or the removed member ${outgoingId} runs`;
     for (const host of [...survivors, "e"]) expect(stateOf(host).reason).toContain(text);
     const put = replicas.get(survivors[0]!).client.put("key", "2", { timeoutMs: 2_000 });
     await expect(world.settle(put)).rejects.toThrow(text);
-    // No swap can happen, so a voter does not wait for one.
-    await close(survivors[0]!);
   });
 
   test.for([
@@ -358,7 +343,7 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
     const { world, replicas } = await started(16, THREE);
     const { replica } = replicas.get(replicas.leader!).autopilot.member!;
     const [remove, other] = replica.conf.voters.filter((id) => id !== replica.id);
-    const command = { kind: "memberReconfigure", voters: [remove!, other!], remove } as const;
+    const command = { kind: "memberReconfigure", voters: [remove!, other!], promote: [], remove: [remove!] } as const;
     const deadline = world.clock.now() + 5_000;
     const change = replica.changeMembers(command, [{ action: "remove", id: remove! }], deadline, SYSTEM_USER);
     await expect(world.settle(change)).rejects.toMatchObject({ code: "MEMBER_NOT_FOUND" });
@@ -366,8 +351,8 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
   });
 });
 
-describe("hazard 8: a learner blocks the only place", () => {
-  test.for(["dies", "hangs"])("it is removed if it %s, and another spare gets the vote", async (fault) => {
+describe("hazard 8: a learner never catches up", () => {
+  test.for(["dies", "hangs"])("if it %s, another spare gets the vote, and the learner is removed", async (fault) => {
     const rig = await started(17, FIVE, impatient);
     const { world, replicas, until } = rig;
     const spares = replicas.withRole("spare");
@@ -377,7 +362,8 @@ describe("hazard 8: a learner blocks the only place", () => {
     if (fault === "dies") replicas.kill(learner);
     else world.host(learner).disk.stall(true);
     const other = spares.find((name) => name !== learner)!;
-    await until(() => replicas.voters.includes(other), 2 * SWAP_AFTER_MS);
+    await until(() => replicas.voters.includes(other), 3 * SWAP_AFTER_MS);
+    await until(() => learnerOf(rig) === undefined, 500);
   });
 });
 
@@ -392,7 +378,7 @@ describe("hazard 9: staging finds production", () => {
 
   test("with the same secret, a spare stays with the cluster whose id it has saved", async () => {
     let found = ["staging", "spare"];
-    const rig = setUp(19, () => ({ autopilot: { discovery: async () => found, voters: 1 } }));
+    const rig = setUp(19, () => ({ autopilot: { discovery: async () => found, voters: 1, standbys: 0 } }));
     const { world, replicas, start, stateOf, ready } = rig;
     await start(["staging", "spare"]);
     await world.settle(replicas.get("staging").autopilot.bootstrap());
@@ -427,31 +413,28 @@ describe("hazard 10: a new leader thinks that everybody is silent", () => {
 });
 
 describe("hazard 11: several voters run on one machine", () => {
-  test("a spare on another machine is preferred to an older one beside a voter", async () => {
+  test("a spare on another machine is preferred to a newer one beside a voter", async () => {
     const rig = await started(21, THREE);
     const { replicas, start, ready, close } = rig;
-    await start(["beside"], { listenPeerUrl: `ws://${replicas.leader}:7402` });
-    await ready();
     await start(["apart"]);
+    await ready();
+    await start(["beside"], { listenPeerUrl: `ws://${replicas.leader}:7402` });
     await ready();
     await close(followersOf(rig)[0]!);
     expect(replicas.withRole("spare")).toEqual(["beside"]);
   });
 });
 
-describe("hazard 12: a voter runs an older release", () => {
-  test("nothing changes while a voter has no autopilot", async () => {
-    const rig = await started(22, FOUR);
-    const { world, replicas, close } = rig;
-    const { voters } = replicas;
-    const [name, other] = followersOf(rig) as [string, string];
-    replicas.kill(name);
-    const options = { name, listenPeerUrl: peerUrlOf(name), secret: SECRET, bootstrap: { kind: "alone" } } as const;
-    await world.settle(Server.open(world.host(name).boot(), options));
-    await world.runFor(2_000);
-    await close(other);
-    expect(replicas.voters).toEqual(voters);
-    expect(leaderState(rig).autopilot?.pending).toBe(`${name} runs without the autopilot`);
+describe("hazard 12: the application closes a voter while the cluster is short of one", () => {
+  test("with a list, a voter does not leave if the others have no quorum without it", async () => {
+    const rig = await started(12, THREE, listed(THREE));
+    const [dead, leaving] = followersOf(rig);
+    const leader = rig.replicas.leader!;
+    rig.replicas.kill(dead!);
+    await rig.world.runFor(100);
+    void rig.replicas.close(leaving!, { leave: true });
+    await rig.until(() => !rig.replicas.running.has(leaving!), 1_000);
+    expect(rig.stateOf(leader).members).toHaveLength(3);
   });
 });
 

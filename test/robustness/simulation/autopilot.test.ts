@@ -2,8 +2,10 @@
 import { describe, expect, test } from "vitest";
 import { sleep } from "../../../src/platform/clock.ts";
 import { Server } from "../../../src/server/server.ts";
-import { FIVE, listed, setUp, started, THREE } from "../../support/replica-scenario.ts";
+import { FIVE, listed, setUp, started, THREE, withSettings } from "../../support/replica-scenario.ts";
 import { listOf, peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";
+
+const withoutStandbys = withSettings({ standbys: 0 });
 
 describe("bootstrap", () => {
   test("a list waits for all its replicas, says for whom, and serves only with three voters", async () => {
@@ -18,7 +20,7 @@ describe("bootstrap", () => {
     await put("a", "1");
     expect(replicas.voters).toHaveLength(3);
     await until(() => replicas.areReady, 500);
-    expect(replicas.withRole("spare")).toHaveLength(2);
+    expect(replicas.withRole("standby")).toHaveLength(2);
   });
 
   test("lists that differ bootstrap nothing", async () => {
@@ -150,7 +152,7 @@ describe("growth", () => {
     await start(["d", "e", "f", "g", "h"]);
     await ready();
     expect(replicas.voters).toEqual(THREE);
-    await until(() => stateOf("h").autopilot?.spares.length === 5, 100);
+    await until(() => stateOf("h").autopilot?.spares.length === 3, 100);
     for (const host of ["a", "b", "c", "d", "e", "f"]) await close(host);
     await put("g", "2");
     await start(["i"]);
@@ -162,11 +164,11 @@ describe("growth", () => {
 
 describe("a voter that fails", () => {
   test("is swapped for a spare after swapAfterMs, and is a spare when it comes back", async () => {
-    const { world, replicas, start, ready, until, get, stateOf } = await started(20, [...THREE, "d"]);
+    const { world, replicas, start, ready, until, get, stateOf } = await started(20, [...THREE, "d"], withoutStandbys);
     const [spare] = replicas.withRole("spare");
     const victim = replicas.leader!;
     replicas.kill(victim, "power loss");
-    await world.runFor(29_000);
+    await world.runFor(4_500);
     expect(replicas.voters).toContain(victim);
     await until(() => replicas.voters.includes(spare!), 4_000);
     await start([victim]);
@@ -178,7 +180,7 @@ describe("a voter that fails", () => {
     const { members } = await world.settle(replicas.get(victim).client.stats());
     expect(members[0]?.autopilot?.steps.at(-1)).toMatchObject({
       ...{ action: "swap", name: spare, replaces: victim },
-      reason: `${victim} has been silent for 30000 ms`,
+      reason: `${victim} has been silent for 5000 ms`,
     });
   });
 
@@ -339,7 +341,7 @@ describe("close", () => {
   });
 
   test("a learner that has no state yet does not wait for voters that are gone", async () => {
-    const { world, replicas, close, stateOf, until } = await started(45, [...THREE, "d"]);
+    const { world, replicas, close, stateOf, until } = await started(45, [...THREE, "d"], withoutStandbys);
     const [spare] = replicas.withRole("spare");
     const { voters } = replicas;
     void replicas.close(voters[0]!);
@@ -352,18 +354,18 @@ describe("close", () => {
 
   test("gives up on a spare that cannot catch up after closeTimeoutMs", async () => {
     const { world, replicas, close, warnings, put } = await started(44, [...THREE, "d"], ({ platform }) => ({
-      autopilot: { ...platform, closeTimeoutMs: 3_000 },
+      autopilot: { ...platform, standbys: 0, closeTimeoutMs: 3_000 },
     }));
     world.host(replicas.withRole("spare")[0]!).disk.stall(true);
     const [voter, other] = replicas.voters;
     await close(voter!);
-    expect(warnings.join()).toContain("closing before a spare has taken over");
+    expect(warnings.join()).toContain("closing before another replica has taken over");
     await put(other!, "2");
   });
 });
 
 test("a learner that is slow to move to its thread keeps its place, and takes over from a closing voter", async () => {
-  const { world, replicas, start, ready } = await started(49, THREE);
+  const { world, replicas, start, ready } = await started(49, THREE, withoutStandbys);
   await start(["d", "e"], { threadStartMs: 3_000 });
   await ready();
   await world.settle(replicas.close(THREE.find((host) => host !== replicas.leader)!), 30_000);

@@ -4,6 +4,7 @@ import { type ChurnOptions, simulateChurn } from "./churn/run.ts";
 
 test.for<ChurnOptions>([
   { seed: 1, severity: "graceful", bootstrap: "hook", workload: "watches", faults: ["rolling deploy"], seconds: 2 },
+  { seed: 4, severity: "graceful", bootstrap: "hook", workload: "kv", faults: ["blue/green"], seconds: 3 },
   { seed: 2, severity: "survivable", bootstrap: "list", workload: "lock", seconds: 10 },
   { seed: 3, severity: "destructive", bootstrap: "hook", workload: "kv", faults: ["empty disk"], seconds: 10 },
 ])("every guarantee holds under $severity churn (seed $seed)", async (options) => {
@@ -22,7 +23,7 @@ test("a voter that has missed the swaps of all other voters catches up (seed 451
     ...["scale out", "scale in", "rolling deploy", "rolling restart", "long outage", "leave", "exchanged addresses"],
     ...["rollback to the founders", "lying discovery", "failing discovery", "leader isolation", "slow links"],
   ];
-  const { verdicts } = await simulateChurn({ seed: 451_016_986, faults });
+  const { verdicts } = await simulateChurn({ seed: 451_016_986, faults, standbys: 0 });
   expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
 });
 

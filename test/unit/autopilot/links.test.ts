@@ -58,6 +58,7 @@ test("a report above 1 MiB is not accepted", async () => {
     instance: "spare",
     peerUrl: "ws://spare:1",
     hasData: false,
+    startedAt: 0,
     shutdown: "no",
     memberUrls: [],
   } as const;

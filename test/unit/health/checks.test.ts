@@ -59,7 +59,7 @@ function member(i: number, more: Partial<MemberStats> = {}): MemberStats {
 }
 
 const silent = { now: undefined, error: "no connection", version: "", peers: [] };
-const AUTOPILOT = { voters: 3, spares: [], steps: [], otherClusters: [] };
+const AUTOPILOT = { voters: 3, failureTolerance: 1, standbys: [], spares: [], steps: [], otherClusters: [] };
 const with3 = (now: Partial<Stats>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
 const all = (now: Partial<Stats>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
 
@@ -83,6 +83,16 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
       ...[member(2), member(3)],
     ],
     "the autopilot of the cluster has found another cluster with the same secret, so a lock may have two holders",
+    "quorate status",
+  ],
+  NoFailureTolerance: [
+    [member(1, { autopilot: { ...AUTOPILOT, failureTolerance: 0, zoneFailureTolerance: 0 } }), member(2)],
+    "the cluster tolerates no failure: it stops if one more voter fails",
+    "quorate status",
+  ],
+  NoZoneFailureTolerance: [
+    [member(1, { autopilot: { ...AUTOPILOT, zoneFailureTolerance: 0 } }), member(2), member(3)],
+    "the cluster stops if one of its zones fails",
     "quorate status",
   ],
   StateHashMismatch: [
@@ -206,7 +216,7 @@ test.each(Object.entries(CASES))("%s is reported alone, with a command", (id, [m
   expect(checkHealth(members)).toHaveLength(1);
 });
 
-test.each(["NoLeader", "StateHashMismatch", "MemberDown", "TwoVoters"] as const)(
+test.each(["NoLeader", "StateHashMismatch", "MemberDown"] as const)(
   "with the autopilot, the advice for %s has no membership command",
   (id) => {
     const [issue] = checkHealth(CASES[id][0].map((each) => ({ ...each, autopilot: AUTOPILOT })));

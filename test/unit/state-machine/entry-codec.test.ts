@@ -188,8 +188,8 @@ test("golden bytes of the commands", () => {
     memberReconfigure: {
       kind: "memberReconfigure",
       voters: [memberId(0xa1n)],
-      promote: memberId(0xb2n),
-      remove: memberId(0xa1n),
+      promote: [memberId(0xb2n)],
+      remove: [memberId(0xa1n)],
     },
     memberPublish: { kind: "memberPublish", id: memberId(0xb2n), name: "n2", clientUrls: ["c"] },
   };

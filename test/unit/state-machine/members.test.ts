@@ -114,6 +114,7 @@ describe("membership", () => {
 
 describe("a veto gives its reason and changes nothing", () => {
   const learner = (id: MemberId): Command => add(id, { isLearner: true });
+  const LEARNERS = Array.from({ length: 16 }, (_, i) => learner(memberId(0x1000 + i)));
   const cases: readonly (readonly [string, readonly Command[], Command, string, string])[] = [
     ["adding who was removed", [remove(B)], add(B), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
     ["adding who is there", [], add(B), "MEMBER_EXISTS", "etcdserver: member ID already exist"],
@@ -133,18 +134,12 @@ describe("a veto gives its reason and changes nothing", () => {
     ],
     [
       "a used address before one learner too many",
-      [learner(C)],
+      LEARNERS,
       add(BIG, { peerUrls: [url(A)], isLearner: true }),
       "PEER_URL_EXISTS",
       "etcdserver: Peer URLs already exists",
     ],
-    [
-      "a second learner",
-      [learner(C)],
-      learner(BIG),
-      "TOO_MANY_LEARNERS",
-      "etcdserver: too many learner members in cluster",
-    ],
+    ["a 17th learner", LEARNERS, learner(BIG), "TOO_MANY_LEARNERS", "etcdserver: too many learner members in cluster"],
     ["removing an unknown member", [], remove(C), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
     ["removing twice", [remove(B)], remove(B), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
     ["changing an unknown member", [], update(C, url(A)), "MEMBER_NOT_FOUND", "etcdserver: member not found"],
@@ -184,11 +179,12 @@ describe("a veto gives its reason and changes nothing", () => {
 
 test("a swap promotes and removes at once, and changes nothing if a part of it is rejected", () => {
   const member = cluster();
-  const swap = (voters: MemberId[], promote: MemberId, remove: MemberId): unknown =>
-    run(member, { kind: "memberReconfigure", voters, promote, remove });
+  const swap = (voters: MemberId[], promote: MemberId | MemberId[], remove: MemberId | MemberId[]): unknown =>
+    run(member, { kind: "memberReconfigure", voters, promote: [promote].flat(), remove: [remove].flat() });
   run(member, add(C, { isLearner: true }));
   expect(swap([A], C, B)).toBe("MEMBER_NOT_FOUND");
   expect(swap([A, B], C, BIG)).toBe("MEMBER_NOT_FOUND");
-  expect(swap([A, B], A, B)).toBe("MEMBER_NOT_LEARNER");
+  expect(swap([A, B], C, [B, BIG])).toBe("MEMBER_NOT_FOUND");
+  expect(swap([A, B], [C, A], B)).toBe("MEMBER_NOT_LEARNER");
   expect(swap([A, B], C, B)).toMatchObject({ members: [listed(A), listed(C, { name: "" })] });
 });

@@ -46,7 +46,16 @@ async function relay(world: SimulatedWorld, url: string, target: string, change 
 function linksOf(world: SimulatedWorld, name: string, onBootstrap = async () => {}): Links {
   const links = new Links({ ...world.host(name).boot(), secret, instance: name, onChange() {}, onBootstrap });
   const unknown = { id: undefined, cluster: undefined, list: undefined, confirms: undefined, view: undefined };
-  links.publish({ ...unknown, name, instance: name, peerUrl: REPLICA, hasData: false, shutdown: "no", memberUrls: [] });
+  links.publish({
+    ...unknown,
+    name,
+    instance: name,
+    peerUrl: REPLICA,
+    hasData: false,
+    startedAt: 0,
+    shutdown: "no",
+    memberUrls: [],
+  });
   return links;
 }
 

@@ -8,14 +8,20 @@ import { peerUrlOf } from "../../../support/simulated-replicas.ts";
 import type { Fleet, Pod } from "./fleet.ts";
 
 /**
- * - "graceful": replicas leave by SIGTERM, one at a time, once all are ready. No call may fail.
+ * - "graceful": replicas leave by SIGTERM, once all are ready. No call may fail.
  * - "survivable": any fault, but a quorum keeps its disks. The cluster must recover by itself.
  * - "destructive": a quorum may lose its disks. The cluster must then stop, and say so.
  */
 export type Severity = "graceful" | "survivable" | "destructive";
 
 const GRACEFUL = ["scale out", "scale in", "rolling deploy", "rolling restart"] as const;
+/** Several replicas leave at once, with their disks. That is safe only without other faults, and without a list. */
+const AT_ONCE = ["blue/green", "default rollout", "eviction of several"] as const;
 const ROUGH = [
+  "two crashes",
+  "hung disk",
+  "crash loop",
+  "lost zone",
   "empty disk",
   "late mount",
   "lost replica",
@@ -35,7 +41,7 @@ const GENERAL: readonly FaultKind[] = [
   ...(["kill", "kill of several", "power loss", "power loss of all", "torn write", "leadership transfer"] as const),
   ...(["fast clock", "slow clock", "clock jump", "disk full"] as const),
 ];
-type ChurnFault = (typeof GRACEFUL | typeof ROUGH | typeof WITH_HOOK)[number];
+type ChurnFault = (typeof GRACEFUL | typeof AT_ONCE | typeof ROUGH | typeof WITH_HOOK)[number];
 
 const REPLICAS_MAX = 8;
 /** How long a platform waits for the replicas to be ready, before it continues all the same. */
@@ -44,8 +50,10 @@ const CRASH_MODES: readonly CrashMode[] = ["process", "power loss", "torn write"
 
 /** About half of the churn faults, and a quarter of the general ones (swarm testing). */
 export function drawFaults({ options }: Fleet, severity: Severity, random: RandomSource): readonly string[] {
-  if (severity === "graceful") return GRACEFUL;
-  const churn = [...GRACEFUL, ...ROUGH, ...(options.bootstrap === "hook" ? WITH_HOOK : [])];
+  const hasHook = options.bootstrap === "hook";
+  const graceful = [...GRACEFUL, ...(hasHook && severity !== "survivable" ? AT_ONCE : [])];
+  if (severity === "graceful") return graceful;
+  const churn = [...graceful, ...ROUGH, ...(hasHook ? WITH_HOOK : [])];
   return ["scale out", ...churn.slice(1).filter(() => random() < 0.5), ...GENERAL.filter(() => random() < 0.25)];
 }
 
@@ -123,6 +131,55 @@ export class Churn {
         await this.#ready();
       }
     },
+    "blue/green": async () => {
+      const old = this.#fleet.kept;
+      for (const _ of old.slice(0, 4)) this.#fleet.create();
+      await this.#ready();
+      await this.#evict(old);
+    },
+    // Kubernetes: 25 % surge, 25 % unavailable, and no wait for a pod that is terminating.
+    "default rollout": async () => {
+      const fleet = this.#fleet;
+      const old = [...fleet.kept];
+      const { length } = old;
+      const exits: Promise<void>[] = [];
+      for (let waitedMs = 0; old.length > 0 && waitedMs < 30_000; waitedMs += 20) {
+        const { kept } = fleet;
+        if (kept.length < length + Math.ceil(length / 4) && kept.length - old.length < length) fleet.create();
+        const ready = kept.filter((pod) => fleet.stateOf(pod)?.isReady === true).length;
+        if (ready > length - Math.floor(length / 4)) exits.push(this.#evict(old.splice(0, 1)));
+        await this.#wait(20);
+      }
+      await Promise.all(exits);
+    },
+    "eviction of several": async (ms) => {
+      const fleet = this.#fleet;
+      const stays = fleet.pick(fleet.kept);
+      await this.#evict(fleet.kept.filter((pod) => pod !== stays && this.#random() < 0.7));
+      await this.#wait(ms);
+      fleet.refill();
+    },
+    "two crashes": async () => {
+      const votes = (pod: Pod): boolean => this.#fleet.votes(pod);
+      this.#destroy(this.#anyPod(votes));
+      await this.#wait(20_000 * this.#random());
+      this.#destroy(this.#anyPod(votes));
+    },
+    "hung disk": async (ms) => {
+      const { host } = this.#anyPod();
+      this.#fleet.stallDisk(host, true);
+      await this.#wait(this.#fleet.options.swapAfterMs + ms);
+      this.#fleet.stallDisk(host, false);
+    },
+    "crash loop": async (ms) => {
+      const pod = this.#anyPod();
+      for (let i = 0; i < 3; i++) await this.#crash(pod, 300).then(() => this.#wait(ms / 3));
+    },
+    "lost zone": (ms) => {
+      const { zone } = this.#anyPod();
+      const pods = this.#fleet.kept.filter((pod) => pod.zone === zone);
+      return Promise.all(pods.map((pod) => this.#destroy(pod) || this.#crash(pod, ms)));
+    },
     "empty disk": async (ms) => {
       const pod = this.#anyPod();
       if (!this.#destroy(pod)) return;
@@ -158,7 +215,7 @@ export class Churn {
       const closing = this.#terminate(outgoing);
       const steps = [
         () => true,
-        () => fleet.conf?.learners.length === 1,
+        () => (fleet.conf?.learners.length ?? 0) > 0,
         () => fleet.running.some((pod) => fleet.stateOf(pod)?.role === "joining"),
         () => fleet.conf !== undefined && isJoint(fleet.conf),
         () => fleet.conf !== undefined && !isJoint(fleet.conf) && fleet.conf.voters.join() !== before,
@@ -282,6 +339,15 @@ export class Churn {
     this.#fleet.doom(pod);
     await this.#terminate(pod);
     return true;
+  }
+
+  /** Ends these replicas for good, by signals that arrive a little apart, whatever their votes. */
+  async #evict(pods: readonly Pod[]): Promise<void> {
+    const fleet = this.#fleet;
+    if (fleet.kept.every((pod) => pods.includes(pod))) return;
+    const spreadMs = fleet.pick([0, 100, 1_000])!;
+    for (const pod of pods) fleet.doom(pod);
+    await Promise.all(pods.map((pod) => this.#wait(spreadMs * this.#random()).then(() => this.#terminate(pod))));
   }
 
   /** Ends a replica for good, at once. */

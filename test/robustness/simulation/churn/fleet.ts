@@ -1,5 +1,5 @@
 /** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
-import type { CloseOptions } from "../../../../src/autopilot/local-replica.ts";
+import { type CloseOptions, handOver } from "../../../../src/autopilot/local-replica.ts";
 import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
@@ -24,6 +24,7 @@ export interface Pod {
   /** The simulated host. No two pods have the same one. */
   readonly host: string;
   readonly name: string;
+  readonly zone: string | undefined;
   url: string;
   /** Every member id that its processes have drawn or opened. */
   readonly ids: Set<MemberId>;
@@ -52,6 +53,10 @@ export interface Application {
 interface FleetOptions {
   readonly bootstrap: Bootstrap;
   readonly voters: number;
+  readonly standbys: number;
+  /** The pods take turns in this many zones. 0: they have none. */
+  readonly zones: number;
+  readonly threadStartMs: number | undefined;
   /** How many replicas start first. With a list, these are the listed ones. */
   readonly founders: number;
   readonly swapAfterMs: number;
@@ -83,6 +88,8 @@ export class Fleet implements FaultControls {
   conf: ConfState | undefined;
   /** The lowest number of voters since the cluster first had all of them. */
   fewestVoters: number = Infinity;
+  /** Some process has got SIGTERM. Without that, no cluster may shrink. */
+  hasTerminated = false;
   /** When a quorum of the voters last had a process. */
   quorumAt: number = -Infinity;
   /** Replaces the true result of discovery. */
@@ -112,7 +119,17 @@ export class Fleet implements FaultControls {
     const holder = this.kept.find((pod) => pod.url === url);
     if (holder !== undefined) return holder;
     const host = `${name}.${++this.#created}`;
-    const pod = { host, name, url, ids: new Set<MemberId>(), conf: undefined, isDoomed: false, process: undefined };
+    const zone = this.options.zones === 0 ? undefined : `zone${this.#created % this.options.zones}`;
+    const pod = {
+      host,
+      name,
+      zone,
+      url,
+      ids: new Set<MemberId>(),
+      conf: undefined,
+      isDoomed: false,
+      process: undefined,
+    };
     this.pods.set(host, pod);
     this.start(host);
     return pod;
@@ -127,15 +144,16 @@ export class Fleet implements FaultControls {
     const pod = this.pods.get(host);
     if (pod === undefined || pod.isDoomed || pod.process !== undefined) return;
     if (this.running.some(({ url }) => url === pod.url)) return;
-    const { bootstrap, voters, swapAfterMs, stabilizationMs, closeTimeoutMs, note, launch } = this.options;
+    const { bootstrap, voters, standbys, swapAfterMs, stabilizationMs, closeTimeoutMs, threadStartMs, note, launch } =
+      this.options;
     const process: Process = { exited: deferred(), application: undefined, member: undefined, isClosing: false };
     pod.process = process;
     note("boot", host, pod.url);
-    const autopilot = { voters, swapAfterMs, stabilizationMs, closeTimeoutMs };
+    const autopilot = { voters, standbys, zone: pod.zone, swapAfterMs, stabilizationMs, closeTimeoutMs };
     const hooks = { discovery: () => this.#discover(), bootstrap: (id: string) => this.#store(pod, process, id) };
     const own =
       bootstrap === "list" ? { peers: listOf(this.founders), autopilot } : { autopilot: { ...autopilot, ...hooks } };
-    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, ...own }).then(
+    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, threadStartMs, ...own }).then(
       (replica) => {
         process.application = launch(host, replica);
         replica.autopilot.onChange(() => this.observe());
@@ -179,12 +197,14 @@ export class Fleet implements FaultControls {
     process?.exited.resolve();
   }
 
-  /** SIGTERM. With `drains`, the application first completes its calls. Resolves when the process has exited. */
+  /** SIGTERM. With `drains`, the application hands over, and completes its calls meanwhile. Resolves when the process has exited. */
   async terminate(pod: Pod, { drains, ...options }: CloseOptions & { readonly drains: boolean }): Promise<void> {
     const { host, process } = pod;
     if (process?.application === undefined) return this.kill(host, "process");
     if (process.isClosing) return process.exited.promise;
     process.isClosing = true;
+    this.hasTerminated = true;
+    if (drains && options.leave !== true) void handOver(this.replicas.get(host).autopilot);
     this.options.note("SIGTERM", host, options.leave === true ? "leave" : "");
     const grace = this.world.clock.after(GRACE_MS, () => {
       this.overdue.push(host);
@@ -241,6 +261,8 @@ export class Fleet implements FaultControls {
     this.observe();
     const { conf } = this;
     if (conf === undefined) return false;
+    // The cluster may be about to shrink to this pod.
+    if (this.options.bootstrap === "hook" && this.running.some(({ process }) => process!.isClosing)) return false;
     const voters = Math.min(conf.voters.length, isJoint(conf) ? conf.votersOutgoing.length : Infinity);
     // A member may still need the quorum of a configuration that the others have left.
     const confs = [conf, ...this.#confsOfVoters];

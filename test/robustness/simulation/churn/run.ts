@@ -27,6 +27,7 @@ export interface ChurnOptions {
   readonly seconds?: number | undefined;
   /** One of `CHURN_WORKLOADS`. */
   readonly workload?: string | undefined;
+  readonly standbys?: number | undefined;
   readonly severity?: Severity | undefined;
   readonly bootstrap?: Bootstrap | undefined;
   readonly faults?: readonly string[] | undefined;
@@ -85,6 +86,8 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     // The default outlasts the grace period, so the platform kills a voter that is still waiting.
     closeTimeoutMs: seed % 2 === 0 ? 3_000 : undefined,
     server: { trailingEntries, trailingBytes: trailingEntries * 200, flushIntervalMs: randomInt(shape, 50, 2_000) },
+    ...{ standbys: draw(options.standbys, 0, 1, 2, 2), zones: draw(undefined, 0, 2, 3) },
+    threadStartMs: draw(undefined, undefined, undefined, 100),
     log: (host) => logInto(events, (message, detail) => note(message, host, detail)),
     launch: (host, replica) => applications.launch(host, replica),
     onClockRate: (host, rate) => applications.onClockRate(host, rate),
@@ -110,7 +113,8 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   fleet.refill();
 
   const { swapAfterMs, stabilizationMs } = fleet.options;
-  const limitMs = RECOVERY_MS + 2 * (swapAfterMs + stabilizationMs);
+  // The leader waits up to eight times as long after earlier swaps.
+  const limitMs = RECOVERY_MS + 2 * (8 * swapAfterMs + stabilizationMs);
   // Look once in a while, because `world.until` would ask after every event.
   for (const end = clock.now() + limitMs; clock.now() < end && !hasRecovered(fleet); ) await world.runFor(250);
   const isRecovered = hasRecovered(fleet);
@@ -136,11 +140,12 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   const clusters = [...fleet.clusters].map(formatId);
   const added = events["autopilot: add"] ?? 0;
   const { processes = 0 } = applications.metrics;
-  const fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
+  let fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
+  if (bootstrap === "hook" && fleet.hasTerminated) fewest = 1;
   Object.assign(verdicts, applications.checkHolders(), {
     "never two clusters": unless(clusters.length > 1 ? clusters : []),
     "no progress without a quorum": unless(withoutQuorum),
-    "the cluster does not shrink": unless(fleet.fewestVoters < fewest ? [`to ${fleet.fewestVoters} voters`] : []),
+    "only exits shrink the cluster": unless(fleet.fewestVoters < fewest ? [`to ${fleet.fewestVoters} voters`] : []),
     "the membership does not flap": unless(
       added > ADDS_PER_PROCESS * processes ? [`${added} learners were added`] : [],
     ),
@@ -175,7 +180,8 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
 /** All replicas are ready, and the cluster has all its voters, each with a process. */
 function hasRecovered(fleet: Fleet): boolean {
   const { conf, running } = fleet;
-  if (conf === undefined || isJoint(conf) || conf.learners.length > 0 || !fleet.isReady) return false;
+  if (conf === undefined || isJoint(conf) || !fleet.isReady) return false;
+  if (running.some((pod) => fleet.stateOf(pod)?.role === "joining")) return false;
   const voters = running.filter((pod) => fleet.stateOf(pod)?.role === "voter");
   const isComplete = conf.voters.length === fleet.options.voters && voters.length === conf.voters.length;
   return isComplete && running.length === fleet.pods.size && voters.every((pod) => fleet.votes(pod));

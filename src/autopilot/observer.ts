@@ -1,0 +1,179 @@
+/**
+ * What a member knows about the other replicas over time: who is silent, lags or keeps crashing. It is pure. A follower
+ * keeps it too, because it may become the leader.
+ */
+import type { MemberId } from "../base/ids.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { parseAddress } from "../transport/address.ts";
+import type { Observation, ObservedMember, Shutdown } from "./decide.ts";
+import type { Report } from "./report.ts";
+
+/** The log of a member, as its leader sees it. */
+export interface Progress {
+  readonly match: number;
+  /** Changes while a snapshot is being sent to the member. */
+  readonly snapshotChunks: number;
+}
+
+/** What the member sees now. */
+export interface Sight {
+  readonly now: number;
+  readonly self: MemberId;
+  readonly members: readonly Member[];
+  /** Those of the cluster's replicas, including this one. */
+  readonly reports: readonly Report[];
+  isConnectedTo(id: MemberId): boolean;
+}
+
+/** What only a leader sees. */
+export interface LeaderSight extends Sight {
+  /** When it began to lead. */
+  readonly since: number;
+  readonly commit: number;
+  readonly removed: ReadonlySet<MemberId>;
+  progressOf(id: MemberId): Progress;
+}
+
+/** The last process that had a name and an address. */
+interface Process {
+  report: Report;
+  readonly since: number;
+  seenAt: number;
+  shutdownAt: number;
+  /** When its predecessors were found to have crashed. */
+  readonly crashedAt: readonly number[];
+}
+
+interface KnownMember {
+  process: Process | undefined;
+  aliveAt: number;
+  hasConnected: boolean;
+  round: CatchUpRound | undefined;
+}
+
+/** A member has caught up if it has reached the leader's commit index within an election timeout (thesis 4.2.1). */
+interface CatchUpRound {
+  goal: number;
+  startedAt: number;
+  progress: Progress;
+  progressAt: number;
+  isCaughtUp: boolean;
+}
+
+/**
+ * A learner that has created its data, and has not connected yet, may be moving to a worker thread. On a busy machine,
+ * its port is then closed for seconds. The next spare would take as long, so replacing the learner gains nothing.
+ */
+const THREAD_START_MS = 5_000;
+/** A crash counts for this long. Kubernetes waits up to five minutes before it restarts a container. */
+const CRASH_MEMORY_MS = 600_000;
+
+const keyOf = ({ name, peerUrl }: Report): string => `${name} ${peerUrl}`;
+
+export class Observer {
+  readonly #electionTimeoutMs: number;
+  readonly #processes = new Map<string, Process>();
+  readonly #members = new Map<MemberId, KnownMember>();
+
+  constructor(electionTimeoutMs: number) {
+    this.#electionTimeoutMs = electionTimeoutMs;
+  }
+
+  /** Call this after every change. */
+  record({ now, self, members, reports, isConnectedTo }: Sight): void {
+    for (const report of reports) this.#recordProcess(report, reports, now);
+    for (const [key, { seenAt }] of this.#processes) if (now - seenAt >= CRASH_MEMORY_MS) this.#processes.delete(key);
+    for (const id of this.#members.keys()) if (!members.some((member) => member.id === id)) this.#members.delete(id);
+    for (const { id, name } of members) {
+      const known = this.#members.get(id) ?? {
+        process: undefined,
+        aliveAt: now,
+        hasConnected: false,
+        round: undefined,
+      };
+      this.#members.set(id, known);
+      // A replica that is still opening its data does not know its id yet.
+      const report =
+        reports.find((each) => each.id === id) ?? reports.find((each) => each.id === undefined && each.name === name);
+      // Copy, because the process may go on under another id.
+      if (report !== undefined) known.process = { ...this.#processes.get(keyOf(report))!, report };
+      known.hasConnected ||= isConnectedTo(id);
+      if (report !== undefined || isConnectedTo(id) || id === self) known.aliveAt = now;
+    }
+  }
+
+  #recordProcess(report: Report, reports: readonly Report[], now: number): void {
+    const last = this.#processes.get(keyOf(report));
+    if (last?.report.startedAt === report.startedAt) {
+      if (last.report.shutdown !== report.shutdown) last.shutdownAt = now;
+      Object.assign(last, { report, seenAt: now });
+      return;
+    }
+    // The link to a dead process may outlast the start of its successor.
+    if (last !== undefined && last.report.startedAt > report.startedAt && reports.includes(last.report)) return;
+    const crashedAt = [...(last?.crashedAt.slice(-1) ?? []), ...(last?.report.shutdown === "no" ? [now] : [])];
+    this.#processes.set(keyOf(report), { report, since: now, seenAt: now, shutdownAt: now, crashedAt });
+  }
+
+  /** Call this after `record`, with the same sight. */
+  observe(sight: LeaderSight): Omit<Observation, "recentlyReplaced"> {
+    const { now, self, since, reports, removed } = sight;
+    const members = sight.members.map((member): ObservedMember => {
+      const { id, isLearner, peerUrls } = member;
+      const known = this.#members.get(id)!;
+      const { process, aliveAt, hasConnected } = known;
+      const excusedMs = isLearner && process?.report.hasData === true && !hasConnected ? THREAD_START_MS : 0;
+      const isLeader = id === self;
+      const isConnected = isLeader || sight.isConnectedTo(id);
+      const round = isLeader ? undefined : this.#follow(known, sight.progressOf(id), isConnected, sight);
+      const shutdown: Shutdown = process?.report.shutdown ?? "no";
+      return {
+        ...{ ...member, ...traitsOf(process, peerUrls[0], now), isLeader, isConnected, shutdown },
+        isAlive: aliveAt === now,
+        silentMs: Math.max(0, now - Math.max(aliveAt, since) - excusedMs),
+        shutdownMs: now - Math.max(process?.shutdownAt ?? since, since),
+        isCaughtUp: round?.isCaughtUp ?? true,
+        stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt - excusedMs),
+      };
+    });
+    const spares = reports.flatMap((report) => {
+      const { id, name, peerUrl, hasData, shutdown } = report;
+      if (id === undefined || hasData || shutdown !== "no") return [];
+      if (removed.has(id) || members.some((member) => member.id === id)) return [];
+      return [{ id, name, peerUrl, ...traitsOf(this.#processes.get(keyOf(report)), peerUrl, now) }];
+    });
+    return { members, spares, isAnyStaying: reports.some(({ shutdown }) => shutdown === "no") };
+  }
+
+  #follow(
+    known: KnownMember,
+    progress: Progress,
+    isConnected: boolean,
+    { now, commit, since }: LeaderSight,
+  ): CatchUpRound {
+    // A round of an earlier term says nothing.
+    if (known.round === undefined || known.round.progressAt < since) {
+      known.round = { goal: commit, startedAt: now, progress, progressAt: now, isCaughtUp: false };
+    }
+    const { round } = known;
+    const { match, snapshotChunks } = progress;
+    const isQuick = now - round.startedAt <= this.#electionTimeoutMs;
+    if (match >= round.goal) {
+      Object.assign(round, { isCaughtUp: isQuick || match >= commit, goal: commit, startedAt: now });
+    } else if (!isQuick) round.isCaughtUp = false;
+    round.isCaughtUp &&= isConnected;
+    const hasAdvanced = match > round.progress.match || snapshotChunks !== round.progress.snapshotChunks;
+    if (hasAdvanced || round.isCaughtUp) Object.assign(round, { progress, progressAt: now });
+    return round;
+  }
+}
+
+function traitsOf(process: Process | undefined, url: string | undefined, now: number) {
+  const { zone, startedAt = 0, peerUrl = url } = process?.report ?? {};
+  return {
+    zone: zone ?? (peerUrl ? parseAddress(peerUrl).host : ""),
+    startedAt,
+    ageMs: now - (process?.since ?? now),
+    crashes: process?.crashedAt.filter((at) => now - at < CRASH_MEMORY_MS).length ?? 0,
+  };
+}

@@ -1,0 +1,313 @@
+/** What platforms do every day, on virtual time: deploys, evictions, crashes and the loss of a zone. */
+import { describe, expect, test } from "vitest";
+import { handOver } from "../../../src/autopilot/local-replica.ts";
+import { sleep } from "../../../src/platform/clock.ts";
+import {
+  FIVE,
+  FOUR,
+  followersOf,
+  listed,
+  partition,
+  type Rig,
+  setUp,
+  started,
+  statusOf,
+  stepsOf,
+  THREE,
+  withSettings,
+} from "../../support/replica-scenario.ts";
+
+const NEW = ["x", "y", "z"];
+const closeAll = ({ world, replicas }: Rig, hosts: readonly string[], limitMs = 1_000) =>
+  world.settle(Promise.all(hosts.map((host) => replicas.close(host))), limitMs);
+
+/** One after the other, so that the last is the newest. */
+async function join(rig: Rig, hosts: readonly string[], options?: Parameters<Rig["start"]>[1]): Promise<void> {
+  for (const host of hosts) {
+    await rig.start([host], options);
+    await rig.ready();
+  }
+  await rig.world.runFor(100);
+}
+
+describe("handover", () => {
+  test("gives the vote to a standby for good, while the client keeps working", async () => {
+    const rig = await started(1, FOUR);
+    const { world, replicas, stateOf, put, until } = rig;
+    const leader = replicas.leader!;
+    await world.settle(handOver(replicas.get(leader).autopilot), 500);
+    await until(() => replicas.voters.length === 3, 100);
+    expect(replicas.voters).not.toContain(leader);
+    await put(leader, "2");
+    await world.runFor(1_000);
+    expect(stateOf(leader)).toMatchObject({ role: "spare", isReady: true });
+  });
+
+  test("without a successor, it keeps the vote until one arrives", async () => {
+    const rig = await started(2, THREE);
+    await rig.world.settle(handOver(rig.replicas.get("a").autopilot), 500);
+    await rig.until(() => rig.replicas.voters.join() === "a,b,c", 100);
+    expect(statusOf(rig).failureTolerance).toBe(0);
+    await join(rig, ["x"]);
+    expect(rig.replicas.voters).toEqual(["b", "c", "x"]);
+  });
+
+  test("reaches a replica that is still moving to its thread", async () => {
+    const rig = await started(3, THREE);
+    await rig.start(["x"], { threadStartMs: 500 });
+    await rig.until(() => rig.stateOf("x").role === "joining", 500);
+    void handOver(rig.replicas.get("x").autopilot);
+    await rig.until(() => rig.stateOf("x").isHandedOver === true && rig.stateOf("x").role === "spare", 2_000);
+  });
+
+  test.for(["leader", "follower"])("a closing %s waits through a lost quorum, and then hands over", async (role) => {
+    const rig = await started(4, FOUR);
+    const { world, replicas, start } = rig;
+    const closing = role === "leader" ? replicas.leader! : followersOf(rig)[0]!;
+    const others = replicas.voters.filter((host) => host !== closing);
+    for (const host of others) replicas.kill(host);
+    await world.runFor(50);
+    const closed = replicas.close(closing);
+    await world.runFor(3_000);
+    await start(others.slice(1));
+    await world.settle(closed, 5_000);
+    await rig.until(() => replicas.leader !== undefined, 2_000);
+    expect(replicas.voters).not.toContain(closing);
+  });
+});
+
+describe("standbys", () => {
+  test("are the newest replicas, and the old ones stay until the new ones have the data", async () => {
+    const rig = await started(10, FIVE);
+    const { world, replicas, start, stateOf, until, ready } = rig;
+    const old = replicas.withRole("standby");
+    await start(["x"]);
+    await until(() => stateOf("x").role === "joining", 500);
+    world.host("x").disk.stall(true);
+    await world.runFor(1_000);
+    expect([stateOf("x").isReady, replicas.withRole("standby")]).toEqual([false, old]);
+    world.host("x").disk.stall(false);
+    await ready();
+    await join(rig, ["y"]);
+    expect(replicas.withRole("standby")).toEqual(["x", "y"]);
+    expect(statusOf(rig).standbys.toSorted()).toEqual(["x", "y"]);
+  });
+
+  test("get the data one at a time, and no new spare is ready before them", async () => {
+    const rig = await started(11, THREE);
+    const { world, replicas, start, until, ready } = rig;
+    await start(["w"]);
+    await until(() => replicas.withRole("joining").length > 0, 500);
+    world.host("w").disk.stall(true);
+    await start(NEW);
+    await world.runFor(1_000);
+    expect(replicas.withRole("spare")).toEqual(NEW);
+    expect(NEW.filter((host) => rig.stateOf(host).isReady)).toEqual([]);
+    world.host("w").disk.stall(false);
+    await ready();
+  });
+});
+
+describe("graceful exits", () => {
+  test("blue/green: all voters leave in one change, and wait for no copy", async () => {
+    const rig = await started(20, THREE);
+    const { world, replicas, get, until } = rig;
+    await join(rig, NEW);
+    world.host("x").disk.stall(true);
+    const before = stepsOf(rig).length;
+    for (const [i, host] of THREE.entries()) world.clock.after(10 * i, () => void replicas.close(host));
+    await until(() => replicas.running.size === NEW.length, 1_000);
+    expect(await get("z")).toBe("1");
+    world.host("x").disk.stall(false);
+    await until(() => replicas.voters.join() === NEW.join(), 1_000);
+    expect(
+      statusOf(rig)
+        .steps.slice(before)
+        .map(({ action }) => action),
+    ).toEqual(["shrink", "add", "promote"]);
+  });
+
+  test("two of three are evicted: the third goes on alone, says so, and grows again", async () => {
+    const rig = await started(21, THREE, withSettings({ stabilizationMs: 500 }));
+    await closeAll(rig, ["a", "b"]);
+    await rig.put("c", "2");
+    expect([rig.replicas.voters, statusOf(rig).failureTolerance]).toEqual([["c"], 0]);
+    await rig.start(["x", "y"]);
+    await rig.until(() => rig.replicas.voters.length === 3 && statusOf(rig).failureTolerance === 1, 2_000);
+    expect(await rig.get("x")).toBe("2");
+  });
+
+  test("if only spares stay, one of them gets a copy first", async () => {
+    const rig = await started(22, THREE, withSettings({ standbys: 0 }));
+    await join(rig, ["x"]);
+    await closeAll(rig, THREE);
+    expect(await rig.get("x")).toBe("1");
+  });
+
+  test("the last voters wait for a member that has only just fallen silent", async () => {
+    const rig = await started(23, THREE);
+    const [last] = followersOf(rig) as [string];
+    rig.replicas.kill(last);
+    await rig.world.runFor(100);
+    const closed = Promise.all([...rig.replicas.running.keys()].map((host) => rig.replicas.close(host)));
+    await rig.world.runFor(2_000);
+    expect(rig.replicas.running.size).toBe(2);
+    await rig.start([last]);
+    await rig.world.settle(closed, 3_000);
+    expect(await rig.get(last)).toBe("1");
+  });
+
+  test("a fixed list keeps its voters", async () => {
+    const rig = await started(24, THREE, listed(THREE));
+    await closeAll(rig, followersOf(rig));
+    expect(rig.stateOf([...rig.replicas.running.keys()][0]!).members).toHaveLength(3);
+  });
+
+  test("a full stop, one replica after the other, is quick, and the cluster comes back with its volumes", async () => {
+    const rig = await started(25, FIVE, withSettings({ stabilizationMs: 500 }));
+    for (const host of FIVE) await closeAll(rig, [host]);
+    await rig.start(FIVE);
+    await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, 5_000);
+    expect(await rig.get("a")).toBe("1");
+  });
+});
+
+describe("repairs", () => {
+  test("two voters crash 20 s apart, and each is swapped within seconds", async () => {
+    const rig = await started(30, FIVE);
+    const { world, replicas, until, wipe, get } = rig;
+    for (const limitMs of [6_000, 11_000]) {
+      const victim = followersOf(rig)[0]!;
+      wipe(victim);
+      const gap = sleep(world.clock, 20_000);
+      await until(() => !replicas.voters.includes(victim), limitMs);
+      if (limitMs < 10_000) await world.settle(gap);
+    }
+    expect(await get(replicas.leader!)).toBe("1");
+  });
+
+  test.for(["leader", "follower"])("a %s whose disk hangs is swapped", async (role) => {
+    const rig = await started(31, FOUR, withSettings({ swapAfterMs: 1_000 }));
+    const { world, replicas, put, until } = rig;
+    const [follower, other] = followersOf(rig) as [string, string];
+    const victim = role === "leader" ? replicas.leader! : follower;
+    world.host(victim).disk.stall(true);
+    await put(other, "2");
+    await until(() => replicas.voters.length === 3 && !replicas.voters.includes(victim), 5_000);
+    await put(victim, "3");
+  });
+
+  test("without a standby, that voter is not ready, and its client uses the others", async () => {
+    const rig = await started(32, THREE, withSettings({ swapAfterMs: 1_000 }));
+    const [victim, other] = followersOf(rig) as [string, string];
+    rig.world.host(victim).disk.stall(true);
+    await rig.put(other, "2");
+    await rig.until(() => rig.stateOf(victim).reason?.includes("disk may hang") === true, 3_000);
+    expect([await rig.get(victim), statusOf(rig).failureTolerance]).toEqual(["2", 0]);
+    rig.world.host(victim).disk.stall(false);
+    await rig.ready();
+  });
+
+  test("a voter that keeps crashing is swapped, and is the last choice for a standby", async () => {
+    const rig = await started(33, FOUR, withSettings({ stabilizationMs: 0, standbys: 1 }));
+    const { replicas, start, ready, until } = rig;
+    await join(rig, ["x"]);
+    const victim = followersOf(rig)[0]!;
+    for (const isSecond of [false, true]) {
+      replicas.kill(victim);
+      await start([victim]);
+      await ready();
+      if (!isSecond) expect(replicas.voters).toContain(victim);
+    }
+    await until(() => rig.stateOf(victim).role === "spare" && replicas.withRole("standby").length === 1, 2_000);
+    expect(statusOf(rig).steps.map(({ reason }) => reason)).toContain(`${victim} keeps crashing`);
+  });
+
+  test("a network that keeps stalling causes one swap, also if the leader changes", async () => {
+    const rig = await started(34, FIVE, withSettings({ swapAfterMs: 2_000 }));
+    const { world, replicas, put } = rig;
+    for (let i = 0; i < 3; i++) {
+      const [slow, next] = followersOf(rig) as [string, string];
+      const heal = partition(
+        rig,
+        [slow],
+        FIVE.filter((host) => host !== slow),
+      );
+      await put(next, "2");
+      await world.runFor(3_800);
+      heal();
+      await world.runFor(2_000);
+      replicas.get(replicas.leader!).autopilot.member!.replica.transferLeader(rig.stateOf(next).id);
+      await world.runFor(200);
+    }
+    expect(stepsOf(rig).filter((step) => step.startsWith("swap"))).toHaveLength(1);
+  });
+});
+
+describe("zones", () => {
+  async function inZones(seed: number, hosts: readonly string[]): Promise<Rig> {
+    const rig = setUp(seed, withSettings({ stabilizationMs: 500, swapAfterMs: 1_000 }));
+    for (const host of hosts) {
+      await join(rig, [host], withSettings({ stabilizationMs: 500, swapAfterMs: 1_000, zone: host[0] })(rig.replicas));
+    }
+    await rig.world.runFor(1_000);
+    return rig;
+  }
+  const zonesOf = (hosts: readonly string[]): string => hosts.map((host) => host[0]).join("");
+
+  test("the votes move until no zone has a quorum, and the cluster survives the loss of one", async () => {
+    const rig = await inZones(40, ["a1", "a2", "a3", "b1", "c1", "b2", "c2"]);
+    const { replicas, until, put } = rig;
+    expect([zonesOf(replicas.voters), statusOf(rig).zoneFailureTolerance]).toEqual(["abc", 1]);
+    for (const host of ["c1", "c2"]) rig.wipe(host);
+    await until(() => zonesOf(replicas.voters) === "abb" && statusOf(rig).failureTolerance === 1, 5_000);
+    await put("a1", "2");
+    expect(statusOf(rig).zoneFailureTolerance).toBe(0);
+  });
+
+  test("the standbys are in different zones, and the newest replica is one of them", async () => {
+    const rig = await inZones(41, ["a1", "b1", "c1", "b2", "a2", "a3"]);
+    expect(rig.replicas.withRole("standby")).toEqual(["a3", "b2"]);
+  });
+});
+
+/** The list in docs/guide/embedding.md. Hazards 7 and 13 in autopilot-hazards.test.ts test its other lines. */
+describe("what still stops a cluster", () => {
+  async function expectStopped(rig: Rig, host: string): Promise<void> {
+    await rig.until(() => /restore a backup/.test(rig.stateOf(host).reason ?? ""), 15_000);
+    expect(rig.replicas.leader).toBeUndefined();
+  }
+
+  test("all replicas exit, and lose their disks", async () => {
+    const rig = await started(50, THREE);
+    await closeAll(rig, THREE);
+    await rig.start(["x"]);
+    await expectStopped(rig, "x");
+  });
+
+  test("a voter is lost while the cluster tolerates no failure", async () => {
+    const rig = await started(51, THREE);
+    await closeAll(rig, ["a", "b"]);
+    await join(rig, ["x"]);
+    expect(statusOf(rig).failureTolerance).toBe(0);
+    rig.wipe("c");
+    await expectStopped(rig, "x");
+  });
+
+  test("only replicas without data stay, and the copy takes longer than the grace period", async () => {
+    const rig = await started(52, THREE, withSettings({ standbys: 0, closeTimeoutMs: 1_000 }));
+    await join(rig, ["x", "y"]);
+    for (const host of ["x", "y"]) rig.world.host(host).disk.stall(true);
+    await closeAll(rig, THREE, 3_000);
+    for (const host of ["x", "y"]) rig.world.host(host).disk.stall(false);
+    await expectStopped(rig, "x");
+  });
+
+  test("a quorum of fixed peers exits, and loses its disks", async () => {
+    const rig = await started(53, THREE, listed(THREE));
+    await closeAll(rig, ["a", "b"]);
+    for (const host of ["a", "b"]) rig.wipe(host);
+    await rig.start(["a", "b"]);
+    await expectStopped(rig, "c");
+  });
+});
