@@ -121,8 +121,9 @@ export class Autopilot implements Stage {
     this.#suspended = options.resumes ?? { listenPeerUrl: options.listenPeerUrl, created: undefined };
     const own = { ...this.#world, onChange: this.#wake };
     const { bootstrap } = options.autopilot;
+    const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
     this.#hook = typeof bootstrap === "function" ? bootstrapHookOf(own, bootstrap) : undefined;
-    this.#links = new Links({ ...own, secret: options.secret, instance, onBootstrap: () => this.bootstrap() });
+    this.#links = new Links({ ...own, secret, clusterToken, instance, onBootstrap: () => this.bootstrap() });
   }
 
   /**
@@ -371,9 +372,9 @@ export class Autopilot implements Stage {
 
   /** Runs the executor too. */
   #input(): Input {
-    const { reports, tried, rejection } = this.#links;
+    const { reports, found, tried, problem } = this.#links;
     const input = {
-      ...{ now: this.#world.clock.now(), reports, tried, rejection, isIdle: this.#nextTask !== undefined },
+      ...{ now: this.#world.clock.now(), reports, found, tried, problem, isIdle: this.#nextTask !== undefined },
       ...{ discovery: this.#discovery, hook: this.#hook },
     };
     if (this.#member === undefined) return { ...input, member: undefined };
@@ -452,11 +453,13 @@ function checkOptions({
   }
 }
 
-function rulesOf(options: AutopilotReplicaOptions): Pick<LifeOptions, "list" | "policy" | "closeTimeoutMs" | "zone"> {
+function rulesOf(
+  options: AutopilotReplicaOptions,
+): Pick<LifeOptions, "list" | "policy" | "closeTimeoutMs" | "clusterToken" | "zone"> {
   const { peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot } = options;
   const names = autopilot.bootstrap === undefined ? peers?.map(({ name }) => name).sort() : undefined;
   return {
-    list: names && { kind: "list", names, list: JSON.stringify([clusterToken, names]) },
+    list: names && { kind: "list", names, list: JSON.stringify(names) },
     policy: {
       listed: names,
       voters: autopilot.voters ?? AUTOPILOT_DEFAULTS.voters,
@@ -464,6 +467,7 @@ function rulesOf(options: AutopilotReplicaOptions): Pick<LifeOptions, "list" | "
       swapAfterMs: autopilot.swapAfterMs ?? AUTOPILOT_DEFAULTS.swapAfterMs,
       stabilizationMs: autopilot.stabilizationMs ?? AUTOPILOT_DEFAULTS.stabilizationMs,
     },
+    clusterToken,
     zone: autopilot.zone,
     closeTimeoutMs: autopilot.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs,
   };

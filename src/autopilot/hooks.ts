@@ -18,13 +18,16 @@ export interface HookWorld {
   readonly onChange: () => void;
 }
 
-/** Keeps the last result of a function. One call runs at a time, unless it times out. */
+/** Keeps the last result of a function. One call runs at a time, unless it times out. A late result still counts. */
 export class Polled<A, T> {
   readonly #world: HookWorld;
   readonly #what: string;
   readonly #call: (argument: A) => Promise<T>;
   #endedAt = -Infinity;
   #isCalling = false;
+  #calls = 0;
+  /** The number of the call that has returned `value`. */
+  #valueCall = 0;
   /** The last result. It stays after a failure. */
   value: T | undefined;
   /** Set if the last call has failed. */
@@ -45,23 +48,28 @@ export class Polled<A, T> {
     const { clock, log, onChange } = this.#world;
     if (this.#isCalling || clock.now() - this.#endedAt < intervalMs) return;
     this.#isCalling = true;
+    const call = ++this.#calls;
     let isOver = false;
-    const end = (value: T | undefined, failure: string | undefined): void => {
+    const end = (failure: string | undefined): void => {
       if (isOver) return;
       isOver = true;
       timer.cancel();
       if (failure !== undefined && failure !== this.failure) log.warn({ error: failure }, `${this.#what} has failed`);
       this.#isCalling = false;
       this.#endedAt = clock.now();
-      this.value = value;
       this.failure = failure;
       onChange();
     };
-    const timer = clock.after(CALL_TIMEOUT_MS, () => end(this.value, `no result within ${CALL_TIMEOUT_MS} ms`));
-    this.#call(argument).then(
-      (value) => end(value, undefined),
-      (error) => end(this.value, messageOf(error)),
-    );
+    const timer = clock.after(CALL_TIMEOUT_MS, () => end(`no result within ${CALL_TIMEOUT_MS} ms`));
+    const keep = (value: T): void => {
+      if (call < this.#valueCall) return;
+      this.#valueCall = call;
+      this.value = value;
+      this.failure = undefined;
+      if (isOver) onChange();
+      else end(undefined);
+    };
+    this.#call(argument).then(keep, (error) => end(messageOf(error)));
   }
 }
 

@@ -18,12 +18,21 @@ import { isSameAddress } from "../transport/address.ts";
 import { mayVote, type Policy, type Shutdown } from "./decide.ts";
 import type { CloseOptions, ReplicaState } from "./local-replica.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "./report.ts";
-import { type Authority, confirmedBy, type EmptyReplica, idToStore, objectionTo, startupStep } from "./startup.ts";
+import {
+  type Authority,
+  confirmedBy,
+  type EmptyReplica,
+  idToStore,
+  objectionTo,
+  type Peer,
+  startupStep,
+} from "./startup.ts";
 import type { Role } from "./status.ts";
 
 /** What never changes in a process. */
 export interface LifeOptions {
   readonly name: string;
+  readonly clusterToken: string;
   readonly zone: string | undefined;
   /** Random for each start. */
   readonly instance: string;
@@ -96,10 +105,12 @@ export interface Input {
   readonly now: number;
   /** Those of all linked replicas. */
   readonly reports: readonly Report[];
+  /** The instances among them that this replica has dialled. */
+  readonly found: ReadonlySet<string>;
   /** The dialled addresses that have responded or failed once. */
   readonly tried: ReadonlySet<string>;
-  /** Why one of them rejects this replica. */
-  readonly rejection: string | undefined;
+  /** Why there is no link to one of them, although it responds. */
+  readonly problem: string | undefined;
   readonly discovery: LastCall<readonly string[]> | undefined;
   readonly hook: LastCall<ClusterId> | undefined;
   readonly member: RunningMember | undefined;
@@ -147,8 +158,10 @@ const FORMING_MS = 10_000;
 const SEARCH_INTERVAL_MS = 1_000;
 /** The same for a leader that looks for a second cluster, and for a hook that has stored another replica's id. */
 const RECHECK_INTERVAL_MS = 10_000;
+/** A restore replaces a cluster. So a replica suggests one only after it has searched for a leader for this long. */
+const ADVISE_AFTER_MS = 10_000;
 const LOST_QUORUM_HINT =
-  "If their data is lost, restore a backup (docs/operations/backup-and-restore.md). The autopilot never continues without a quorum";
+  ". If their data is lost, restore a backup (docs/operations/backup-and-restore.md). The autopilot never continues without a quorum";
 
 /** The state of a replica that knows no cluster. */
 export function waitingState(name: string, id: MemberId, reason: string): ReplicaState {
@@ -182,6 +195,8 @@ export class Life {
   #holdsClients = false;
   /** Why the replica has not joined or bootstrapped a cluster. */
   #waitReason = "starting";
+  #earlierObjection: string | undefined;
+  #leaderlessSince: number | undefined;
 
   /** Each thread has its own clock, so the times in `memory` begin again at `now`. */
   constructor(options: LifeOptions, memory: Memory, now: number) {
@@ -267,6 +282,7 @@ export class Life {
     const view = newestView([own, ...peers.map((peer) => peer.view)]);
     const plan = view?.plan;
     const situation = { ...input, peers, view, plan };
+    this.#leaderlessSince = view?.leader === undefined ? (this.#leaderlessSince ?? input.now) : undefined;
     if (plan?.isForming === true || this.#isGathering) this.#holdsClients = true;
     else if (plan !== undefined || view?.leader === undefined) this.#holdsClients = false;
 
@@ -333,11 +349,22 @@ export class Life {
 
   /** The part of the report that depends on no other replica. */
   get #ownReport(): Report {
-    const { instance, name, peerUrl = "", list, zone } = this.#o;
+    const { instance, name, peerUrl = "", list, clusterToken, zone } = this.#o;
     const { id, data, cluster, startedAt } = this.memory;
     const shutdown: Shutdown = this.#exit === undefined ? "no" : this.#exit.leave ? "leaving" : "closing";
     return {
-      ...{ instance, name, peerUrl, zone, startedAt, shutdown, cluster, list: list?.list, memberUrls: [] },
+      ...{
+        instance,
+        name,
+        peerUrl,
+        clusterToken,
+        zone,
+        startedAt,
+        shutdown,
+        cluster,
+        list: list?.list,
+        memberUrls: [],
+      },
       ...{ id: data === "unopened" ? undefined : id, hasData: this.hasData },
     };
   }
@@ -350,14 +377,22 @@ export class Life {
         ? { kind: peerUrl === undefined ? "alone" : "manual" }
         : { kind: "hook", stored: hook.value, failure: hook.failure };
     const obstacle = searchFailure(input) ?? (this.#hasSearched(input) ? undefined : "looking for the other replicas");
-    return { instance, name, candidate, command, authority: list ?? other, obstacle };
+    return {
+      ...{ instance, name, candidate, command, authority: list ?? other, obstacle },
+      ...{ earlierObjection: this.#earlierObjection, isSearchOver: this.#isSearchOver(input) },
+    };
+  }
+
+  #isSearchOver(input: Input): boolean {
+    const hasWaited = input.now - (this.#leaderlessSince ?? input.now) >= ADVISE_AFTER_MS;
+    return hasWaited && this.#hasSearched(input) && searchFailure(input) === undefined;
   }
 
   /**
    * Keeps links to all members. Without a leader, and as the leader, also to all that discovery finds. Returns the
    * interval of discovery.
    */
-  #search({ peers, view, plan, member, reports, discovery }: Situation): number | undefined {
+  #search({ peers, view, plan, member, reports, found, discovery }: Situation): number | undefined {
     const { memory } = this;
     const { peerUrl: ownUrl, seeds } = this.#o;
     if (ownUrl === undefined) return undefined;
@@ -376,7 +411,7 @@ export class Life {
     const urls = members.flatMap((each) => (each.id === memory.id ? [] : this.#urlsOf(each)));
     const isLeader = member !== undefined && view?.leader === member.id;
     if (plan === undefined || isLeader) urls.push(...seeds, ...(discovery?.value ?? []));
-    const informants = memory.cluster === undefined ? reports : peers;
+    const informants = memory.cluster === undefined ? reports.filter(({ instance }) => found.has(instance)) : peers;
     if (plan === undefined) urls.push(...informants.flatMap(({ memberUrls }) => memberUrls));
     this.#targets = new Set(urls.filter((url) => !isSameAddress(url, ownUrl)));
     if (isLeader) return RECHECK_INTERVAL_MS;
@@ -397,11 +432,11 @@ export class Life {
 
   /** A replica of a cluster stores that cluster's id too, because the cluster may be older than the hook. */
   #hookCall(input: Input): Output["hookCall"] {
-    const { hook, member, reports } = input;
+    const { hook, member } = input;
     const { cluster } = this.memory;
     if (hook === undefined || this.isClosing || this.failure !== undefined) return undefined;
     if (cluster === undefined) {
-      const id = this.hasData ? undefined : idToStore(this.#asEmpty(input), reports);
+      const id = this.hasData ? undefined : idToStore(this.#asEmpty(input), linkedPeers(input));
       if (id === undefined || (id === this.#o.candidate && !this.#hasSearched(input))) return undefined;
       return { id, intervalMs: hook.value === undefined ? SEARCH_INTERVAL_MS : RECHECK_INTERVAL_MS };
     }
@@ -420,10 +455,12 @@ export class Life {
 
   #nextTask(situation: Situation): Task | undefined {
     const { memory } = this;
-    const { peers, reports, now } = situation;
+    const { peers, now } = situation;
     if (this.isClosing || this.failure !== undefined) return { kind: "stop" };
     if (memory.cluster === undefined) {
-      const step = startupStep(this.#asEmpty(situation), reports);
+      const linked = linkedPeers(situation);
+      this.#earlierObjection = objectionTo(linked.filter((each) => !each.hasOnlyDialledIn)) ?? this.#earlierObjection;
+      const step = startupStep(this.#asEmpty(situation), linked);
       if (step.kind === "bootstrap") return this.bootstrap(this.#o.candidate, now);
       if (step.kind === "wait") this.#waitReason = step.reason;
       else memory.cluster = step.cluster;
@@ -528,16 +565,17 @@ export class Life {
       if (this.hasData) return `there is no leader${detail}`;
       return this.#waitReason === problem ? problem : this.#waitReason + detail;
     }
+    const advice = this.#isSearchOver(situation) ? LOST_QUORUM_HINT : "";
     if (view === undefined) {
       const other = reports.find((peer) => peer.view !== undefined)?.cluster;
       // The situation is older than the cluster that this replica has just adopted.
       if (isSameCluster(other, cluster)) return "joining the cluster";
       const text = `no member of cluster ${formatId(cluster.id)} responds${detail}`;
-      if (other === undefined) return `${text}. ${LOST_QUORUM_HINT}`;
+      if (other === undefined) return text + advice;
       return `${text}. To join cluster ${formatId(other.id)} instead, start this replica with an empty directory`;
     }
     const lost = quorumLoss(view, situation);
-    return lost === undefined ? "there is no leader" : `${lost}${detail}. ${LOST_QUORUM_HINT}`;
+    return lost === undefined ? "there is no leader" : lost + detail + advice;
   }
 }
 
@@ -557,7 +595,11 @@ function quorumLoss(configuration: Configuration, { member, peers }: Situation):
   return lostQuorum(configuration, isUp)?.text;
 }
 
-function searchFailure({ rejection, discovery }: Input): string | undefined {
-  if (rejection !== undefined) return `${rejection}. All replicas need the same secret, or certificates of one CA`;
-  return discovery?.failure === undefined ? undefined : `discovery has failed: ${discovery.failure}`;
+/** The reports, for a replica that knows no cluster. */
+function linkedPeers({ reports, found }: Input): readonly Peer[] {
+  return reports.map((report) => ({ ...report, hasOnlyDialledIn: !found.has(report.instance) }));
+}
+
+function searchFailure({ problem, discovery }: Input): string | undefined {
+  return problem ?? (discovery?.failure === undefined ? undefined : `discovery has failed: ${discovery.failure}`);
 }

@@ -51,6 +51,7 @@ type LinkWorld = Pick<ReplicaWorld, "network" | "clock" | "random" | "hmac"> & {
 export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
   /** As in this replica's reports. */
   readonly instance: string;
+  readonly clusterToken: string;
   /** A report has changed, a link has closed, or an address has failed for the first time. */
   readonly onChange: () => void;
   /** Handles `requestBootstrap`. */
@@ -73,7 +74,8 @@ interface Target {
   failures: number;
   /** It has sent a report, or has failed. */
   wasTried: boolean;
-  lastRejection: string | undefined;
+  /** Why there is no link, although something responds at the address. */
+  problem: string | undefined;
 }
 
 export class Links {
@@ -145,9 +147,14 @@ export class Links {
     return new Set([...this.#targets.values()].flatMap(({ url, wasTried }) => (wasTried ? [url] : [])));
   }
 
-  /** Why a target rejects this replica, for example because of a wrong secret. */
-  get rejection(): string | undefined {
-    return [...this.#targets.values()].find(({ lastRejection }) => lastRejection !== undefined)?.lastRejection;
+  /** The processes that this replica has reached by itself. The others have only dialled in. */
+  get found(): ReadonlySet<string> {
+    return new Set([...this.#targets.values()].flatMap(({ link }) => link?.received?.report.instance ?? []));
+  }
+
+  /** Why there is no link to a target that responds, for example because of a wrong secret. */
+  get problem(): string | undefined {
+    return [...this.#targets.values()].find(({ problem }) => problem !== undefined)?.problem;
   }
 
   /** Sends the report over all links, if it has changed. */
@@ -174,7 +181,7 @@ export class Links {
     }
     for (const url of urls) {
       if (this.#targets.has(url)) continue;
-      const target = { url, link: undefined, timer: undefined, failures: 0, wasTried: false, lastRejection: undefined };
+      const target = { url, link: undefined, timer: undefined, failures: 0, wasTried: false, problem: undefined };
       this.#targets.set(url, target);
       this.#dial(target);
     }
@@ -216,12 +223,18 @@ export class Links {
   #dial(target: Target, redirect?: string): void {
     const url = redirect ?? target.url;
     const isWanted = (): boolean => this.#targets.get(target.url) === target;
-    const failed = (error: unknown): void => {
+    const failed = (error: unknown, hasConnected = false): void => {
       if (!isWanted()) return;
-      const rejection = isTransient(error) ? undefined : `${target.url}: ${messageOf(error)}`;
-      const isNews = !target.wasTried || rejection !== target.lastRejection;
+      let problem: string | undefined;
+      if (!isTransient(error)) {
+        problem = `${target.url}: ${messageOf(error)}. All replicas need the same secret, or certificates of one CA`;
+      } else if (hasConnected) problem = `${url} responds, but the handshake has failed: ${messageOf(error)}`;
+      else if (redirect !== undefined) {
+        problem = `a replica responds at ${target.url}, but its advertised address ${url} cannot be reached`;
+      }
+      const isNews = !target.wasTried || problem !== target.problem;
       target.wasTried = true;
-      target.lastRejection = rejection;
+      target.problem = problem;
       this.#redial(target);
       if (isNews) this.#o.onChange();
     };
@@ -242,7 +255,7 @@ export class Links {
         },
         onFailed: (error) => {
           this.#dialled.delete(connection);
-          failed(error);
+          failed(error, true);
         },
       });
     }, failed);
@@ -292,8 +305,15 @@ export class Links {
       this.#lost(link, `${rejection.code}: ${rejection.message}`);
       return;
     }
-    if (link.target !== undefined)
-      Object.assign(link.target, { failures: 0, wasTried: true, lastRejection: undefined });
+    const { name, clusterToken } = link.received.report;
+    if (clusterToken !== this.#o.clusterToken) {
+      const rejection = new StoreError("CLUSTER_MISMATCH", { message: "another cluster token" });
+      if (link.target === undefined) this.#rejections.record(link.connection.remote, rejection, "this side");
+      else link.target.problem = `${name} at ${link.target.url} has another cluster token`;
+      this.#lost(link, `${rejection.code}: ${rejection.message}`);
+      return;
+    }
+    if (link.target !== undefined) Object.assign(link.target, { failures: 0, wasTried: true, problem: undefined });
     // Discovery has returned this replica's own address. The end that has dialled closes the link, and does not redial.
     if (link.received.report.instance === this.#o.instance) {
       link.received = undefined;

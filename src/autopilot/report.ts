@@ -61,6 +61,8 @@ export interface Report {
   readonly instance: string;
   readonly name: string;
   readonly peerUrl: string;
+  /** Replicas with different tokens ignore each other. */
+  readonly clusterToken: string;
   readonly zone?: string | undefined;
   /** When its process started, as Unix time in milliseconds. */
   readonly startedAt: number;
@@ -70,7 +72,7 @@ export interface Report {
   readonly shutdown: Shutdown;
   /** The cluster that it belongs to, if it has ever found one. */
   readonly cluster?: ClusterIdentity | undefined;
-  /** The cluster token and the names of its fixed list. Absent if the list cannot bootstrap the cluster. */
+  /** The names of its fixed list. Absent if the list cannot bootstrap the cluster. */
   readonly list?: string | undefined;
   /** See `confirmedBy` in startup.ts. */
   readonly confirms?: string | undefined;
@@ -83,6 +85,7 @@ const REPORT: Field<Report> = tuple<Report>({
   instance: text,
   name: text,
   peerUrl: text,
+  clusterToken: text,
   zone: optional(text),
   startedAt: integer,
   id: optional(member),

@@ -18,6 +18,8 @@ export type Authority =
 /** The part of a report that matters here. */
 export type Peer = Pick<Report, "instance" | "name" | "hasData" | "cluster" | "list" | "confirms"> & {
   readonly view?: object | undefined;
+  /** This replica's own search does not lead to it. */
+  readonly hasOnlyDialledIn?: boolean | undefined;
 };
 
 /** A replica without data, which has not known a cluster since its process started. */
@@ -31,6 +33,10 @@ export interface EmptyReplica {
   readonly command: string;
   /** Why the search may have missed a cluster. The replica then does not suggest the command. */
   readonly obstacle?: string | undefined;
+  /** An `objectionTo` replicas that may be gone by now. The replica then does not suggest the command either. */
+  readonly earlierObjection?: string | undefined;
+  /** It has searched for a while without an error. Before that, a cluster that does not respond may be starting. */
+  readonly isSearchOver?: boolean | undefined;
 }
 
 export type StartupStep =
@@ -65,14 +71,17 @@ function missingOf(
     if (found.length > (name === self ? 0 : 1)) return [`${name} (two processes have this name)`];
     if (name === self) return [];
     if (found[0] === undefined || !isEmpty(found[0])) return [name];
-    return found[0].list === list ? [] : [`${name} (it has other peers, or another cluster token)`];
+    return found[0].list === list ? [] : [`${name} (it has other peers)`];
   });
 }
+
+/** A cluster keeps dialling the address of a dead member, which a replica of another application may have by now. */
+const isJoinable = ({ view, hasOnlyDialledIn }: Peer): boolean => view !== undefined && hasOnlyDialledIn !== true;
 
 /** The id to pass to the hook. An existing cluster comes first, because it may be older than the hook. */
 export function idToStore({ candidate }: EmptyReplica, peers: readonly Peer[]): ClusterId | undefined {
   if (peers.every(isEmpty)) return candidate;
-  return peers.find(({ view, cluster }) => view !== undefined && cluster !== undefined)?.cluster?.id;
+  return peers.find(isJoinable)?.cluster?.id;
 }
 
 /** Why this replica must not bootstrap, whatever its authority says. */
@@ -83,27 +92,36 @@ export function objectionTo(peers: readonly Peer[]): string | undefined {
 }
 
 export function startupStep(self: EmptyReplica, peers: readonly Peer[]): StartupStep {
-  const { authority, name, command, obstacle } = self;
+  const { authority, name, command, obstacle, earlierObjection, isSearchOver } = self;
   const stored = authority.kind === "hook" ? authority.stored : undefined;
   const { cluster } =
-    peers.find((peer) => peer.view !== undefined && (stored === undefined || peer.cluster?.id === stored)) ?? {};
+    peers.find((peer) => isJoinable(peer) && (stored === undefined || peer.cluster?.id === stored)) ?? {};
   // An outage of the hook's database must not keep new replicas out of a running cluster.
   const isAsking = authority.kind === "hook" && stored === undefined && authority.failure === undefined;
-  if (cluster !== undefined && !isAsking) return { kind: "adopt", cluster };
-  const objection = objectionTo(peers);
-  if (objection !== undefined) {
+  if (cluster !== undefined) return isAsking ? wait("waiting for the bootstrap hook") : { kind: "adopt", cluster };
+  const member = peers.find(({ view }) => view !== undefined);
+  const waitForMember = (objection: string): StartupStep => {
     const wanted = stored === undefined ? "that cluster" : `the stored cluster ${formatId(stored)}`;
-    return wait(`${objection}: waiting for a member of ${wanted}. If all its data is lost, restore a backup`);
+    const advice = isSearchOver && member === undefined ? ". If all its data is lost, restore a backup" : "";
+    return wait(`${objection}: waiting for a member of ${wanted}${advice}`);
+  };
+  if (member?.hasOnlyDialledIn === true) {
+    return wait(obstacle ?? `${objectionTo([member])}, and has connected. But neither discovery nor peers lead to it`);
   }
+  const objection = objectionTo(peers);
+  if (objection !== undefined) return waitForMember(objection);
   switch (authority.kind) {
     case "alone":
       return { kind: "bootstrap" };
     case "manual":
+      if (earlierObjection !== undefined) return waitForMember(earlierObjection);
       return wait(obstacle ?? `no cluster was found. If this is the first start, run \`${command}\``);
     case "hook":
       if (stored === self.candidate) return { kind: "bootstrap" };
       if (stored === undefined) return wait(`waiting for the bootstrap hook${colon(authority.failure)}`);
       if (obstacle !== undefined) return wait(obstacle);
+      if (earlierObjection !== undefined) return waitForMember(earlierObjection);
+      if (!isSearchOver) return wait(`waiting for a member of the stored cluster ${formatId(stored)}`);
       return wait(
         `the bootstrap hook has stored cluster ${formatId(stored)}, but no member of it responds. If its first ` +
           `replica has died, or all its data is lost, restore a backup, or run \`${command}\` for an empty cluster`,

@@ -10,7 +10,7 @@ import { absolutePath } from "../platform/node/files.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import type { Random } from "../platform/random.ts";
 import { parseListenAddress } from "../transport/address.ts";
-import { discoverByDns, hostName } from "../transport/node/discovery.ts";
+import { dnsDiscovery, hostName } from "../transport/node/discovery.ts";
 import { assemble, type MemberHooks, type MemberOptions } from "./member.ts";
 import { ReplicaFileWriter } from "./replica-file.ts";
 import { openOrWait } from "./shared-directory.ts";
@@ -65,7 +65,7 @@ export async function startReplica(
   const threads = { startThread: startThread && (() => startThread({ ...options, localSecret })), resumes };
   const autopilot = {
     ...settings,
-    discovery: typeof discovery === "string" ? (addressesIn(discovery) ?? (() => discoverByDns(discovery))) : discovery,
+    discovery: typeof discovery === "string" ? (addressesIn(discovery) ?? dnsDiscovery(discovery)) : discovery,
   };
   const metrics = newMetrics();
   try {

@@ -37,7 +37,10 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    * Default false.
    */
   readonly autopilot?: boolean | AutopilotOptions | undefined;
-  /** The cluster token. It distinguishes clusters whose members have the same names. Default "quorate-cluster". */
+  /**
+   * The cluster token. It distinguishes clusters whose members have the same names. With the autopilot, replicas with
+   * different tokens ignore each other. Default "quorate-cluster".
+   */
   readonly clusterToken?: string | undefined;
   /**
    * A new member waits until all other members have responded. Set this if one of them is permanently lost, and this

@@ -33,6 +33,9 @@ interface Running {
   stopNow(error?: StoreError): void;
 }
 
+/** A hook may hang for ever, so the oldest of more calls is forgotten. */
+const HOOK_CALLS_MAX = 16;
+
 const plain = (error: unknown): PlainError | undefined => (error === undefined ? undefined : toPlainError(error));
 
 /** A stopped member sends its last responses and ends its watches in this iteration of the event loop, and in the next. */
@@ -49,8 +52,8 @@ class MemberWorker {
   readonly #opening = new AbortController();
   readonly #numbers = new WeakMap<Server, number>();
   readonly #listeners = new Map<number, PortListener>();
-  /** The autopilot waits only for the last call of each hook. */
-  readonly #calls = new Map<Hook, { readonly number: number; readonly result: Deferred<unknown> }>();
+  /** The calls of hooks in flight, by number. */
+  readonly #calls = new Map<number, Deferred<unknown>>();
   #last = 0;
   #running: Running | undefined;
   #crash: StoreError | undefined;
@@ -162,10 +165,11 @@ class MemberWorker {
   }
 
   #callHook(name: Hook, argument: string | undefined): Promise<unknown> {
-    const call = { number: ++this.#last, result: deferred<unknown>() };
-    this.#calls.set(name, call);
-    this.#outbox.send(["hook", call.number, name, argument]);
-    return call.result.promise;
+    const result = deferred<unknown>();
+    this.#calls.set(++this.#last, result);
+    if (this.#calls.size > HOOK_CALLS_MAX) this.#calls.delete(this.#calls.keys().next().value!);
+    this.#outbox.send(["hook", this.#last, name, argument]);
+    return result.promise;
   }
 
   #receive(message: ToWorker): void {
@@ -178,9 +182,10 @@ class MemberWorker {
         break;
       case "result": {
         const [, number, value, error] = message;
-        const call = [...this.#calls.values()].find((each) => each.number === number);
-        if (error === undefined) call?.result.resolve(value);
-        else call?.result.reject(fromPlainError(error));
+        const call = this.#calls.get(number);
+        this.#calls.delete(number);
+        if (error === undefined) call?.resolve(value);
+        else call?.reject(fromPlainError(error));
         break;
       }
       case "handover":

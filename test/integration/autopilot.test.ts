@@ -9,7 +9,7 @@ import { deferred } from "../../src/base/deferred.ts";
 import { Node, type NodeOptions, type Role, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeDisk } from "../../src/platform/node/disk.ts";
-import { discoverByDns } from "../../src/transport/node/discovery.ts";
+import { dnsDiscovery } from "../../src/transport/node/discovery.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { freeBlock } from "../support/ports.ts";
 
@@ -156,9 +156,21 @@ test("handover() needs the autopilot, and resolves in a thread, in a waiting pro
   expect(await waiter.client().getText("a", { timeoutMs: 60_000 })).toBe("1");
 });
 
-test("SRV records give the host and the port of each replica", async () => {
-  const resolveSrv = async (name: string) => [{ name: `web-0.${name}`, port: 7401, priority: 0, weight: 0 }];
-  expect(await discoverByDns("srv:web.internal", { resolveSrv })).toEqual(["web-0.web.internal:7401"]);
+test.for([
+  ["web.svc", "search ns.local local # pod\noptions timeout:1 ndots:5", ["web.svc.ns.local", "web.svc.local"]],
+  ["web.svc", "domain other\nsearch local", ["web.svc", "web.svc.local"]],
+  ["web.svc.local", "", ["web.svc.local"]],
+  ["web.svc.local.", "search local\noptions ndots:5", ["web.svc.local."]],
+] as const)("the SRV records of %s give hosts and ports, with the settings %j", async ([name, settings, expected]) => {
+  const asked: string[] = [];
+  const resolveSrv = async (each: string) => {
+    asked.push(each);
+    if (!each.startsWith("web.svc.local")) throw Object.assign(new Error(), { code: "ENOTFOUND" });
+    return [{ name: "web-0", port: 7401, priority: 0, weight: 0 }];
+  };
+  const discover = dnsDiscovery(`srv:${name}`, { resolveSrv, settings: async () => settings });
+  expect(await Promise.all([discover(), discover()])).toEqual([["web-0:7401"], ["web-0:7401"]]);
+  expect(asked).toEqual(expected);
 });
 
 test.for<[NodeOptions, string]>([

@@ -2183,6 +2183,36 @@ export const MUTANTS: readonly Mutant[] = [
     },
     "standbys are in different zones",
   ),
+  pilot(
+    "any-token",
+    "a link ignores the cluster token",
+    { in: "Links.#onFrame", find: "clusterToken !== this.#o.clusterToken", replace: "false" },
+    "another cluster token",
+  ),
+  pilot(
+    "joins-caller",
+    "an empty replica joins a cluster that only dials in",
+    { in: "isJoinable", find: "hasOnlyDialledIn !== true", replace: "true" },
+    "only dials in",
+  ),
+  pilot(
+    "hides-redirect",
+    "a replica suggests a bootstrap although another has responded",
+    { in: "Links.#dial", find: "redirect !== undefined", replace: "false" },
+    "an advertised address",
+  ),
+  pilot(
+    "forgets-objection",
+    "a replica suggests a bootstrap although it has seen a cluster",
+    { in: "Life.#asEmpty", find: "this.#earlierObjection", replace: "undefined" },
+    "has seen a spare",
+  ),
+  pilot(
+    "early-advice",
+    "a replica suggests a restore as soon as the quorum is lost",
+    { in: "Life.#isSearchOver", find: "hasWaited &&", replace: "" },
+    "suggests a restore",
+  ),
   churn(
     "two-clusters",
     "every replica that finds no member bootstraps",

@@ -102,6 +102,7 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
     await start(["x"], { autopilot: { discovery: FOUR } });
     const bootstrapping = world.settle(replicas.get("x").autopilot.bootstrap(), 5_000);
     await expect(bootstrapping).rejects.toMatchObject({ code: "BAD_CONFIG" });
+    await world.runFor(11_000);
     expect(stateOf("x").reason).toContain("restore a backup");
   });
 });
@@ -376,6 +377,26 @@ describe("hazard 9: staging finds production", () => {
     expect(leaderState(rig).autopilot?.spares).toEqual([]);
   });
 
+  test("with the same secret, a replica with another cluster token does not join, and says why", async () => {
+    const rig = await started(26, THREE);
+    await rig.start(["staging"], { clusterToken: "staging" });
+    await rig.world.runFor(1_000);
+    expect(rig.stateOf("staging")).toMatchObject({ role: "waiting", reason: expect.stringContaining("cluster token") });
+    expect(leaderState(rig).autopilot?.spares).toEqual([]);
+  });
+
+  test("a replica at the address of a dead voter does not join a cluster that only dials in", async () => {
+    const rig = await started(27, THREE);
+    const dead = followersOf(rig)[0]!;
+    rig.replicas.kill(dead);
+    const stored: string[] = [];
+    const bootstrap = (id: string) => Promise.reject(new Error(`down ${stored.push(id)}`));
+    await rig.start(["staging"], { listenPeerUrl: peerUrlOf(dead), autopilot: { discovery: ["other"], bootstrap } });
+    await rig.world.runFor(4_000);
+    expect(rig.stateOf("staging")).toMatchObject({ role: "waiting", reason: expect.stringContaining("has connected") });
+    expect(stored).not.toContain(rig.replicas.stored);
+  });
+
   test("with the same secret, a spare stays with the cluster whose id it has saved", async () => {
     let found = ["staging", "spare"];
     const rig = setUp(19, () => ({ autopilot: { discovery: async () => found, voters: 1, standbys: 0 } }));
@@ -453,5 +474,45 @@ describe("hazard 13: a scale-in kills two voters at once", () => {
     await start([victims[0]!]);
     await ready(5_000);
     expect(await get(spares[0]!)).toBe("1");
+  });
+});
+
+describe("hazard 14: an operator follows the advice of a replica", () => {
+  test("a replica that cannot reach an advertised address does not suggest a bootstrap", async () => {
+    const { world, replicas, start, stateOf } = setUp(28, () => ({ autopilot: { discovery: ["a"] } }));
+    await start(["a"], { advertisePeerUrl: peerUrlOf("unreachable") });
+    await world.settle(replicas.get("a").autopilot.bootstrap());
+    await start(["b"]);
+    await world.runFor(4_000);
+    const reason = `a replica responds at ${peerUrlOf("a")}, but its advertised address ${peerUrlOf("unreachable")} cannot be reached`;
+    expect(stateOf("b").reason).toBe(reason);
+  });
+
+  test("nor does one that has seen a spare of a cluster", async () => {
+    const rig = await started(29, FOUR);
+    const [spare] = rig.replicas.withRole("spare") as [string];
+    for (const host of rig.replicas.voters) rig.replicas.kill(host);
+    await rig.start(["x"], { autopilot: { discovery: [spare] } });
+    await rig.world.runFor(500);
+    rig.replicas.kill(spare);
+    await rig.world.runFor(3_000);
+    expect(rig.stateOf("x").reason).toMatch(/^\w belongs to cluster \w+: waiting for a member of that cluster$/);
+  });
+
+  test("no replica suggests a restore while it waits for a slow hook, or for a voter that restarts", async () => {
+    const rig = await started(30, THREE);
+    const { world, replicas, start, ready } = rig;
+    const bootstrap = (): Promise<string> => sleep(world.clock, 1_000).then(() => replicas.stored!);
+    await start(["x"], { autopilot: { ...replicas.platform, bootstrap } });
+    const { autopilot } = replicas.get("x");
+    const reasons = new Set([autopilot.state.reason]);
+    autopilot.onChange(() => reasons.add(autopilot.state.reason));
+    await ready(3_000);
+    for (const host of ["a", "b"]) replicas.kill(host);
+    await world.runFor(3_000);
+    await start(["a"]);
+    await ready(5_000);
+    expect([...reasons].join()).toMatch(/waiting for the bootstrap hook.*There is no quorum/);
+    expect([...reasons].join()).not.toContain("restore");
   });
 });

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { sleep } from "../../../src/platform/clock.ts";
 import { Server } from "../../../src/server/server.ts";
-import { FIVE, listed, setUp, started, THREE, withSettings } from "../../support/replica-scenario.ts";
+import { FIVE, FOUR, listed, setUp, started, THREE, withSettings } from "../../support/replica-scenario.ts";
 import { listOf, peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";
 
 const withoutStandbys = withSettings({ standbys: 0 });
@@ -26,10 +26,10 @@ describe("bootstrap", () => {
   test("lists that differ bootstrap nothing", async () => {
     const { world, replicas, start, stateOf } = setUp(2, listed(THREE));
     await start(["a", "b"]);
-    await start(["c"], { clusterToken: "another" });
+    await start(["c"], { peers: listOf(FOUR) });
     await world.runFor(3_000);
     expect(replicas.withRole("waiting")).toEqual(THREE);
-    expect(stateOf("a").reason).toContain("c (it has other peers, or another cluster token)");
+    expect(stateOf("a").reason).toContain("c (it has other peers)");
   });
 
   test("with a list, a replica that is not listed serves calls, and never votes", async () => {
@@ -58,6 +58,8 @@ describe("bootstrap", () => {
     replicas.stored = "abc";
     await start(THREE);
     await world.runFor(3_000);
+    expect(stateOf("b").reason).toBe("waiting for a member of the stored cluster abc");
+    await world.runFor(8_000);
     expect(stateOf("b").reason).toContain(`quorate bootstrap ${peerUrlOf("b")}`);
     await world.settle(replicas.get("b").autopilot.bootstrap());
     await ready();

@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { bootstrapHookOf, discoveryOf, type Polled, peerUrlOf } from "../../../src/autopilot/hooks.ts";
 import { clusterId } from "../../../src/base/ids.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
 async function called<A, T>(make: (world: Parameters<typeof discoveryOf>[0]) => Polled<A, T>, argument: A) {
@@ -32,4 +33,18 @@ test("a replica dials 32 of the addresses that discovery returns", async () => {
 test.for(["null", '""', '"OK"', '"0"', "7"])("the hook's result %s is a failure, and permits nothing", async (json) => {
   const hook = await called((world) => bootstrapHookOf(world, async () => JSON.parse(json)), clusterId(7));
   expect(hook).toMatchObject({ value: undefined, failure: "the result is not the stored id" });
+});
+
+test("a result that comes after the timeout counts, unless a later call has returned", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const process = world.host("a").boot();
+  const delays = [15_000, 30_000, 1];
+  const find = async (ms = delays.shift()!): Promise<string[]> => sleep(process.clock, ms).then(() => [`after-${ms}`]);
+  const discovery = discoveryOf({ ...process, onChange() {} }, () => find(), "ws://self:1");
+  for (const expected of ["after-15000", "after-15000", "after-1"]) {
+    discovery.refresh(undefined, 0);
+    await world.runFor(16_000);
+    expect(discovery.value).toEqual([`ws://${expected}:1`]);
+  }
+  expect(discovery.failure).toBeUndefined();
 });

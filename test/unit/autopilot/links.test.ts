@@ -9,23 +9,36 @@ import { Handshake } from "../../../src/transport/handshake.ts";
 test("a replica accepts 2,048 links, and rejects one more", async () => {
   const world = new SimulatedWorld({ seed: 1 });
   const [voter, spare] = ["voter", "spare"].map(
-    (instance) => new Links({ ...world.host(instance).boot(), instance, onChange() {}, onBootstrap: async () => {} }),
+    (instance) =>
+      new Links({
+        ...world.host(instance).boot(),
+        instance,
+        clusterToken: "",
+        onChange() {},
+        onBootstrap: async () => {},
+      }),
   );
   await world.settle(voter!.listen("ws://voter:1", []));
   // Each spelling of the address is a link of its own.
   const urls = new Set(Array.from({ length: 2_048 }, (_, i) => `ws://voter:1/${i}`));
   spare!.setTargets(urls);
   await world.runFor(50);
-  expect(spare!.rejection).toBeUndefined();
+  expect(spare!.problem).toBeUndefined();
   spare!.setTargets(urls.add("ws://voter:1"));
   await world.runFor(50);
-  expect(spare!.rejection).toContain("too many replicas");
+  expect(spare!.problem).toContain("too many replicas");
 });
 
 test("the handshake of the command gives the right to bootstrap, and that of a replica does not", async () => {
   const world = new SimulatedWorld({ seed: 1 });
   const onBootstrap = vi.fn(async () => {});
-  const links = new Links({ ...world.host("waiting").boot(), instance: "waiting", onChange() {}, onBootstrap });
+  const links = new Links({
+    ...world.host("waiting").boot(),
+    instance: "waiting",
+    clusterToken: "",
+    onChange() {},
+    onBootstrap,
+  });
   const url = await world.settle(links.listen("ws://waiting:1", []));
   const other = world.host("other").boot();
   const limits = { maxFrameBytes: 1_000, timeoutMs: 1_000 };
@@ -49,7 +62,14 @@ test("the handshake of the command gives the right to bootstrap, and that of a r
 test("a report above 1 MiB is not accepted", async () => {
   const world = new SimulatedWorld({ seed: 1 });
   const [voter, spare] = ["voter", "spare"].map(
-    (instance) => new Links({ ...world.host(instance).boot(), instance, onChange() {}, onBootstrap: async () => {} }),
+    (instance) =>
+      new Links({
+        ...world.host(instance).boot(),
+        instance,
+        clusterToken: "",
+        onChange() {},
+        onBootstrap: async () => {},
+      }),
   );
   spare!.setTargets(new Set([await world.settle(voter!.listen("ws://voter:1", []))]));
   const unknown = { id: undefined, cluster: undefined, list: undefined, confirms: undefined, view: undefined };
@@ -59,6 +79,7 @@ test("a report above 1 MiB is not accepted", async () => {
     peerUrl: "ws://spare:1",
     hasData: false,
     startedAt: 0,
+    clusterToken: "",
     shutdown: "no",
     memberUrls: [],
   } as const;

@@ -44,7 +44,14 @@ async function relay(world: SimulatedWorld, url: string, target: string, change 
 }
 
 function linksOf(world: SimulatedWorld, name: string, onBootstrap = async () => {}): Links {
-  const links = new Links({ ...world.host(name).boot(), secret, instance: name, onChange() {}, onBootstrap });
+  const links = new Links({
+    ...world.host(name).boot(),
+    secret,
+    instance: name,
+    clusterToken: "",
+    onChange() {},
+    onBootstrap,
+  });
   const unknown = { id: undefined, cluster: undefined, list: undefined, confirms: undefined, view: undefined };
   links.publish({
     ...unknown,
@@ -53,6 +60,7 @@ function linksOf(world: SimulatedWorld, name: string, onBootstrap = async () => 
     peerUrl: REPLICA,
     hasData: false,
     startedAt: 0,
+    clusterToken: "",
     shutdown: "no",
     memberUrls: [],
   });
@@ -215,6 +223,6 @@ test("a second redirect is not followed", async () => {
   const spare = linksOf(world, "spare");
   spare.setTargets(new Set([REPLICA]));
   await world.runFor(500);
-  expect(spare.rejection).toContain(`advertises ${REPLICA}`);
+  expect(spare.problem).toContain(`advertises ${REPLICA}`);
   expect(onBootstrap).not.toHaveBeenCalled();
 });
