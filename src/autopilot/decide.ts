@@ -42,6 +42,8 @@ export interface ObservedMember extends ObservedReplica {
   readonly shutdownMs: number;
   /** It is connected, and follows the log closely. */
   readonly isCaughtUp: boolean;
+  /** For how long it has neither been caught up nor received a snapshot. */
+  readonly laggingMs: number;
   /** For how long it has made no progress, although it has not caught up. */
   readonly stalledMs: number;
 }
@@ -283,7 +285,8 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   if (copying !== undefined) reason = `${copying.name} is catching up`;
   else if (need !== undefined && candidates.length === 0) reason = `${need}, and there is no spare`;
   else if (need !== undefined && standbys.length > 0) reason = `${need}, and grows when two standbys are stable`;
-  const hasHope = candidates.length > 0 || isNeededLater(policy, observation, groups);
+  const mayTakeOver = (each: Candidate): boolean => !isMember(each) || each.silentMs < policy.swapAfterMs;
+  const hasHope = candidates.some(mayTakeOver) || isNeededLater(policy, observation, groups);
   if (closing.length > 0 && hasHope) return { kind: "wait", reason: reason! };
   // A deploy stops an old replica for each new one that is ready. So no spare is ready before the copies are complete.
   const isComplete = spare === undefined && !wanted.some((each) => isMember(each) && isCopying(policy, each));
@@ -307,8 +310,9 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
   return [...first, ...spread(others, [], policy.standbys, isLastResort)];
 }
 
+/** A learner that keeps lagging does not count, or no other replica would ever get a copy. */
 function isCopying(policy: Policy, learner: ObservedMember): boolean {
-  return !learner.isCaughtUp && learner.silentMs < LEARNER_GRACE_MS && !isStalled(policy, learner);
+  return !learner.isCaughtUp && learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
 }
 
 /** A replica never replaces a member that is alive, or two processes with one name would replace each other for ever. */

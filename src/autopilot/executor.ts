@@ -28,13 +28,17 @@ import { zoneTolerance } from "./zones.ts";
 
 const STEP_TIMEOUT_MS = 5_000;
 const RETRY_MS = 100;
+/** How long the leader waits for all members to persist its probe. */
+const PROBE_WAIT_MS = 300;
+/** For how long a probe shows that a member works. */
+const PROBE_VALID_MS = 1_000;
 /** How often the leader looks again while a replica waits for it. */
 const POLL_MS = 10;
 /** A name is replaced at once only once within this time. */
 const REPLACEMENT_INTERVAL_MS = 60_000;
 /**
- * Each swap after `swapAfterMs` doubles that time, at most this often. So a slow network causes only a few swaps. The
- * time is normal again after `BACKOFF_RESET_MS` without such a swap.
+ * If a voter was swapped after `swapAfterMs`, and its process turns out to run, that time doubles, at most this often. So
+ * a slow network causes only a few swaps. The time is normal again after `BACKOFF_RESET_MS` without such a swap.
  */
 const BACKOFF_MAX = 3;
 const BACKOFF_RESET_MS = 600_000;
@@ -42,6 +46,8 @@ const BACKOFF_RESET_MS = 600_000;
 const STEPS_MAX = 16;
 /** The status names at most this many spares. */
 const SPARES_MAX = 64;
+
+const processOf = ({ name, startedAt }: Pick<Report, "name" | "startedAt">): string => `${name} ${startedAt}`;
 
 export interface ExecutorOptions {
   readonly replica: Replica;
@@ -64,6 +70,9 @@ export class Executor {
   /** The last steps, oldest first. */
   #steps: readonly AutopilotStep[] = [];
   #backoff = { level: 0, since: 0 };
+  #suspects: readonly string[] = [];
+  /** The last entry that was committed only to see who persists it. */
+  #probe = { index: 0, at: -Infinity };
 
   constructor(options: ExecutorOptions) {
     this.#o = options;
@@ -85,6 +94,10 @@ export class Executor {
     if (role !== "leader" || replica.machine.applied.term !== term || !replica.isRunning) return undefined;
     if (this.#leading?.term !== term) this.#leading = { term, since: now, hasTransferred: false, ids: [] };
     if (now - this.#backoff.since >= BACKOFF_RESET_MS) this.#backoff = { level: 0, since: now };
+    if (reports.some((report) => this.#suspects.includes(processOf(report)))) {
+      this.#suspects = [];
+      this.#backoff = { level: Math.min(this.#backoff.level + 1, BACKOFF_MAX), since: now };
+    }
     const policy = { ...given, swapAfterMs: given.swapAfterMs * 2 ** this.#backoff.level };
     const observation = this.#observe(sight);
     const { members } = observation;
@@ -98,22 +111,62 @@ export class Executor {
       decision = { kind: "wait", reason: "the leader is shutting down" };
       this.#track(decision, replica.transferLeadership(successors.map(({ id }) => id)));
     } else {
-      decision = decide(policy, observation);
+      decision = this.#decide(policy, observation);
       const isCopying = members.some((each) => each.isLearner && each.isConnected && !each.isCaughtUp);
       if ("promote" in decision || "spare" in decision) this.#track(decision, this.#execute(decision, members, term));
       else if (decision.kind === "wait" || isCopying) this.#wakeSoon();
     }
     const hasZones = reports.some(({ zone }) => zone !== undefined);
     const plan = planOf(policy, observation, decision, hasZones);
-    return { ...plan, backoff: this.#backoff.level, status: { ...plan.status, steps: this.#steps, otherClusters: [] } };
+    return {
+      ...plan,
+      backoff: this.#backoff.level,
+      suspects: this.#suspects,
+      status: { ...plan.status, steps: this.#steps, otherClusters: [] },
+    };
   }
 
   /** A follower copies what must outlive a leader change. */
-  follow({ status, backoff }: Plan): void {
+  follow({ status, backoff, suspects }: Plan): void {
     const { replica, clock } = this.#o;
     if (replica.soft.role === "leader") return;
     this.#steps = status.steps;
+    this.#suspects = suspects;
     if (backoff !== this.#backoff.level) this.#backoff = { level: backoff, since: clock.now() };
+  }
+
+  /**
+   * Without writes, a member whose disk hangs looks caught up for ever. A change that needs it would never end. So before
+   * the voters change, the leader commits an entry, and counts only on the members that persist it.
+   */
+  #decide(policy: Policy, observation: Observation): Decision {
+    const { replica, clock } = this.#o;
+    const decision = decide(policy, observation);
+    if (
+      decision.kind !== "change" ||
+      decision.promote.length + decision.remove.filter((each) => !each.isLearner).length === 0
+    )
+      return decision;
+    const wait = { kind: "wait", reason: decision.reason } as const;
+    const ageMs = clock.now() - this.#probe.at;
+    if (ageMs >= PROBE_VALID_MS) {
+      this.#track(wait, this.#commitProbe());
+      return wait;
+    }
+    const behind = replica.status().progress.flatMap(({ id, match }) => (match < this.#probe.index ? [id] : []));
+    const { members } = observation;
+    if (ageMs < PROBE_WAIT_MS && members.some(({ id, isCaughtUp }) => isCaughtUp && behind.includes(id))) return wait;
+    const confirmed = members.map((each) => (behind.includes(each.id) ? { ...each, isCaughtUp: false } : each));
+    return decide(policy, { ...observation, members: confirmed });
+  }
+
+  /** Publishes this member's record again, which changes nothing. */
+  async #commitProbe(): Promise<void> {
+    const { replica, clock } = this.#o;
+    const { id, name, clientUrls } = replica.machine.members().find((member) => member.id === replica.id)!;
+    const index = replica.status().lastIndex + 1;
+    await replica.propose({ kind: "memberPublish", id, name, clientUrls }, clock.now() + STEP_TIMEOUT_MS);
+    this.#probe = { index, at: clock.now() };
   }
 
   #observe(sight: Sight): Observation {
@@ -164,7 +217,7 @@ export class Executor {
     }
     if (step.kind === "change") {
       for (const { name, isLearner } of step.remove) if (!isLearner) this.#replacedAt.set(name, clock.now());
-      if (step.isGuess) this.#backoff = { level: Math.min(this.#backoff.level + 1, BACKOFF_MAX), since: clock.now() };
+      if (step.isGuess) this.#suspects = step.remove.filter(({ shutdown }) => shutdown === "no").map(processOf);
     }
     log.info(fields, "the autopilot has changed the membership");
     this.#steps = [...this.#steps, { time: Math.round(clock.wallNow()), ...fields }].slice(-STEPS_MAX);
@@ -179,7 +232,8 @@ function describe(step: Step, members: Observation["members"]): Omit<AutopilotSt
   if (promote.length === remove.length) {
     return { action: "swap", name: namesOf(promote), replaces: namesOf(remove), reason };
   }
-  const left = members.filter((each) => (each.isLearner ? promote.includes(each) : !remove.includes(each)));
+  const has = (some: typeof members, { id }: (typeof members)[number]): boolean => some.some((each) => each.id === id);
+  const left = members.filter((each) => (each.isLearner ? has(promote, each) : !has(remove, each)));
   if (remove.length === 1) return { action: "remove", name: namesOf(remove), reason };
   return { action: "shrink", name: namesOf(left), replaces: namesOf(remove), reason };
 }
@@ -214,6 +268,7 @@ function planOf(policy: Policy, { members, spares }: Observation, decision: Deci
   const quorum = majority(voters.length);
   return {
     released: releasesClosing(decision) ? members.filter(({ shutdown }) => shutdown !== "no").map(({ id }) => id) : [],
+    leaving: members.filter(({ shutdown }) => shutdown === "leaving").map(({ id }) => id),
     settled: decision.kind === "idle" ? decision.settled : [],
     stalled: voters.filter((voter) => voter.isConnected && isStalled(policy, voter)).map(({ id }) => id),
     status: {

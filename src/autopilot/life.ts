@@ -459,7 +459,8 @@ export class Life {
     if (this.isClosing || this.failure !== undefined) return { kind: "stop" };
     if (memory.cluster === undefined) {
       const linked = linkedPeers(situation);
-      this.#earlierObjection = objectionTo(linked.filter((each) => !each.hasOnlyDialledIn)) ?? this.#earlierObjection;
+      this.#earlierObjection =
+        objectionTo(linked.filter(({ cluster }) => cluster !== undefined)) ?? this.#earlierObjection;
       const step = startupStep(this.#asEmpty(situation), linked);
       if (step.kind === "bootstrap") return this.bootstrap(this.#o.candidate, now);
       if (step.kind === "wait") this.#waitReason = step.reason;
@@ -496,7 +497,9 @@ export class Life {
   #isFree(situation: Situation): boolean {
     const { id, data, staying } = this.memory;
     const { member, peers, view, plan } = situation;
-    if (data === "none" || data === "obsolete" || plan?.released.includes(id) === true) return true;
+    if (data === "none" || data === "obsolete") return true;
+    // A release after `handover()` was decided without knowing that this replica leaves.
+    if (plan?.released.includes(id) && (!this.#exit?.leave || plan.leaving.includes(id))) return true;
     if (member === undefined || view?.leader !== undefined) return false;
     if (quorumLoss(view ?? member, situation) === undefined) return false;
     if (this.#o.list !== undefined || member.cluster === undefined) return true;
@@ -537,7 +540,7 @@ export class Life {
         voterUrls: usable.flatMap((each) => this.#urlsOf(each)),
       },
       ...{ peerUrl: this.#o.peerUrl, clientUrl: running?.clientUrl, localUrl: running?.localUrl },
-      autopilot: plan?.status ?? before.autopilot,
+      autopilot: plan?.status ?? lastStatus(before.autopilot, situation),
       isHandedOver: this.#exit !== undefined && (this.#isFree(situation) || situation.now >= this.#exit.deadline),
     };
     const prefersOthers = (this.#exit !== undefined || this.#isStalled(situation)) && staying.length > 0;
@@ -598,6 +601,13 @@ function quorumLoss(configuration: Configuration, { member, peers }: Situation):
 /** The reports, for a replica that knows no cluster. */
 function linkedPeers({ reports, found }: Input): readonly Peer[] {
   return reports.map((report) => ({ ...report, hasOnlyDialledIn: !found.has(report.instance) }));
+}
+
+/** Without a quorum, no leader can report that the tolerance is gone. */
+function lastStatus(status: ReplicaState["autopilot"], situation: Situation): ReplicaState["autopilot"] {
+  const { view } = situation;
+  if (status === undefined || (view !== undefined && quorumLoss(view, situation) === undefined)) return status;
+  return { ...status, failureTolerance: 0, zoneFailureTolerance: status.zoneFailureTolerance && 0 };
 }
 
 function searchFailure({ problem, discovery }: Input): string | undefined {

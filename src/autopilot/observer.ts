@@ -57,6 +57,7 @@ interface CatchUpRound {
   startedAt: number;
   progress: Progress;
   progressAt: number;
+  laggingSince: number;
   isCaughtUp: boolean;
 }
 
@@ -97,7 +98,8 @@ export class Observer {
         reports.find((each) => each.id === id) ?? reports.find((each) => each.id === undefined && each.name === name);
       // Copy, because the process may go on under another id.
       if (report !== undefined) known.process = { ...this.#processes.get(keyOf(report))!, report };
-      known.hasConnected ||= isConnectedTo(id);
+      // A copy can begin only now, so the time before does not count as lag.
+      if (!known.hasConnected && isConnectedTo(id)) Object.assign(known, { hasConnected: true, round: undefined });
       if (report !== undefined || isConnectedTo(id) || id === self) known.aliveAt = now;
     }
   }
@@ -110,7 +112,7 @@ export class Observer {
       return;
     }
     // The link to a dead process may outlast the start of its successor.
-    if (last !== undefined && last.report.startedAt > report.startedAt && reports.includes(last.report)) return;
+    if (reports.some((other) => other.startedAt > report.startedAt && keyOf(other) === keyOf(report))) return;
     const crashedAt = [...(last?.crashedAt.slice(-1) ?? []), ...(last?.report.shutdown === "no" ? [now] : [])];
     this.#processes.set(keyOf(report), { report, since: now, seenAt: now, shutdownAt: now, crashedAt });
   }
@@ -133,6 +135,7 @@ export class Observer {
         silentMs: Math.max(0, now - Math.max(aliveAt, since) - excusedMs),
         shutdownMs: now - Math.max(process?.shutdownAt ?? since, since),
         isCaughtUp: round?.isCaughtUp ?? true,
+        laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince - excusedMs),
         stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt - excusedMs),
       };
     });
@@ -153,7 +156,7 @@ export class Observer {
   ): CatchUpRound {
     // A round of an earlier term says nothing.
     if (known.round === undefined || known.round.progressAt < since) {
-      known.round = { goal: commit, startedAt: now, progress, progressAt: now, isCaughtUp: false };
+      known.round = { goal: commit, startedAt: now, progress, progressAt: now, laggingSince: now, isCaughtUp: false };
     }
     const { round } = known;
     const { match, snapshotChunks } = progress;
@@ -162,8 +165,8 @@ export class Observer {
       Object.assign(round, { isCaughtUp: isQuick || match >= commit, goal: commit, startedAt: now });
     } else if (!isQuick) round.isCaughtUp = false;
     round.isCaughtUp &&= isConnected;
-    const hasAdvanced = match > round.progress.match || snapshotChunks !== round.progress.snapshotChunks;
-    if (hasAdvanced || round.isCaughtUp) Object.assign(round, { progress, progressAt: now });
+    if (round.isCaughtUp || snapshotChunks !== round.progress.snapshotChunks) round.laggingSince = now;
+    if (round.laggingSince === now || match > round.progress.match) Object.assign(round, { progress, progressAt: now });
     return round;
   }
 }

@@ -37,8 +37,8 @@ export interface AutopilotOptions {
    */
   readonly bootstrap?: "manual" | ((id: string) => Promise<string>) | undefined;
   /**
-   * Milliseconds after which a voter that is silent, or whose log does not grow, is swapped for a standby. Each such swap
-   * doubles the time, up to eight times this value, until ten minutes have passed without one. Without a successor, a
+   * Milliseconds after which a voter that is silent, or whose log does not grow, is swapped for a standby. If that voter
+   * turns out to run, the time doubles, up to eight times this value, until ten minutes have passed without such a swap. Without a successor, a
    * voter is never removed. Default 5,000.
    */
   readonly swapAfterMs?: number | undefined;

@@ -45,12 +45,16 @@ export interface ClusterView {
 export interface Plan {
   /** Closing members that need not wait any longer. */
   readonly released: readonly MemberId[];
+  /** The members of which the leader knows that they want to leave. */
+  readonly leaving: readonly MemberId[];
   /** Standbys, and spares that need no data. The leader is not about to make them voters. */
   readonly settled: readonly MemberId[];
   /** Voters that are connected, but whose logs do not grow. */
   readonly stalled: readonly MemberId[];
   /** How often `swapAfterMs` is doubled now. */
   readonly backoff: number;
+  /** The processes of the voters that were last swapped after `swapAfterMs`. */
+  readonly suspects: readonly string[];
   /** A new cluster from a list does not have all its voters yet, and serves no clients. */
   readonly isForming: boolean;
   readonly status: AutopilotStatus;
@@ -104,9 +108,11 @@ const REPORT: Field<Report> = tuple<Report>({
       plan: optional(
         tuple<Plan>({
           released: listOf(member),
+          leaving: listOf(member),
           settled: listOf(member),
           stalled: listOf(member),
           backoff: count,
+          suspects: listOf(text),
           isForming: boolean,
           status: autopilotStatus,
         }),

@@ -120,6 +120,7 @@ function observe(o: Options, state: State): Observation {
       ...{ ...traitsOf(id, i), peerUrls: [url], isLearner, isAlive, isLeader: false, shutdownMs: LONG_MS },
       ...{ isConnected: isConnected(state, id), silentMs: isAlive ? 0 : ms },
       stalledMs: isAlive && !machine.isHung ? 0 : ms,
+      laggingMs: isAlive && !machine.isHung ? 0 : ms,
       shutdown: isClosing ? ("closing" as const) : ("no" as const),
       isCaughtUp: works(state, id) && machine.data === "complete",
     };

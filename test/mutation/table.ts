@@ -1986,7 +1986,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "stuck-learner",
     "a learner without progress keeps the next one from its copy",
-    { in: "isCopying", find: "!isStalled(policy, learner)", replace: "true" },
+    { in: "isCopying", find: "learner.laggingMs < policy.swapAfterMs", replace: "true" },
     "hazard 8:",
   ),
   pilot(
@@ -2142,6 +2142,30 @@ export const MUTANTS: readonly Mutant[] = [
     "a closing leader releases itself as soon as the quorum is lost",
     { in: "decide", find: "isNeededLater(policy, observation, groups)", replace: "false" },
     "waits through a lost quorum",
+  ),
+  platform(
+    "no-probe",
+    "a standby gets a vote although it has not persisted the probe",
+    { in: "Executor.#decide", find: "members: confirmed", replace: "members" },
+    "hangs in an idle cluster",
+  ),
+  platform(
+    "lagging-blocks",
+    "a standby that keeps lagging keeps all others from their copies",
+    { in: "isCopying", find: "learner.laggingMs", replace: "learner.stalledMs" },
+    "keeps lagging",
+  ),
+  platform(
+    "dead-hope",
+    "a closing voter waits for a dead standby",
+    { in: "keepLearners", find: "each.silentMs < policy.swapAfterMs", replace: "true" },
+    "a standby that is dead",
+  ),
+  platform(
+    "stale-release",
+    "a voter that wants to leave uses the release of its handover",
+    { in: "Life.#isFree", find: "plan.leaving.includes(id)", replace: "true" },
+    "can still leave",
   ),
   platform(
     "forgets-handover",

@@ -499,6 +499,29 @@ describe("hazard 14: an operator follows the advice of a replica", () => {
     expect(rig.stateOf("x").reason).toMatch(/^\w belongs to cluster \w+: waiting for a member of that cluster$/);
   });
 
+  test("nor does one to which a cluster has only connected", async () => {
+    const rig = await started(31, THREE);
+    const dead = followersOf(rig)[0]!;
+    rig.replicas.kill(dead);
+    await rig.start(["x"], { listenPeerUrl: peerUrlOf(dead), autopilot: {} });
+    await rig.until(() => rig.stateOf("x").reason?.includes("has connected") === true, 3_000);
+    for (const host of THREE) rig.replicas.kill(host);
+    await rig.world.runFor(1_000);
+    expect(rig.stateOf("x").reason).not.toContain("bootstrap");
+  });
+
+  test("but all do if the hook's winner has died before its cluster began", async () => {
+    const { world, replicas, start, stateOf, until, wipe } = setUp(32);
+    await start(["a"]);
+    await until(() => stateOf("a").role === "joining", 1_000);
+    world.host("a").disk.stall(true);
+    await start(["b"]);
+    await until(() => stateOf("b").reason?.includes("a has data") === true, 1_000);
+    wipe("a");
+    await until(() => stateOf("b").reason?.includes("quorate bootstrap") === true, 12_000);
+    expect(replicas.leader).toBeUndefined();
+  });
+
   test("no replica suggests a restore while it waits for a slow hook, or for a voter that restarts", async () => {
     const rig = await started(30, THREE);
     const { world, replicas, start, ready } = rig;

@@ -1,6 +1,9 @@
 /** What platforms do every day, on virtual time: deploys, evictions, crashes and the loss of a zone. */
 import { describe, expect, test } from "vitest";
 import { handOver } from "../../../src/autopilot/local-replica.ts";
+import { Observer } from "../../../src/autopilot/observer.ts";
+import type { Report } from "../../../src/autopilot/report.ts";
+import { type MemberId, memberId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import {
   FIVE,
@@ -52,6 +55,14 @@ describe("handover", () => {
     expect(rig.replicas.voters).toEqual(["b", "c", "x"]);
   });
 
+  test("a voter can still leave afterwards", async () => {
+    const rig = await started(5, THREE, listed(THREE));
+    const [voter] = followersOf(rig) as [string];
+    await rig.world.settle(handOver(rig.replicas.get(voter).autopilot), 500);
+    await rig.close(voter, { leave: true });
+    expect(rig.replicas.voters).not.toContain(voter);
+  });
+
   test("reaches a replica that is still moving to its thread", async () => {
     const rig = await started(3, THREE);
     await rig.start(["x"], { threadStartMs: 500 });
@@ -91,6 +102,25 @@ describe("standbys", () => {
     await join(rig, ["y"]);
     expect(replicas.withRole("standby")).toEqual(["x", "y"]);
     expect(statusOf(rig).standbys.toSorted()).toEqual(["x", "y"]);
+  });
+
+  test("one that keeps lagging does not keep a new replica from its copy", async () => {
+    const rig = await started(12, FOUR, withSettings({ swapAfterMs: 1_000 }));
+    const { world, replicas } = rig;
+    const [slow] = replicas.withRole("standby") as [string];
+    world.network.delay(slow, replicas.leader!, 1_500);
+    const { client } = replicas.get(replicas.leader!);
+    world.clock.every(200, () => void client.put("key", "2").catch(() => {}));
+    await world.runFor(4_000);
+    await rig.start(["x"]);
+    await rig.until(() => rig.stateOf("x").role === "standby", 2_000);
+  });
+
+  test("one whose thread is slow to start still gets its copy alone", async () => {
+    const rig = await started(13, THREE, withSettings({ swapAfterMs: 1_000 }));
+    await rig.start(["x", "y"], { threadStartMs: 2_000 });
+    await rig.until(() => rig.replicas.withRole("spare").length === 0 && stepsOf(rig).length >= 5, 5_000);
+    expect(statusOf(rig).standbys).toHaveLength(1);
   });
 
   test("get the data one at a time, and no new spare is ready before them", async () => {
@@ -137,6 +167,23 @@ describe("graceful exits", () => {
     expect(await rig.get("x")).toBe("2");
   });
 
+  test("a standby whose disk hangs in an idle cluster gets no vote", async () => {
+    const rig = await started(26, FOUR);
+    await rig.world.runFor(1_000);
+    const leader = rig.replicas.leader!;
+    rig.world.host(rig.replicas.withRole("standby")[0]!).disk.stall(true);
+    for (const host of followersOf(rig)) void rig.replicas.close(host);
+    await rig.until(() => rig.replicas.running.size === 2 && rig.replicas.voters.join() === leader, 2_000);
+    await rig.put(leader, "2");
+  });
+
+  test("a voter does not wait for a standby that is dead", async () => {
+    const rig = await started(27, FOUR, withSettings({ swapAfterMs: 1_000 }));
+    rig.replicas.kill(rig.replicas.withRole("standby")[0]!);
+    void rig.replicas.close(followersOf(rig)[0]!);
+    await rig.until(() => rig.replicas.running.size === 2, 2_000);
+  });
+
   test("if only spares stay, one of them gets a copy first", async () => {
     const rig = await started(22, THREE, withSettings({ standbys: 0 }));
     await join(rig, ["x"]);
@@ -176,12 +223,12 @@ describe("repairs", () => {
   test("two voters crash 20 s apart, and each is swapped within seconds", async () => {
     const rig = await started(30, FIVE);
     const { world, replicas, until, wipe, get } = rig;
-    for (const limitMs of [6_000, 11_000]) {
+    for (const isLast of [false, true]) {
       const victim = followersOf(rig)[0]!;
       wipe(victim);
       const gap = sleep(world.clock, 20_000);
-      await until(() => !replicas.voters.includes(victim), limitMs);
-      if (limitMs < 10_000) await world.settle(gap);
+      await until(() => !replicas.voters.includes(victim), 6_000);
+      if (!isLast) await world.settle(gap);
     }
     expect(await get(replicas.leader!)).toBe("1");
   });
@@ -223,6 +270,27 @@ describe("repairs", () => {
     expect(statusOf(rig).steps.map(({ reason }) => reason)).toContain(`${victim} keeps crashing`);
   });
 
+  test("one crash is no crash loop, even if the link of the dead process lingers", () => {
+    const observer = new Observer(1_000);
+    const common = { name: "a", peerUrl: "ws://a:1", clusterToken: "", hasData: false, memberUrls: [] };
+    const report = (startedAt: number): Report => ({
+      ...common,
+      instance: `${startedAt}`,
+      id: memberId(startedAt),
+      startedAt,
+      shutdown: "no",
+    });
+    const sight = { now: 1, self: memberId(9), members: [], isConnectedTo: () => false };
+    for (const starts of [[1], [1, 2], [1, 2], [2]]) observer.record({ ...sight, reports: starts.map(report) });
+    const leading = {
+      since: 0,
+      commit: 0,
+      removed: new Set<MemberId>(),
+      progressOf: () => ({ match: 0, snapshotChunks: 0 }),
+    };
+    expect(observer.observe({ ...sight, ...leading, reports: [report(2)] }).spares[0]?.crashes).toBe(1);
+  });
+
   test("a network that keeps stalling causes one swap, also if the leader changes", async () => {
     const rig = await started(34, FIVE, withSettings({ swapAfterMs: 2_000 }));
     const { world, replicas, put } = rig;
@@ -244,15 +312,17 @@ describe("repairs", () => {
   });
 });
 
-describe("zones", () => {
-  async function inZones(seed: number, hosts: readonly string[]): Promise<Rig> {
-    const rig = setUp(seed, withSettings({ stabilizationMs: 500, swapAfterMs: 1_000 }));
-    for (const host of hosts) {
-      await join(rig, [host], withSettings({ stabilizationMs: 500, swapAfterMs: 1_000, zone: host[0] })(rig.replicas));
-    }
-    await rig.world.runFor(1_000);
-    return rig;
+/** The first letter of a host is its zone. */
+async function inZones(seed: number, hosts: readonly string[]): Promise<Rig> {
+  const rig = setUp(seed, withSettings({ stabilizationMs: 500, swapAfterMs: 1_000 }));
+  for (const host of hosts) {
+    await join(rig, [host], withSettings({ stabilizationMs: 500, swapAfterMs: 1_000, zone: host[0] })(rig.replicas));
   }
+  await rig.world.runFor(1_000);
+  return rig;
+}
+
+describe("zones", () => {
   const zonesOf = (hosts: readonly string[]): string => hosts.map((host) => host[0]).join("");
 
   test("the votes move until no zone has a quorum, and the cluster survives the loss of one", async () => {
@@ -277,6 +347,21 @@ describe("what still stops a cluster", () => {
     await rig.until(() => /restore a backup/.test(rig.stateOf(host).reason ?? ""), 15_000);
     expect(rig.replicas.leader).toBeUndefined();
   }
+
+  test("a release crashes on all replicas that have it at once", async () => {
+    const rig = await started(54, FOUR);
+    const [old] = rig.replicas.withRole("standby") as [string];
+    for (const host of rig.replicas.voters) rig.replicas.kill(host);
+    await expectStopped(rig, old);
+    expect(rig.stateOf(old).autopilot?.failureTolerance).toBe(0);
+  });
+
+  test("one of only two zones is lost", async () => {
+    const rig = await inZones(55, ["a1", "a2", "b1", "b2"]);
+    const lost = rig.replicas.voters[1]![0]!;
+    for (const host of [`${lost}1`, `${lost}2`]) rig.wipe(host);
+    await expectStopped(rig, [...rig.replicas.running.keys()][0]!);
+  });
 
   test("all replicas exit, and lose their disks", async () => {
     const rig = await started(50, THREE);
