@@ -43,6 +43,7 @@ const NIGHTLY_RUNS = [
   "sim -- --churn --seconds 300",
   "jepsen -- --seconds 300 --faults all",
   "test:applications",
+  "test:replicas",
   "test:mutation",
 ];
 /** How many of the slowest files are named. */

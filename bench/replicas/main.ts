@@ -4,15 +4,21 @@
  * 1. The median put of the other replicas while the leader's application is 80 % busy, against a busy follower's.
  * 2. The puts per second of eight replicas against three. The same number of callers is spread over all replicas.
  * 3. The resident memory of a spare against a process with only a client.
+ * 4. What standbys cost: the puts per second of five replicas with two standbys against five without, and the resident
+ *    memory of a standby against a spare's.
+ * 5. Blue/green: the time from SIGTERM to three old replicas until the last has exited, with 2 MB and with 200 MB.
  *
- * `--seconds N` is the length of one measurement (default 4), and `--rounds N` their number (default 3).
+ * `--seconds N` is the length of one measurement (default 4), and `--rounds N` their number (default 3). `--only NAME`
+ * runs one part: "spares" (1 to 3), "standbys" or "blue-green". `--baseline DIR` also runs 5 with the build of another
+ * checkout. Only those of its runs count that the data survives.
  */
 import type { ChildProcess } from "node:child_process";
-import { join } from "node:path";
-import { fileURLToPath } from "node:url";
+import { join, resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import Table from "cli-table3";
 import { count, flags } from "../../scripts/arguments.ts";
-import type { NodeOptions, Role } from "../../src/index.ts";
+import type { AutopilotOptions, NodeOptions, Role } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../../test/support/build.ts";
 import { machineLine } from "../support/machine.ts";
@@ -20,11 +26,16 @@ import { Scratch, stop } from "../support/scratch.ts";
 import { formatNumber, median } from "../support/statistics.ts";
 
 const { values } = flags({
-  options: { seconds: { type: "string", default: "4" }, rounds: { type: "string", default: "3" } },
+  options: {
+    seconds: { type: "string", default: "4" },
+    rounds: { type: "string", default: "3" },
+    only: { type: "string" },
+    baseline: { type: "string" },
+  },
 });
 const ms = 1_000 * count(values.seconds, "seconds");
 const rounds = count(values.rounds, "rounds");
-/** Divisible by three and by eight. */
+/** Divisible by three, five and eight. */
 const CALLERS = 240;
 const PROGRAM = fileURLToPath(new URL("./replica.mjs", import.meta.url));
 
@@ -32,6 +43,7 @@ interface Status {
   readonly role: Role;
   readonly isLeader: boolean;
   readonly clientUrl: string;
+  readonly peerUrl: string;
 }
 
 function reply<T>(child: ChildProcess): Promise<T> {
@@ -51,28 +63,55 @@ function ask<T>(child: ChildProcess, command: string, options: object = {}): Pro
 
 built();
 await using scratch = new Scratch("replicas");
-const port = await freeBlock(3);
-const peers = [0, 1, 2].map((i) => ({ name: `voter-${i}`, peerUrl: `ws://127.0.0.1:${port + i}` }));
-let spares = 0;
+let started = 0;
 
-async function start(options: NodeOptions | { readonly endpoints: readonly string[] }): Promise<ChildProcess> {
+interface Extras {
+  /** The module to import instead of this checkout's build. */
+  readonly library?: string | undefined;
+  readonly bootstraps?: boolean;
+}
+
+async function start(
+  options: (NodeOptions & Extras) | { readonly endpoints: readonly string[] },
+): Promise<ChildProcess> {
   const args = ["--expose-gc", PROGRAM, JSON.stringify(options)];
   const child = scratch.run(process.execPath, args, { stdio: ["ignore", "inherit", "inherit", "ipc"] });
   await reply(child);
   return child;
 }
 
-function startReplica(name: string, more: NodeOptions): Promise<ChildProcess> {
-  return start({ name, peers, dir: join(scratch.dir, name), autopilot: true, ...more });
+function startReplica(more: NodeOptions & Extras): Promise<ChildProcess> {
+  const name = `replica-${++started}`;
+  return start({ name, dir: join(scratch.dir, name), autopilot: true, ...more });
 }
 
-const startSpare = (): Promise<ChildProcess> =>
-  startReplica(`spare-${++spares}`, { listenPeerUrl: "ws://127.0.0.1:0" });
-const voters = await Promise.all(peers.map(({ name }) => startReplica(name, { listenClientUrl: "ws://127.0.0.1:0" })));
-const statuses = (): Promise<Status[]> => Promise.all(voters.map((voter) => ask<Status>(voter, "status")));
+const ANY_PORT = "ws://127.0.0.1:0";
+const statusesOf = (replicas: readonly ChildProcess[]): Promise<Status[]> =>
+  Promise.all(replicas.map((replica) => ask<Status>(replica, "status")));
 
-async function medianPut(busy: "leader" | "follower"): Promise<number> {
-  const chosen = voters[(await statuses()).findIndex(({ isLeader }) => isLeader === (busy === "leader"))]!;
+async function withRole(replicas: readonly ChildProcess[], wanted: Role): Promise<ChildProcess[]> {
+  const all = await statusesOf(replicas);
+  return replicas.filter((_, i) => all[i]!.role === wanted);
+}
+
+/** Three voters, and a function that starts more replicas. */
+async function startCluster(settings: AutopilotOptions, library?: string) {
+  const options = { library, listenPeerUrl: ANY_PORT, autopilot: { ...settings, stabilizationMs: 0 } };
+  const first = await startReplica({ ...options, bootstraps: true });
+  const autopilot = { ...options.autopilot, discovery: [(await ask<Status>(first, "status")).peerUrl] };
+  const more = (length: number): Promise<ChildProcess[]> =>
+    Promise.all(Array.from({ length }, () => startReplica({ ...options, autopilot })));
+  const voters = [first, ...(await more(2))];
+  while ((await withRole(voters, "voter")).length < 3) await sleep(50);
+  return { voters, more };
+}
+
+async function killAll(replicas: readonly ChildProcess[]): Promise<void> {
+  await Promise.all(replicas.map((replica) => stop(replica, "SIGKILL")));
+}
+
+async function medianPut(voters: readonly ChildProcess[], busy: "leader" | "follower"): Promise<number> {
+  const chosen = voters[(await statusesOf(voters)).findIndex(({ isLeader }) => isLeader === (busy === "leader"))]!;
   const others = voters.filter((voter) => voter !== chosen).map((voter) => ask<number[]>(voter, "latencies", { ms }));
   await ask(chosen, "busy", { ms });
   return median((await Promise.all(others)).flat());
@@ -86,56 +125,112 @@ async function putsPerSecond(replicas: readonly ChildProcess[]): Promise<number>
   return (await write()).reduce((a, b) => a + b);
 }
 
-async function megabytes(starting: Promise<ChildProcess>): Promise<number> {
-  const child = await starting;
-  const bytes = await ask<number>(child, "memory");
-  await stop(child, "SIGKILL");
-  return bytes / 1e6;
+const megabytesOf = async (child: ChildProcess): Promise<number> => (await ask<number>(child, "memory")) / 1e6;
+
+const samples = new Map<string, number[]>();
+
+function record(name: string, value: number): void {
+  samples.set(name, [...(samples.get(name) ?? []), value]);
+  console.error(`${name}: ${formatNumber(value)}`);
 }
 
-const samples: Readonly<Record<"leader" | "follower" | "three" | "eight" | "spare" | "client", number[]>> = {
-  ...{ leader: [], follower: [], three: [] },
-  ...{ eight: [], spare: [], client: [] },
-};
-for (let round = 1; round <= rounds; round++) {
-  samples.three.push(await putsPerSecond(voters));
-  const five = await Promise.all(Array.from({ length: 5 }, startSpare));
-  samples.eight.push(await putsPerSecond([...voters, ...five]));
-  await Promise.all(five.map((spare) => stop(spare, "SIGKILL")));
-  for (const busy of ["follower", "leader"] as const) samples[busy].push(await medianPut(busy));
-  samples.spare.push(await megabytes(startSpare()));
-  samples.client.push(await megabytes(start({ endpoints: (await statuses()).map(({ clientUrl }) => clientUrl) })));
-  const last = Object.entries(samples).map(([name, all]) => `${name} ${formatNumber(all.at(-1)!)}`);
-  console.error(`round ${round} of ${rounds}: ${last.join(", ")}`);
-}
-
-const of = (name: keyof typeof samples): number => median(samples[name]);
-const [busy, scale, memory] = [of("leader") / of("follower"), of("eight") / of("three"), of("spare") - of("client")];
-const both = (one: keyof typeof samples, other: keyof typeof samples, unit: string): string =>
-  `${formatNumber(of(one))} / ${formatNumber(of(other))} ${unit}`;
-const verdict = (isMet: boolean): string => (isMet ? "met" : "MISSED");
 const table = new Table({ head: ["", "medians", "result", "target", ""], style: { head: [], border: [] } });
-table.push(
-  [
-    "put, busy leader / busy follower",
-    both("leader", "follower", "ms"),
-    `${formatNumber(busy)} x`,
-    "<= 1.5 x",
-    verdict(busy <= 1.5),
-  ],
-  [
-    "puts, eight replicas / three",
-    both("eight", "three", "per s"),
-    `${formatNumber(scale)} x`,
-    ">= 0.9 x",
-    verdict(scale >= 0.9),
-  ],
-  [
-    "memory, spare - client",
-    both("spare", "client", "MB"),
-    `${formatNumber(memory)} MB`,
-    "<= 15 MB",
-    verdict(memory <= 15),
-  ],
-);
+
+/** Compares the medians of two samples: by their difference for megabytes, and otherwise by their ratio. */
+function compare(
+  what: string,
+  [one, other]: readonly [string, string],
+  unit: string,
+  target?: readonly ["<=" | ">=", number],
+): void {
+  const [a, b] = [one, other].map((name) => (samples.has(name) ? median(samples.get(name)!) : NaN)) as [number, number];
+  const [result, suffix] = unit === "MB" ? [a - b, "MB"] : [a / b, "x"];
+  const isMet = target?.[0] === "<=" ? result <= target[1] : result >= (target?.[1] ?? 0);
+  const verdict = target === undefined ? ["", ""] : [`${target.join(" ")} ${suffix}`, isMet ? "met" : "MISSED"];
+  table.push([
+    what,
+    `${formatNumber(a)} / ${formatNumber(b)} ${unit}`,
+    `${formatNumber(result)} ${suffix}`,
+    ...verdict,
+  ]);
+}
+
+/** With a list, the other replicas stay spares. */
+async function measureSpares(): Promise<void> {
+  const port = await freeBlock(3);
+  const peers = [0, 1, 2].map((i) => ({ name: `voter-${i}`, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const voters = await Promise.all(peers.map(({ name }) => startReplica({ name, peers, listenClientUrl: ANY_PORT })));
+  const startSpare = (): Promise<ChildProcess> => startReplica({ peers, listenPeerUrl: ANY_PORT });
+  const endpoints = (await statusesOf(voters)).map(({ clientUrl }) => clientUrl);
+  for (let round = 0; round < rounds; round++) {
+    record("three", await putsPerSecond(voters));
+    const five = await Promise.all(Array.from({ length: 5 }, startSpare));
+    record("eight", await putsPerSecond([...voters, ...five]));
+    await killAll(five);
+    for (const busy of ["follower", "leader"] as const) record(busy, await medianPut(voters, busy));
+    for (const name of ["spare", "client"]) {
+      const child = await (name === "spare" ? startSpare() : start({ endpoints }));
+      record(name, await megabytesOf(child));
+      await killAll([child]);
+    }
+  }
+  await killAll(voters);
+  compare("put, busy leader / busy follower", ["leader", "follower"], "ms", ["<=", 1.5]);
+  compare("puts, eight replicas / three", ["eight", "three"], "per s", [">=", 0.9]);
+  compare("memory, spare - client", ["spare", "client"], "MB", ["<=", 15]);
+}
+
+async function measureStandbys(): Promise<void> {
+  for (let round = 0; round < rounds; round++) {
+    for (const standbys of [0, 2]) {
+      const { voters, more } = await startCluster({ standbys });
+      const others = await more(2);
+      record(`memory, ${standbys} standbys`, await megabytesOf(others[0]!));
+      record(`puts, ${standbys} standbys`, await putsPerSecond([...voters, ...others]));
+      record(`memory after the puts, ${standbys} standbys`, await megabytesOf(others[0]!));
+      await killAll([...voters, ...others]);
+    }
+  }
+  const pair = (name: string) => [`${name}, 2 standbys`, `${name}, 0 standbys`] as const;
+  compare("puts of five replicas, two standbys / none", pair("puts"), "per s");
+  compare("memory, standby - spare", pair("memory"), "MB");
+  compare("the same after the puts", pair("memory after the puts"), "MB");
+}
+
+/** Returns the milliseconds, or undefined if the data has not survived. */
+async function blueGreen(megabytes: number, library?: string): Promise<number | undefined> {
+  const { voters: blue, more } = await startCluster({}, library);
+  await ask(blue[0]!, "fill", { megabytes });
+  const green = await more(3);
+  const startedAt = performance.now();
+  await Promise.all(blue.map((replica) => stop(replica)));
+  const elapsedMs = performance.now() - startedAt;
+  const hasSurvived = (await ask<number>(green[0]!, "filled")) === megabytes;
+  await killAll(green);
+  scratch.empty();
+  return hasSurvived ? elapsedMs : undefined;
+}
+
+async function measureBlueGreen(): Promise<void> {
+  const library = values.baseline && pathToFileURL(resolve(values.baseline, "dist/index.mjs")).href;
+  for (let round = 0; round < rounds; round++) {
+    for (const megabytes of [2, 200]) {
+      const elapsedMs = await blueGreen(megabytes);
+      if (elapsedMs === undefined) throw new Error("the data has not survived a blue/green deploy");
+      record(`${megabytes} MB`, elapsedMs);
+    }
+    if (library === undefined) continue;
+    const elapsedMs = await blueGreen(200, library);
+    if (elapsedMs === undefined) console.error("baseline: the data has not survived");
+    else record("baseline", elapsedMs);
+  }
+  compare("blue/green, 200 MB / 2 MB", ["200 MB", "2 MB"], "ms", ["<=", 1.5]);
+  if (library !== undefined)
+    compare("blue/green with 200 MB, this build / baseline", ["200 MB", "baseline"], "ms", ["<=", 0.1]);
+}
+
+const PARTS = { spares: measureSpares, standbys: measureStandbys, "blue-green": measureBlueGreen };
+const chosen = Object.entries(PARTS).filter(([name]) => name === (values.only ?? name));
+if (chosen.length === 0) throw new Error(`--only is one of ${Object.keys(PARTS).join(", ")}`);
+for (const [, measure] of chosen) await measure();
 console.log(`${machineLine()}\n${table}`);

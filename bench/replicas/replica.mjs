@@ -2,16 +2,32 @@
  * One process of the benchmark: a replica with the autopilot and `thread: true`, or only a client. It runs the commands
  * of main.ts. It is JavaScript, so that no compiler counts as its memory.
  */
-import { connect, Node } from "quorate";
+import { randomBytes } from "node:crypto";
 
-const { endpoints, ...options } = JSON.parse(process.argv[2]);
+const { endpoints, library = "quorate", bootstraps, ...options } = JSON.parse(process.argv[2]);
+const { connect, Node } = await import(library);
 const node = endpoints === undefined ? await Node.open({ ...options, thread: true }) : undefined;
+if (bootstraps) await node.bootstrap();
 await node?.ready();
 const client = node?.client() ?? (await connect({ endpoints }));
 const value = "v".repeat(256);
 
 const commands = {
-  status: () => ({ role: node.role, isLeader: node.leader === node.id, clientUrl: node.clientUrl }),
+  status: () => ({
+    role: node.role,
+    isLeader: node.leader === node.id,
+    clientUrl: node.clientUrl,
+    peerUrl: node.peerUrl,
+  }),
+  async fill({ megabytes }) {
+    for (let i = 0; i < 4 * megabytes; i++) await client.put(`bulk/${i}`, randomBytes(250_000), { timeoutMs: 30_000 });
+  },
+  /** Returns how many megabytes `fill` has written, or 0 if the cluster is down. */
+  filled: () =>
+    client.get("bulk/", { prefix: true, countOnly: true, timeoutMs: 10_000 }).then(
+      ({ count }) => count / 4,
+      () => 0,
+    ),
   /** Computes for 100 ms, and is idle for 25 ms. */
   async busy({ ms }) {
     for (const end = performance.now() + ms; performance.now() < end; ) {
@@ -51,5 +67,6 @@ const commands = {
 };
 
 process.on("message", async ({ command, ...given }) => process.send({ result: await commands[command](given) }));
+process.once("SIGTERM", () => node.close().then(() => process.exit()));
 process.on("disconnect", () => process.exit());
 process.send({});

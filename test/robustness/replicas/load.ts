@@ -15,7 +15,7 @@ export class Load {
   readonly served: Record<Role, number> = { waiting: 0, spare: 0, joining: 0, standby: 0, voter: 0 };
   readonly flags: string[] = [];
   /** Calls may fail from now on. */
-  isQuorumLost = false;
+  mayFail = false;
   slowestMs = 0;
   readonly #platform: Platform;
   readonly #accounts = new Map<string, Account>(USERS.map((user) => [user, { acknowledged: [], failed: 0 }]));
@@ -81,14 +81,14 @@ export class Load {
       .catch((error: Error) => ({ status: 0, body: `${error.message} (${error.cause})` }));
     replica.inFlight -= 1;
     const ms = Math.round(performance.now() - startedAt);
-    if (!this.isQuorumLost) this.slowestMs = Math.max(this.slowestMs, ms);
+    if (!this.mayFail) this.slowestMs = Math.max(this.slowestMs, ms);
     if (status === 200 && typeof body === "object") {
       this.served[role] += 1;
       return body;
     }
     const failure = `${method} ${path} on ${replica.label} (${role}) failed after ${ms} ms: ${JSON.stringify(body)}`;
     this.#platform.note(failure);
-    if (!this.isQuorumLost) this.#platform.problems.push(failure);
+    if (!this.mayFail) this.#platform.problems.push(failure);
     return undefined;
   }
 }

@@ -1,22 +1,33 @@
 /**
- * Preloaded into each replica. It stands for what a platform gives a container: a host name, and a DNS name for all
- * replicas. On a message from the test, it also blocks the application's event loop.
+ * Preloaded into each replica. It stands for what a platform gives a container: a host name, a DNS name for all
+ * replicas, a network that may be slow, and a disk that may hang. On a message from the test, it also blocks the
+ * application's event loop, or fills the store.
  */
 const dns = require("node:dns/promises");
-const { readFileSync } = require("node:fs");
+const { randomBytes } = require("node:crypto");
+const fs = require("node:fs");
 const os = require("node:os");
 const { isMainThread } = require("node:worker_threads");
 
-const { REPLICA_NAME, REPLICA_ADDRESSES } = process.env;
+const { REPLICA_NAME, REPLICA_ADDRESSES, REPLICA_REROUTE, DATA_DIR } = process.env;
 os.hostname = () => REPLICA_NAME;
 const { lookup } = dns;
 dns.lookup = async (host, options) => {
   if (host !== "web-peers") return lookup(host, options);
-  return JSON.parse(readFileSync(REPLICA_ADDRESSES, "utf8")).map((address) => ({ address, family: 4 }));
+  return JSON.parse(fs.readFileSync(REPLICA_ADDRESSES, "utf8")).map((address) => ({ address, family: 4 }));
 };
 
+const { fdatasync } = fs;
+fs.fdatasync = (fd, done) => fs.existsSync(`${DATA_DIR}.hung`) || fdatasync(fd, done);
+
 if (isMainThread) {
-  process.on("message", async ({ blockMs, idleMs, times }) => {
+  const { Node } = require("quorate");
+  const { open } = Node;
+  let opened;
+  Node.open = (options) => (opened = open({ ...options, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) }));
+  process.on("message", async ({ blockMs, idleMs, times = 0, megabytes = 0 }) => {
+    const client = megabytes > 0 && (await opened).client();
+    for (let i = 0; i < 4 * megabytes; i++) await client.put(`bulk/${i}`, randomBytes(250_000), { timeoutMs: 30_000 });
     for (let i = 0; i < times; i++) {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs);
       await new Promise((resolve) => setTimeout(resolve, idleMs));

@@ -6,8 +6,10 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { appendFileSync, renameSync, writeFileSync } from "node:fs";
+import { connect, createServer, type Server } from "node:net";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { pipeline, Transform } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import type { Role } from "../../../src/index.ts";
@@ -15,6 +17,8 @@ import type { Role } from "../../../src/index.ts";
 const SERVICE = fileURLToPath(new URL("../../../examples/web-service/server.js", import.meta.url));
 const MACHINE = fileURLToPath(new URL("./machine.cjs", import.meta.url));
 const PROBE_MS = 200;
+/** A process is killed this long after SIGTERM. */
+const GRACE_MS = 30_000;
 /** These only end a hang. */
 const WAIT_MS = 90_000;
 const CALL_MS = 30_000;
@@ -23,6 +27,7 @@ export interface Machine {
   readonly name: string;
   readonly address: string;
   readonly dir: string;
+  readonly zone: string | undefined;
 }
 
 interface Probe {
@@ -67,9 +72,11 @@ export class Replica {
     return { status: response.status, body: (await response.json()) as T };
   }
 
-  /** Blocks the application's event loop. */
-  async block(pattern: { readonly blockMs: number; readonly idleMs: number; readonly times: number }): Promise<void> {
-    this.child.send(pattern);
+  /** Blocks the application's event loop, or writes so many megabytes. */
+  async ask(
+    order: Readonly<Record<"blockMs" | "idleMs" | "times", number> | Record<"megabytes", number>>,
+  ): Promise<void> {
+    this.child.send(order);
     await once(this.child, "message");
   }
 }
@@ -82,12 +89,18 @@ export class Platform {
   readonly problems: string[] = [];
   /** The directory of the file that the bootstrap hook writes. The hook fails until it exists. */
   readonly sharedDir: string;
+  /** The limit of each connection through a proxy, in each direction. */
+  bytesPerSecond = Infinity;
+  /** Undefined if the replicas dial each other directly. */
+  #proxies: Server[] | undefined;
+  #isOver = false;
   readonly #root: string;
   readonly #peerPort: number;
   readonly #secret = randomUUID();
   readonly #subnet = `127.${randomInt(1, 255)}.${randomInt(256)}`;
   #machines = 0;
 
+  /** The port after `peerPort` must be free too. */
   constructor(root: string, peerPort: number) {
     this.#root = root;
     this.#peerPort = peerPort;
@@ -95,18 +108,43 @@ export class Platform {
   }
 
   /** A new name, a new address and an empty disk. */
-  newMachine(): Machine {
+  newMachine(zone?: string): Machine {
     const name = `web-${++this.#machines}`;
-    return { name, address: `${this.#subnet}.${this.#machines}`, dir: join(this.#root, name) };
+    const address = `${this.#subnet}.${this.#machines}`;
+    this.#proxies?.push(this.#proxyFor(address));
+    return { name, address, zone, dir: join(this.#root, name) };
+  }
+
+  /** Call this before the first replica starts. The replicas then reach each other through proxies. */
+  useProxies(): void {
+    this.#proxies = [];
+  }
+
+  #proxyFor(host: string): Server {
+    const limited = (): Transform =>
+      new Transform({
+        transform: (chunk, _, done) => {
+          const ms = (1_000 * chunk.length) / this.bytesPerSecond;
+          if (ms < 1) done(null, chunk);
+          else setTimeout(done, ms, null, chunk);
+        },
+      });
+    return createServer({ noDelay: true }, (from) => {
+      pipeline(from, limited(), connect({ host, port: this.#peerPort, noDelay: true }), limited(), from, () => {});
+    }).listen(this.#peerPort + 1, host);
   }
 
   /** Resolves when the process listens for HTTP. */
   async start(machine: Machine = this.newMachine()): Promise<Replica> {
-    const { name, address, dir } = machine;
+    if (this.#isOver) throw new Error("the run is over");
+    const { name, address, dir, zone } = machine;
+    const urlOf = (i: number, port: number): string => `ws://${this.#subnet}.${i}:${port}`;
+    const routes = Array.from({ length: 255 }, (_, i) => [urlOf(i, this.#peerPort), urlOf(i, this.#peerPort + 1)]);
     const env = {
       ...{ REPLICA_NAME: name, REPLICA_ADDRESSES: join(this.#root, "dns.json"), HOST: address, PORT: "0" },
       ...{ DATA_DIR: dir, PEER_URL: `ws://${address}:${this.#peerPort}`, QUORATE_SECRET: this.#secret },
       ...{ DISCOVERY: "dns:web-peers", ID_FILE: join(this.sharedDir, "cluster-id") },
+      ...{ ZONE: zone, REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)) },
       // Worker threads read this too.
       NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
     };
@@ -123,6 +161,7 @@ export class Platform {
     child.on("close", (code, signal) => {
       this.#setReplicas(this.replicas.filter((other) => other !== replica));
       this.note(`${replica.label} has exited with ${code ?? signal}`);
+      if (signal === "SIGKILL") this.events.push({ process: replica.label, time: Date.now(), event: "killed" });
       if (replica.isStopping && (code === 0 || signal === "SIGKILL")) return;
       this.problems.push(`${replica.label} has exited with ${code ?? signal}`);
     });
@@ -138,10 +177,11 @@ export class Platform {
   }
 
   /** First takes the replica out of the load balancer, because a request to a dead process says nothing about quorate. */
-  async stop(replica: Replica, signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
+  async stop(replica: Replica, signal: "SIGTERM" | "SIGKILL" = "SIGTERM", graceMs = GRACE_MS): Promise<void> {
     replica.isStopping = true;
     await this.until(`${replica.label} has no requests`, () => replica.inFlight === 0);
-    await this.signal(replica, signal);
+    const grace = setTimeout(() => replica.child.kill("SIGKILL"), graceMs);
+    await this.signal(replica, signal).finally(() => clearTimeout(grace));
   }
 
   /** Resolves when the process has exited. */
@@ -150,7 +190,6 @@ export class Platform {
     this.note(`${replica.label} gets ${signal} as ${JSON.stringify(replica.probe)}`);
     replica.child.kill(signal);
     await this.until(`${replica.label} exits`, () => !this.replicas.includes(replica));
-    if (signal === "SIGKILL") this.events.push({ process: replica.label, time: Date.now(), event: "killed" });
   }
 
   /** The load balancer keeps a replica that has been ready once. So calls continue during each election. */
@@ -170,17 +209,18 @@ export class Platform {
     return this.voters.find(({ probe }) => probe?.isLeader);
   }
 
-  /** Waits until all replicas are ready, this many of them vote, and one leads. */
+  /** Waits until all replicas are ready, from this many to three of them vote, and one leads. */
   settled(voters: number): Promise<void> {
-    return this.until(
-      `all replicas are ready, and ${voters} vote`,
-      () => this.ready.length === this.replicas.length && this.voters.length === voters && this.leader !== undefined,
-    );
+    return this.until(`all replicas are ready, and ${voters} vote`, () => {
+      const { length } = this.voters;
+      return this.ready.length === this.replicas.length && length >= voters && length <= 3 && this.leader !== undefined;
+    });
   }
 
   async until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
     const deadline = performance.now() + WAIT_MS;
     while (!(await holds())) {
+      if (this.#isOver) throw new Error("the run is over");
       if (this.problems.length > 0) throw new Error(this.problems.join("\n"));
       if (performance.now() > deadline) {
         const probes = this.replicas.map(({ label, probe }) => `  ${label} ${JSON.stringify(probe)}`);
@@ -192,10 +232,12 @@ export class Platform {
 
   /** Appends to the run's log. */
   note(line: string): void {
-    appendFileSync(join(this.#root, "log"), `${new Date().toISOString().slice(11, 23)} ${line}\n`);
+    if (!this.#isOver) appendFileSync(join(this.#root, "log"), `${new Date().toISOString().slice(11, 23)} ${line}\n`);
   }
 
   async killAll(): Promise<void> {
+    this.#isOver = true;
+    for (const proxy of this.#proxies ?? []) proxy.close();
     const exits = this.replicas.map(({ child }) => once(child, "close"));
     for (const replica of this.replicas) {
       replica.isStopping = true;
