@@ -36,7 +36,9 @@ interface HeldLock {
   readonly session: Session;
   /** The key of the first name. */
   readonly key: Uint8Array;
-  /** For `ETCD_LOCK_REV`. It increases from one holder to the next, so shared holders have none. */
+  /** The fencing token. Shared holders have none. */
+  readonly token: number | undefined;
+  /** The revision of the handover, which etcdctl reports. The next waiter's token may be lower. */
   readonly revision: number | undefined;
   readonly lost: AbortSignal;
   readonly release: () => Promise<unknown>;
@@ -70,8 +72,8 @@ export async function holdLock(
         mutex.lock({ signal: call.signal }),
         (holder) => `${holder} holds the lock`,
       );
-      const { key, header, signal: lost } = mutex;
-      const lock = { session, key, revision: header?.revision, lost, release: () => mutex.unlock() };
+      const { key, header, fencingToken: token, signal: lost } = mutex;
+      const lock = { session, key, token, revision: header?.revision, lost, release: () => mutex.unlock() };
       await useLock(globals, client, lock, words, call);
     });
   }
@@ -83,8 +85,8 @@ export async function holdLock(
     const { session, queueKeys } = claimed;
     const lost = claimed.ended.signal;
     await using _ = session;
-    const revision = permits === undefined ? claimed.revision : undefined;
-    const lock = { session, key: queueKeys[0]!.key, revision, lost, release: () => claimed.release() };
+    const [token, revision] = permits === undefined ? [claimed.token, claimed.revision] : [];
+    const lock = { session, key: queueKeys[0]!.key, token, revision, lost, release: () => claimed.release() };
     await useLock(globals, client, lock, words, call).catch((error: unknown) => throwExpired(error, EXPIRED));
   });
 }
@@ -218,9 +220,10 @@ function untilAborted(...signals: readonly AbortSignal[]): Promise<void> {
 }
 
 /** Returns only after all processes of the command have exited, so the lock is then safe to release. */
-async function runLocked({ session, key, revision, lost }: HeldLock, words: readonly string[]): Promise<void> {
+async function runLocked({ session, key, token, revision, lost }: HeldLock, words: readonly string[]): Promise<void> {
   const { clock } = session.client.host;
   const env = {
+    QUORATE_LOCK_TOKEN: String(token ?? ""),
     ETCD_LOCK_KEY: decodeUtf8(key),
     ETCD_LOCK_REV: String(revision ?? ""),
   };

@@ -18,7 +18,7 @@ export function registerLock(program: QuorateCommand): void {
     .option("--and <name>", "acquire this name too, without deadlock (repeatable)", append)
     .examples(
       "$ quorate lock jobs/nightly",
-      "$ quorate lock jobs/nightly -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'",
+      "$ quorate lock jobs/nightly -- sh -c 'echo fencing token $QUORATE_LOCK_TOKEN'",
       "  without a command, prints the lock's key; with one, exits with its exit code",
       "$ quorate lock --permits 3 limits/exports -- ./export.sh",
     )

@@ -75,6 +75,9 @@ describe("quorate lock", () => {
     await using _ = await acquireReadLock(client, "jobs");
     const ran = await run("lock", "--read", "jobs", "--", process.execPath, "-e", SHOW).ended;
     expect(ran).toMatchObject({ code: 0, stdout: expect.stringMatching(/^jobs\/[0-9a-f]+ \n$/) });
+    const token = await run("lock", "--read", "jobs", "--", process.execPath, "-p", "process.env.QUORATE_LOCK_TOKEN")
+      .ended;
+    expect(token.stdout).toBe("\n");
     expect(await run("lock", "--read", "--permits", "2", "jobs").ended).toMatchObject({ code: 128 });
   });
 
@@ -88,6 +91,25 @@ describe("quorate lock", () => {
     expect(await all.ended).toMatchObject({ code: 0, stdout: expect.stringMatching(/^a\/[0-9a-f]+ 4\n$/) });
     expect((await client.get("", { prefix: true })).count).toBe(0);
   });
+
+  test.each([[[]], [["--and", "other"]]])(
+    "the command's token is between those of its neighbours: %j",
+    async (flags) => {
+      const { client, run } = await member();
+      const queued = async (count: number) => {
+        while ((await client.get("jobs/", { prefix: true })).count < count);
+      };
+      const before = await acquireLock(client, "jobs");
+      const command = run("lock", "jobs", ...flags, "--", process.execPath, "-p", "process.env.QUORATE_LOCK_TOKEN");
+      await queued(2);
+      const after = acquireLock(client, "jobs");
+      await queued(3);
+      await before.release();
+      expect([before.fencingToken, Number((await command.ended).stdout), (await after).fencingToken]).toEqual([
+        2, 3, 4,
+      ]);
+    },
+  );
 
   test("runs a command while it holds the lock, and exits with its code", async () => {
     const { client, run } = await member();
