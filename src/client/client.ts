@@ -186,6 +186,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       closed: this.#closing,
       sessions: new OpenSessions(options.clock),
       isFallingBack: () => this.#ttlWrites.isFallingBack,
+      warn: (message) => this.#listener?.notify({ kind: "warning", message: `quorate: ${message}` }),
     };
     this.#onClosed = options.onClosed;
     this.#listener = options.listener;
@@ -245,7 +246,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         clock: this.#clock,
         random: this.#random,
         members: () => this.#route.size,
-        channel: async () => this.#route.current ?? this.#route.connect(),
+        channel: async () => this.#route.current ?? this.#connectOnce(),
         failed: (channel) => this.#route.failed(channel),
         findAnother: () => this.#route.findAnother(),
         ended: () => this.#watches.delete(watch),
@@ -698,7 +699,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     let cause = last;
     for (let rounds = 1; ; rounds++) {
       try {
-        const connecting = endpoint === undefined ? this.#route.connect() : this.#route.connectTo(endpoint);
+        const connecting = endpoint === undefined ? this.#connectOnce() : this.#route.connectTo(endpoint);
         return await this.#waitWithDeadline(request, connecting, deadline, signal, cause);
       } catch (error) {
         if (this.#closed || !mayReconnect(error)) throw error;
@@ -710,6 +711,15 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         await this.#backoff(request, backoffMs(rounds, 1, this.#random.next()), deadline, signal, cause);
       }
     }
+  }
+
+  /** If another cluster has replaced this one, its locks are free. So the sessions must not wait for their next renewal. */
+  #connectOnce(): Promise<Channel> {
+    const connecting = this.#route.connect();
+    connecting.catch((error: unknown) => {
+      if (StoreError.is(error, "CLUSTER_MISMATCH")) this.host.sessions.loseAll(error);
+    });
+    return connecting;
   }
 
   async #backoff(

@@ -23,6 +23,8 @@ export type ClientEvent =
   | { readonly kind: "leader"; readonly leader: string | undefined }
   /** An attempt failed, and the client retries the call. */
   | { readonly kind: "retry"; readonly request: RequestType; readonly attempts: number; readonly error: unknown }
+  /** A problem that no call can report, such as a background task that has stopped. */
+  | { readonly kind: "warning"; readonly message: string }
   /** A call failed, or took at least a second. `ms` includes all its attempts. */
   | {
       readonly kind: "call";
@@ -82,6 +84,7 @@ function write(log: Logger, event: ClientEvent): void {
   const fields = "error" in rest ? { ...rest, error: messageOf(rest.error) } : rest;
   if (event.kind === "connected") log.info(fields, "quorate: connected to a member");
   else if (event.kind === "disconnected") log.warn(fields, "quorate: a connection to a member was lost");
+  else if (event.kind === "warning") log.warn({}, event.message);
   else if (event.kind === "retry") log.warn(fields, "quorate: request failed, retrying");
   else if (event.kind === "call") {
     if (event.ms >= SLOW_MS) log.warn(fields, "quorate: slow request");

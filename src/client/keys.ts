@@ -72,6 +72,8 @@ export interface ClientHost {
   readonly sessions: OpenSessions;
   /** Whether a put with a `ttl` has found that the cluster is an etcd. */
   readonly isFallingBack: () => boolean;
+  /** Reports a problem that no call can report: to the client's log, or else as a warning of the process. */
+  readonly warn: (message: string) => void;
   /** Set by `simulate`, which needs to know who holds which lock. */
   readonly onAcquired?: ((lock: AcquiredLock) => void) | undefined;
 }

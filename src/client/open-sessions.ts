@@ -10,7 +10,8 @@ import type { Clock } from "../platform/clock.ts";
 const GRACE_MS = 1_000;
 
 export interface OpenSession {
-  abort(): void;
+  /** Ends the session, because its client is closing, or because of `cause`. */
+  abort(cause?: unknown): void;
   /** Never rejects, and has a timeout. `graceOver` resolves at the end of the grace period for running functions. */
   revoke(graceOver: Promise<void>): Promise<void>;
 }
@@ -37,12 +38,22 @@ export class OpenSessions {
     return this.#open.add(session);
   }
 
+  /** Ends all sessions, without revoking their leases. */
+  loseAll(cause: unknown): void {
+    for (const session of this.#takeAll()) session.abort(cause);
+  }
+
+  #takeAll(): readonly OpenSession[] {
+    const open: OpenSession[] = [];
+    this.#open.drain((session) => open.push(session));
+    return open;
+  }
+
   /** Returns undefined if there is nothing to wait for. Safe to call twice. */
   revokeAll(): Promise<void> | undefined {
     if (this.isClosing) return this.#revoking;
     this.isClosing = true;
-    const open: OpenSession[] = [];
-    this.#open.drain((session) => open.push(session));
+    const open = this.#takeAll();
     if (open.length === 0) return undefined;
     // Abort listeners may call this method reentrantly, so create the promise first.
     const revoked = deferred<void>();

@@ -1,6 +1,6 @@
 /** The call context of the concurrency primitives: what cancels a call, and which errors it retries. */
 import type { Abortable } from "../base/abort.ts";
-import { StoreError } from "../base/errors.ts";
+import { messageOf, StoreError } from "../base/errors.ts";
 import { firstArgument, type Schema } from "../base/validate.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
@@ -52,4 +52,10 @@ export function isRetryable(error: unknown, client: ClientView): boolean {
       // A stopped embedded member does not come back.
       return client.host.canFailOver() && shouldFailOver(error);
   }
+}
+
+/** Warns that a background task has failed. The application knows already if its client has closed, or its member has stopped. */
+export function warnOfFailure(client: ClientView, what: string, error: unknown): void {
+  if (error === undefined || StoreError.is(error, "CANCELLED") || StoreError.is(error, "STOPPED")) return;
+  client.host.warn(`${what}: ${messageOf(error)}`);
 }

@@ -11,7 +11,7 @@ import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../clie
 import type { ClientView } from "../client/namespace.ts";
 import { reader, type StandardIssue, type Validated, type Validator } from "../client/value-schema.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
-import { ClientCallContext, clientSchema, isRetryable } from "./call-context.ts";
+import { ClientCallContext, clientSchema, isRetryable, warnOfFailure } from "./call-context.ts";
 
 /** One change. With a prefix, `key` is the part of the key after the prefix. */
 export type ConfigUpdate<T> =
@@ -57,7 +57,7 @@ const HISTORY_MAX = 100;
  *
  * An invalid value does not replace `current`. If a value is already invalid when the watcher opens, the watcher
  * searches the history for the last valid one. The watcher survives lost connections, leader changes and compactions,
- * until you close it. While its user has no permission to read the key, `updates()` throws.
+ * until you close it. If it cannot follow the key, it logs a warning, sets `error`, and `updates()` throws.
  *
  * @example
  * await using config = await ConfigWatcher.open(client, "config/limits", v.object({ max: v.number() }));
@@ -130,6 +130,14 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    */
   get current(): Prefix extends true ? ReadonlyMap<string, T> : T | undefined {
     return (this.#only === undefined ? this.#values : this.#values.get(this.#only)) as typeof this.current;
+  }
+
+  /**
+   * Why `current` is no longer updated, or `undefined` if nothing has failed. After `PERMISSION_DENIED`, a
+   * remote client tries again every 10 seconds. After `CLUSTER_MISMATCH`, open a new client.
+   */
+  get error(): unknown {
+    return this.#end?.error;
   }
 
   /** The revision that wrote `current`. With a prefix: the revision that wrote the newest value in the map. */
@@ -275,6 +283,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   #finish(error: unknown): void {
     if (this.#end !== undefined) return;
     this.#end = { error };
+    warnOfFailure(this.#client, `the ConfigWatcher of "${decodeUtf8(this.key)}" gets no more updates`, error);
     for (const reader of [...this.#readers]) reader.end(error);
     this.#readers.clear();
   }

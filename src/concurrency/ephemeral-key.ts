@@ -1,12 +1,13 @@
 /** Ephemeral keys, for service discovery: keeps a key registered for as long as its process is alive. */
 import { onceAborted } from "../base/abort.ts";
+import { decodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
-import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
+import { ClientCallContext, clientSchema, type WaitOptions, warnOfFailure } from "./call-context.ts";
 import { followKey } from "./follow-key.ts";
 import { LOCK_OPTIONS, type LockOptions, TTL } from "./lock.ts";
 import { Session } from "./session.ts";
@@ -134,7 +135,9 @@ export class EphemeralKey implements AsyncDisposable {
     if (this.#closed.signal.aborted) return;
     using context = new ClientCallContext(this.#client, {}, this.#closed.signal);
     await this.register(context, before).catch((error: unknown) => {
-      if (!this.#closed.signal.aborted) this.#lost.abort(error);
+      if (this.#closed.signal.aborted) return;
+      this.#lost.abort(error);
+      warnOfFailure(this.#client, `the ephemeral key "${decodeUtf8(this.#key)}" is no longer registered`, error);
     });
   }
 

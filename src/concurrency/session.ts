@@ -102,7 +102,11 @@ export class Session implements AsyncDisposable {
     this.holder = isGranted ? holder : `${holder} ${toHex(random.bytes(3))}`;
     this.#endsWithClient = isGranted;
     this.#unregister = sessions.add({
-      abort: () => this.#end("quorate: the session is closed because its client is closing"),
+      abort: (cause) =>
+        this.#end(
+          cause === undefined ? "quorate: the session is closed because its client is closing" : undefined,
+          cause,
+        ),
       revoke: async (graceOver) => {
         if (this.hasJob) await Promise.race([this.#closed.promise, graceOver]);
         if (this.#endsWithClient || this.#closing !== undefined) await this[Symbol.asyncDispose]();

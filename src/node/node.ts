@@ -125,7 +125,7 @@ export class Node implements AsyncDisposable {
       } = copyOptions(options);
       const log = withoutErrors(logger);
       const threads = thread === true ? await import("./thread.ts") : undefined;
-      const router = await openRouter(rest, autopilot !== false);
+      const router = await openRouter(rest, autopilot !== false, options.log && log);
       let replica: LocalReplica;
       if (autopilot === false) {
         replica = fixedReplica(await (threads?.openInThread ?? openMember)(rest, { log, signal }));

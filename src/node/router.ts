@@ -1,7 +1,7 @@
 /** Assembles the router of a node's clients on Node.js. */
 import { Router } from "../client/router.ts";
-import { silent } from "../platform/log.ts";
-import { diagnostics } from "../platform/node/diagnostics.ts";
+import { type Logger, silent } from "../platform/log.ts";
+import { embeddedDiagnostics } from "../platform/node/diagnostics.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import { reroute } from "../transport/node/reroute.ts";
@@ -15,6 +15,7 @@ import { openMemberTls } from "./tls.ts";
 export async function openRouter(
   { dir, listenPeerUrl, peers, secret, tls, reroute: instead = {} }: MemberOptions,
   outlivesMember: boolean,
+  log: Logger | undefined,
 ): Promise<Router> {
   const { clock, random, hmac } = nodeWorld({ dir: "." });
   // The member logs the problems of the same files.
@@ -26,5 +27,5 @@ export async function openRouter(
     const current = file === undefined ? secret : readReplicaFile(file)?.secret;
     return peerClientDialer({ network, clock, random, hmac, secret: current })(url, options);
   };
-  return new Router({ clock, random, dial, outlivesMember, listener: diagnostics, holder: processName() });
+  return new Router({ clock, random, dial, outlivesMember, listener: embeddedDiagnostics(log), holder: processName() });
 }

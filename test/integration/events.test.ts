@@ -9,6 +9,7 @@ import { StoreError } from "../../src/base/errors.ts";
 import type { ClientEvent } from "../../src/client/events.ts";
 import { connect } from "../../src/node/connect.ts";
 import { Node } from "../../src/node/node.ts";
+import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { failure } from "../support/lock-member.ts";
 import { openNode } from "../support/node.ts";
@@ -49,6 +50,19 @@ test("a log that throws fails no call, and loses no connection", async () => {
   await node.close();
   node = await openNode({ dir, listenClientUrl });
   expect(await client.getText("a")).toBe("1");
+});
+
+test("a warning goes to the log, or to the process if there is no log", async () => {
+  const warned = vi.spyOn(process, "emitWarning").mockReturnValue();
+  onTestFinished(() => warned.mockRestore());
+  const log = { ...silent, warn: vi.fn() };
+  const [plain, logged] = [await openNode({ log: undefined }), await openNode({ log })];
+  await using remote = await connect({ endpoints: plain.clientUrl! });
+  await using loggedRemote = await connect({ endpoints: plain.clientUrl!, log });
+  log.warn.mockClear();
+  for (const [i, client] of [plain.client(), remote, logged.client(), loggedRemote].entries()) client.host.warn(`${i}`);
+  expect(warned.mock.calls).toEqual([["quorate: 0"], ["quorate: 1"]]);
+  expect(log.warn.mock.calls.map(([, message]) => message)).toEqual(["quorate: 2", "quorate: 3"]);
 });
 
 test("emits one warning while an application waits for a store that is down", async () => {

@@ -464,6 +464,7 @@ class LiveProgram implements Live<ToProgram, View> {
           closed: new AbortController().signal,
           sessions: new OpenSessions(clock),
           isFallingBack: () => isOnEtcd,
+          warn: () => {},
         },
         request,
         watch: (key, options, prefix) =>

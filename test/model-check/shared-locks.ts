@@ -199,6 +199,7 @@ class LiveClient implements Live<ToClient, ClientState> {
         host: {
           ...{ clock, random, sessions, timeoutMs: 5_000, holder: "4312@web-7", isInProcess: false, prefix: EMPTY },
           ...{ closed: new AbortController().signal, isFallingBack: () => isEtcd, canFailOver: () => true },
+          warn: () => {},
         },
         request: this.#request,
         watch: (key, options, prefix) =>

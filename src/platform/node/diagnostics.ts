@@ -1,6 +1,7 @@
 /** Publishes the events and the requests of all clients through `node:diagnostics_channel`. */
 import { channel, tracingChannel } from "node:diagnostics_channel";
 import { messageOf, StoreError } from "../../base/errors.ts";
+import type { Logger } from "../log.ts";
 
 const events = channel("quorate:client");
 const requests = tracingChannel("quorate:request");
@@ -22,7 +23,7 @@ const tracer = {
 
 interface Observer {
   readonly tracer: typeof tracer;
-  notify(event: { readonly kind: string; readonly error?: unknown }): void;
+  notify(event: { readonly kind: string; readonly error?: unknown; readonly message?: string }): void;
 }
 
 export const diagnostics: Observer = {
@@ -31,6 +32,19 @@ export const diagnostics: Observer = {
     events.publish(event);
   },
 };
+
+/** For the clients of an embedded member. They have no log of their own, so their warnings go to the member's. */
+export function embeddedDiagnostics(log: Logger | undefined): Observer {
+  return {
+    tracer,
+    notify(event) {
+      diagnostics.notify(event);
+      if (event.kind !== "warning") return;
+      if (log === undefined) process.emitWarning(event.message!);
+      else log.warn({}, event.message!);
+    },
+  };
+}
 
 /** Longer than a call waits by default. So a program that ends with the error of its first call gets no warning. */
 const SILENCE_MS = 6_000;
@@ -45,6 +59,7 @@ export const diagnosticsAndWarning: Observer = {
   tracer,
   notify(event) {
     diagnostics.notify(event);
+    if (event.kind === "warning") process.emitWarning(event.message!);
     if (event.kind === "connected") unreachedSince = undefined;
     if (hasWarned || !StoreError.is(event.error, "UNAVAILABLE")) return;
     unreachedSince ??= performance.now();

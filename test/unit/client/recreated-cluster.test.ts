@@ -2,8 +2,9 @@
  * A cluster is wiped and started again with the same settings: `docker compose down -v` and `up`. Clients that stay
  * connected still hold revisions of the old store.
  */
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import {
+  acquireLock,
   type Client,
   ConfigWatcher,
   Election,
@@ -89,4 +90,40 @@ it("a client notices even if one of its endpoints never responds again", async (
   await story.recreate();
   story.cluster.kill("n3", "process");
   expect(await story.world.settle(end, 30_000)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+});
+
+it("a holder with a long TTL is notified as soon as its client finds the other cluster", async () => {
+  const story = await new RecreatedCluster(43).ready();
+  const lock = await story.settle(acquireLock(await story.client("old"), "lock", { ttl: 600 }));
+  await story.world.runFor(500);
+  await story.recreate();
+  await story.world.runFor(2_000);
+  expect(() => lock.assertHeld()).toThrow("session");
+  expect(lock.signal.reason).toMatchObject({ code: "SESSION_LOST", cause: { code: "CLUSTER_MISMATCH" } });
+});
+
+it("a session without a watch ends with the first call that finds the other cluster", async () => {
+  const story = await new RecreatedCluster(44).ready();
+  const old = await story.client("old");
+  const session = await story.settle(Session.open(old, { ttl: 600 }));
+  await story.recreate();
+  expect(await story.settle(failure(old.get("a")))).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(session.signal.aborted).toBe(true);
+});
+
+it("a ConfigWatcher and an ephemeral key warn once that they have stopped", async () => {
+  const story = await new RecreatedCluster(45).ready();
+  const old = await story.client("old");
+  const warn = vi.spyOn(old.host, "warn");
+  const config = await story.settle(ConfigWatcher.open(old, "flag", (value) => value));
+  await story.settle(putEphemeral(old, "here", "1"));
+  await story.world.runFor(500);
+  expect(config.error).toBeUndefined();
+  await story.recreate();
+  await story.world.runFor(25_000);
+  expect(config.error).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(warn.mock.calls.map(([message]) => message).sort()).toEqual([
+    expect.stringMatching(/ConfigWatcher of "flag" .*another cluster/),
+    expect.stringMatching(/ephemeral key "here" .*another cluster/),
+  ]);
 });
