@@ -7,7 +7,7 @@ import { decodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { Election, observeElection } from "../concurrency/election.ts";
-import { claimLock } from "../concurrency/lock.ts";
+import { acquireHolder } from "../concurrency/lock.ts";
 import { Mutex } from "../concurrency/mutex.ts";
 import { Session } from "../concurrency/session.ts";
 import { READERS } from "../lock-queue/sharing.ts";
@@ -79,14 +79,14 @@ export async function holdLock(
   }
   await withClient(globals, async (client, call) => {
     await requireReachable(client, call);
-    const claimed = await claimLock(client, [name, ...and], { permits, waits }, { ttl, signal: call.signal });
+    const holder = await acquireHolder(client, [name, ...and], { permits, waits }, { ttl, signal: call.signal });
     // Print nothing, because cron would mail the line.
-    if (claimed === undefined) throw new SilentExit(EXIT.busy);
-    const { session, queueKeys } = claimed;
-    const lost = claimed.ended.signal;
+    if (holder === undefined) throw new SilentExit(EXIT.busy);
+    const { session, queueKeys } = holder;
+    const lost = holder.ended.signal;
     await using _ = session;
-    const [token, revision] = permits === undefined ? [claimed.token, claimed.revision] : [];
-    const lock = { session, key: queueKeys[0]!.key, token, revision, lost, release: () => claimed.release() };
+    const [token, revision] = permits === undefined ? [holder.token, holder.revision] : [];
+    const lock = { session, key: queueKeys[0]!.key, token, revision, lost, release: () => holder.release() };
     await useLock(globals, client, lock, words, call).catch((error: unknown) => throwExpired(error, EXPIRED));
   });
 }

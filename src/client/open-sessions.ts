@@ -19,7 +19,7 @@ export interface OpenSession {
 export class OpenSessions {
   /** If true, no new session may open. */
   isClosing = false;
-  /** The state that the locks of these sessions share (concurrency/turn.ts). */
+  /** The state that the locks of these sessions share (concurrency/holder.ts). */
   readonly locks: { isOnEtcd: boolean; longPolls: number } = { isOnEtcd: false, longPolls: 0 };
   readonly #clock: Clock;
   readonly #open = new LinkedList<OpenSession>();

@@ -1,7 +1,5 @@
-/**
- * A contender for a lock or a leadership: the logic that `Mutex` and `Election` share. Each contender has a key in the
- * queue. The session with the oldest key holds the lock, or is the leader.
- */
+/** What `Mutex` and `Election` share: an object that acquires and releases one key on the caller's session, again and again. */
+import { EMPTY } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -13,28 +11,28 @@ import {
   type QueueKey,
   type QueueKind,
   queueKeyOf,
-  requireSameName,
   sessionLost,
   withRetries,
 } from "../lock-queue/queue.ts";
 import type { WaitOptions } from "../lock-queue/retry.ts";
-import { CLEANUP_TIMEOUT_MS, type QueueWaiter, resumed, Waiters } from "../lock-queue/waiters.ts";
+import { SharedKeys, type SharedLease, SharedLeaseWaiter } from "../lock-queue/shared-lease.ts";
+import { CLEANUP_TIMEOUT_MS } from "../lock-queue/waiter.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ClientCallContext } from "./call-context.ts";
-import { type Confirmation, Ownership } from "./ownership.ts";
+import { ClientLockHost, Holder } from "./holder.ts";
 import type { Session } from "./session.ts";
-import { awaitTurn } from "./turn.ts";
 
-/** The `Mutex` and `Election` objects of one session may have the same key, so they share one `Waiters`. */
-const waiters = new WeakMap<Session, Waiters>();
+/** The `Mutex` and `Election` objects of one session may have the same key. */
+const keysOf = new WeakMap<Session, SharedKeys>();
 
 /** A `lock()` or `campaign()` in flight. */
 interface Entering {
   readonly context: ClientCallContext;
-  /** Resolves when the call completes, with its error if it failed. */
-  readonly ended: Deferred<unknown>;
-  /** The call's key, once it is in the queue. */
-  waiter?: QueueWaiter;
+  readonly waiter: SharedLeaseWaiter;
+  /** Resolves when the call completes. */
+  readonly ended: Deferred<void>;
+  /** Set once the call's key is in the queue. */
+  isInQueue?: true;
   /** Set if `leave` has cancelled the call. */
   isResigned?: true;
 }
@@ -42,29 +40,29 @@ interface Entering {
 export class Contender {
   readonly session: Session;
   readonly queueKey: QueueKey;
-  /** The latest ownership. It may already be released or lost. */
-  ownership: Ownership | undefined;
-  readonly #waiters: Waiters;
+  /** The latest holder. It may already be released or lost. */
+  #holder: Holder | undefined;
   #entering: Entering | undefined;
-  #acquisition: { readonly waiter: QueueWaiter; readonly header: ResponseHeader | undefined } | undefined;
-  #leaving: { readonly waiter: QueueWaiter; readonly done: Promise<boolean> } | undefined;
+  #acquired:
+    | { readonly waiter: SharedLeaseWaiter; readonly token: Revision; readonly header?: ResponseHeader }
+    | undefined;
+  #leaving: { readonly waiter: SharedLeaseWaiter; readonly done: Promise<boolean> } | undefined;
 
   /** Throws `INVALID_REQUEST` for an empty name. */
   constructor(session: Session, name: string | Uint8Array, kind: QueueKind) {
     this.session = session;
     this.queueKey = queueKeyOf(bytesOf(name, `name of ${NAMED[kind]}`), kind, session.lease);
-    this.#waiters = waiters.get(session) ?? new Waiters();
-    waiters.set(session, this.#waiters);
+    if (!keysOf.has(session)) keysOf.set(session, new SharedKeys());
   }
 
   /** The fencing token: the key's create revision, while this object holds the lock or the leadership. */
   get fencingToken(): Revision | undefined {
-    return this.#acquisition?.waiter.sharedKey.token;
+    return this.#acquired?.token;
   }
 
   /** The header of the response that confirmed that this object holds the lock or the leadership. */
   get header(): ResponseHeader | undefined {
-    return this.#acquisition?.header;
+    return this.#acquired?.header;
   }
 
   get isEntering(): boolean {
@@ -72,12 +70,12 @@ export class Contender {
   }
 
   get signal(): AbortSignal {
-    return this.ownership?.signal ?? AbortSignal.abort(this.#notHeld());
+    return this.#holder?.signal ?? AbortSignal.abort(this.#notHeld());
   }
 
   assertHeld(): void {
-    if (this.ownership === undefined) throw this.#notHeld();
-    this.ownership.assertHeld();
+    if (this.#holder === undefined) throw this.#notHeld();
+    this.#holder.assertHeld();
   }
 
   #notHeld(): StoreError {
@@ -88,75 +86,68 @@ export class Contender {
    * Takes over the leadership of an earlier `Election` object, without checking that its key is still the leader's.
    * `fencingToken` is the key's create revision.
    */
-  resume(fencingToken: Revision): void {
-    this.#acquisition = { waiter: resumed(this.queueKey, fencingToken), header: undefined };
-    this.#own(fencingToken, { revision: fencingToken, sentAt: this.session.client.host.clock.now() });
+  resume(token: Revision): void {
+    const waiter = this.#newWaiter(EMPTY, true);
+    waiter.resume(token);
+    this.#acquired = { waiter, token };
+    this.#hold(token, token, this.session.client.host.clock.now());
   }
 
   /** Called when the lock or the leadership is known to be lost. */
   lose(): void {
-    if (this.#acquisition === undefined) return;
-    this.#acquisition = undefined;
-    this.ownership?.deleted();
+    if (this.#acquired === undefined) return;
+    this.#acquired = undefined;
+    this.#holder?.deleted();
   }
 
-  #own(fencingToken: Revision, confirmation: Confirmation): void {
+  #hold(token: Revision, revision: number, sentAt: number): void {
     // A second `lock()` by the holder changes nothing.
-    if (this.ownership?.token === fencingToken && this.ownership.isHeld) return;
-    this.ownership = new Ownership(this.session, this.queueKey.key, fencingToken, confirmation);
-    const { session, queueKey } = this;
-    session.client.host.onAcquired?.({ ...queueKey, session, signal: this.ownership.signal });
+    if (this.#holder?.token === token && this.#holder.isHeld) return;
+    this.#holder = new Holder(this.session, [this.queueKey], { token, revision, sentAt });
   }
 
-  /** `take` waits for the lock or the leadership. `tryTake` returns false if another session holds it. */
-  async enter(value: Uint8Array, options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
+  #newWaiter(value: Uint8Array, waits: boolean): SharedLeaseWaiter {
+    const { client, ttl, ended } = this.session;
+    const lease: SharedLease = {
+      keys: keysOf.get(this.session)!,
+      detached: () => new ClientCallContext(client, {}, ended),
+      entered: (token) => {
+        this.#entering!.isInQueue = true;
+        // If the key was deleted and written again, this object has lost the lock or the leadership that it had.
+        if (this.fencingToken !== token) this.lose();
+      },
+    };
+    return new SharedLeaseWaiter(new ClientLockHost(client, ttl), lease, this.queueKey, value, waits);
+  }
+
+  /** Acquires the lock or the leadership. Unless the caller `waits`, returns false if another session holds it. */
+  async enter(value: Uint8Array, options: WaitOptions, waits: boolean): Promise<boolean> {
     const { session, queueKey } = this;
-    const { client, ended } = session;
     session.assertHeld();
-    using context = new ClientCallContext(client, options, ended);
-    const entering: Entering = { context, ended: deferred() };
+    using context = new ClientCallContext(session.client, options, session.ended);
+    const waiter = this.#newWaiter(value, waits);
+    const entering: Entering = { context, waiter, ended: deferred() };
     this.#entering = entering;
-    // When the last request that confirmed the key was sent.
-    let sentAt = 0;
     try {
-      const acquisition = await this.#waiters[how](queueKey, value, {
-        context,
-        detached: (cleanupOptions = {}) => new ClientCallContext(client, cleanupOptions, ended),
-        send: (request, call) => {
-          sentAt = client.host.clock.now();
-          return client.request(request, call);
-        },
-        awaitTurn: async (token, { revision }) => {
-          const notice = await awaitTurn({ session, queueKey, token, confirmation: { revision, sentAt }, context });
-          sentAt = notice.sentAt;
-          return notice.header;
-        },
-        mayWaitFor: requireSameName,
-        entered: (waiter) => {
-          entering.waiter = waiter;
-          // If the key was deleted and written again, this object has lost the lock or the leadership that it had.
-          if (this.fencingToken !== waiter.sharedKey.token) this.lose();
-        },
-      });
+      const outcome = await waiter.acquire(context);
       session.assertHeld();
-      if (acquisition === undefined) {
+      if (outcome.kind === "refused") {
         this.lose();
         return false;
       }
-      const before = this.#acquisition;
-      this.#acquisition = acquisition;
-      if (before !== undefined) this.#waiters.drop(before.waiter);
+      const { token, header, sentAt } = outcome;
+      this.#acquired?.waiter.drop();
+      this.#acquired = { waiter, token, header };
       if (entering.isResigned) throw new StoreError("ELECTION_NOT_LEADER");
-      this.#own(acquisition.waiter.sharedKey.token, { revision: acquisition.header.revision, sentAt });
+      this.#hold(token, header.revision, sentAt);
       return true;
     } catch (error) {
-      entering.ended.resolve(error);
       if (entering.isResigned && StoreError.is(error)) throw resigned(error);
       if (isQueueKeyLost(error)) this.lose();
       if (StoreError.is(error, "LEASE_NOT_FOUND")) throw sessionLost(queueKey.kind, queueKey.lease, error);
       throw error;
     } finally {
-      entering.ended.resolve(undefined);
+      entering.ended.resolve();
       this.#entering = undefined;
     }
   }
@@ -168,24 +159,24 @@ export class Contender {
    */
   async leave(options: WaitOptions): Promise<boolean | undefined> {
     const entering = this.#entering;
-    const held = this.#acquisition?.waiter;
+    const held = this.#acquired?.waiter;
     if (held === undefined && entering === undefined) return undefined;
     const { client, signal } = this.session;
     const wasAlive = !signal.aborted;
     using context = new ClientCallContext(client, { ...options, timeoutMs: options.timeoutMs ?? CLEANUP_TIMEOUT_MS });
     context.throwIfEnded();
-    const wasDeleted = this.ownership?.isDeleted === true;
+    const wasDeleted = this.#holder?.isDeleted === true;
     // Another process takes over as soon as the key is deleted, so the signal aborts before that.
-    this.ownership?.end(() => this.#notHeld());
+    this.#holder?.end(() => this.#notHeld());
     if (entering === undefined) return (await this.#delete(held!, context, wasAlive)) && !wasDeleted;
 
     entering.isResigned = true;
     entering.context.end(new StoreError("CANCELLED"));
     // The call may have won at the last moment. Its key must be deleted even if this caller stops waiting.
-    const left = entering.ended.promise.then(async (error) => {
-      const waiter = this.#acquisition?.waiter ?? entering.waiter;
+    const left = entering.ended.promise.then(async () => {
+      const waiter = this.#acquired?.waiter ?? (entering.isInQueue && entering.waiter);
       if (waiter !== undefined) await this.#delete(waiter, context, wasAlive);
-      else if (StoreError.is(error) && error.outcome === "unknown") throw error;
+      else if ((await entering.waiter.left) === false) throw new StoreError("CANCELLED");
     });
     await context.until(left).catch((error: unknown) => {
       throw forCaller(error, "unknown");
@@ -193,7 +184,7 @@ export class Contender {
     return true;
   }
 
-  async #delete(waiter: QueueWaiter, context: ClientCallContext, wasAlive: boolean): Promise<boolean> {
+  async #delete(waiter: SharedLeaseWaiter, context: ClientCallContext, wasAlive: boolean): Promise<boolean> {
     const { client, signal } = this.session;
     const leaving = this.#leaving?.waiter === waiter ? this.#leaving.done : this.#leave(waiter);
     this.#leaving = { waiter, done: leaving };
@@ -214,12 +205,12 @@ export class Contender {
   }
 
   /** Without a context from the caller, retries the deletion for as long as the session is alive. */
-  async #leave(waiter: QueueWaiter, context?: ClientCallContext): Promise<boolean> {
+  async #leave(waiter: SharedLeaseWaiter, context?: ClientCallContext): Promise<boolean> {
     const { client, signal } = this.session;
     using sessionContext = new ClientCallContext(client, {}, signal);
     const sendWithRetries = withRetries(context ?? sessionContext, (request, call) => client.request(request, call));
-    const existed = await this.#waiters.leave(waiter, sendWithRetries, context === undefined);
-    if (this.#acquisition?.waiter === waiter) this.#acquisition = undefined;
+    const existed = await waiter.release(sendWithRetries, context === undefined);
+    if (this.#acquired?.waiter === waiter) this.#acquired = undefined;
     return existed;
   }
 }

@@ -88,7 +88,7 @@ export class Election extends Printable {
   }
 
   /**
-   * The fencing fencingToken: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. Use `signal`
+   * The fencing token: the create revision of `key`. `undefined` before `campaign()` and after `resign()`. Use `signal`
    * to detect a lost leadership.
    */
   get fencingToken(): Revision | undefined {
@@ -127,7 +127,7 @@ export class Election extends Printable {
   async campaign(value: string | Uint8Array, options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
     if (this.#contender.isEntering) throw malformedRequest("an earlier campaign() on this Election is still pending");
-    await this.#contender.enter(bytesOf(value, "value"), options, "take");
+    await this.#contender.enter(bytesOf(value, "value"), options, true);
     this.#proclaimed = undefined;
   }
 

@@ -116,17 +116,14 @@ export class EphemeralKey implements AsyncDisposable {
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
         throw error;
       }
-      const stopFollowing = followKey(session, {
+      void followKey(session, session.ended, {
         key: this.#key,
         revision,
         isOurs: ({ lease }) => lease === session.lease,
         // The lease no longer has a key. Closing its session triggers the next registration.
         lost: () => void session[Symbol.asyncDispose](),
       });
-      onceAborted(session.signal, () => {
-        stopFollowing();
-        void this.#reregister(session.lease);
-      });
+      onceAborted(session.signal, () => void this.#reregister(session.lease));
       return session;
     }
   }

@@ -5,13 +5,12 @@
  * A watch reports the change immediately. But a watch can stall without an error, for example on a partitioned member.
  * So a linearizable read also confirms the key three times per TTL (docs/internals/decisions/0039).
  */
+import type { Abortable } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { ClientCallContext } from "./call-context.ts";
 import type { Session } from "./session.ts";
 
-/** Most locks are released sooner than this, and so never need a watch. The watch still gets all earlier events. */
-const WATCH_AFTER_MS = 50;
 const RETRY_MS = 100;
 /** A read times out after a third of the TTL, capped at this value, so that there is time to try another member. */
 const READ_MS_MAX = 5_000;
@@ -30,21 +29,9 @@ export interface FollowedKey {
   readonly lost: () => void;
 }
 
-/** Monitors the key until it is lost or the session ends. Returns a function that stops monitoring earlier. */
-export function followKey(session: Session, followed: FollowedKey): () => void {
-  let context: ClientCallContext | undefined;
-  const timer = session.client.host.clock.after(WATCH_AFTER_MS, () => {
-    context = new ClientCallContext(session.client, {}, session.ended);
-    void follow(session, followed, context);
-  });
-  return () => {
-    timer.cancel();
-    context?.end(new StoreError("CANCELLED"));
-  };
-}
-
-async function follow({ client, ttl }: Session, followed: FollowedKey, context: ClientCallContext): Promise<void> {
-  using _ = context;
+/** Monitors the key until it is lost, or until `stop` aborts. Never rejects. */
+export async function followKey({ client, ttl }: Session, stop: Abortable, followed: FollowedKey): Promise<void> {
+  using context = new ClientCallContext(client, {}, stop);
   const { key, isOurs } = followed;
   const { clock } = client.host;
   const { signal } = context;
@@ -69,7 +56,7 @@ async function follow({ client, ttl }: Session, followed: FollowedKey, context: 
   };
 
   void watch(followed.revision);
-  let readAt = (followed.confirmedAt ?? clock.now() - WATCH_AFTER_MS) + intervalMs;
+  let readAt = (followed.confirmedAt ?? clock.now()) + intervalMs;
   for (;;) {
     await context.pause(readAt - clock.now());
     if (signal.aborted) return;

@@ -9,9 +9,8 @@ import { createdAt, type QueueKind } from "../lock-queue/queue.ts";
 import { queueValueOf } from "../lock-queue/sharing.ts";
 import type { Compare } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, isRetryable, type WaitOptions } from "./call-context.ts";
-import { type Claim, claim } from "./claim.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
-import { awaitPermit, type LockMode } from "./queue-view.ts";
+import { acquireOnOwnLease, type OwnLeaseHolder, type OwnLeaseRequest } from "./own-lease.ts";
 import { type Session, ttlSchema } from "./session.ts";
 
 /**
@@ -77,15 +76,15 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * @internal
    */
   isReleased: boolean = false;
-  readonly #claim: Claim;
+  readonly #holder: OwnLeaseHolder;
   readonly #hasNameArray: boolean;
   readonly #stopWork = new Cancellation();
   #isGivenUp = false;
   #isLost = false;
 
   /** @internal */
-  constructor(held: Claim, signal: AbortSignal | undefined, hasNameArray = false) {
-    this.#claim = held;
+  constructor(held: OwnLeaseHolder, signal: AbortSignal | undefined, hasNameArray = false) {
+    this.#holder = held;
     this.#hasNameArray = hasNameArray;
     this.session = held.session;
     this.token = held.token;
@@ -104,7 +103,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * @internal
    */
   get isLost(): boolean {
-    return !this.#claim.isHeld && this.#isLost;
+    return !this.#holder.isHeld && this.#isLost;
   }
 
   /**
@@ -112,7 +111,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * writes. For an array of names, returns one condition for each name.
    */
   readonly isOwner = (): Condition => {
-    const conditions = this.#claim.queueKeys.map(({ key }) => createdAt(key, this.token));
+    const conditions = this.#holder.queueKeys.map(({ key }) => createdAt(key, this.token));
     return (this.#hasNameArray ? conditions : conditions[0]) as Condition;
   };
 
@@ -121,7 +120,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * clock and sends no request, so it is cheap, and it is correct even if the event loop was blocked. Call it before
    * each step of long work.
    */
-  readonly assertHeld = (): void => this.#claim.assertHeld();
+  readonly assertHeld = (): void => this.#holder.assertHeld();
 
   /**
    * Releases the lock or the leadership. Returns whether it was still held. Throws the errors of a write. Without a
@@ -131,7 +130,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
   async release(): Promise<boolean> {
     const wasHeld = this.#giveUp();
     try {
-      const hadKey = await this.#claim.release();
+      const hadKey = await this.#holder.release();
       this.isReleased ||= hadKey;
       return hadKey;
     } catch (error) {
@@ -143,12 +142,12 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
   /** Like `release`, but never rejects. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#giveUp()) this.isReleased = true;
-    await this.#claim.close();
+    await this.#holder.close();
   }
 
   /** Returns whether the lock or the leadership was held until now, as far as this process knows. */
   #giveUp(): boolean {
-    const wasHeld = this.#claim.isHeld;
+    const wasHeld = this.#holder.isHeld;
     this.#isGivenUp = true;
     // Another process takes over as soon as the key is deleted, so stop the work before that.
     this.#stopWork.abort(released);
@@ -173,7 +172,14 @@ async function acquire(
   name: Uint8Array,
   value: Uint8Array,
 ): Promise<LockHandle> {
-  const held = await claim(client, context, { kind, names: [name], value, ttl });
+  const held = await acquireOnOwnLease(client, context, {
+    kind,
+    names: [name],
+    value,
+    ttl,
+    permits: undefined,
+    waits: true,
+  });
   return new LockHandle(held!, signal);
 }
 
@@ -188,22 +194,22 @@ export function acquireLockWithin(
 }
 
 /** Validates the arguments, and acquires a lock of any mode. Returns `undefined` if a caller that does not wait finds it busy. */
-export async function claimLock(
+export async function acquireHolder(
   client: ClientView,
   name: LockNames,
-  mode: LockMode,
+  { permits, waits }: Pick<OwnLeaseRequest, "permits" | "waits">,
   options: LockOptions,
-): Promise<Claim | undefined> {
+): Promise<OwnLeaseHolder | undefined> {
   check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
-  const { permits, waits } = mode;
   using context = new ClientCallContext(client, waitOf(options));
-  return await claim(client, context, {
+  return await acquireOnOwnLease(client, context, {
     kind: "lock",
     names: namesOf(name),
     value: queueValueOf(client.host.holder, permits),
     ttl: options.ttl ?? TTL,
-    wait: permits === undefined && waits ? undefined : (turn) => awaitPermit(turn, mode),
+    permits,
+    waits,
   });
 }
 
@@ -230,7 +236,7 @@ export async function acquireLock<N extends LockNames>(
   name: N,
   options: LockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>>> {
-  const held = await claimLock(client, name, { permits: undefined, waits: true }, options);
+  const held = await acquireHolder(client, name, { permits: undefined, waits: true }, options);
   return new LockHandle(held!, options.signal, Array.isArray(name));
 }
 
@@ -247,7 +253,7 @@ export async function tryAcquireLock<N extends LockNames>(
   name: N,
   options: LockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>> | undefined> {
-  const held = await claimLock(client, name, { permits: undefined, waits: false }, options);
+  const held = await acquireHolder(client, name, { permits: undefined, waits: false }, options);
   return held && new LockHandle(held, options.signal, Array.isArray(name));
 }
 

@@ -88,7 +88,7 @@ export class Mutex extends Printable {
    */
   async lock(options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
-    await this.#enter(options, "take");
+    await this.#enter(options, true);
   }
 
   /**
@@ -97,7 +97,7 @@ export class Mutex extends Printable {
    */
   async tryLock(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);
-    return this.#enter(options, "tryTake");
+    return this.#enter(options, false);
   }
 
   /**
@@ -124,12 +124,12 @@ export class Mutex extends Printable {
     return createdAt(this.key, fencingToken);
   }
 
-  #enter(options: WaitOptions, how: "take" | "tryTake"): Promise<boolean> {
+  #enter(options: WaitOptions, waits: boolean): Promise<boolean> {
     if (this.#contender.isEntering) {
       throw malformedRequest(
         "an earlier lock() on this Mutex is still pending: give each task its own Session and Mutex",
       );
     }
-    return this.#contender.enter(encodeUtf8(this.session.holder), options, how);
+    return this.#contender.enter(encodeUtf8(this.session.holder), options, waits);
   }
 }

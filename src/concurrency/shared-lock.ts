@@ -3,7 +3,7 @@ import { check, func, positive } from "../base/validate.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { READERS } from "../lock-queue/sharing.ts";
 import { clientSchema } from "./call-context.ts";
-import { claimLock, type LockOptions, runHolding, SharedLockHandle } from "./lock.ts";
+import { acquireHolder, type LockOptions, runHolding, SharedLockHandle } from "./lock.ts";
 import type { LockNames, OwnerCondition } from "./lock-names.ts";
 
 async function acquire<N extends LockNames>(
@@ -13,8 +13,8 @@ async function acquire<N extends LockNames>(
   waits: boolean,
   options: LockOptions,
 ): Promise<SharedLockHandle<OwnerCondition<N>> | undefined> {
-  const claimed = await claimLock(client, name, { permits, waits }, options);
-  return claimed && new SharedLockHandle(claimed, options.signal, Array.isArray(name));
+  const holder = await acquireHolder(client, name, { permits, waits }, options);
+  return holder && new SharedLockHandle(holder, options.signal, Array.isArray(name));
 }
 
 /**

@@ -9,9 +9,9 @@
 import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision } from "../base/ids.ts";
-import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
-import type { Compare, RangeRequest, Request } from "../protocol/requests.ts";
-import type { KeyAhead, OpResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
+import type { KeyValue } from "../protocol/key-value.ts";
+import type { Compare, RangeRequest, Request, TxnRequest } from "../protocol/requests.ts";
+import type { KeyAhead, Response, ResultOf } from "../protocol/responses.ts";
 import type { CallContext } from "./retry.ts";
 
 /** Retries an idempotent request until it gets a response or a non-retryable error, or until the call is cancelled. */
@@ -20,6 +20,8 @@ export type RetryingSend = <Q extends Request>(request: Q) => Promise<QueueRespo
 export type QueueResponse<Q extends Request> = Response<ResultOf<Q>> & {
   /** True if an earlier attempt got no response, and may have been applied. */
   readonly isRetried: boolean;
+  /** When the attempt was sent that got the response. */
+  readonly sentAt: number;
 };
 
 /** Sends a request once. */
@@ -32,8 +34,10 @@ export function withRetries(context: CallContext, send: Send): RetryingSend {
   return (request) => {
     let isRetried = false;
     return context.retry(async (call) => {
+      const sentAt = context.clock.now();
       try {
-        return { ...(await send(request, call)), isRetried };
+        const { header, result } = await send(request, call);
+        return { header, result, isRetried, sentAt };
       } catch (error) {
         isRetried ||= StoreError.is(error) && error.outcome !== "rejected";
         throw error;
@@ -41,18 +45,6 @@ export function withRetries(context: CallContext, send: Send): RetryingSend {
     });
   };
 }
-
-/** A key whose deletion is awaited, at revision `from` or later. */
-export interface AwaitedKey {
-  readonly key: Uint8Array;
-  readonly from: number;
-}
-
-/**
- * Resolves with the first of these keys that is deleted. Resolves with `undefined` if a compaction has removed the
- * events. The caller must then read the keys again.
- */
-export type WaitForDeletion = (awaited: readonly AwaitedKey[]) => Promise<Uint8Array | undefined>;
 
 const SLASH = 0x2f;
 
@@ -104,10 +96,6 @@ export function countOf(prefix: Uint8Array): RangeRequest {
   return { kind: "range", key, rangeEnd, countOnly: true };
 }
 
-export function firstOf(result: OpResult | undefined): KeyValue | undefined {
-  return (result as RangeResult | undefined)?.kvs[0];
-}
-
 export function createdAt(key: Uint8Array, createRevision: number): Compare {
   return { key, result: "equal", target: "create", createRevision };
 }
@@ -127,75 +115,38 @@ export const hasOtherName: IsForeign = (queueKey, before) =>
   hasNoLease(queueKey, before) || before.key.lastIndexOf(SLASH) >= queueKey.prefix.length;
 
 /**
- * Throws `INVALID_REQUEST` if `before` has no lease. Such a key is application data, not a lock or a candidate, and
- * waiting for its deletion would block forever.
+ * The error for a caller that would wait for a foreign key. Data may never be deleted. And the caller itself may hold
+ * the lock with the longer name, such as `a/b` in the queue of `a`.
  */
-export function requireLease(queueKey: QueueKey, before: KeyAhead | undefined): void {
-  if (before === undefined || !hasNoLease(queueKey, before)) return;
-  const { kind, prefix } = queueKey;
-  const [name, key] = [prefix.subarray(0, -1), before.key].map(decodeUtf8);
-  throw malformedRequest(
-    `the queue of "${name}" is at "${name}/", and the key "${key}" is there too: use "${kind}s/${name}"`,
-  );
-}
-
-/** Throws if a caller must not wait for the key `before`, which is ahead of it in the queue. */
-export type MayWaitFor = (queueKey: QueueKey, before: KeyAhead | undefined) => void;
-
-/**
- * Like `requireLease`, but also throws `INVALID_REQUEST` if `before` belongs to a lock with a longer name, such as
- * `a/b` in the queue of `a`. The caller itself may hold that lock, and would then deadlock.
- */
-export function requireSameName(queueKey: QueueKey, before: KeyAhead | undefined): void {
-  requireLease(queueKey, before);
-  const { kind, prefix } = queueKey;
-  if (before === undefined || !hasOtherName(queueKey, before)) return;
-  const end = before.key.lastIndexOf(SLASH);
-  const [name, other] = [prefix.subarray(0, -1), before.key.subarray(0, end)].map(decodeUtf8);
-  throw malformedRequest(
-    `the ${kind} "${name}" would wait for "${other}", whose keys are in its queue: ` +
+export function foreignKey(queueKey: QueueKey, before: KeyAhead): StoreError {
+  const { kind } = queueKey;
+  const [name, key] = [nameOf(queueKey), before.key].map(decodeUtf8);
+  if (hasNoLease(queueKey, before)) {
+    return malformedRequest(
+      `the queue of "${name}" is at "${name}/", and the key "${key}" is there too: use "${kind}s/${name}"`,
+    );
+  }
+  return malformedRequest(
+    `the ${kind} "${name}" would wait for "${key!.replace(/\/[^/]*$/, "")}", whose keys are in its queue: ` +
       `give it a name that no other name begins with, such as "${name}/all"`,
   );
 }
 
-/**
- * Waits until `key` is the oldest in the queue, with reads and watches only, as on etcd.
- *
- * `token` is its create revision. If the key is deleted, rejects with
- * `SESSION_LOST` if its lease is gone, and otherwise with `LOCK_RELEASED` or `ELECTION_NOT_LEADER`. Also throws the
- * error of `mayWaitFor`.
- */
-export async function waitUntilFirst(
-  queueKey: QueueKey,
+/** A linearizable read. Returns its response if all keys exist with the create revision `token`. */
+export async function confirmKeys(
+  queueKeys: readonly QueueKey[],
   token: Revision,
-  sendWithRetries: RetryingSend,
-  deletion: WaitForDeletion,
-  mayWaitFor: MayWaitFor,
-): Promise<ResponseHeader> {
-  const { prefix, key } = queueKey;
-  mayWaitFor(queueKey, (await sendWithRetries({ ...first(prefix), maxCreateRevision: token - 1 })).result.kvs[0]);
-  const predecessor: RangeRequest = { ...first(prefix), sortOrder: "descend", maxCreateRevision: token - 1 };
-  /** The newest revision at which `key` is known to exist. */
-  let seen: number = token;
-  for (;;) {
-    const { header, result } = await sendWithRetries(predecessor);
-    const before = result.kvs[0];
-    mayWaitFor(queueKey, before);
-    if (before !== undefined) {
-      // Watch only the predecessor, so that its deletion wakes one waiter and not all of them (no thundering herd).
-      const gone = await deletion([
-        { key, from: seen + 1 },
-        { key: before.key, from: header.revision + 1 },
-      ]);
-      if (gone !== undefined && equalBytes(gone, key)) break;
-      if (gone !== undefined) continue;
-    }
-    const mine = await sendWithRetries<RangeRequest>({ kind: "range", key });
-    if (mine.result.kvs[0]?.createRevision !== token) break;
-    if (before === undefined) return mine.header;
-    seen = mine.header.revision;
+  send: RetryingSend,
+): Promise<Pick<QueueResponse<Request>, "header" | "sentAt"> | undefined> {
+  const read: RangeRequest = { kind: "range", key: queueKeys[0]!.key };
+  if (queueKeys.length === 1) {
+    const response = await send(read);
+    return response.result.kvs[0]?.createRevision === token ? response : undefined;
   }
-  return await throwKeyLost(queueKey, sendWithRetries);
+  const compare = queueKeys.map(({ key }) => createdAt(key, token));
+  // Without an operation, the transaction would be serializable.
+  const response = await send<TxnRequest>({ kind: "txn", compare, success: [read], failure: [read] });
+  return response.result.succeeded ? response : undefined;
 }
 
 /** Throws the error for a waiter whose key is deleted. It depends on whether the lease is gone too. */

@@ -60,6 +60,15 @@ export class CallContext implements Disposable {
     return this.cancellation.signal;
   }
 
+  get clock(): Clock {
+    return this.#policy.clock;
+  }
+
+  /** A context that is cancelled together with this one, or by `owner`. */
+  child(owner?: Abortable): CallContext {
+    return new CallContext(this.#policy, {}, this.cancellation, owner);
+  }
+
   throwIfEnded(): void {
     if (this.ended !== undefined) throw forCaller(this.ended);
   }
@@ -111,11 +120,11 @@ export class CallContext implements Disposable {
   }
 
   /** Backs off before the retry of a step that failed with `error`. Throws the error if it is not retryable. */
-  async backoffAfter(error: unknown): Promise<void> {
+  async backoffAfter(error: unknown, attempts: number = 1): Promise<void> {
     const { isRetryable, backoffMs } = this.#policy;
     this.throwIfEnded();
     if (!isRetryable(error)) throw error;
-    await this.pause(backoffMs(1));
+    await this.pause(backoffMs(attempts));
     this.throwIfEnded();
   }
 

@@ -7,7 +7,10 @@
  */
 import { decodeUtf8, encodeUtf8 } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
+import type { LeaseId } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
+import type { Compare } from "../protocol/requests.ts";
+import { type QueueKey, queueOf } from "./queue.ts";
 
 /** How many keys may hold a lock together: a semaphore's number, `READERS`, or `undefined` for an exclusive lock. */
 export type Permits = number | undefined;
@@ -22,8 +25,10 @@ const MARK_BYTES = 32;
 /** The value of a key in the queue, such as `[semaphore 3] 4312@web-7`. */
 export function queueValueOf(holder: string, permits: Permits): Uint8Array {
   if (permits === undefined) return encodeUtf8(holder);
-  return encodeUtf8(`[${permits === READERS ? "read" : `semaphore ${permits}`}] ${holder}`);
+  return encodeUtf8(`${markOf(permits)} ${holder}`);
 }
+
+const markOf = (permits: number): string => (permits === READERS ? "[read]" : `[semaphore ${permits}]`);
 
 export function permitsOf(value: Uint8Array): Permits {
   const mark = MARK.exec(String.fromCharCode(...value.subarray(0, MARK_BYTES)));
@@ -31,27 +36,66 @@ export function permitsOf(value: Uint8Array): Permits {
   return mark[1] === undefined ? READERS : Number(mark[1]);
 }
 
+/** Whether the first waiter, which asks for `permits`, may join `holders` keys that hold the lock with `held` permits. */
+export function mayHold(permits: Permits, holders: number, held: Permits): boolean {
+  return holders === 0 || (permits === held && holders < (held ?? 1));
+}
+
 /**
  * Returns how many keys at the front of a queue hold the lock. `queue` has the oldest key first. No key overtakes a
  * waiter, so a writer that waits keeps later readers out.
  */
-export function countHolders(queue: Iterable<{ readonly permits: Permits }>): number {
-  let count = 0;
-  let shared: Permits;
-  for (const { permits } of queue) {
-    if (count === 0) shared = permits;
-    else if (permits !== shared || count >= (shared ?? 1)) break;
-    count += 1;
-  }
-  return count;
+export function countHolders(queue: readonly Permits[]): number {
+  const firstWaiter = queue.findIndex((permits, i) => !mayHold(permits, i, queue[0]));
+  return firstWaiter < 0 ? queue.length : firstWaiter;
 }
 
-/** Throws `INVALID_REQUEST` if `oldest`, which holds the lock, shares it with another number of permits. */
-export function requireSamePermits(prefix: Uint8Array, permits: Permits, oldest: KeyValue | undefined): void {
+/** The queues of a caller's names at one revision, each with its oldest key first. */
+export interface QueuesRead {
+  readonly revision: number;
+  readonly queues: readonly (readonly KeyValue[])[];
+}
+
+/** Whether a new key would hold the lock in all queues. The keys of the lease `own` do not count. */
+export function isFree({ queues }: QueuesRead, permits: Permits, own: LeaseId): boolean {
+  return queues.every((kvs) => {
+    const queue = [...kvs.filter(({ lease }) => lease !== own).map(({ value }) => permitsOf(value)), permits];
+    return countHolders(queue) === queue.length;
+  });
+}
+
+/** Three conditions for each of so many names stay within the 128 that a transaction may have by default. */
+const NAMES_WITH_MARKS_MAX = 42;
+
+/** Conditions under which a new key holds the lock. The queues were free at `seen`. Without it, they must be empty. */
+export function stillFree(queueKeys: readonly QueueKey[], permits: Permits, seen?: QueuesRead): Compare[] {
+  return queueKeys.flatMap(({ prefix }, i): Compare[] => {
+    const queue = queueOf(prefix);
+    const [revision, count] = [seen?.revision ?? 0, seen?.queues[i]?.length ?? 0];
+    const createdBelow = (createRevision: number): Compare => ({
+      ...queue,
+      target: "create",
+      result: "less",
+      createRevision,
+    });
+    if (permits === undefined || count === 0 || queueKeys.length > NAMES_WITH_MARKS_MAX)
+      return [createdBelow(revision + 1)];
+    // The caller might never win a race against other shared callers. So new keys are allowed, if they have its mark and
+    // leave a permit. A condition cannot count keys, but each revision adds at most one.
+    return [
+      createdBelow(Math.min(revision + Math.max(1, permits - count), Number.MAX_SAFE_INTEGER)),
+      { ...queue, target: "value", result: "greater", value: encodeUtf8(`${markOf(permits)}\x1f`) },
+      { ...queue, target: "value", result: "less", value: encodeUtf8(`${markOf(permits)}!`) },
+    ];
+  });
+}
+
+/** Throws `INVALID_REQUEST` if `oldest`, the value of a holder, has another number of permits. */
+export function requireSamePermits(prefix: Uint8Array, permits: Permits, oldest: Uint8Array | undefined): void {
   if (permits === undefined || oldest === undefined) return;
-  const held = permitsOf(oldest.value);
+  const held = permitsOf(oldest);
   if (held === undefined || held === permits) return;
-  const holder = decodeUtf8(oldest.value).replace(MARK, "");
+  const holder = decodeUtf8(oldest).replace(MARK, "");
   throw malformedRequest(
     `${holder} holds "${decodeUtf8(prefix.subarray(0, -1))}" as ${describe(held)}, but this call asks for ` +
       `${describe(permits)}: all holders of a name must agree on the number of permits`,

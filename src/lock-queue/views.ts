@@ -1,24 +1,24 @@
 /**
- * Notices for the waiters of locks and elections (docs/internals/decisions/0044). While callers wait for a queue, the
- * member keeps a view of it: its keys, in the order of their creation. One read fills the view, and one watch updates
- * it. So a release wakes the next waiter in constant time.
+ * How waiters learn that it is their turn (docs/internals/decisions/0044). While callers wait for a queue, their member
+ * or their client keeps a view of it: its keys, in the order of their creation. One read fills the view, and one watch
+ * updates it. So a release wakes the next waiter in constant time.
  *
- * A view may be stale. That is safe: a new key is never older than an existing one, so a key that is first stays first
- * until it is deleted.
+ * A view may be stale. That is safe: a new key is never older than an existing one, so a key that may hold the lock may
+ * do so until it is deleted.
  */
 import { onceAborted } from "../base/abort.ts";
-import { fromByteString, toByteString } from "../base/bytes.ts";
+import { EMPTY, fromByteString, toByteString, unshared } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { type Clock, sleep, type Timer } from "../platform/clock.ts";
-import type { ServedWatch, WatchSender } from "../protocol/channel.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import type { AwaitTurnResult, RangeResult } from "../protocol/responses.ts";
-import type { WireWatchResponse } from "../protocol/watch.ts";
-import { first, type IsForeign, type QueueKey, queueOf } from "./queue.ts";
+import type { WireEvent } from "../protocol/watch.ts";
+import { first, type IsForeign, type QueueKey } from "./queue.ts";
+import { mayHold, type Permits, permitsOf } from "./sharing.ts";
 
-/** The memory for all views of a member. */
+/** The memory for all views of a member or a client. Beyond it, a view has only the oldest keys of its queue. */
 const VIEWS_BYTES_MAX = 64 << 20;
 /** The memory of an entry, without its key. */
 const ENTRY_BYTES = 256;
@@ -30,18 +30,31 @@ const LINGER_MS = 1_000;
 export interface QueueViewsOptions {
   readonly clock: Clock;
   readonly read: (request: RangeRequest, user: number) => Promise<RangeResult>;
-  readonly watch: (sender: WatchSender, user: number) => ServedWatch;
+  /** Watches the keys with this prefix. Returns a function that closes the watch. */
+  readonly watch: (prefix: Uint8Array, startRevision: number, user: number, receiver: QueueReceiver) => () => void;
+  /** A view is read again after this time. Default: never. */
+  readonly maxAgeMs?: number | undefined;
   /** Default: 64 MiB. */
   readonly maxBytes?: number | undefined;
 }
 
+export interface QueueReceiver {
+  changed(events: readonly Pick<WireEvent, "type" | "kv">[]): void;
+  /** Without an error, the watch has missed events. */
+  ended(error?: unknown): void;
+}
+
 export interface TurnWait {
   readonly queueKey: QueueKey;
-  /** The key's create revision. This member must have applied it. */
+  /** The key's create revision. */
   readonly token: Revision;
+  /** Only for a shared waiter. It needs a view with values. */
+  readonly permits?: Permits;
   /** The view reads and watches the queue with this user's permissions. */
   readonly user: number;
   readonly isForeign: IsForeign;
+  /** Called with the value of the oldest key, which is empty unless it has a mark. If it throws, the wait fails. */
+  readonly checkOldest?: ((value: Uint8Array) => void) | undefined;
   /** Default: no limit. */
   readonly waitMs?: number | undefined;
   readonly signal: AbortSignal | undefined;
@@ -51,7 +64,11 @@ export interface TurnWait {
 interface Entry {
   readonly key: string;
   readonly token: Revision;
+  readonly permits: Permits;
+  /** Empty for an exclusive key. */
+  readonly value: Uint8Array;
   lease: LeaseId;
+  holds: boolean;
   older: Entry | undefined;
   newer: Entry | undefined;
 }
@@ -76,9 +93,8 @@ export class QueueViews {
   }
 
   /**
-   * Resolves when the key is first, when it is deleted, or when a foreign key is ahead of it. Resolves with "waiting"
-   * after `waitMs`, and if the view has missed events. Rejects with `TOO_MANY_KEYS` if the view does not fit into
-   * memory.
+   * Resolves when the key may hold the lock ("first"), when it is deleted, or when a foreign key is ahead of it.
+   * Resolves with "waiting" after `waitMs`, and if the view must be read again.
    */
   wait(wait: TurnWait): Promise<AwaitTurnResult> {
     const { user, queueKey } = wait;
@@ -105,12 +121,18 @@ class QueueView {
   readonly #entries = new Map<string, Entry>();
   #oldest: Entry | undefined;
   #newest: Entry | undefined;
+  /** The oldest key that does not hold the lock. */
+  #firstWaiter: Entry | undefined;
+  #holders = 0;
+  /** The view lacks keys with this create revision or a higher one, because the memory was full. */
+  #missingFrom = Infinity;
   /** By their key. */
   readonly #waiters = new Map<string, Set<ViewWaiter>>();
   /** The view shows the queue at this revision. 0 while it is loading. */
   #revision = 0 as Revision;
   #bytes = 0;
-  #stream: ServedWatch | undefined;
+  #closeWatch: (() => void) | undefined;
+  #maxAge: Timer | undefined;
   #linger: Timer | undefined;
   #isClosed = false;
 
@@ -122,25 +144,28 @@ class QueueView {
 
   /** Never rejects. */
   async open(prefix: Uint8Array, user: number): Promise<void> {
-    const { clock, read, watch } = this.#o;
+    const { clock, read, watch, maxAgeMs } = this.#o;
     try {
       const limit = Math.max(1, Math.floor(this.#memory.free / ENTRY_BYTES));
-      const { kvs, more, revision } = await read({ ...first(prefix), limit, keysOnly: true, serializable: true }, user);
-      if (more) throw tooLarge();
+      const { kvs, more, revision } = await read({ ...first(prefix), limit }, user);
       for (let i = 0; i < kvs.length && !this.#isClosed; i++) {
         this.#append(kvs[i]!);
+        this.#admit([]);
         if (i % KEYS_PER_SLICE === KEYS_PER_SLICE - 1) await sleep(clock, 0);
       }
       if (this.#isClosed) return;
+      if (more) this.#missingFrom = Math.min(this.#missingFrom, this.#newest!.token);
       this.#revision = revision;
       for (const key of [...this.#waiters.keys()]) this.#notify(key);
       if (this.#isClosed) return;
       for (const waiter of this.#allWaiters) waiter.startTimer();
-      this.#stream = watch(
-        { writable: true, send: (response) => this.#update(response), ended: (error) => this.close(error) },
-        user,
-      );
-      this.#stream.request({ kind: "create", ...queueOf(prefix), startRevision: revision + 1 });
+      if (maxAgeMs !== undefined) this.#maxAge = clock.after(maxAgeMs, () => this.close());
+      const receiver: QueueReceiver = {
+        changed: (events) => this.#update(events),
+        ended: (error) => this.close(error),
+      };
+      this.#closeWatch = watch(prefix, revision + 1, user, receiver);
+      if (this.#isClosed) this.#closeWatch();
     } catch (error) {
       this.close(error);
     }
@@ -169,7 +194,7 @@ class QueueView {
           if (waitMs !== undefined) timer = this.#o.clock.after(waitMs, () => waiter.resolve(this.#turn("waiting")));
         },
         resolve: (turn) => {
-          leave(turn.state === "waiting");
+          leave(turn.state === "waiting" && turn.foreign === undefined);
           resolve(turn);
         },
         reject: (error) => {
@@ -191,7 +216,8 @@ class QueueView {
     this.#isClosed = true;
     this.#memory.free += this.#bytes;
     this.#linger?.cancel();
-    this.#stream?.close();
+    this.#maxAge?.cancel();
+    this.#closeWatch?.();
     this.#onClose();
     for (const waiter of this.#allWaiters) {
       if (error === undefined) waiter.resolve(this.#turn("waiting"));
@@ -203,80 +229,106 @@ class QueueView {
     return [...this.#waiters.values()].flatMap((waiters) => [...waiters]);
   }
 
-  #update({ events, canceled }: WireWatchResponse): void {
+  #update(events: Parameters<QueueReceiver["changed"]>[0]): void {
     if (this.#isClosed) return;
-    // The history is compacted, or the user has lost a permission. The next read shows which.
-    if (canceled) {
-      this.close();
-      return;
-    }
     const affected: string[] = [];
-    const head = this.#oldest?.token;
-    try {
-      for (const { type, kv } of events) {
-        const key = toByteString(kv.key);
-        const entry = this.#entries.get(key);
-        affected.push(key);
-        if (entry?.newer !== undefined) affected.push(entry.newer.key);
-        if (entry === undefined) this.#append(kv);
-        else if (type === "delete") this.#remove(entry);
-        else entry.lease = kv.lease;
-        this.#revision = kv.modRevision;
-      }
-    } catch (error) {
-      this.close(error);
-      return;
-    }
-    // Keys of one transaction have the same create revision, so they become first together.
-    const token = this.#oldest?.token;
-    for (
-      let entry = this.#oldest;
-      token !== head && entry !== undefined && entry.token === token;
-      entry = entry.newer
-    ) {
-      affected.push(entry.key);
+    let hasRemoved = false;
+    for (const { type, kv } of events) {
+      const key = toByteString(kv.key);
+      const entry = this.#entries.get(key);
+      affected.push(key);
+      if (entry?.newer !== undefined) affected.push(entry.newer.key);
+      if (entry === undefined) this.#append(kv);
+      else if (type === "delete") this.#remove(entry);
+      else entry.lease = kv.lease;
+      hasRemoved ||= entry !== undefined && type === "delete";
+      this.#revision = kv.modRevision;
     }
     // Only now, because one revision may delete both the holder's key and the next one.
+    this.#admit(affected);
     for (const key of affected) this.#notify(key);
+    // The next holder may be among the missing keys.
+    if (hasRemoved && this.#firstWaiter === undefined && this.#missingFrom < Infinity) this.close();
+  }
+
+  /** Finds the keys that hold the lock from now on, and adds them to `admitted`. */
+  #admit(admitted: string[]): void {
+    for (let entry = this.#firstWaiter; entry !== undefined; entry = this.#firstWaiter = entry.newer) {
+      const oldest = this.#oldest!;
+      // Keys of one transaction have the same create revision, so they become first together, as in etcd.
+      if (entry.token !== oldest.token && !mayHold(entry.permits, this.#holders, oldest.permits)) return;
+      entry.holds = true;
+      this.#holders += 1;
+      admitted.push(entry.key);
+    }
   }
 
   #notify(key: string): void {
     for (const waiter of this.#waiters.get(key) ?? []) {
-      const turn = this.#turnOf(this.#entries.get(key), waiter.wait);
-      if (turn !== undefined) waiter.resolve(turn);
+      try {
+        const turn = this.#turnOf(this.#entries.get(key), waiter.wait);
+        if (turn !== undefined) waiter.resolve(turn);
+      } catch (error) {
+        waiter.reject(error);
+      }
     }
   }
 
   /** Returns `undefined` if the waiter must keep waiting. */
-  #turnOf(entry: Entry | undefined, { queueKey, token, isForeign }: TurnWait): AwaitTurnResult | undefined {
+  #turnOf(entry: Entry | undefined, wait: TurnWait): AwaitTurnResult | undefined {
+    const { queueKey, token, permits, isForeign } = wait;
     if (this.#revision < token) return undefined;
     // A key that was deleted and written again has another place in the queue.
-    if (entry?.token !== token) return this.#turn("deleted");
-    if (this.#oldest!.token === token) return this.#turn("first");
-    for (const { key, lease } of [this.#oldest!, entry.older!]) {
+    const own = entry?.token === token ? entry : undefined;
+    if (own === undefined && token < this.#missingFrom) return this.#turn("deleted");
+    const oldest = this.#oldest;
+    if (oldest === undefined) return undefined;
+    if (own !== undefined && oldest.token === token) return this.#turn("first");
+    for (const { key, lease } of [oldest, own?.older ?? oldest]) {
       const foreign = { key: fromByteString(key), lease };
       if (isForeign(queueKey, foreign)) return { ...this.#turn("waiting"), foreign };
     }
-    return undefined;
+    wait.checkOldest?.(oldest.value);
+    return permits !== undefined && own?.holds === true ? this.#turn("first") : undefined;
   }
 
   #turn(state: AwaitTurnResult["state"]): AwaitTurnResult {
     return { kind: "awaitTurn", revision: this.#revision, state };
   }
 
-  #append({ key, createRevision, lease }: KeyValue): void {
-    this.#take(ENTRY_BYTES + key.length);
-    if (this.#memory.free < 0) throw tooLarge();
+  #append({ key, value, createRevision: token, lease }: KeyValue): void {
+    if (this.#missingFrom < Infinity) return;
+    const permits = value.length === 0 ? undefined : permitsOf(value);
+    const kept = permits === undefined ? EMPTY : unshared(value);
+    const bytes = ENTRY_BYTES + key.length + kept.length;
     const older = this.#newest;
-    const entry: Entry = { key: toByteString(key), token: createRevision, lease, older, newer: undefined };
+    if (older !== undefined && bytes > this.#memory.free) {
+      this.#missingFrom = token;
+      return;
+    }
+    this.#take(bytes);
+    const entry: Entry = {
+      key: toByteString(key),
+      token,
+      permits,
+      value: kept,
+      lease,
+      holds: false,
+      older,
+      newer: undefined,
+    };
     if (older === undefined) this.#oldest = entry;
     else older.newer = entry;
     this.#newest = entry;
+    this.#firstWaiter ??= entry;
     this.#entries.set(entry.key, entry);
   }
 
-  #remove({ key, older, newer }: Entry): void {
-    this.#take(-(ENTRY_BYTES + key.length));
+  #remove(entry: Entry): void {
+    const { key, value, older, newer } = entry;
+    this.#take(-(ENTRY_BYTES + key.length + value.length));
+    if (entry.holds) this.#holders -= 1;
+    if (entry === this.#firstWaiter) this.#firstWaiter = newer;
     if (older === undefined) this.#oldest = newer;
     else older.newer = newer;
     if (newer === undefined) this.#newest = older;
@@ -288,8 +340,4 @@ class QueueView {
     this.#bytes += bytes;
     this.#memory.free -= bytes;
   }
-}
-
-function tooLarge(): StoreError {
-  return new StoreError("TOO_MANY_KEYS", { message: "quorate: the queues of locks have too many keys for notices" });
 }

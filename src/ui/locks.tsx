@@ -94,7 +94,7 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
       if (contenders.length === 0) return undefined;
       const fencingToken = contenders[0]!.createRevision;
       const permits = permitsOf(contenders[0]!.value);
-      const holders = countHolders(contenders.map(({ value }) => ({ permits: permitsOf(value) })));
+      const holders = countHolders(contenders.map(({ value }) => permitsOf(value)));
       // Shared holders have no common start.
       const same =
         isEtcd || permits !== undefined

@@ -154,7 +154,7 @@ export const CASES: readonly Case[] = [
     name: "lock-queue/cut-off",
     what: "two clients want a lock. One cancels, one is partitioned until its session expires, and a response is late",
     model: lockQueue({ kind: "mutex", leases: [1, 2], budget: { lock: 2, giveUp: 1, oversleep: 1, delay: 1 } }),
-    worlds: 5_486,
+    worlds: 5_372,
   },
   {
     name: "lock-queue/shared-lease",
@@ -166,13 +166,13 @@ export const CASES: readonly Case[] = [
     name: "lock-queue/try",
     what: "a client waits for a held lock, and cancels. Another one with the same lease tries to acquire it",
     model: lockQueue({ kind: "mutex", leases: [1, 1], isTaken: true, budget: { lock: 1, tryLock: 1, giveUp: 1 } }),
-    worlds: 3_404,
+    worlds: 2_660,
   },
   {
     name: "lock-queue/two-members",
     what: "a caller asks two members for a held lock. It cancels one call, and a write gets no response",
     model: lockQueue({ kind: "service", leases: [1, 1], isTaken: true, budget: { lock: 2, giveUp: 1, lose: 1 } }),
-    worlds: 14_839,
+    worlds: 14_273,
     long: true,
   },
   {
@@ -205,7 +205,7 @@ export const CASES: readonly Case[] = [
     name: "lock-queue/mixed",
     what: "withLock and etcd's protocol want one lock. One cancels, and the history is compacted",
     model: lockQueue({ kind: ["claim", "etcd mutex"], leases: [1, 2], budget: { lock: 2, giveUp: 1, compact: 1 } }),
-    worlds: 368,
+    worlds: 346,
   },
   {
     name: "lock-queue/election",
@@ -221,14 +221,14 @@ export const CASES: readonly Case[] = [
       leases: [1, 2],
       budget: { lock: 2, giveUp: 1, lose: 1, kill: 1, compact: 1 },
     }),
-    worlds: 6_374,
+    worlds: 6_060,
     long: true,
   },
   {
     name: "lock-queue/mixed-three",
     what: "withLock, etcd's protocol and the lock service want one lock. One cancels",
     model: lockQueue({ kind: ["claim", "etcd claim", "service"], leases: [1, 2, 3], budget: { lock: 3, giveUp: 1 } }),
-    worlds: 28_538,
+    worlds: 23_219,
     long: true,
   },
   {
@@ -270,8 +270,20 @@ export const CASES: readonly Case[] = [
     name: "shared-locks/one-client",
     what: "a client has a reader that waits and one that tries, and another client writes",
     model: sharedLocks({ clients: [["read:a", "try read:a"], ["write:a"]], budget: {} }),
-    worlds: 4_030,
+    worlds: 2_562,
     long: true,
+  },
+  {
+    name: "shared-locks/try-race",
+    what: "a reader that only tries races with another reader and a writer",
+    model: sharedLocks({ clients: [["try read:a"], ["read:a"], ["write:a"]], budget: {} }),
+    worlds: 494,
+  },
+  {
+    name: "shared-locks/try-semaphore",
+    what: "three clients try a semaphore with two permits",
+    model: sharedLocks({ clients: [["try 2:a"], ["try 2:a"], ["try 2:a"]], budget: {} }),
+    worlds: 1_514,
   },
   {
     name: "shared-locks/disagree",
@@ -283,7 +295,7 @@ export const CASES: readonly Case[] = [
     name: "shared-locks/read-write",
     what: "two readers and a writer, which waits as on etcd",
     model: sharedLocks({ clients: [["read:a"], ["read:a"], ["write:a"]], isEtcd: true, budget: {} }),
-    worlds: 1_280,
+    worlds: 990,
   },
   {
     name: "shared-locks/several-names",

@@ -13,10 +13,10 @@ import { Namespace } from "../../src/client/namespace.ts";
 import { OpenSessions } from "../../src/client/open-sessions.ts";
 import { Watch } from "../../src/client/watch.ts";
 import { ClientCallContext } from "../../src/concurrency/call-context.ts";
-import { claim } from "../../src/concurrency/claim.ts";
 import { Election } from "../../src/concurrency/election.ts";
 import { LockHandle } from "../../src/concurrency/lock.ts";
 import { Mutex } from "../../src/concurrency/mutex.ts";
+import { acquireOnOwnLease } from "../../src/concurrency/own-lease.ts";
 import { Session } from "../../src/concurrency/session.ts";
 import type { Clock } from "../../src/platform/clock.ts";
 import type { Channel } from "../../src/protocol/channel.ts";
@@ -515,7 +515,8 @@ class LiveProgram implements Live<ToProgram, View> {
     return {
       take: async (_, signal) => {
         using context = new ClientCallContext(client, { signal });
-        const held = await claim(client, context, { kind: "lock", names: [encodeUtf8("q")], value: EMPTY, ttl: TTL });
+        const request = { kind: "lock", names: [encodeUtf8("q")], value: EMPTY, ttl: TTL, permits: undefined } as const;
+        const held = await acquireOnOwnLease(client, context, { ...request, waits: true });
         handle = new LockHandle(held!, undefined);
         return handle.fencingToken;
       },

@@ -10,8 +10,8 @@ import { Leases } from "../../src/client/lease.ts";
 import { Namespace } from "../../src/client/namespace.ts";
 import { OpenSessions } from "../../src/client/open-sessions.ts";
 import { Watch } from "../../src/client/watch.ts";
-import type { Claim } from "../../src/concurrency/claim.ts";
-import { claimLock } from "../../src/concurrency/lock.ts";
+import type { Holder } from "../../src/concurrency/holder.ts";
+import { acquireHolder } from "../../src/concurrency/lock.ts";
 import { queueKeyOf } from "../../src/lock-queue/queue.ts";
 import type { Channel } from "../../src/protocol/channel.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
@@ -160,7 +160,7 @@ interface ClientState {
 class LiveClient implements Live<ToClient, ClientState> {
   readonly #clock = new VirtualClock();
   readonly #client: Namespace;
-  readonly #calls: { readonly call: string; readonly abort: AbortController; state: CallState; held?: Claim }[];
+  readonly #calls: { readonly call: string; readonly abort: AbortController; state: CallState; held?: Holder }[];
   readonly #requests: { readonly request: Request; readonly settle: (reply: Reply) => void }[] = [];
   readonly #watches: { create: WatchCreate; readonly send: (response: Partial<WireWatchResponse>) => void }[] = [];
   readonly #errors: string[] = [];
@@ -255,7 +255,7 @@ class LiveClient implements Live<ToClient, ClientState> {
     const { names, ...mode } = parse(call.call);
     call.state = "waiting";
     try {
-      const held = await claimLock(this.#client, names, mode, { ttl: TTL, signal: call.abort.signal });
+      const held = await acquireHolder(this.#client, names, mode, { ttl: TTL, signal: call.abort.signal });
       Object.assign(call, { held, state: held?.token ?? "done" });
     } catch (error) {
       call.state = "done";

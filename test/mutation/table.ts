@@ -1082,26 +1082,36 @@ export const MUTANTS: readonly Mutant[] = [
     id: "q-service-does-not-wait",
     what: "a lock is granted to any waiter, even if it is not the first in the queue",
     edits: [
-      { in: "Waiters.#take", find: "if (isFirst)", replace: 'if (isFirst || (waits && queueKey.kind === "lock"))' },
+      {
+        in: "Waiter.acquire",
+        find: "!holds.includes(false)",
+        replace: '(!holds.includes(false) || this.request.queueKeys[0]!.kind === "lock")',
+      },
     ],
     probe: LOCK_SERVICE,
   },
   {
     id: "q-campaign-does-not-wait",
     what: "a campaign is won at once, whoever came before",
-    edits: [{ in: "Waiters.#take", find: "if (isFirst)", replace: 'if (isFirst || queueKey.kind === "election")' }],
+    edits: [
+      {
+        in: "Waiter.acquire",
+        find: "!holds.includes(false)",
+        replace: '(!holds.includes(false) || this.request.queueKeys[0]!.kind === "election")',
+      },
+    ],
     probe: ELECTION_SERVICE,
   },
   {
     id: "q-service-takes-away",
     what: "a cancelled lock call deletes the key that another process of its lease has taken over",
-    edits: [{ in: "Waiters.#giveUp", find: "token), asWritten]", replace: "token)]" }],
+    edits: [{ in: "SharedLeaseWaiter.leave", find: "token), asWritten]", replace: "token)]" }],
     probe: LOCKS,
   },
   {
     id: "q-marks-again",
     what: "a cancelled lock call marks the key as its own again after another call of its lease has joined",
-    edits: [{ in: "Waiters.#enter", find: "if (!isCreator && (", replace: "if (found !== undefined && (" }],
+    edits: [{ in: "SharedLeaseWaiter.#enter", find: "if (!isCreator && (", replace: "if (found !== undefined && (" }],
     probe: LOCKS,
   },
   {
@@ -1114,7 +1124,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "q-free-and-not-taken",
     what: "a client that tries to acquire a lock leaves its key there if the lock becomes free at that moment",
     edits: [
-      { in: "Waiters.#take", find: "return this.#take(queueKey, value, caller, waits)", replace: "return undefined" },
+      {
+        in: "Waiter.acquire",
+        find: "await context.until(this.leave())",
+        replace: "(await context.until(this.leave())) || true",
+      },
     ],
     probe: LOCKS,
   },
@@ -1129,7 +1143,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-watches-too-late",
     what: "a client that waits for a lock misses the deletion of the key before its own",
-    edits: [{ in: "waitUntilFirst", find: "from: header.revision + 1", replace: "from: header.revision + 2" }],
+    edits: [
+      {
+        in: "viewsOf",
+        find: "{ prefix: true, startRevision }",
+        replace: "{ prefix: true, startRevision: startRevision + 1 }",
+      },
+    ],
     probe: LOCKS,
   },
   {
@@ -1141,24 +1161,28 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-late-notice",
     what: "a notice counts after the lease's deadline",
-    edits: [{ in: "Claim.acquire", find: "this.assertHeld();", replace: "" }],
+    edits: [{ in: "acquireOnOwnLease", find: "holder.isHeld", replace: "true" }],
     probe: lockCase("late-grant"),
   },
   {
     id: "q-deadline-from-retry",
     what: "the TTL runs from the retry, although an earlier attempt granted the lease",
-    edits: [{ in: "QueueEntry.enter", find: "? startedAt + ttl", replace: "? sentAt + ttl" }],
+    edits: [{ in: "OwnLeaseWaiter.#grant", find: "? startedAt +", replace: "? sentAt +" }],
     probe: lockCase("late-grant"),
   },
   {
     id: "q-deadline-from-response",
     what: "the TTL runs from the response to the grant",
     edits: [
-      { in: "QueueEntry.enter", find: ": sentAt + grantedTtl", replace: ": clock.now() + grantedTtl" },
       {
-        in: "QueueEntry.enter",
-        find: "{ revision, sentAt }",
-        replace: "{ revision, sentAt: clock.now() }",
+        in: "OwnLeaseWaiter.#grant",
+        find: ": sentAt + grantedTtl",
+        replace: ": this.#client.host.clock.now() + grantedTtl",
+      },
+      {
+        in: "acquireOnOwnLease",
+        find: "revision: header.revision, sentAt }",
+        replace: "revision: header.revision, sentAt: clock.now() }",
       },
     ],
     probe: lockCase("late-grant"),
@@ -1166,13 +1190,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-revoke-overtakes",
     what: "a caller that gives up does not wait for its write in flight",
-    edits: [{ in: "QueueEntry.#undo", find: "await this.#inFlight?.catch(() => {});", replace: "" }],
+    edits: [{ in: "OwnLeaseWaiter.leave", find: "await this.#entering!.catch(() => {});", replace: "" }],
     probe: handover("this release.*an abort at any time leaves no key and no lease"),
   },
   {
     id: "q-lease-reused",
     what: "a rejected write is retried with a lease whose revoke may be in flight",
-    edits: [{ in: "QueueEntry.#send", find: "return error;", replace: "throw error;" }],
+    edits: [{ in: "OwnLeaseWaiter.#attempt", find: "return error;", replace: "throw error;" }],
     probe: handover("this release.*is retried with another lease"),
   },
   {
@@ -1188,18 +1212,14 @@ export const MUTANTS: readonly Mutant[] = [
     id: "q-notice-second",
     what: "the member notifies the second waiter",
     edits: [
-      {
-        in: "QueueView.#turnOf",
-        find: "this.#oldest!.token === token",
-        replace: "this.#oldest!.newer === entry || this.#oldest === entry",
-      },
+      { in: "QueueView.#turnOf", find: "oldest.token === token", replace: "(oldest === own || oldest.newer === own)" },
     ],
     probe: lockCase("mixed-three"),
   },
   {
     id: "q-notice-missed",
     what: "a view misses the revision after its read",
-    edits: [{ in: "QueueView.open", find: "startRevision: revision + 1", replace: "startRevision: revision + 2" }],
+    edits: [{ in: "QueueView.open", find: "revision + 1", replace: "revision + 2" }],
     probe: lockCase("claim"),
   },
   {
@@ -1235,15 +1255,15 @@ export const MUTANTS: readonly Mutant[] = [
         find: "result.kvs[0]?.createRevision !== token",
         replace: "result.kvs[0] === undefined",
       },
-      { in: "QueueView.#turnOf", find: "entry?.token !== token", replace: "entry === undefined" },
-      { in: "QueueView.#turnOf", find: "this.#oldest!.token === token", replace: "this.#oldest === entry" },
+      { in: "QueueView.#turnOf", find: "entry?.token === token ? entry : undefined", replace: "entry" },
+      { in: "QueueView.#turnOf", find: "oldest.token === token", replace: "oldest === own" },
     ],
     probe: handover("deleted and written again"),
   },
   {
     id: "q-notice-confirms",
     what: "an old notice counts as a confirmation of the key",
-    edits: [{ in: "poll", find: 'result.state === "first" && isRecent', replace: 'result.state === "first"' }],
+    edits: [{ in: "ClientLockHost.#poll", find: "isRecent ?", replace: "true ?" }],
     probe: handover("is not used if the key was last confirmed long ago"),
   },
   {
@@ -1602,12 +1622,12 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "await fn(lock); context.throwIfEnded();",
   }),
   property("locks", "app-holder-deleted", "a holder follows only its lease", {
-    in: "follow",
+    in: "followKey",
     find: "kv !== undefined && isOurs(kv)",
     replace: "true",
   }),
   property("locks", "app-holder-watch", "a holder does not watch its key", {
-    in: "follow",
+    in: "followKey",
     find: 'check(type === "put" ? kv : undefined)',
     replace: ";",
   }),
@@ -1695,64 +1715,82 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/peer-clients.test.ts", name: "counts against" },
   },
   shared("semaphore", "shared-one-more", "a semaphore admits one holder too many", {
-    in: "countHolders",
-    find: "count >= (shared ?? 1)",
-    replace: "count > (shared ?? 0)",
+    in: "mayHold",
+    find: "holders < (held ?? 1)",
+    replace: "holders <= (held ?? 0)",
   }),
   shared("semaphore", "shared-one-less", "a semaphore leaves a permit unused", {
-    in: "countHolders",
-    find: "count >= (shared ?? 1)",
-    replace: "count + 1 >= (shared ?? 1)",
+    in: "mayHold",
+    find: "holders < (held ?? 1)",
+    replace: "holders + 1 < (held ?? 1)",
   }),
   shared("read-write", "shared-overtake", "a reader overtakes a writer that waits", {
-    in: "countHolders",
-    find: "permits !== shared ||",
+    in: "mayHold",
+    find: "permits === held &&",
     replace: "",
   }),
   shared("disagree", "shared-mixed", "holders with different numbers of permits hold together", {
-    in: "countHolders",
-    find: "permits !== shared",
-    replace: "permits === undefined",
+    in: "mayHold",
+    find: "permits === held",
+    replace: "permits !== undefined",
   }),
   shared("faults", "shared-no-confirm", "a waiter whose lease is revoked becomes a holder", {
-    in: "awaitPermit",
-    find: "result.kvs[0]?.createRevision !== token",
-    replace: "false",
+    in: "confirmKeys",
+    find: "response.result.kvs[0]?.createRevision === token",
+    replace: "true",
   }),
   shared("faults", "shared-miss-deletion", "a waiter does not notice that its key is deleted", {
-    in: "QueueView.#update",
-    find: 'this.#wake(waiter, "deleted")',
-    replace: "void 0",
-  }),
-  shared("one-client", "shared-try-waits", "a caller that only tries waits", {
-    in: "QueueView.#update",
-    find: "!waiter.waits",
+    in: "QueueView.#turnOf",
+    find: "own === undefined && token < this.#missingFrom",
     replace: "false",
   }),
+  shared("one-client", "shared-try-waits", "a caller that only tries waits", {
+    in: "acquireHolder",
+    find: "permits, waits, });",
+    replace: "permits, waits: true });",
+  }),
+  {
+    id: "try-enters-queue",
+    what: "a caller that only tries enters the queue of a busy lock",
+    edits: [
+      {
+        in: "Waiter.enqueueRequest",
+        find: "waits ? [createdAt(key, 0)]",
+        replace: "waits || seen === undefined ? [createdAt(key, 0)]",
+      },
+    ],
+    probe: handover("are refused only by a holder"),
+  },
+  shared(
+    "try-race",
+    "try-ignores-marks",
+    "a reader that only tries overlooks a writer that has arrived since its read",
+    {
+      in: "stillFree",
+      find: '"greater"',
+      replace: '"notEqual"',
+    },
+  ),
   shared("faults", "shared-compacted", "a compaction fails the waiters", {
-    in: "QueueView.#watch",
-    find: '!StoreError.is(error, "COMPACTED")',
-    replace: "true",
+    in: "viewsOf",
+    find: 'StoreError.is(error, "COMPACTED")',
+    replace: "false",
   }),
   sharedTest(
     "arrives while the queue is being read",
     "shared-view-behind",
     "a copy of the queue that is behind takes a new key for deleted",
-    {
-      in: "QueueView.#update",
-      find: "waiter === undefined || waiter.token > this.#revision",
-      replace: "waiter === undefined",
-    },
+    { in: "QueueView.#turnOf", find: "this.#revision < token", replace: "this.#revision === 0" },
   ),
   shared("faults", "shared-view-leak", "the last waiter leaves its watch open", {
-    in: "QueueView.remove",
-    find: 'this.#context.end(new StoreError("CANCELLED"));',
+    in: "QueueView.close",
+    find: "this.#closeWatch?.();",
     replace: "",
   }),
   shared("several-names", "names-first-only", "a caller waits only for the first of its names", {
-    in: "Claim.acquire",
-    find: "if (count === 1) continue;",
-    replace: "if (count === 1 || i > 0) continue;",
+    in: "Waiter.#wait",
+    find: "!entry.holds[i]",
+    replace: "!entry.holds[i] && i === 0",
   }),
   sharedTest(
     "rejects a caller that disagrees",
@@ -1765,19 +1803,15 @@ export const MUTANTS: readonly Mutant[] = [
     },
   ),
   sharedTest("although its watch stalls", "shared-no-refresh", "a waiter relies on a stalled watch", {
-    in: "QueueView.#watch",
-    find: "{ timeoutMs: REFRESH_MS }",
-    replace: "{}",
+    in: "viewsOf",
+    find: "maxAgeMs: POLL_MS_MAX,",
+    replace: "",
   }),
   sharedTest(
     "does not wait for application data",
     "shared-foreign-key",
     "a shared caller waits for a key that is no lock",
-    {
-      in: "QueueView.#update",
-      find: "requireSameName(waiter.queueKey, oldest?.kv)",
-      replace: 'this.#wake(waiter, "holds")',
-    },
+    { in: "QueueView.#turnOf", find: '{ ...this.#turn("waiting"), foreign }', replace: 'this.#turn("first")' },
   ),
   sharedTest("lost if any of its keys is deleted", "names-owner-first", "isOwner() checks only the first name", {
     in: "SharedLockHandle.isOwner",
@@ -1792,13 +1826,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "sim-semaphore",
     what: "a semaphore ignores its limit",
-    edits: [
-      {
-        in: "countHolders",
-        find: "count >= (shared ?? 1)",
-        replace: "shared === undefined",
-      },
-    ],
+    edits: [{ in: "mayHold", find: "holders < (held ?? 1)", replace: "held !== undefined" }],
     probe: sim(3, { seconds: 10, workload: "semaphore", faults: [] }),
   },
   {

@@ -7,11 +7,12 @@
  *
  * quorate's own clients manage their key themselves. They use `enqueue` and `awaitTurn`, after which nothing is cleaned up.
  */
+import { fail } from "../../base/assert.ts";
 import { EMPTY, toByteString } from "../../base/bytes.ts";
+import { deferred } from "../../base/deferred.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../../base/ids.ts";
 import {
-  type AwaitedKey,
   createdAt,
   first,
   hasNoLease,
@@ -22,16 +23,11 @@ import {
   type QueueKind,
   queueKeyOf,
   queueOf,
-  type RetryingSend,
-  requireLease,
-  type Send,
-  throwKeyLost,
-  waitUntilFirst,
-  withRetries,
 } from "../../lock-queue/queue.ts";
 import { CallContext, type WaitOptions } from "../../lock-queue/retry.ts";
-import { QueueViews } from "../../lock-queue/views.ts";
-import { CLEANUP_TIMEOUT_MS, Waiters } from "../../lock-queue/waiters.ts";
+import { SharedKeys, type SharedLease, SharedLeaseWaiter } from "../../lock-queue/shared-lease.ts";
+import { type QueueReceiver, QueueViews } from "../../lock-queue/views.ts";
+import { CLEANUP_TIMEOUT_MS, type LockHost } from "../../lock-queue/waiter.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions, ServedWatch, WatchSender, WatchStreamOptions } from "../../protocol/channel.ts";
 import { type Identity, SYSTEM_USER } from "../../protocol/identity.ts";
@@ -56,6 +52,7 @@ import type {
   ResultOf,
   TxnResult,
 } from "../../protocol/responses.ts";
+import type { WatchCreate } from "../../protocol/watch.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Envelope } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
@@ -94,7 +91,7 @@ export interface QueueServiceResponse {
 
 export class LockService implements ReplicaObserver {
   readonly #o: LockServiceOptions;
-  readonly #waiters = new Waiters();
+  readonly #keys = new SharedKeys();
   readonly #views: QueueViews;
   /** The waiting calls and observers. */
   readonly #waiting = new Set<CallContext>();
@@ -113,8 +110,10 @@ export class LockService implements ReplicaObserver {
     this.#o = options;
     this.#views = new QueueViews({
       clock: options.clock,
-      read: async (request, user) => (await this.#call(request, this.#attempt(user))).result,
-      watch: (sender, user) => options.watch(sender, {}, user),
+      read: async (request, user) =>
+        (await this.#call({ ...request, keysOnly: true, serializable: true }, this.#attempt(user))).result,
+      watch: (prefix, startRevision, user, receiver) =>
+        this.#watch({ ...queueOf(prefix), startRevision }, user, receiver),
     });
   }
 
@@ -239,7 +238,12 @@ export class LockService implements ReplicaObserver {
         }
         // Read the leader again after any change to its key. If there is no leader, wait for any change in the queue.
         const watched = kv === undefined ? queueOf(prefix) : { key: kv.key };
-        await this.#waitForChange([{ ...watched, from: header.revision + 1 }], context, user);
+        const change = deferred<void>();
+        const close = this.#watch({ ...watched, startRevision: header.revision + 1 }, user, {
+          changed: () => change.resolve(),
+          ended: (error) => (error === undefined ? change.resolve() : change.reject(error)),
+        });
+        await context.until(change.promise).finally(close);
       }
     };
     sendLeaders().catch((error) =>
@@ -291,60 +295,42 @@ export class LockService implements ReplicaObserver {
     // Limit the time until the call's key is in the queue: if this member cannot serve the call, another member may.
     const enterTimer = this.#o.clock.after(this.#retryTimeoutMs, () => context.end(new StoreError("TIMEOUT")));
     const created: { token: Revision | undefined } = { token: undefined };
-    try {
-      const acquisition = await this.#waiters.take(queueKey, value, {
-        context,
-        hasCreated: (token) => token === created.token,
-        detached: (cleanupOptions = {}) => this.#newContext(this.#detached, cleanupOptions),
-        send: async (request, call) => {
-          try {
-            return await this.#call(request, this.#attempt(user, call));
-          } catch (error) {
-            const isLost = request.kind === "txn" && StoreError.is(error) && error.outcome !== "rejected";
-            if (isLost) {
-              this.#unconfirmed.set(toByteString(queueKey.key), created);
-              this.onApplied = (applied) => this.#recordLateApply(applied);
-            }
-            throw error;
+    const host: LockHost = {
+      send: async (request, call) => {
+        try {
+          return await this.#call(request, this.#attempt(user, call));
+        } catch (error) {
+          const isLost = request.kind === "txn" && StoreError.is(error) && error.outcome !== "rejected";
+          if (isLost) {
+            this.#unconfirmed.set(toByteString(queueKey.key), created);
+            this.onApplied = (applied) => this.#recordLateApply(applied);
           }
-        },
-        sendCleanup: (request, call) => this.#call(request, this.#attempt(SYSTEM_USER, call)),
-        awaitTurn: (token) => this.#waitUntilFirst(queueKey, token, context, user),
-        entered: () => enterTimer.cancel(),
-        revoke: givenLease === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
-      });
-      const { waiter, header } = acquisition;
-      this.#waiters.keep(waiter);
-      return { queueKey, token: waiter.sharedKey.token, header };
+          throw error;
+        }
+      },
+      isForeign: hasNoLease,
+      // A member that stops must first delete the keys of its waiters.
+      graceMs: CLEANUP_TIMEOUT_MS,
+      // A view confirms nothing, so the waiter reads its key. It must, because etcd's clients do not check their lease's deadline.
+      awaitTurn: ({ token }, signal) => this.#views.wait({ queueKey, token, user, isForeign: hasNoLease, signal }),
+    };
+    const lease: SharedLease = {
+      keys: this.#keys,
+      detached: () => this.#newContext(this.#detached, {}),
+      entered: () => enterTimer.cancel(),
+      hasCreated: (token) => token === created.token,
+      sendCleanup: (request, call) => this.#call(request, this.#attempt(SYSTEM_USER, call)),
+      revoke: givenLease === NO_LEASE ? () => this.#revoke(queueKey.lease) : undefined,
+    };
+    const waiter = new SharedLeaseWaiter(host, lease, queueKey, value, true);
+    try {
+      const outcome = await waiter.acquire(context);
+      if (outcome.kind === "refused") fail("lock-wait", "a caller that waits was refused");
+      waiter.keep();
+      return { queueKey, token: outcome.token, header: outcome.header };
     } finally {
       enterTimer.cancel();
     }
-  }
-
-  async #waitUntilFirst(
-    queueKey: QueueKey,
-    token: Revision,
-    context: CallContext,
-    user: number,
-  ): Promise<ResponseHeader> {
-    const send: Send = (request, call) => this.#call(request, this.#attempt(user, call));
-    const sendWithRetries: RetryingSend = withRetries(context, send);
-    try {
-      for (;;) {
-        const { state, foreign } = await context.retry(({ signal }) =>
-          this.#views.wait({ queueKey, token, user, isForeign: hasNoLease, signal }),
-        );
-        requireLease(queueKey, foreign);
-        if (state !== "waiting") break;
-      }
-    } catch (error) {
-      if (!StoreError.is(error, "TOO_MANY_KEYS")) throw error;
-      const deletion = (awaited: readonly AwaitedKey[]) => this.#waitForChange(awaited, context, user, true);
-      return await waitUntilFirst(queueKey, token, sendWithRetries, deletion, requireLease);
-    }
-    // The view may be stale, and etcd's clients do not check their lease's deadline. So confirm the key.
-    const { header, result } = await sendWithRetries<RangeRequest>({ kind: "range", key: queueKey.key });
-    return result.kvs[0]?.createRevision === token ? header : await throwKeyLost(queueKey, sendWithRetries);
   }
 
   async #grant(user: Identity): Promise<LeaseId> {
@@ -363,40 +349,16 @@ export class LockService implements ReplicaObserver {
     }
   }
 
-  /**
-   * Resolves with the first of these keys that changes, or with undefined if the watch was cancelled, for example by a
-   * compaction.
-   */
-  #waitForChange(
-    awaited: readonly (AwaitedKey & { readonly rangeEnd?: Uint8Array | undefined })[],
-    context: CallContext,
-    user: Identity,
-    onlyDeletions: boolean = false,
-  ): Promise<Uint8Array | undefined> {
-    let stream: ServedWatch | undefined;
-    const change = new Promise<Uint8Array | undefined>((resolve, reject) => {
-      stream = this.#o.watch(
-        {
-          writable: true,
-          send: ({ events, canceled }) => {
-            if (canceled || events.length > 0) resolve(events[0]?.kv.key);
-          },
-          ended: reject,
-        },
-        {},
-        user,
-      );
-      for (const { key, rangeEnd, from } of awaited) {
-        stream.request({
-          kind: "create",
-          key,
-          ...(rangeEnd === undefined ? {} : { rangeEnd }),
-          startRevision: from,
-          noPut: onlyDeletions,
-        });
-      }
-    });
-    return context.until(change).finally(() => stream?.close());
+  /** Returns a function that closes the watch. */
+  #watch(create: WatchCreate, user: Identity, receiver: QueueReceiver): () => void {
+    const send: WatchSender["send"] = ({ events, canceled }) => {
+      // The history is compacted, or the user has lost a permission. The next read shows which.
+      if (canceled) receiver.ended();
+      else if (events.length > 0) receiver.changed(events);
+    };
+    const stream = this.#o.watch({ writable: true, send, ended: (error) => receiver.ended(error) }, {}, user);
+    stream.request({ kind: "create", ...create });
+    return () => stream.close();
   }
 
   get #isFull(): boolean {

@@ -4,9 +4,22 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
+import {
+  acquireLock,
+  type LockHandle,
+  type SharedLockHandle,
+  tryAcquireLock,
+  withLeadership,
+  withLock,
+} from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import {
+  acquireReadLock,
+  tryAcquireReadLock,
+  tryAcquireSemaphore,
+  withReadLock,
+} from "../../../src/concurrency/shared-lock.ts";
 import { KeyIndex } from "../../../src/kv/key-index.ts";
 import { Store } from "../../../src/kv/store.ts";
 import { hasNoLease, queueKeyOf } from "../../../src/lock-queue/queue.ts";
@@ -67,10 +80,6 @@ function intercept(
 const queueOf = async (client: Client) =>
   (await client.get("jobs/", { prefix: true, sort: { by: "create", order: "ascend" } })).kvs;
 
-async function queued(client: Client, length: number): Promise<void> {
-  while ((await queueOf(client)).length < length);
-}
-
 async function expectNothingLeft(client: Client): Promise<void> {
   expect(await queueOf(client)).toEqual([]);
   expect((await client.lease.list()).leases).toEqual([]);
@@ -122,6 +131,14 @@ describe("commits and round trips", () => {
     expect(commits).toBe(1);
     expect(roundTrips).toBeLessThan(1.2);
     expect((await stage.settle(client.lease.list())).leases).toHaveLength(2);
+  });
+
+  test("a refusal takes one of each", async () => {
+    const { stage, client, measure } = await distantMembers();
+    await stage.settle(acquireLock(client, "jobs"));
+    const { commits, roundTrips } = await measure(() => tryAcquireLock(client, "jobs"));
+    expect(commits).toBe(1);
+    expect(roundTrips).toBeLessThan(1.2);
   });
 
   test("locks with different names share their commits", async () => {
@@ -188,34 +205,45 @@ describe("a long queue", () => {
     expect(waits.length).toBeLessThan(10);
   });
 
-  test("a queue beyond the memory for views fails with TOO_MANY_KEYS, and frees its memory", async () => {
+  test("a queue beyond the memory for views is served in order, a few keys at a time", async () => {
     const { client } = await member();
-    const [first, second] = [await Session.open(client), await Session.open(client)];
+    const reads: number[] = [];
     const views = new QueueViews({
       clock: client.host.clock,
-      read: async (request) => (await client.request(request)).result,
-      watch: () => expect.unreachable("no waiter is left"),
-      maxBytes: 300,
+      read: async (request) => {
+        const { result } = await client.request(request);
+        reads.push(result.kvs.length);
+        return result;
+      },
+      watch: (prefix, startRevision, _, receiver) => {
+        const watch = client.watch(prefix, { prefix: true, startRevision });
+        void (async () => {
+          for await (const { events } of watch) receiver.changed(events);
+        })();
+        return () => void watch.close();
+      },
+      maxBytes: 900,
     });
-    const enter = async ({ lease }: Session) => {
-      const queueKey = queueKeyOf(encodeUtf8("jobs"), "lock", lease);
-      const { revision: token } = await client.put(queueKey.key, "", { lease });
-      return () => views.wait({ queueKey, token, user: 0, isForeign: hasNoLease, signal: undefined });
+    const served: number[] = [];
+    const lock = async (): Promise<void> => {
+      await using session = await Session.open(client);
+      const queueKey = queueKeyOf(encodeUtf8("jobs"), "lock", session.lease);
+      const { revision: token } = await client.put(queueKey.key, "", { lease: session.lease });
+      const wait = { queueKey, token, user: 0, isForeign: hasNoLease, signal: undefined };
+      let state: string;
+      do ({ state } = await views.wait(wait));
+      while (state === "waiting");
+      expect([state, (await queueOf(client))[0]!.createRevision]).toEqual(["first", token]);
+      served.push(token);
+      // These keys arrive while the view exists.
+      if (served.length === 1) later.push(...Array.from({ length: 5 }, lock));
     };
-    const [waitFirst, waitSecond] = [await enter(first), await enter(second)];
-    expect(await failure(waitFirst())).toMatchObject({ code: "TOO_MANY_KEYS" });
-    await first.close();
-    for (let i = 0; i < 2; i++) expect(await waitSecond()).toMatchObject({ state: "first" });
-  });
-
-  test("a waiter whose member has no memory for a view waits as on etcd", async () => {
-    const { client } = await member();
-    const holder = await acquireLock(client, "jobs");
-    intercept(client, "awaitTurn", () => Promise.reject(new StoreError("TOO_MANY_KEYS")));
-    const waiting = withLock(client, "jobs", () => "mine");
-    await queued(client, 2);
-    await holder.release();
-    expect(await waiting).toBe("mine");
+    const later: Promise<void>[] = [];
+    await Promise.all(Array.from({ length: 10 }, lock));
+    await Promise.all(later);
+    expect(served).toHaveLength(15);
+    expect(Math.max(...reads)).toBe(3);
+    expect(reads.length).toBeLessThan(10);
   });
 });
 
@@ -384,6 +412,58 @@ describe.each(["this release", "etcd's API"] as const)("with %s", (backend) => {
       expect(["ran", "CANCELLED"]).toContain(await waiting);
       await expectNothingLeft(client);
     }
+  });
+
+  scenario("callers that only try are refused only by a holder, and never enter the queue", async (client) => {
+    await using session = await Session.open(client);
+    const tries: Record<string, () => Promise<SharedLockHandle<unknown> | undefined>> = {
+      lock: () => tryAcquireLock(client, "jobs"),
+      names: () => tryAcquireLock(client, ["other", "jobs"]),
+      semaphore: () => tryAcquireSemaphore(client, "jobs", 3),
+      reader: () => tryAcquireReadLock(client, "jobs"),
+    };
+    for (const [kind, permits] of [
+      ["lock", 1],
+      ["names", 1],
+      ["semaphore", 3],
+      ["reader", 10],
+    ] as const) {
+      const before = (await client.get("any")).header.revision;
+      const held = (await Promise.all(Array.from({ length: 10 }, tries[kind]!))).filter((lock) => lock !== undefined);
+      expect(held).toHaveLength(permits);
+      expect(await new Mutex(session, "jobs").tryLock()).toBe(false);
+      expect((await client.get("any")).header.revision).toBe(before + permits);
+      for (const lock of held) await lock.release();
+    }
+    await session.close();
+    await expectNothingLeft(client);
+  });
+
+  scenario("a reader that only tries does not starve among other readers", async (client) => {
+    await using _ = await acquireReadLock(client, "jobs");
+    let isOver = false;
+    const read = async (): Promise<void> => {
+      while (!isOver) await withReadLock(client, "jobs", () => {});
+    };
+    const readers = Promise.all(Array.from({ length: 20 }, read));
+    const request = vi.spyOn(client, "request");
+    await using tried = await tryAcquireReadLock(client, "jobs");
+    isOver = true;
+    expect(tried).toBeDefined();
+    expect(request.mock.calls.filter(([one]) => one.kind === "txn" && one.compare[0]?.result === "less")).toHaveLength(
+      2,
+    );
+    await readers;
+  });
+
+  scenario("a try whose response is lost gets the lock, and is not refused by its own key", async (client) => {
+    await withLock(client, "jobs", () => {});
+    intercept(client, "txn", async (send) => {
+      await send();
+      throw new StoreError("TIMEOUT", { outcome: "unknown" });
+    });
+    expect(await (await tryAcquireLock(client, "jobs"))?.release()).toBe(true);
+    await expectNothingLeft(client);
   });
 
   scenario("a fallback does not count as a failed call", async (client) => {

@@ -93,7 +93,7 @@ describe("a semaphore", () => {
     mayRespond.resolve();
     await holder.release();
     expect([await early, await late]).toEqual(["early", "late"]);
-    expect(asked().filter(({ kind }) => kind === "txn")).toHaveLength(3);
+    expect(asked().filter(({ kind }) => kind === "enqueue")).toHaveLength(3);
   });
 
   test("rejects a caller that disagrees with the holders about N", async () => {
@@ -116,8 +116,8 @@ describe("a semaphore", () => {
     await queued(client, "s", 2);
     const three = withSemaphore(client, "s", 3, async () => (await two).signal.aborted);
     await queued(client, "s", 3);
-    // This call returns after the client's copy of the queue has seen both waiters.
-    expect(await tryAcquireSemaphore(client, "s", 2)).toBeUndefined();
+    // This call fails after the client's view of the queue has seen both waiters.
+    await withLock(client, "s/17", () => failure(acquireSemaphore(client, "s", 2)));
     await lock.release();
     await (await two).release();
     expect(await three).toBe(true);

@@ -6,9 +6,10 @@ import type { Client } from "../../../src/client/client.ts";
 import { Election } from "../../../src/concurrency/election.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
-import { type QueueKey, queueKeyOf } from "../../../src/lock-queue/queue.ts";
+import { hasNoLease, type QueueKey, queueKeyOf } from "../../../src/lock-queue/queue.ts";
 import { CallContext } from "../../../src/lock-queue/retry.ts";
-import { Waiters } from "../../../src/lock-queue/waiters.ts";
+import { SharedKeys, SharedLeaseWaiter } from "../../../src/lock-queue/shared-lease.ts";
+import type { LockHost } from "../../../src/lock-queue/waiter.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { failure, Stage } from "../../support/lock-member.ts";
 import { openNode } from "../../support/node.ts";
@@ -107,10 +108,14 @@ async function giveUpEntering(client: Client, queueKey: QueueKey, hasCreated: bo
   const abort = new AbortController();
   using context = new CallContext(retryPolicy, { signal: abort.signal });
   let attempts = 0;
-  const taking = new Waiters().take(queueKey, EMPTY, {
-    context,
+  const lease = {
+    keys: new SharedKeys(),
     hasCreated: () => hasCreated,
-    detached: (tidying = {}) => new CallContext(retryPolicy, tidying),
+    detached: () => new CallContext(retryPolicy, {}),
+  };
+  const host: LockHost = {
+    isForeign: hasNoLease,
+    graceMs: 5_000,
     awaitTurn: () => new Promise(() => {}),
     send: async (request, call) => {
       const answer = await client.request(request, call);
@@ -120,7 +125,8 @@ async function giveUpEntering(client: Client, queueKey: QueueKey, hasCreated: bo
       await new Promise((resolve) => setImmediate(resolve));
       return answer;
     },
-  });
+  };
+  const taking = new SharedLeaseWaiter(host, lease, queueKey, EMPTY, true).acquire(context);
   // If the key was there before, the lease may have the lock.
   expect(await failure(taking)).toMatchObject({ code: "CANCELLED", outcome: hasCreated ? "rejected" : "unknown" });
 }

@@ -11,7 +11,7 @@ test("a key holds if fewer keys than its permits are older, and all of them have
       const holds = queue.map(
         ({ permits }, i) => i < (permits ?? 1) && queue.slice(0, i).every((older) => older.permits === permits),
       );
-      expect(queue.map((_, i) => i < countHolders(queue))).toEqual(holds);
+      expect(queue.map((_, i) => i < countHolders(queue.map(({ permits }) => permits)))).toEqual(holds);
     }),
   );
 });
@@ -19,7 +19,7 @@ test("a key holds if fewer keys than its permits are older, and all of them have
 test("a holder stays a holder when another key leaves, or a new key arrives", () => {
   fc.assert(
     fc.property(queues, queues, fc.nat(), (queue, arrivals, n) => {
-      const holders = (keys: typeof queue) => keys.slice(0, countHolders(keys));
+      const holders = (keys: typeof queue) => keys.slice(0, countHolders(keys.map(({ permits }) => permits)));
       const gone = queue[n % queue.length];
       const later = holders([...queue.filter((key) => key !== gone), ...arrivals]);
       for (const key of holders(queue)) if (key !== gone) expect(later).toContain(key);

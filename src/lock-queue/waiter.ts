@@ -1,0 +1,245 @@
+/**
+ * The lock engine (docs/internals/decisions/0052). Every lock and election takes four steps:
+ *
+ * 1. **Enqueue**: one write puts a key into the queue of each name. Its revision is the fencing token.
+ * 2. **Wait** until each key may hold its lock.
+ * 3. **Hold**: concurrency/holder.ts monitors the keys.
+ * 4. **Release**: delete the keys.
+ *
+ * How the keys are written and deleted depends on their lease. It is either the call's own (concurrency/own-lease.ts),
+ * or the caller's, which other calls may use too (shared-lease.ts).
+ */
+import { type Abortable, onceAborted } from "../base/abort.ts";
+import { deferred } from "../base/deferred.ts";
+import { forCaller, StoreError } from "../base/errors.ts";
+import type { Revision } from "../base/ids.ts";
+import type { Clock, Timer } from "../platform/clock.ts";
+import type { KeyValue, ResponseHeader } from "../protocol/key-value.ts";
+import type { RequestOp, TxnRequest } from "../protocol/requests.ts";
+import type { AwaitTurnResult, PutResult, RangeResult, TxnResult } from "../protocol/responses.ts";
+import {
+  confirmKeys,
+  countOf,
+  createdAt,
+  first,
+  foreignKey,
+  type IsForeign,
+  isQueueKeyLost,
+  type QueueKey,
+  type Send,
+  throwKeyLost,
+  withRetries,
+} from "./queue.ts";
+import type { CallContext } from "./retry.ts";
+import { type Permits, type QueuesRead, requireSamePermits, stillFree } from "./sharing.ts";
+
+/** A call waits at most this long for the deletion of its keys. The deletion continues in the background. */
+export const CLEANUP_TIMEOUT_MS = 5_000;
+/** The same after the caller's timeout or signal has fired. A healthy cluster needs only a few milliseconds. */
+export const GRACE_MS = 5_000;
+
+/** Where a waiter runs: in a client, or in a member's lock service. */
+export interface LockHost {
+  readonly send: Send;
+  readonly isForeign: IsForeign;
+  /** Replaces `GRACE_MS`. */
+  readonly graceMs?: number | undefined;
+  /** Waits for news of the key. The waiter retries it after an error, and repeats it while the key is waiting. */
+  awaitTurn(turn: Turn, signal: AbortSignal): Promise<TurnNews>;
+}
+
+export interface LockRequest {
+  /** One key for each name. They enter their queues in one revision, so all queues order two callers alike. */
+  readonly queueKeys: readonly QueueKey[];
+  readonly value: Uint8Array;
+  readonly permits: Permits;
+  /** False for a caller that only tries. If it is refused, it does not enter the queues. */
+  readonly waits: boolean;
+  /** For a caller that only tries: an earlier attempt has found these queues free. Default: it expects them empty. */
+  readonly seen?: QueuesRead | undefined;
+}
+
+/** A response which shows that the keys existed after its request was sent. */
+export interface Confirmation {
+  readonly header: ResponseHeader;
+  /** In milliseconds on the monotonic clock. */
+  readonly sentAt: number;
+}
+
+/** The wait of one key. */
+export interface Turn {
+  readonly queueKey: QueueKey;
+  /** The key's create revision. */
+  readonly token: Revision;
+  readonly permits: Permits;
+  readonly context: CallContext;
+  /** When the latest request was sent that has confirmed the key. */
+  confirmedAt: number;
+  /** True until the host has first looked at the queue. */
+  isNew: boolean;
+}
+
+export interface TurnNews extends Pick<AwaitTurnResult, "state" | "foreign"> {
+  /** News may be stale. Without a recent confirmation, the waiter reads its key before it holds the lock. */
+  readonly confirmation?: Confirmation | undefined;
+}
+
+/** The result of enqueueing. */
+export interface Entry extends Confirmation {
+  /** The create revision of the keys. Undefined if the caller was refused. */
+  readonly token: Revision | undefined;
+  /** For each key, whether it is known to hold its lock. */
+  readonly holds: readonly boolean[];
+  /** Only if the write has not created the keys: the oldest keys of each queue. */
+  readonly queues?: QueuesRead["queues"] | undefined;
+}
+
+export type Outcome =
+  | (Confirmation & { readonly kind: "acquired"; readonly token: Revision })
+  | { readonly kind: "refused"; readonly seen: QueuesRead | undefined };
+
+/** One caller's place in the queues. */
+export abstract class Waiter {
+  readonly request: LockRequest;
+  /** After `acquire` has failed: resolves with true once the caller has left the queues, or with false if it cannot. */
+  left: Promise<boolean> | undefined;
+  readonly #host: LockHost;
+
+  constructor(host: LockHost, request: LockRequest) {
+    this.#host = host;
+    this.request = request;
+  }
+
+  /** Writes the keys. If the caller gives up, this continues until it is known whether there is a key to delete. */
+  protected abstract enqueue(context: CallContext): Promise<Entry>;
+
+  /** Deletes the keys after `error`, or after a refusal. Resolves with false if a key may remain. */
+  protected abstract leave(error?: unknown): Promise<boolean>;
+
+  /** Called when the keys are in the queues. Returns a signal that ends the wait, if the caller's context lacks one. */
+  protected abstract entered(token: Revision): Abortable | undefined;
+
+  /**
+   * Enqueues and waits. On failure, leaves the queues. If a key may remain, and may hold the lock, the outcome of the
+   * error is "unknown". If a key is deleted during the wait, throws the errors of `throwKeyLost`.
+   */
+  async acquire(context: CallContext): Promise<Outcome> {
+    context.throwIfEnded();
+    try {
+      for (;;) {
+        const entry = await context.until(this.enqueue(context));
+        const { token, holds, queues, header, sentAt } = entry;
+        const ended = token === undefined ? undefined : this.entered(token);
+        if (token !== undefined && !holds.includes(false)) return { kind: "acquired", token, header, sentAt };
+        if (queues !== undefined) this.#checkQueues(queues);
+        if (token !== undefined && this.request.waits) return await this.#wait(token, entry, context.child(ended));
+        const seen = queues && { revision: header.revision, queues };
+        // Otherwise a key that the lease had before has just become first, and was kept.
+        if (await context.until(this.leave())) return { kind: "refused", seen };
+      }
+    } catch (error) {
+      this.left = this.leave(error);
+      const hasLeft = await awaitCleanup(context.clock, this.left, context.cancellation, this.#host.graceMs);
+      throw isQueueKeyLost(error) ? error : forCaller(error, hasLeft === true ? "rejected" : "unknown");
+    }
+  }
+
+  /** The transaction that enqueues. It is idempotent. With a `ttl`, it also grants the lease. */
+  protected enqueueRequest(ttl?: number): TxnRequest {
+    const { queueKeys, value, permits, waits, seen } = this.request;
+    const puts = queueKeys.map(({ key, lease }, i): RequestOp => {
+      return i === 0 && ttl !== undefined
+        ? { kind: "put", key, value, lease, ttl }
+        : { kind: "put", key, value, lease };
+    });
+    const { key } = queueKeys[0]!;
+    // A shared caller that only tries must know all keys.
+    const limit = waits || permits === undefined ? 1 : 0;
+    return {
+      kind: "txn",
+      compare: waits ? [createdAt(key, 0)] : stillFree(queueKeys, permits, seen),
+      // Finding the oldest key visits the whole queue, on every member. Counting the keys does not.
+      success: [...puts, ...queueKeys.map(({ prefix }) => countOf(prefix))],
+      failure: [{ kind: "range", key }, ...queueKeys.map(({ prefix }) => ({ ...first(prefix), limit }))],
+    };
+  }
+
+  /** Reads the response to `enqueueRequest`. `found` is the first key, if it existed before. */
+  protected entryOf(
+    { header, sentAt }: Confirmation,
+    { succeeded, results }: TxnResult,
+  ): Entry & { readonly found?: KeyValue | undefined; readonly grantedTtl?: number | undefined } {
+    const { queueKeys, permits, waits } = this.request;
+    const reads = results.slice(-queueKeys.length) as readonly RangeResult[];
+    if (succeeded) {
+      // Only the conditions of a caller that tries have checked the marks of the other keys.
+      const holds = reads.map(({ count }) => count <= (waits ? 1 : (permits ?? 1)));
+      return { header, sentAt, token: header.revision, holds, grantedTtl: (results[0] as PutResult).ttl };
+    }
+    const [found] = (results[0] as RangeResult).kvs;
+    const token = found?.createRevision;
+    const holds = reads.map(({ kvs }) => token !== undefined && kvs[0]?.createRevision === token);
+    return { header, sentAt, token, holds, found, queues: reads.map(({ kvs }) => kvs) };
+  }
+
+  #checkQueues(queues: QueuesRead["queues"]): void {
+    for (const [i, queueKey] of this.request.queueKeys.entries()) {
+      const foreign = queues[i]!.find((kv) => this.#host.isForeign(queueKey, kv));
+      if (foreign !== undefined) throw foreignKey(queueKey, foreign);
+      requireSamePermits(queueKey.prefix, this.request.permits, queues[i]![0]?.value);
+    }
+  }
+
+  async #wait(token: Revision, entry: Entry, waiting: CallContext): Promise<Outcome> {
+    using context = waiting;
+    const { queueKeys, permits } = this.request;
+    const awaitTurn = (queueKey: QueueKey): Promise<Confirmation | undefined> =>
+      this.#awaitTurn({ queueKey, token, permits, context, confirmedAt: entry.sentAt, isNew: true });
+    let confirmation: Confirmation | undefined;
+    if (queueKeys.length === 1) confirmation = await awaitTurn(queueKeys[0]!);
+    else {
+      await Promise.all(queueKeys.filter((_, i) => !entry.holds[i]).map(awaitTurn)).catch((error: unknown) => {
+        context.end(new StoreError("CANCELLED"));
+        throw error;
+      });
+    }
+    if (confirmation === undefined) {
+      // If a key has been deleted since its turn came, the next waiter may already hold the lock.
+      const send = withRetries(context, this.#host.send);
+      const confirmed = await confirmKeys(queueKeys, token, send);
+      confirmation = confirmed ?? (await throwKeyLost(queueKeys[0]!, send));
+    }
+    return { kind: "acquired", token, header: confirmation.header, sentAt: confirmation.sentAt };
+  }
+
+  async #awaitTurn(turn: Turn): Promise<Confirmation | undefined> {
+    const { queueKey, context } = turn;
+    for (;;) {
+      const { state, foreign, confirmation } = await context.retry(({ signal }) => this.#host.awaitTurn(turn, signal));
+      if (state === "first") return confirmation;
+      if (state === "deleted") await throwKeyLost(queueKey, withRetries(context, this.#host.send));
+      if (foreign !== undefined) throw foreignKey(queueKey, foreign);
+    }
+  }
+}
+
+/**
+ * Waits for a cleanup that goes on in the background: for `CLEANUP_TIMEOUT_MS`, but only for `graceMs` once the caller
+ * has given up. Resolves with `undefined` if the cleanup fails or takes longer.
+ */
+export async function awaitCleanup<T>(
+  clock: Clock,
+  cleanup: Promise<T>,
+  gaveUp?: Abortable,
+  graceMs: number = GRACE_MS,
+): Promise<T | undefined> {
+  const over = deferred<T | undefined>();
+  const end = (): void => over.resolve(undefined);
+  const timers: Timer[] = [clock.after(CLEANUP_TIMEOUT_MS, end)];
+  const unsubscribe = onceAborted(gaveUp, () => timers.push(clock.after(graceMs, end)));
+  cleanup.then(over.resolve, end);
+  const result = await over.promise;
+  unsubscribe();
+  for (const timer of timers) timer.cancel();
+  return result;
+}
