@@ -7,6 +7,7 @@ import { check } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
+import { awaitCleanup } from "../lock-queue/waiter.ts";
 import { ClientCallContext, clientSchema, type WaitOptions, warnOfFailure } from "./call-context.ts";
 import { followKey } from "./follow-key.ts";
 import { LOCK_OPTIONS, type LockOptions, TTL } from "./lock.ts";
@@ -110,9 +111,7 @@ export class EphemeralKey implements AsyncDisposable {
         this.#closed.signal.throwIfAborted();
         revision = await this.#put(session.lease, context, before);
       } catch (error) {
-        // If the caller has given up, orphan the session, so that disposing of it waits only briefly for a response.
-        if (context.ended !== undefined) session.orphan();
-        await session[Symbol.asyncDispose]();
+        await awaitCleanup(context.clock, session.close(), context.cancellation);
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
         throw error;
       }

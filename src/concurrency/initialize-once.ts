@@ -5,6 +5,7 @@ import { check, func, object, positive, type Schema } from "../base/validate.ts"
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
+import { awaitCleanup } from "../lock-queue/waiter.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
 import { acquireLockWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
@@ -74,7 +75,8 @@ export async function initializeOnce(
       // finished job would run again.
       recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
     } finally {
-      if (recording === undefined) await lock[Symbol.asyncDispose]();
+      if (recording === undefined)
+        await awaitCleanup(client.host.clock, lock[Symbol.asyncDispose](), context.cancellation);
     }
     // In an outage, a caller that has given up waits only while the session is alive. The marker write is retried in
     // the background.

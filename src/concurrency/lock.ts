@@ -7,6 +7,7 @@ import { bytesOf, CALL } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { createdAt, type QueueKind } from "../lock-queue/queue.ts";
 import { queueValueOf } from "../lock-queue/sharing.ts";
+import { awaitCleanup } from "../lock-queue/waiter.ts";
 import type { Compare } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, isRetryable, type WaitOptions } from "./call-context.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
@@ -15,7 +16,8 @@ import { type Session, ttlSchema } from "./session.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
- * `signal` of the lock or leadership aborts too.
+ * `signal` of the lock or leadership aborts too. A cancelled call leaves the queue. If that takes more than 200 ms, the
+ * call ends, and its keys are deleted in the background.
  */
 export interface LockOptions extends WaitOptions {
   /**
@@ -77,6 +79,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    */
   isReleased: boolean = false;
   readonly #holder: OwnLeaseHolder;
+  readonly #callerSignal: AbortSignal | undefined;
   readonly #hasNameArray: boolean;
   readonly #stopWork = new Cancellation();
   #isGivenUp = false;
@@ -85,6 +88,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
   /** @internal */
   constructor(held: OwnLeaseHolder, signal: AbortSignal | undefined, hasNameArray = false) {
     this.#holder = held;
+    this.#callerSignal = signal;
     this.#hasNameArray = hasNameArray;
     this.session = held.session;
     this.token = held.token;
@@ -139,10 +143,13 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
     }
   }
 
-  /** Like `release`, but never rejects. */
+  /** Like `release`, but never rejects. Once the `signal` that you passed has aborted, it waits only 200 ms for a response. */
   async [Symbol.asyncDispose](): Promise<void> {
+    const [hasWaited, signal] = [this.#isGivenUp, this.#callerSignal];
     if (this.#giveUp()) this.isReleased = true;
-    await this.#holder.close();
+    const closing = this.#holder.close();
+    if (signal === undefined) await closing;
+    else if (!hasWaited || !signal.aborted) await awaitCleanup(this.session.client.host.clock, closing, signal);
   }
 
   /** Returns whether the lock or the leadership was held until now, as far as this process knows. */
@@ -332,9 +339,9 @@ export async function withLeadership<T>(
     try {
       const result = await fn(leadership);
       // If no member responds, the leadership expires with its lease.
-      await leadership.release().catch(() => {});
+      const hadKey = await awaitCleanup(client.host.clock, leadership.release(), signal);
       // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
-      if (leadership.isReleased && !leadership.isLost) return result;
+      if ((leadership.isReleased || hadKey === undefined) && !leadership.isLost) return result;
     } catch (error) {
       if (signal?.aborted === true) throw error;
       const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");

@@ -83,8 +83,9 @@ export class Mutex extends Printable {
    *
    * Throws `SESSION_LOST` if the session expires or is closed during the wait. Throws `LOCK_RELEASED` if another client
    * deletes `key`. The session is then still alive, so you can lock again. Throws `CANCELLED` if `signal` aborts, and
-   * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. Throws `INVALID_REQUEST` if a key under
-   * `<name>/` has no lease, because such a key is data and not a lock, or if it belongs to a lock `<name>/<more>`.
+   * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. If that takes more than 200 ms, it goes on
+   * in the background, and the outcome is "unknown". Throws `INVALID_REQUEST` if a key under `<name>/` is data and not a
+   * lock, or if it belongs to a lock `<name>/<more>`.
    */
   async lock(options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);

@@ -35,8 +35,8 @@ import { type Permits, type QueuesRead, requireSamePermits, stillFree } from "./
 
 /** A call waits at most this long for the deletion of its keys. The deletion continues in the background. */
 export const CLEANUP_TIMEOUT_MS = 5_000;
-/** The same after the caller's timeout or signal has fired. A healthy cluster needs only a few milliseconds. */
-export const GRACE_MS = 5_000;
+/** The same after the caller's timeout or signal has fired. Any request waits this long beyond its timeout. */
+export const GRACE_MS = 200;
 
 /** Where a waiter runs: in a client, or in a member's lock service. */
 export interface LockHost {

@@ -18,6 +18,7 @@ import { LockHandle } from "../../src/concurrency/lock.ts";
 import { Mutex } from "../../src/concurrency/mutex.ts";
 import { acquireOnOwnLease } from "../../src/concurrency/own-lease.ts";
 import { Session } from "../../src/concurrency/session.ts";
+import { GRACE_MS } from "../../src/lock-queue/waiter.ts";
 import type { Clock } from "../../src/platform/clock.ts";
 import type { Channel } from "../../src/protocol/channel.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
@@ -258,7 +259,8 @@ class LiveProgram implements Live<ToProgram, View> {
   readonly #clock: Clock = {
     now: () => this.#timers.now() + this.#pausedMs,
     wallNow: () => this.#timers.wallNow(),
-    after: (ms, callback) => this.#timers.after(ms, callback),
+    // The wait for a cleanup is a timeout, not a backoff. So it ends only with the event "pass".
+    after: (ms, callback) => this.#timers.after(ms === GRACE_MS ? 2 * MAX_BACKOFF_MS : ms, callback),
     every: (ms, callback) => this.#timers.every(ms, callback),
     defer: (callback) => this.#timers.defer(callback),
   };
@@ -413,7 +415,7 @@ class LiveProgram implements Live<ToProgram, View> {
   /** On etcd, the client gets no notices, and a revoke does not report the keys. */
   #client(isOnEtcd: boolean, bytes: (length: number) => Uint8Array, send = this.#ask): Namespace {
     const clock = this.#clock;
-    const random = { next: () => 0, bytes };
+    const random = { next: () => 0.5, bytes };
     const member = this.#member();
     const request = async <Q extends Request>(
       one: Q,

@@ -89,8 +89,7 @@ describe("withLock", () => {
     await stage.world.runFor(1_000);
     for (const name of stage.cluster.names.slice(1)) stage.cluster.kill(name, "process");
     expect(await stage.settle(waiting)).toMatchObject({ code: "DEADLINE_EXCEEDED" });
-    // Beyond the timeout: 5 seconds for the key in the queue, and 2 for the lease.
-    expect(stage.now - begun).toBeLessThan(11_000);
+    expect(stage.now - begun).toBeLessThan(3_300);
     begun = stage.now;
     expect(await stage.failure(lock.release())).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
     expect(stage.now - begun).toBeLessThan(8_000);

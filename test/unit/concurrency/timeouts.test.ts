@@ -1,0 +1,108 @@
+/** Each call that takes a timeout or a signal returns on time during an outage, and cleans up afterwards. */
+import { describe, expect, onTestFinished, test } from "vitest";
+import { deferred } from "../../../src/base/deferred.ts";
+import {
+  acquireLock,
+  type Client,
+  ConfigWatcher,
+  Election,
+  initializeOnce,
+  Mutex,
+  putEphemeral,
+  Session,
+  stm,
+  tryAcquireLock,
+  type WaitOptions,
+  withLeadership,
+  withLock,
+  withReadLock,
+  withSemaphore,
+} from "../../../src/index.ts";
+import { SimulatedCluster } from "../../../src/testing/index.ts";
+import { Stage } from "../../support/lock-member.ts";
+import { simulatedClient } from "../../support/simulated-client.ts";
+
+const LIMIT_MS = 200;
+const nothing = (): void => {};
+
+/** The lock "held" is held, and all other names are free. */
+const CALLS: Record<string, (client: Client, options: WaitOptions, session: Session) => Promise<unknown>> = {
+  withLock: (client, options) => withLock(client, "held", nothing, options),
+  "several names": (client, options) => withLock(client, ["held", "a"], nothing, options),
+  withSemaphore: (client, options) => withSemaphore(client, "held", 2, nothing, options),
+  withReadLock: (client, options) => withReadLock(client, "held", nothing, options),
+  withLeadership: (client, options) => withLeadership(client, "held", nothing, options),
+  tryAcquireLock: (client, options) => tryAcquireLock(client, "held", options),
+  "Mutex.lock": (_, options, session) => new Mutex(session, "held").lock(options),
+  "Mutex.tryLock": (_, options, session) => new Mutex(session, "b").tryLock(options),
+  "Election.campaign": (_, options, session) => new Election(session, "held").campaign("me", options),
+  // The function throws, so that only the wait is measured.
+  initializeOnce: (client, options) => initializeOnce(client, "c", () => Promise.reject(new Error("ran")), options),
+  putEphemeral: (client, options) => putEphemeral(client, "here", "", options),
+  "Session.open": (client, options) => Session.open(client, options),
+  "ConfigWatcher.open": (client, options) => ConfigWatcher.open(client, "flag", (value) => value, options),
+  stm: (client, options) => stm(client, async (tx) => tx.put("n", `${await tx.getText("n")}`), options),
+  "a put with a ttl": (client, options) => client.put("t", "", { ttl: 60, ...options }),
+};
+
+describe.each(["ws:", "http:"])("over %s", (scheme) => {
+  async function open() {
+    const stage = await Stage.open(680);
+    const urls = stage.cluster.names.map((name) => SimulatedCluster.clientUrl(name).replace("ws:", scheme));
+    const client = await simulatedClient(stage.world, "app", urls);
+    onTestFinished(() => client.close());
+    const links = stage.cluster.names.flatMap((name) => [["app", name] as const, [name, "app"] as const]);
+    const setOutage = (isOn: boolean): void => {
+      for (const [from, to] of links) stage.world.network[isOn ? "cut" : "heal"](from, to);
+    };
+    return { stage, client, setOutage };
+  }
+
+  test.each([0, 2, 4, 8, 100])("all calls end on time if the outage starts after %i ms", async (afterMs) => {
+    const { stage, client, setOutage } = await open();
+    const { clock } = client.host;
+    await stage.settle(acquireLock(client, "held", { ttl: 600 }));
+    const session = await stage.settle(Session.open(client, { ttl: 600 }));
+    const abort = new AbortController();
+    const startedAt = stage.now;
+    clock.after(LIMIT_MS, () => abort.abort());
+    clock.after(afterMs, () => setOutage(true));
+    const late: string[] = [];
+    const calls = Object.entries(CALLS).flatMap(([name, call]) =>
+      [{ timeoutMs: LIMIT_MS }, { signal: abort.signal }].map(async (options) => {
+        await call(client, options, session).catch(nothing);
+        if (stage.now - startedAt > LIMIT_MS + 201) late.push(name);
+      }),
+    );
+    await stage.settle(Promise.all(calls));
+    expect(late).toEqual([]);
+    setOutage(false);
+    await stage.world.runFor(8_000);
+    expect((await stage.settle(client.get("held/", { prefix: true }))).count).toBe(1);
+  });
+
+  test.each([withLock, withLeadership, initializeOnce])(
+    "%o ends on time if its function stops for an abort",
+    async (call) => {
+      const { stage, client, setOutage } = await open();
+      const abort = new AbortController();
+      const isRunning = deferred<void>();
+      const job = ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
+        isRunning.resolve();
+        return new Promise((resolve, reject) =>
+          signal.addEventListener("abort", call === withLeadership ? () => resolve() : reject),
+        );
+      };
+      const ended = (call as typeof withLock)(client, "jobs", job, { signal: abort.signal, ttl: 600 }).catch(nothing);
+      await stage.settle(isRunning.promise);
+      setOutage(true);
+      const abortedAt = stage.now;
+      abort.abort();
+      await stage.settle(ended);
+      expect(stage.now - abortedAt).toBeLessThan(201);
+      setOutage(false);
+      await stage.world.runFor(8_000);
+      expect((await stage.settle(client.get("jobs/", { prefix: true }))).count).toBe(0);
+    },
+  );
+});
