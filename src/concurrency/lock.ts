@@ -225,7 +225,8 @@ export async function acquireHolder(
  * lock. See `Mutex` for more about locks.
  *
  * `name` may be an array of up to 64 names. The caller enters all their queues in one transaction, so such calls cannot
- * deadlock each other. The lock is also the write lock for the readers of `acquireReadLock`.
+ * deadlock each other. If it blocks one name while it waits long for another, it yields: it leaves the queues, and enters
+ * them again. It throws `TOO_MANY_CONFLICTS` at its fifth yield. The lock is also the write lock for `acquireReadLock`.
  *
  * The lock is not reentrant. If its holder acquires the same name again, it deadlocks, because that call cannot be
  * distinguished from another task of the same process.

@@ -22,12 +22,21 @@ import {
 } from "../lock-queue/queue.ts";
 import type { CallContext } from "../lock-queue/retry.ts";
 import { isFree, type Permits, type QueuesRead } from "../lock-queue/sharing.ts";
-import { awaitCleanup, CLEANUP_TIMEOUT_MS, type Entry, Waiter } from "../lock-queue/waiter.ts";
+import {
+  awaitCleanup,
+  CLEANUP_TIMEOUT_MS,
+  DEADLOCK_TIMEOUT_MS,
+  type Entry,
+  type LockRequest,
+  Waiter,
+} from "../lock-queue/waiter.ts";
 import { ClientCallContext } from "./call-context.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
 import { closing, Session } from "./session.ts";
 
 const REVOKE_MS_MAX = 60_000;
+/** A caller with several names fails when it has to yield this often. */
+const YIELDS_MAX = 5;
 
 export interface OwnLeaseRequest {
   readonly kind: QueueKind;
@@ -42,7 +51,7 @@ export interface OwnLeaseRequest {
 
 /**
  * Returns `undefined` if a caller that only tries finds the lock busy. If the session or a key is lost during the wait,
- * starts over with a new lease, because no work relies on the old one yet.
+ * starts over with a new lease, because no work relies on the old one yet. So does a caller that has yielded.
  */
 export async function acquireOnOwnLease(
   client: ClientView,
@@ -51,10 +60,11 @@ export async function acquireOnOwnLease(
 ): Promise<OwnLeaseHolder | undefined> {
   const { clock, sessions, closed } = client.host;
   let seen: QueuesRead | undefined;
-  for (let failures = 0; ; ) {
+  let deadlockTimeoutMs = DEADLOCK_TIMEOUT_MS;
+  for (let failures = 0, yields = 0; ; ) {
     if (sessions.isClosing) return await rejectYielding(clock, closing());
     if (closed.aborted) return await rejectYielding(clock, closed.reason);
-    const waiter = new OwnLeaseWaiter(client, request, seen);
+    const waiter = new OwnLeaseWaiter(client, request, { seen, deadlockTimeoutMs });
     try {
       const outcome = await waiter.acquire(context);
       if (outcome.kind === "refused") {
@@ -71,7 +81,14 @@ export async function acquireOnOwnLease(
       await awaitCleanup(clock, holder.close(), context.cancellation);
     } catch (error) {
       context.throwIfEnded();
-      if (!isQueueKeyLost(error)) await context.backoffAfter(error, ++failures);
+      if (waiter.yieldedFor !== undefined && ++yields < YIELDS_MAX) {
+        // Let the callers ahead finish, without blocking the other names. That also shows how long a wait without a
+        // deadlock takes.
+        const startedAt = clock.now();
+        const alone = await acquireOnOwnLease(client, context, { ...request, names: [nameOf(waiter.yieldedFor)] });
+        deadlockTimeoutMs = 2 * Math.max(deadlockTimeoutMs, clock.now() - startedAt);
+        await awaitCleanup(clock, alone!.close(), context.cancellation);
+      } else if (!isQueueKeyLost(error)) await context.backoffAfter(error, ++failures);
     }
   }
 }
@@ -89,12 +106,16 @@ class OwnLeaseWaiter extends Waiter {
   #leaving: Promise<boolean> | undefined;
   #unregister: (() => void) | undefined;
 
-  constructor(client: ClientView, { kind, names, value, ttl, permits, waits }: OwnLeaseRequest, seen?: QueuesRead) {
+  constructor(
+    client: ClientView,
+    { kind, names, value, ttl, permits, waits }: OwnLeaseRequest,
+    { seen, deadlockTimeoutMs }: Pick<LockRequest, "seen" | "deadlockTimeoutMs">,
+  ) {
     const bytes = client.host.random.bytes(8);
     // A `DataView` would move the bytes off the heap, which is slow.
     const lease = leaseId(((BigInt(get32(bytes, 0)) << 32n) | BigInt(get32(bytes, 4))) >> 1n || 1n);
     const queueKeys = names.map((name) => queueKeyOf(name, kind, lease));
-    super(new ClientLockHost(client, ttl), { queueKeys, value, permits, waits, seen });
+    super(new ClientLockHost(client, ttl), { queueKeys, value, permits, waits, seen, deadlockTimeoutMs });
     this.lease = lease;
     this.#client = client;
     this.#ttl = ttl;

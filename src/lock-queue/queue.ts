@@ -132,6 +132,15 @@ export function foreignKey(queueKey: QueueKey, before: KeyAhead): StoreError {
   );
 }
 
+/** The error for a caller with several names that keeps blocking one queue while it waits in another. */
+export function deadlock(waitsFor: QueueKey, blocks: QueueKey): StoreError {
+  const [a, b] = [waitsFor, blocks].map((queueKey) => decodeUtf8(nameOf(queueKey)));
+  const message =
+    `quorate: probable deadlock: this call waited for "${a}" and blocked "${b}", again and again. ` +
+    `If holders of "${a}" acquire "${b}", nest the locks here too, or acquire both in one call everywhere`;
+  return new StoreError("TOO_MANY_CONFLICTS", { message });
+}
+
 /** A linearizable read. Returns its response if all keys exist with the create revision `token`. */
 export async function confirmKeys(
   queueKeys: readonly QueueKey[],

@@ -21,6 +21,7 @@ import {
   confirmKeys,
   countOf,
   createdAt,
+  deadlock,
   first,
   foreignKey,
   type IsForeign,
@@ -37,6 +38,8 @@ import { type Permits, type QueuesRead, requireSamePermits, stillFree } from "./
 export const CLEANUP_TIMEOUT_MS = 5_000;
 /** The same after the caller's timeout or signal has fired. Any request waits this long beyond its timeout. */
 export const GRACE_MS = 200;
+/** How long a caller with several names may block others while it waits, before it suspects a deadlock. */
+export const DEADLOCK_TIMEOUT_MS = 1_000;
 
 /** Where a waiter runs: in a client, or in a member's lock service. */
 export interface LockHost {
@@ -57,6 +60,8 @@ export interface LockRequest {
   readonly waits: boolean;
   /** For a caller that only tries: an earlier attempt has found these queues free. Default: it expects them empty. */
   readonly seen?: QueuesRead | undefined;
+  /** For several names: replaces `DEADLOCK_TIMEOUT_MS`. */
+  readonly deadlockTimeoutMs?: number | undefined;
 }
 
 /** A response which shows that the keys existed after its request was sent. */
@@ -103,6 +108,8 @@ export abstract class Waiter {
   readonly request: LockRequest;
   /** After `acquire` has failed: resolves with true once the caller has left the queues, or with false if it cannot. */
   left: Promise<boolean> | undefined;
+  /** Set if `acquire` has failed to avoid a deadlock: the key that was still waiting. */
+  yieldedFor: QueueKey | undefined;
   readonly #host: LockHost;
 
   constructor(host: LockHost, request: LockRequest) {
@@ -193,15 +200,18 @@ export abstract class Waiter {
   async #wait(token: Revision, entry: Entry, waiting: CallContext): Promise<Outcome> {
     using context = waiting;
     const { queueKeys, permits } = this.request;
-    const awaitTurn = (queueKey: QueueKey): Promise<Confirmation | undefined> =>
-      this.#awaitTurn({ queueKey, token, permits, context, confirmedAt: entry.sentAt, isNew: true });
+    const turnOf = (queueKey: QueueKey, context: CallContext): Turn => {
+      return { queueKey, token, permits, context, confirmedAt: entry.sentAt, isNew: true };
+    };
     let confirmation: Confirmation | undefined;
-    if (queueKeys.length === 1) confirmation = await awaitTurn(queueKeys[0]!);
+    if (queueKeys.length === 1) confirmation = await this.#awaitTurn(turnOf(queueKeys[0]!, context));
     else {
-      await Promise.all(queueKeys.filter((_, i) => !entry.holds[i]).map(awaitTurn)).catch((error: unknown) => {
-        context.end(new StoreError("CANCELLED"));
-        throw error;
-      });
+      using all = context.child();
+      const pending = new Set(queueKeys.filter((_, i) => !entry.holds[i]));
+      const turns = [...pending].map((one) => this.#awaitTurn(turnOf(one, all)).then(() => pending.delete(one)));
+      const firstTurn = entry.holds.includes(true) ? Promise.resolve() : Promise.race(turns);
+      const yielded = firstTurn.then(() => this.#yieldIfBlocking(token, pending, all));
+      await Promise.race([Promise.all(turns), yielded]).finally(() => all.end(new StoreError("CANCELLED")));
     }
     if (confirmation === undefined) {
       // If a key has been deleted since its turn came, the next waiter may already hold the lock.
@@ -210,6 +220,26 @@ export abstract class Waiter {
       confirmation = confirmed ?? (await throwKeyLost(queueKeys[0]!, send));
     }
     return { kind: "acquired", token, header: confirmation.header, sentAt: confirmation.sentAt };
+  }
+
+  /**
+   * A caller that has its turn for only some of its names may be in a deadlock: the holder that it waits for may want
+   * one of the others. So if it blocks somebody for too long, this throws, and the caller leaves all its queues.
+   */
+  async #yieldIfBlocking(token: Revision, pending: ReadonlySet<QueueKey>, context: CallContext): Promise<never> {
+    const { queueKeys, deadlockTimeoutMs = DEADLOCK_TIMEOUT_MS } = this.request;
+    for (let ms = deadlockTimeoutMs; ; ms = DEADLOCK_TIMEOUT_MS) {
+      await context.pause(ms);
+      const granted = queueKeys.filter((queueKey) => !pending.has(queueKey));
+      const success = granted.map(({ prefix }): RequestOp => ({ ...first(prefix), sortOrder: "descend" }));
+      const send = withRetries(context, this.#host.send);
+      const { result } = await send<TxnRequest>({ kind: "txn", compare: [], success, failure: [] });
+      const blocks = granted.find((_, i) => ((result.results[i] as RangeResult).kvs[0]?.createRevision ?? 0) > token);
+      const [waitsFor] = pending;
+      if (blocks === undefined || waitsFor === undefined) continue;
+      this.yieldedFor = waitsFor;
+      throw deadlock(waitsFor, blocks);
+    }
   }
 
   async #awaitTurn(turn: Turn): Promise<Confirmation | undefined> {

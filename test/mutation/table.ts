@@ -133,6 +133,10 @@ const sharedTest = (name: string, id: string, what: string, ...edits: Edit[]): M
   ...{ id, what, edits },
   probe: { kind: "rule", file: "test/unit/concurrency/shared-lock.test.ts", name },
 });
+const nested = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
+  ...{ id, what, edits },
+  probe: { kind: "rule", file: "test/unit/concurrency/nested-locks.test.ts", name },
+});
 const lockCase = (name: string): Probe => ({ kind: "small", cases: [`lock-queue/${name}`] });
 const handover = (name: string): Probe => ({ kind: "rule", file: "test/unit/concurrency/handover.test.ts", name });
 const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
@@ -1751,12 +1755,12 @@ export const MUTANTS: readonly Mutant[] = [
   }),
   {
     id: "try-enters-queue",
-    what: "a caller that only tries enters the queue of a busy lock",
+    what: "tryLock enters the queue of a busy lock",
     edits: [
       {
         in: "Waiter.enqueueRequest",
         find: "waits ? [createdAt(key, 0)]",
-        replace: "waits || seen === undefined ? [createdAt(key, 0)]",
+        replace: "waits || ttl === undefined ? [createdAt(key, 0)]",
       },
     ],
     probe: handover("are refused only by a holder"),
@@ -1771,6 +1775,32 @@ export const MUTANTS: readonly Mutant[] = [
       replace: '"notEqual"',
     },
   ),
+  nested("yields to holders that nest", "names-never-yield", "a caller with several names never yields", {
+    in: "Waiter.#yieldIfBlocking",
+    find: "blocks === undefined ||",
+    replace: "true ||",
+  }),
+  nested(
+    "does not starve behind slow holders",
+    "names-impatient",
+    "a caller that yields learns nothing from its wait",
+    {
+      in: "acquireOnOwnLease",
+      find: "Math.max(deadlockTimeoutMs, clock.now() - startedAt)",
+      replace: "deadlockTimeoutMs",
+    },
+  ),
+  nested("one of its keys was deleted", "names-no-confirm", "a caller with several names confirms only the first", {
+    in: "confirmKeys",
+    find: "queueKeys.length === 1",
+    replace: "true",
+  }),
+  {
+    id: "try-shared-refused",
+    what: "a shared caller that only tries is refused by any key",
+    edits: [{ in: "acquireOnOwnLease", find: "isFree(seen, request.permits, waiter.lease)", replace: "false" }],
+    probe: handover("are refused only by a holder"),
+  },
   shared("faults", "shared-compacted", "a compaction fails the waiters", {
     in: "viewsOf",
     find: 'StoreError.is(error, "COMPACTED")',
