@@ -6,7 +6,7 @@
  * Both the client's concurrency primitives and a member's lock and election services run this code.
  */
 
-import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes } from "../base/bytes.ts";
+import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes, toByteString } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
@@ -112,7 +112,14 @@ export type IsForeign = (queueKey: QueueKey, before: KeyAhead) => boolean;
 export const hasNoLease: IsForeign = (_, { lease }) => lease === NO_LEASE;
 
 export const hasOtherName: IsForeign = (queueKey, before) =>
-  hasNoLease(queueKey, before) || before.key.lastIndexOf(SLASH) >= queueKey.prefix.length;
+  before.key.lastIndexOf(SLASH) >= queueKey.prefix.length || !endsWithLease(before);
+
+/** Whether this is the key of a lock or an election, and not data. Some of etcd's clients write the lease in decimal. */
+export function endsWithLease({ key, lease }: KeyAhead): boolean {
+  if (lease === NO_LEASE) return false;
+  const id = toByteString(key.subarray(key.lastIndexOf(SLASH) + 1)).replace(/^0+/, "");
+  return id === lease.toString(16) || id === lease.toString() || id === BigInt.asUintN(64, lease).toString(16);
+}
 
 /**
  * The error for a caller that would wait for a foreign key. Data may never be deleted. And the caller itself may hold
@@ -121,7 +128,7 @@ export const hasOtherName: IsForeign = (queueKey, before) =>
 export function foreignKey(queueKey: QueueKey, before: KeyAhead): StoreError {
   const { kind } = queueKey;
   const [name, key] = [nameOf(queueKey), before.key].map(decodeUtf8);
-  if (hasNoLease(queueKey, before)) {
+  if (!endsWithLease(before)) {
     return malformedRequest(
       `the queue of "${name}" is at "${name}/", and the key "${key}" is there too: use "${kind}s/${name}"`,
     );

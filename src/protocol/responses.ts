@@ -53,7 +53,7 @@ interface Results {
     /** The key had this state at this revision. */
     revision: Revision;
     state: "waiting" | "first" | "deleted";
-    /** A key ahead that has no lease, or belongs to a longer name. The caller must not wait for it. */
+    /** A key ahead that is data, or belongs to a longer name. The caller must not wait for it. */
     foreign?: KeyAhead | undefined;
   };
   leaseKeepAlive: {

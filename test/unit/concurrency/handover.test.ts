@@ -3,6 +3,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
 import {
   acquireLock,
@@ -252,7 +253,8 @@ describe("a notice", () => {
     const stage = await Stage.open(546);
     const { client } = await stage.client();
     // This key sorts before any other, so it is deleted first.
-    await stage.settle(client.put("jobs/0", "", { ttl: 60 }));
+    const { id: lease } = await stage.settle(client.lease.grant(60, { id: leaseId(1n) }));
+    await stage.settle(client.put("jobs/1", "", { lease }));
     const waiting = acquireLock(client, "jobs");
     await stage.world.runFor(500);
     const { revision } = await stage.settle(client.delete("jobs/", { prefix: true }));

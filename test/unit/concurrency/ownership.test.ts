@@ -13,8 +13,10 @@ import {
   Mutex,
   putEphemeral,
   Session,
+  tryAcquireLock,
   withLeadership,
   withLock,
+  withReadLock,
 } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { failure, thrown } from "../../support/failure.ts";
@@ -230,6 +232,28 @@ describe("a lock that would wait for a lock with a longer name", () => {
     });
     expect(await stage.failure(nested)).toMatchObject(naming);
     expect((await stage.settle(client.get("orders/", { prefix: true }))).count).toBe(0);
+  });
+
+  test.each([withLock, withReadLock, tryAcquireLock])("%o does not wait for a key with a ttl either", async (call) => {
+    const { client } = await member();
+    for (const key of ["reports/2026-01-31", "reports/20260131"]) {
+      await initializeOnce(client, key, () => {}, { expireAfter: 86_400 });
+      const options = { timeoutMs: 5_000 };
+      const locking =
+        call === tryAcquireLock
+          ? tryAcquireLock(client, "reports")
+          : (call as typeof withLock)(client, "reports", () => {}, options);
+      const message = expect.stringContaining(`the key "${key}" is there too`);
+      expect(await failure(locking)).toMatchObject({ code: "INVALID_REQUEST", message });
+      await client.delete(key);
+    }
+  });
+
+  test("a key that has its lease in decimal, as some clients write it, is a waiter", async () => {
+    const { client } = await member();
+    const { id } = await client.lease.grant(60);
+    await client.put(`jobs/${id}`, "", { lease: id });
+    expect(await tryAcquireLock(client, "jobs")).toBeUndefined();
   });
 
   test("but the longer name may be taken inside the shorter one", async () => {
