@@ -91,19 +91,25 @@ export class TtlWrites {
     const { clock, random } = this.#host;
     const send = async <Q extends Request>(one: Q): Promise<Response<ResultOf<Q>>> =>
       this.#host.send(one, { signal, timeoutMs: Math.max(1, deadline - clock.now()) }, priority);
-    const idFor = (put: TtlPut): LeaseId =>
-      namedLease(put) ?? dedicatedLease(dedicatedPrefix(put.key), Math.floor(random.next() * DEDICATED_IDS));
-    const ids = new Map<PutRequest, LeaseId>(ttlPutsOf(request).map((put) => [put, idFor(put)]));
-    // Both branches may name the same id.
-    const ttls = new Map([...ids].map(([put, id]) => [id, put.ttl!]));
+    const ids = new Map<PutRequest, LeaseId>();
+    /** The granted TTLs. */
+    const ttls = new Map<LeaseId, number>();
     /** The leases that may exist, and that no key is attached to. */
-    const unused = new Set(ttls.keys());
-    const grant = async (id: LeaseId, ttl: number): Promise<void> => {
+    const unused = new Set<LeaseId>();
+    const grant = async (put: TtlPut): Promise<void> => {
+      const named = namedLease(put);
+      const id = named ?? dedicatedLease(dedicatedPrefix(put.key), Math.floor(random.next() * DEDICATED_IDS));
+      ids.set(put, id);
+      // Both branches may name the same id.
+      if (named !== undefined && unused.has(id)) return;
+      unused.add(id);
       try {
-        ttls.set(id, (await send({ kind: "leaseGrant", id, ttl } as const)).result.ttl);
+        ttls.set(id, (await send({ kind: "leaseGrant", id, ttl: put.ttl } as const)).result.ttl);
       } catch (error) {
         if (isRejected(error)) unused.delete(id);
-        throw error;
+        // etcd keeps the earlier leases of the key until they expire, so a key that is put often has many.
+        if (named !== undefined || !StoreError.is(error, "LEASE_EXISTS")) throw error;
+        await grant(put);
       }
     };
     /** Finds the puts that ran, and completes their results as a member would. */
@@ -118,7 +124,7 @@ export class TtlWrites {
       return namedLease(op) === undefined ? result : { ...result, ttl: ttls.get(id) };
     };
     try {
-      for (const granted of await Promise.allSettled([...ttls].map(([id, ttl]) => grant(id, ttl)))) {
+      for (const granted of await Promise.allSettled(ttlPutsOf(request).map(grant))) {
         // Whether or not the lease was granted, no key was written.
         if (granted.status === "rejected") throw forCaller(granted.reason, "rejected");
       }

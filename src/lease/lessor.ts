@@ -33,12 +33,19 @@ export interface LeaseObserver {
   revoked(lease: Lease): void;
 }
 
+/** A lease, and the last key that has left it. */
+export interface EmptiedLease {
+  readonly lease: Lease;
+  readonly key: number;
+}
+
 export class Lessor {
   /** The leader's timers. */
   observer: LeaseObserver | undefined = undefined;
   readonly #records: LeaseRecords;
   readonly #leases: Map<LeaseId, Lease>;
   readonly #leaseOf: Map<number, Lease>;
+  #emptied: EmptiedLease[] | undefined;
 
   constructor(records: LeaseRecords, leases: Map<LeaseId, Lease> = new Map(), leaseOf: Map<number, Lease> = new Map()) {
     this.#records = records;
@@ -110,7 +117,7 @@ export class Lessor {
     if (lease === undefined) fail("lease-attach", `no lease ${formatId(id)}`);
     const before = this.#leaseOf.get(key);
     if (before === lease) return;
-    if (before !== undefined) release(before, key);
+    if (before !== undefined) this.#release(before, key);
     this.#leaseOf.set(key, lease);
     lease.keys ??= new Set();
     lease.keys.add(key);
@@ -120,7 +127,22 @@ export class Lessor {
     const lease = this.#leaseOf.get(key);
     if (lease === undefined) return;
     this.#leaseOf.delete(key);
-    release(lease, key);
+    this.#release(lease, key);
+  }
+
+  #release(lease: Lease, key: number): void {
+    if (lease.keys!.size > 1) lease.keys!.delete(key);
+    else {
+      lease.keys = undefined;
+      (this.#emptied ??= []).push({ lease, key });
+    }
+  }
+
+  /** The leases that have lost their last key since the last call. They may have got another one since. */
+  takeEmptied(): readonly EmptiedLease[] | undefined {
+    const emptied = this.#emptied;
+    this.#emptied = undefined;
+    return emptied;
   }
 
   /**
@@ -219,11 +241,6 @@ export class LessorLoader {
     }
     return { leases: this.#granted, leaseOf };
   }
-}
-
-function release(lease: Lease, key: number): void {
-  if (lease.keys!.size === 1) lease.keys = undefined;
-  else lease.keys!.delete(key);
 }
 
 function notFound(id: LeaseId): StoreError {

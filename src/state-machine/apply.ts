@@ -24,7 +24,7 @@ import type {
   TxnCommand,
 } from "./command.ts";
 import type { MemberStore } from "./members.ts";
-import { CommandLeases } from "./put-leases.ts";
+import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
 
 export interface ApplyContext {
   readonly store: Store;
@@ -70,7 +70,8 @@ export function startCommand(
       precheckPut(store, command, store.revision, leases);
       store.beginWrite();
       const result = runPut(store, command, leases, resultLimit);
-      leases.revokeReplaced();
+      const emptied = context.lessor.takeEmptied();
+      if (emptied !== undefined) revokeIfDedicated(context, emptied[0]!);
       store.endWrite();
       counts.puts += 1;
       return { result };
@@ -133,6 +134,7 @@ function* applyDeleteRange(
   const { store, counts } = context;
   store.beginWrite();
   const result = yield* runDeleteRange(store, request, budget, resultLimit);
+  yield* revokeDedicated(context, budget);
   store.endWrite();
   counts.deletes += 1;
   if (resultLimit.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
@@ -150,7 +152,7 @@ function* applyTxn(
   store.beginWrite();
   try {
     const result = yield* runTxn(store, txn, { kind: "write", maxKeys: txn.maxKeys }, leases, budget, resultLimit);
-    leases.revokeReplaced();
+    yield* revokeDedicated(context, budget);
     counts.txns += 1;
     countResults(counts, result.results);
     if (resultLimit.exceeded) throw new StoreError("RESULT_TOO_LARGE", { outcome: "applied" });
@@ -188,6 +190,7 @@ function* applyLeaseRevoke(
     budget.left -= 1;
     if (budget.left <= 0) yield;
   }
+  lessor.takeEmptied();
   lessor.revoke(id);
   counts.leasesRevoked += 1;
   if (expired) counts.leasesExpired += 1;

@@ -1,10 +1,10 @@
 /** The leases that the puts of one command use, grant and revoke (decision 45). */
 import { StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
-import { NO_KEY } from "../kv/key-index.ts";
 import type { Store } from "../kv/store.ts";
+import type { Budget, Slices } from "../kv/time-slicing.ts";
 import type { PutLeases } from "../kv/txn.ts";
-import type { Lessor } from "../lease/lessor.ts";
+import type { EmptiedLease, Lessor } from "../lease/lessor.ts";
 import { type PutRequest, TTL_MAX } from "../protocol/requests.ts";
 import { DEDICATED_IDS, dedicatedLease, dedicatedPrefix, isDedicated, namedLease } from "../protocol/ttl-puts.ts";
 import type { Envelope } from "./command.ts";
@@ -26,8 +26,6 @@ export class CommandLeases implements PutLeases {
   readonly #caller: Pick<Envelope, "user" | "clientId">;
   /** The ids that the puts checked so far have chosen for their new leases. */
   #named: Set<LeaseId> | undefined;
-  /** The dedicated leases that keys had before their puts. */
-  #replaced: LeaseId[] | undefined;
 
   constructor(context: LeaseContext, caller: Pick<Envelope, "user" | "clientId">) {
     this.#context = context;
@@ -45,26 +43,9 @@ export class CommandLeases implements PutLeases {
   }
 
   grant(put: PutRequest, ttl: number): { readonly id: LeaseId; readonly grantedTtl: number } {
-    const { store, lessor, counts } = this.#context;
-    const prefix = dedicatedPrefix(put.key);
-    const key = store.keys.find(put.key);
-    const before = key === NO_KEY ? NO_LEASE : lessor.leaseOf(key);
-    if (isDedicated(before, prefix)) (this.#replaced ??= []).push(before);
-    counts.leasesGranted += 1;
-    return lessor.grant(namedLease(put) ?? this.#freeId(prefix), ttl, this.#caller.user);
-  }
-
-  /** Call this after the command's last operation, because a later put may attach its key to a replaced lease. */
-  revokeReplaced(): void {
-    if (this.#replaced === undefined) return;
     const { lessor, counts } = this.#context;
-    for (const id of this.#replaced) {
-      const lease = lessor.lookup(id);
-      // Two keys with the same checksum may have shared the lease, so it may be revoked already.
-      if (lease === undefined || lease.keys !== undefined) continue;
-      lessor.revoke(id);
-      counts.leasesRevoked += 1;
-    }
+    counts.leasesGranted += 1;
+    return lessor.grant(namedLease(put) ?? this.#freeId(dedicatedPrefix(put.key)), ttl, this.#caller.user);
   }
 
   #isTaken(id: LeaseId): boolean {
@@ -82,5 +63,24 @@ export class CommandLeases implements PutLeases {
       const id = dedicatedLease(prefix, suffix);
       if (id !== NO_LEASE && !this.#isTaken(id)) return id;
     }
+  }
+}
+
+/**
+ * Revokes the lease if it was dedicated to the key that has left it. Nobody else knows such a lease, so it would stay for
+ * its whole TTL. Call this after the command's last operation, because a later put may attach its key to the lease.
+ */
+export function revokeIfDedicated({ store, lessor, counts }: LeaseContext, { lease, key }: EmptiedLease): void {
+  if (lease.keys !== undefined || !isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key)))) return;
+  // One command may empty a lease twice.
+  if (lessor.lookup(lease.id) !== lease) return;
+  lessor.revoke(lease.id);
+  counts.leasesRevoked += 1;
+}
+
+export function* revokeDedicated(context: LeaseContext, budget: Budget): Slices<void> {
+  for (const emptied of context.lessor.takeEmptied() ?? []) {
+    revokeIfDedicated(context, emptied);
+    if (--budget.left <= 0) yield;
   }
 }

@@ -764,7 +764,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-old-lease-stays",
     what: "a put with a ttl leaves the key's old lease",
-    edits: [{ in: "CommandLeases.grant", find: "isDedicated(before, prefix)", replace: "false" }],
+    edits: [{ in: "revokeIfDedicated", find: "lease.keys !== undefined", replace: "true" }],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/put-leases.test.ts",
@@ -774,7 +774,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-foreign-lease",
     what: "a put with a ttl revokes a lease that the application granted",
-    edits: [{ in: "CommandLeases.grant", find: "isDedicated(before, prefix)", replace: "before !== NO_LEASE" }],
+    edits: [
+      {
+        in: "revokeIfDedicated",
+        find: "!isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key)))",
+        replace: "false",
+      },
+    ],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/put-leases.test.ts",
@@ -784,7 +790,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-shared-lease",
     what: "a put with a ttl revokes a lease that has other keys",
-    edits: [{ in: "CommandLeases.revokeReplaced", find: " || lease.keys !== undefined", replace: "" }],
+    edits: [{ in: "revokeIfDedicated", find: "lease.keys !== undefined ||", replace: "" }],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/put-leases.test.ts",

@@ -7,6 +7,7 @@ import { compare, op } from "../../../src/client/txn.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
+import { DEDICATED_IDS, dedicatedLease, dedicatedPrefix } from "../../../src/protocol/ttl-puts.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
@@ -134,6 +135,17 @@ describe("with separate grants", () => {
     const asked = recordRequests();
     await stage.settle(Promise.all(Array.from({ length: 1_500 }, (_, i) => client.put(`a/${i}`, "", { ttl: 100 }))));
     expect(asked().indexOf("put")).toBeLessThan(asked().lastIndexOf("leaseGrant") - 900);
+  });
+
+  test("a put draws another id if an earlier lease of its key has the first one", async () => {
+    const { stage, client } = await open("etcd's API");
+    await stage.settle(client.put("first", "", { ttl: 100 }));
+    const taken = dedicatedLease(dedicatedPrefix(encodeUtf8("a")), DEDICATED_IDS / 2);
+    await stage.settle(client.lease.grant(100, { id: taken }));
+    vi.spyOn(client.host.random, "next").mockReturnValueOnce(0.5);
+    await stage.settle(client.put("a", "", { ttl: 100 }));
+    expect((await stage.settle(client.get("a"))).kvs[0]?.lease).not.toBe(taken);
+    expect(await stage.settle(leasesOf(client))).toHaveLength(3);
   });
 
   test("an abort at any moment leaves a lease only if the key may have been written", async () => {

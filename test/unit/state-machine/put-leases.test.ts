@@ -50,6 +50,21 @@ test("a put revokes the key's old lease only if it was dedicated to this key and
   expect(member.machine.metrics).toMatchObject({ leasesGranted: 5, leasesRevoked: 1 });
 });
 
+test("a dedicated lease goes with its key, however the key leaves it", () => {
+  const member = new Member();
+  member.apply({ kind: "leaseGrant", id: leaseId(7n), ttl: 5 });
+  const range = { kind: "deleteRange", key: bytes("a"), rangeEnd: bytes("b") } as const;
+  for (const command of [del("a"), range, txn([del("a")]), put("a"), put("a", "", { lease: leaseId(7n) })]) {
+    member.apply(put("a", "", { ttl: 5 }));
+    member.apply(put("a", "", { ignoreLease: true }));
+    expect(leasesOf(member)).toHaveLength(2);
+    member.apply(command);
+    expect(leasesOf(member)).toEqual([7n]);
+  }
+  member.apply(del("a"));
+  expect(leasesOf(member)).toEqual([7n]);
+});
+
 test("a dedicated lease takes no id that exists, or that a later put has chosen", () => {
   const member = new Member();
   const next = () => dedicatedLease(dedicatedPrefix(bytes("a")), member.machine.revision);
@@ -102,7 +117,7 @@ function ranIn(op: RequestOp, result: OpResult): PutRequest[] {
 
 const seed = testSeed();
 
-test(`one command has the effect of separate grants, a write and revokes (seed ${seed})`, () => {
+test(`one command has the effect of separate grants and a write (seed ${seed})`, () => {
   const KEYS = ["a", "b", "c", "d"];
   const key = fc.constantFrom(...KEYS);
   // "share" puts the key on the current lease of `other`.
@@ -144,10 +159,12 @@ test(`one command has the effect of separate grants, a write and revokes (seed $
       }
       const plain = replaceTtlPuts(command, (each) => ({ ...each, ttl: undefined, lease: granted(each) }));
       expect(separate.ask(plain)).toEqual(result);
-      for (const name of ran.map((each) => text(each.key))) {
-        const id = before.get(name)!;
-        if (madeFor.get(id) === name) separate.apply({ kind: "leaseRevoke", id, ifEmpty: true });
+      for (const [name, id] of before) {
+        const wasAlone = KEYS.every((other) => other === name || before.get(other) !== id);
+        const isEmpty = KEYS.every((other) => leaseOf(one, other) !== id);
+        if (madeFor.get(id) === name && wasAlone) expect(leasesOf(one).includes(id)).toBe(!isEmpty);
       }
+      for (const { lease } of kvsOf(one)) if (lease !== NO_LEASE) expect(leasesOf(one)).toContain(lease);
       const ttlsOf = (member: Member) =>
         leasesOf(member).map((id) => [id, member.machine.lessor.lookup(id)!.grantedTtl]);
       expect([kvsOf(one), ttlsOf(one)]).toEqual([kvsOf(separate), ttlsOf(separate)]);
