@@ -65,7 +65,7 @@ export function copyBytes(bytes: Uint8Array, start: number = 0, end: number = by
   return copy;
 }
 
-/** For bytes that the application may retain: a view would pin its whole buffer in memory. */
+/** For bytes that may live long, in the application or in one of our objects: a view would pin its whole buffer in memory. */
 export function unshared(bytes: Uint8Array): Uint8Array {
   const { length } = bytes;
   if (length === 0) return EMPTY;

@@ -1,4 +1,4 @@
-import { concatBytes } from "../base/bytes.ts";
+import { concatBytes, unshared } from "../base/bytes.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
 import type { Priority } from "./admission.ts";
@@ -95,7 +95,7 @@ export class Namespace extends Keys implements ClientView {
   constructor(client: NamespaceHost, prefix: string | Uint8Array) {
     super();
     this.#client = client;
-    this.#prefix = bytesOf(prefix, "prefix");
+    this.#prefix = unshared(bytesOf(prefix, "prefix"));
     this.host = { ...client.host, prefix: this.#prefix };
     this.lease = client.leases((request, options) => this.request(request, options));
   }

@@ -1,6 +1,6 @@
 /** The client side of a watch. Each watch has its own stream, so a slow reader does not block other watches. */
 import { onceAborted } from "../base/abort.ts";
-import { compareBytes } from "../base/bytes.ts";
+import { compareBytes, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
@@ -469,7 +469,8 @@ function watchRequest(key: string | Uint8Array, options: WatchOptions): WatchCre
   }
   // Always request progress notifications: even if its keys do not change, a watch must know the revision to resume
   // from.
-  return { ...range, prevKv, noPut, noDelete, onlyReadable, progressNotify: true, fragment: true };
+  const kept = { key: unshared(range.key), rangeEnd: rangeEnd && unshared(rangeEnd) };
+  return { ...kept, prevKv, noPut, noDelete, onlyReadable, progressNotify: true, fragment: true };
 }
 
 function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {

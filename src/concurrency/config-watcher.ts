@@ -2,7 +2,7 @@
  * Dynamic configuration: typed values that track one key, or all keys with a prefix. A reader always gets the latest
  * value, but may miss earlier ones.
  */
-import { decodeUtf8 } from "../base/bytes.ts";
+import { decodeUtf8, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
@@ -116,7 +116,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     check(clientSchema, client, "client");
     check(OPTIONS, options);
     const { parse = (kv) => kv.json(), prefix = false, ...call }: ConfigWatcherOptions = options;
-    const bytes = bytesOf(key, "key");
+    const bytes = unshared(bytesOf(key, "key"));
     if (bytes.length === 0 && !prefix) throw new StoreError("EMPTY_KEY");
     const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator, parse));
     void watcher.#run(await watcher.#readCurrent(call));

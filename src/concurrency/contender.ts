@@ -1,5 +1,5 @@
 /** What `Mutex` and `Election` share: an object that acquires and releases one key on the caller's session, again and again. */
-import { EMPTY } from "../base/bytes.ts";
+import { EMPTY, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -117,7 +117,7 @@ export class Contender {
         if (this.fencingToken !== token) this.lose();
       },
     };
-    return new SharedLeaseWaiter(new ClientLockHost(client, ttl), lease, this.queueKey, value, waits);
+    return new SharedLeaseWaiter(new ClientLockHost(client, ttl), lease, this.queueKey, unshared(value), waits);
   }
 
   /** Acquires the lock or the leadership. Unless the caller `waits`, returns false if another session holds it. */

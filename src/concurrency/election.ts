@@ -1,4 +1,4 @@
-import { equalBytes, ownBytes } from "../base/bytes.ts";
+import { equalBytes } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
@@ -232,7 +232,7 @@ async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSig
       // After a lost watch, do not report the same leader and value again.
       const isNew = isNewLeader(sent, at.kv);
       // The caller may modify the bytes that it gets.
-      const key = ownBytes(at.kv.key);
+      const key = at.kv.key.slice();
       sent = { key, modRevision: at.kv.modRevision };
       if (isNew) yield [{ header: at.header, kv: at.kv }];
       await using watch = client.watch(key, { startRevision: at.next, signal: context.signal });

@@ -1,6 +1,6 @@
 /** Ephemeral keys, for service discovery: keeps a key registered for as long as its process is alive. */
 import { onceAborted } from "../base/abort.ts";
-import { decodeUtf8 } from "../base/bytes.ts";
+import { decodeUtf8, unshared } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
@@ -30,8 +30,8 @@ export class EphemeralKey implements AsyncDisposable {
   /** @internal */
   constructor(client: ClientView, key: Uint8Array, value: Uint8Array, ttl: number) {
     this.#client = client;
-    this.#key = key;
-    this.#value = value;
+    this.#key = unshared(key);
+    this.#value = unshared(value);
     this.#ttl = ttl;
   }
 
@@ -48,7 +48,7 @@ export class EphemeralKey implements AsyncDisposable {
    * the write was rejected, the key keeps its old value.
    */
   async set(value: string | Uint8Array): Promise<void> {
-    const after = bytesOf(value, "value");
+    const after = unshared(bytesOf(value, "value"));
     // Serialize the calls, so that the last one wins.
     const setting = this.#setting.then(() => this.#change(after));
     this.#setting = setting.catch(() => {});

@@ -1,4 +1,4 @@
-import { decodeUtf8, toByteString } from "../base/bytes.ts";
+import { decodeUtf8, toByteString, unshared } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { Compare } from "../protocol/requests.ts";
@@ -14,8 +14,8 @@ const NAMES_MAX = 64;
 
 /** Copies the names, because the caller may modify its bytes later. Drops duplicates. Throws `INVALID_REQUEST`. */
 export function namesOf(names: LockNames): readonly Uint8Array[] {
-  if (!Array.isArray(names)) return [bytesOf(names as string | Uint8Array, "name of a lock")];
-  const all = Array.from(names, (name) => bytesOf(name, "name of a lock"));
+  if (!Array.isArray(names)) return [unshared(bytesOf(names as string | Uint8Array, "name of a lock"))];
+  const all = Array.from(names, (name) => unshared(bytesOf(name, "name of a lock")));
   const unique = new Map(all.map((name) => [toByteString(name), name]));
   if (unique.size === 0) throw malformedRequest("a lock needs a name");
   if (unique.size > NAMES_MAX) throw malformedRequest(`a lock can have ${NAMES_MAX} names, not ${unique.size}`);

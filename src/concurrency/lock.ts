@@ -1,5 +1,5 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
-import { encodeUtf8 } from "../base/bytes.ts";
+import { encodeUtf8, unshared } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
@@ -213,7 +213,7 @@ export async function acquireHolder(
   return await acquireOnOwnLease(client, context, {
     kind: "lock",
     names: namesOf(name),
-    value: queueValueOf(client.host.holder, permits),
+    value: unshared(queueValueOf(client.host.holder, permits)),
     ttl: options.ttl ?? TTL,
     permits,
     waits,
@@ -328,7 +328,10 @@ export async function withLeadership<T>(
   check(func(), fn, "the leadership callback");
   check(LEAD_OPTIONS, options);
   const { signal } = options;
-  const [own, value] = [bytesOf(name, "name of an election"), bytesOf(options.value ?? "", "value")];
+  const [own, value] = [
+    unshared(bytesOf(name, "name of an election")),
+    unshared(bytesOf(options.value ?? "", "value")),
+  ];
   const campaign = async (): Promise<LockHandle> => {
     using context = new ClientCallContext(client, waitOf(options));
     return await acquire(client, context, options, "election", own, value);

@@ -99,6 +99,7 @@ class OwnLeaseWaiter extends Waiter {
   /** Set once the keys are in the queues. */
   session: Session | undefined;
   readonly #client: ClientView;
+  readonly #name: Uint8Array;
   readonly #ttl: number;
   #entering: Promise<unknown> | undefined;
   /** An attempt has granted the lease, or may have. */
@@ -118,6 +119,7 @@ class OwnLeaseWaiter extends Waiter {
     super(new ClientLockHost(client, ttl), { queueKeys, value, permits, waits, seen, deadlockTimeoutMs });
     this.lease = lease;
     this.#client = client;
+    this.#name = names[0]!;
     this.#ttl = ttl;
   }
 
@@ -159,7 +161,7 @@ class OwnLeaseWaiter extends Waiter {
       if (waits && queueKeys.length === 1 && !this.#mayExist && !client.host.isFallingBack()) {
         try {
           // This costs the members much less CPU time than the transaction.
-          const request = { kind: "enqueue", name: nameOf(queueKeys[0]!), lease, ttl, value } as const;
+          const request = { kind: "enqueue", name: this.#name, lease, ttl, value } as const;
           const { header, result } = await client.send(request, {});
           this.#mayExist = true;
           return { header, sentAt, token: result.revision, holds: [result.isAlone], grantedTtl: result.ttl };

@@ -3,7 +3,7 @@
  * quorate encodes a message as an array in the order of its rows (msgpack.ts). etcd's protobuf and JSON encodings are
  * derived from the same rows (etcd/message.ts).
  */
-import { isBytes, ownBytes } from "../base/bytes.ts";
+import { isBytes, ownBytes, unshared } from "../base/bytes.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import {
   alarmedId,
@@ -121,6 +121,8 @@ const isId = (value: unknown): boolean => typeof value === "bigint";
 
 export const bytes: Field<Uint8Array, "value"> = allBytes;
 export const key: Field<Uint8Array, "key"> = { ...allBytes, rekey: (key, by) => by.key(key) ?? key };
+/** A key in a request that may wait long. It shares no memory with other requests. */
+export const waitingKey: Field<Uint8Array, "key"> = { ...key, read: (from) => unshared(key.read(from)) };
 /** A prefix, or a position between keys. Unlike a key, it may be empty. */
 export const prefix: Field<Uint8Array, "key"> = { ...allBytes, rekey: (prefix, by) => by.prefix(prefix) };
 export const rangeEnd: Field<Uint8Array, "rangeEnd"> = { ...allBytes, rekey: (end, by) => by.rangeEnd(end) };

@@ -50,6 +50,7 @@ import {
   tuple,
   uint32,
   url,
+  waitingKey,
 } from "./fields.ts";
 import type { PutRequest, Request, RequestOp, TxnRequest, UserOptions } from "./requests.ts";
 import { mayDelete, mayPut, mayRead, mayReadQueue, mayRunTxn, type Permissions } from "./required-permissions.ts";
@@ -333,7 +334,7 @@ const KINDS: Kinds = {
     requires: { of: mayReadQueue },
   },
   awaitTurn: {
-    wire: [46, { name: key, lease, token: count, waitMs: count, serializable: flag }],
+    wire: [46, { name: waitingKey, lease, token: count, waitMs: count, serializable: flag }],
     ...readOnly,
     waits: true,
     requires: { of: mayReadQueue },
