@@ -96,6 +96,7 @@ export {
   withLock,
 } from "./concurrency/lock.ts";
 export type { LockNames, OwnerCondition } from "./concurrency/lock-names.ts";
+export { type LockQueueEntry, type LockStatus, type LockStatusOptions, lockStatus } from "./concurrency/lock-status.ts";
 export { Mutex } from "./concurrency/mutex.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
 export {

@@ -8,6 +8,7 @@ import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { Election, observeElection } from "../concurrency/election.ts";
 import { acquireHolder } from "../concurrency/lock.ts";
+import { lockStatus } from "../concurrency/lock-status.ts";
 import { Mutex } from "../concurrency/mutex.ts";
 import { Session } from "../concurrency/session.ts";
 import { READERS } from "../lock-queue/sharing.ts";
@@ -25,6 +26,7 @@ const MAX_WARNING_MS = 5_000;
 
 export interface LockFlags {
   readonly ttl: number;
+  readonly status?: boolean;
   readonly try?: boolean;
   readonly read?: boolean;
   readonly permits?: number;
@@ -95,6 +97,21 @@ export async function holdLock(
     const lock = { session, key: queueKeys[0]!.key, token, revision, lost, release: () => holder.release() };
     await useLock(globals, client, lock, words, call).catch((error: unknown) => throwExpired(error, EXPIRED));
   });
+}
+
+export async function printLockStatus(
+  globals: Globals,
+  name: string,
+  words: readonly string[],
+  flags: LockFlags,
+): Promise<void> {
+  if (name === "") fail("badArguments", "a lock needs a name");
+  if (words.length > 0 || (flags.try ?? flags.read ?? flags.permits ?? flags.and) !== undefined) {
+    fail("badArguments", "--status takes only the name of a lock");
+  }
+  const { formatLockStatus } = await import("./output.ts");
+  const status = await withClient(globals, (client, call) => lockStatus(client, name, call));
+  process.stdout.write(formatLockStatus(status, globals));
 }
 
 /** Runs the command, or waits for Ctrl-C if there is none. Then releases the lock. */
@@ -190,8 +207,7 @@ async function awaitAcquired(
 ): Promise<void> {
   let isOver = false;
   const reportHolder = async (): Promise<void> => {
-    const { kvs } = await client.get(`${name}/`, { prefix: true, limit: 1, sort: { by: "create" } });
-    const [first] = kvs;
+    const first = (await lockStatus(client, name, { limit: 1 })).holders[0]?.kv;
     if (isOver || first === undefined || first.lease === session.lease) return;
     // The keys of etcdctl's locks have empty values.
     process.stderr.write(`waiting: ${describeHolder(first.text() || "another client")}\n`);

@@ -8,6 +8,7 @@ import type { StoreError } from "../base/errors.ts";
 import { alarmText, formatId, type LeaseId, type MemberId } from "../base/ids.ts";
 import type { HashKvResponse, StatusResponse } from "../client/client.ts";
 import type { WatchEvent, WatchResponse } from "../client/watch.ts";
+import type { LockQueueEntry, LockStatus } from "../concurrency/lock-status.ts";
 import { autopilotOf } from "../health/autopilot.ts";
 import type { HealthIssue } from "../health/checks.ts";
 import type { MemberStats, Sample } from "../health/stats.ts";
@@ -323,6 +324,30 @@ export function formatHealth(rows: readonly EndpointHealth[], options: OutputOpt
       rows.map(({ endpoint, health, tookMs, error = "" }) => ({
         ...{ endpoint, health, took: goDuration(tookMs), error: omitEmpty(error) },
       })),
+  });
+}
+
+export function formatLockStatus({ holders, waiters, freePermits }: LockStatus, options: OutputOptions): string {
+  const modeOf = (permits: number | undefined): string =>
+    permits === undefined ? "exclusive" : permits === Infinity ? "read" : `semaphore ${permits}`;
+  const lineOf = (role: string, { kv, pid, host, fencingToken, permits }: LockQueueEntry): string => {
+    const who = host === undefined ? quote(kv.value) : quoteText(`${pid}@${host}`);
+    const token = fencingToken === undefined ? "" : `, token ${fencingToken}`;
+    return `${role}: ${who}, ${modeOf(permits)}${token}, lease ${formatId(kv.lease)}\n`;
+  };
+  const jsonOf = ({ kv, pid, host, fencingToken, permits }: LockQueueEntry): Json => {
+    return { mode: modeOf(permits), pid, host, fencingToken, lease: formatId(kv.lease), value: kv.text() };
+  };
+  // Readers have no limit, and an exclusive lock has no permits.
+  const free = Number.isFinite(holders[0]?.permits) ? freePermits : undefined;
+  return formatted(options, {
+    simple: () =>
+      [
+        ...(holders.length === 0 ? ["no holder\n"] : holders.map((entry) => lineOf("holder", entry))),
+        ...waiters.map((entry) => lineOf("waiter", entry)),
+        free === undefined ? "" : `free permits: ${free}\n`,
+      ].join(""),
+    json: () => ({ holders: holders.map(jsonOf), waiters: waiters.map(jsonOf), freePermits: free }),
   });
 }
 

@@ -107,7 +107,7 @@ export function isNewLeader(sent: Pick<KeyValue, "key" | "modRevision"> | undefi
 }
 
 /** Whether a caller must not wait for the key `before`, which is ahead of it in the queue. */
-export type IsForeign = (queueKey: QueueKey, before: KeyAhead) => boolean;
+export type IsForeign = (queueKey: Pick<QueueKey, "prefix">, before: KeyAhead) => boolean;
 
 export const hasNoLease: IsForeign = (_, { lease }) => lease === NO_LEASE;
 
@@ -115,7 +115,7 @@ export const hasOtherName: IsForeign = (queueKey, before) =>
   before.key.lastIndexOf(SLASH) >= queueKey.prefix.length || !endsWithLease(before);
 
 /** Whether this is the key of a lock or an election, and not data. Some of etcd's clients write the lease in decimal. */
-export function endsWithLease({ key, lease }: KeyAhead): boolean {
+function endsWithLease({ key, lease }: KeyAhead): boolean {
   if (lease === NO_LEASE) return false;
   const id = toByteString(key.subarray(key.lastIndexOf(SLASH) + 1)).replace(/^0+/, "");
   return id === lease.toString(16) || id === lease.toString() || id === BigInt.asUintN(64, lease).toString(16);

@@ -2,7 +2,8 @@
 import { useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
-import { countHolders, permitsOf, READERS } from "../lock-queue/sharing.ts";
+import { lockStatus } from "../concurrency/lock-status.ts";
+import { READERS } from "../lock-queue/sharing.ts";
 import { useRevisionSamples } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
@@ -77,7 +78,8 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
   const names = new Map<string, Uint8Array>();
   for (const { id, key } of leases) {
-    if (key === undefined || !toAddress(key).endsWith(suffix(id))) continue;
+    // A lock has a name.
+    if (key === undefined || key.length <= suffix(id).length || !toAddress(key).endsWith(suffix(id))) continue;
     const name = key.subarray(0, key.length - suffix(id).length + 1);
     names.set(toAddress(name), name);
   }
@@ -87,14 +89,16 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
     .map(async (address): Promise<Queue | undefined> => {
       const name = names.get(address)!;
       // A linearizable read would cost the other members work too.
-      const order = { prefix: true, sort: { by: "create" }, limit: MAX_WAITERS, serializable: true } as const;
-      const found = await client.get(name, { ...order, signal }).catch(ignorePermissionDenied);
-      const { kvs, count } = found ?? { kvs: [], count: 0 };
-      const contenders = kvs.filter(({ key, lease }) => toAddress(key).endsWith(suffix(lease)));
-      if (contenders.length === 0) return undefined;
-      const fencingToken = contenders[0]!.createRevision;
-      const permits = permitsOf(contenders[0]!.value);
-      const holders = countHolders(contenders.map(({ value }) => permitsOf(value)));
+      const options = { limit: MAX_WAITERS, serializable: true, signal };
+      const status = await lockStatus(client, name.subarray(0, -1), options).catch(ignorePermissionDenied);
+      const contenders = status === undefined ? [] : [...status.holders, ...status.waiters];
+      if (status === undefined || contenders.length === 0) return undefined;
+      const { kv, permits } = contenders[0]!;
+      const [fencingToken, holders, count] = [
+        kv.createRevision,
+        status.holders.length,
+        contenders.length + status.omitted,
+      ];
       // Shared holders have no common start.
       const same =
         isEtcd || permits !== undefined
@@ -103,7 +107,7 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
       const since = same === undefined ? await heldSince(client, name, fencingToken, signal) : same.since;
       return {
         ...{ name, count, fencingToken, since, permits, holders },
-        contenders: contenders.map(({ key, value, lease }) => {
+        contenders: contenders.map(({ kv: { key, value, lease } }) => {
           const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
           return {
             label: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${suffix(lease).slice(1)}`,

@@ -16,16 +16,18 @@ export function registerLock(program: QuorateCommand): void {
     .option("--read", "hold a read lock, together with other readers")
     .option("--permits <n>", "hold one of the n permits of a semaphore", wholeNumber(1))
     .option("--and <name>", "acquire this name too, without deadlock (repeatable)", append)
+    .option("--status", "print the holders and the waiters instead")
     .examples(
       "$ quorate lock jobs/nightly",
       "$ quorate lock jobs/nightly -- sh -c 'echo fencing token $QUORATE_LOCK_TOKEN'",
       "  without a command, prints the lock's key; with one, exits with its exit code",
       "$ quorate lock --permits 3 limits/exports -- ./export.sh",
+      "$ quorate lock --status jobs/nightly",
     )
     .run(async (globals, name: string, words: readonly string[], options: LockFlags) => {
       // With an unset variable, `quorate lock $NAME -- command` has no name. Do not mistake the command for the name.
       if (1 + words.length === afterDashes().length) fail("badArguments", "a lock needs a name before --");
-      const { holdLock } = await import("../hold-lock.ts");
-      await holdLock(globals, name, words, options);
+      const { holdLock, printLockStatus } = await import("../hold-lock.ts");
+      await (options.status === true ? printLockStatus : holdLock)(globals, name, words, options);
     });
 }

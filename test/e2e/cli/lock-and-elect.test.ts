@@ -81,6 +81,25 @@ describe("quorate lock", () => {
     expect(await run("lock", "--read", "--permits", "2", "jobs").ended).toMatchObject({ code: 128 });
   });
 
+  test("--status prints the holders, the waiters and the free permits", async () => {
+    const { client, run } = await member();
+    expect(await run("lock", "--status", "jobs").ended).toEqual({ code: 0, stdout: "no holder\n", stderr: "" });
+    const permit = await acquireSemaphore(client, "jobs", 2);
+    const waiting = acquireLock(client, "jobs");
+    while ((await client.get("jobs/", { prefix: true })).count < 2);
+    const me = `"${process.pid}@${hostname()}"`;
+    expect((await run("lock", "--status", "jobs").ended).stdout.replace(/lease [0-9a-f]+/g, "lease")).toBe(
+      `holder: ${me}, semaphore 2, lease\nwaiter: ${me}, exclusive, token 3, lease\nfree permits: 0\n`,
+    );
+    await permit.release();
+    await waiting;
+    expect(JSON.parse((await run("lock", "--status", "jobs", "-w", "json").ended).stdout)).toMatchObject({
+      holders: [{ mode: "exclusive", pid: process.pid, host: hostname(), fencingToken: 3 }],
+      waiters: [],
+    });
+    expect(await run("lock", "--status", "jobs", "true").ended).toMatchObject({ code: 128, stdout: "" });
+  });
+
   test("--and waits for all names", async () => {
     const { client, run } = await member();
     const held = await acquireLock(client, "c");

@@ -1,8 +1,10 @@
+import { hostname } from "node:os";
 import { describe, expect, test, vi } from "vitest";
 import { deferred } from "../../../src/base/deferred.ts";
 import type { ClientView } from "../../../src/client/namespace.ts";
 import { op } from "../../../src/client/txn.ts";
 import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/lock.ts";
+import { lockStatus } from "../../../src/concurrency/lock-status.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import {
@@ -315,5 +317,41 @@ describe("a lock with several names", () => {
     const { client, asked } = await member();
     expect((await failure(acquireLock(client, names))).code).toBe("INVALID_REQUEST");
     expect(asked()).toEqual([]);
+  });
+});
+
+describe("lockStatus", () => {
+  test("lists holders and waiters in order, with their process, token and free permits", async () => {
+    const { client } = await member();
+    const me = { pid: process.pid, host: hostname() };
+    expect(await lockStatus(client, "s")).toMatchObject({ holders: [], waiters: [], freePermits: undefined });
+    const permits = [await acquireSemaphore(client, "s", 3), await acquireSemaphore(client, "s", 3)];
+    const shared = { ...me, permits: 3, fencingToken: undefined };
+    expect(await lockStatus(client, "s")).toMatchObject({ holders: [shared, shared], waiters: [], freePermits: 1 });
+    expect(await lockStatus(client, "s", { limit: 1 })).toMatchObject({
+      holders: [shared],
+      omitted: 1,
+      freePermits: 1,
+    });
+    const waiting = acquireLock(client, "s");
+    await queued(client, "s", 3);
+    const status = await lockStatus(client, "s");
+    for (const permit of permits) await permit.release();
+    const exclusive = { ...me, permits: undefined, fencingToken: (await waiting).fencingToken };
+    expect(status).toMatchObject({ holders: [shared, shared], waiters: [exclusive], freePermits: 0 });
+    expect(await lockStatus(client, "s")).toMatchObject({ holders: [exclusive], waiters: [], freePermits: 0 });
+  });
+
+  test("lists neither data nor other locks, and does not guess the process of another client", async () => {
+    const { client } = await member();
+    const app = client.namespace("app/");
+    const { id } = await client.lease.grant(60);
+    await app.put(`s/${id.toString(16)}`, "", { lease: id });
+    await app.put("s/data", "", { ttl: 60 });
+    await using _ = await acquireReadLock(app, "s/17");
+    const holders = [{ kv: { lease: id }, pid: undefined, host: undefined }];
+    expect(await lockStatus(app, "s")).toMatchObject({ holders, waiters: [] });
+    expect((await lockStatus(app, "s/17")).freePermits).toBe(Infinity);
+    expect((await failure(lockStatus(app, ""))).code).toBe("INVALID_REQUEST");
   });
 });
