@@ -1,9 +1,10 @@
 /** The client's part of the lock engine (lock-queue/waiter.ts): how a key learns that it is its turn, and how it is held. */
 import { Cancellation, onceAborted } from "../base/abort.ts";
-import { decodeUtf8 } from "../base/bytes.ts";
+import { decodeUtf8, toByteString } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import type { ClientView } from "../client/namespace.ts";
+import type { OpenSessions } from "../client/open-sessions.ts";
 import { isUnsupported } from "../client/retry.ts";
 import { hasOtherName, type IsForeign, nameOf, type QueueKey, type Send } from "../lock-queue/queue.ts";
 import { requireSamePermits } from "../lock-queue/sharing.ts";
@@ -23,6 +24,14 @@ const LONG_POLLS_MAX = 12_288;
 const SHORT_POLL_PAUSE_MS = 500;
 /** Most locks are released sooner than this, and so never need a watch. The watch still gets all earlier events. */
 const FOLLOW_AFTER_MS = 50;
+/** A waiter that has waited this long for a holder of its own client logs a warning. */
+const SELF_WAIT_MS = 10_000;
+
+/** The holders of each client that have lasted `FOLLOW_AFTER_MS`, by their queue. Namespaces share their client's sessions. */
+const holdersOf = new WeakMap<OpenSessions, Map<string, Set<Holder>>>();
+
+const queueIn = ({ host }: ClientView, { prefix }: QueueKey): string =>
+  toByteString(host.prefix) + toByteString(prefix);
 
 /**
  * Waiters need a view of their queue. An exclusive waiter uses the member's, with the long poll `awaitTurn`. etcd has no
@@ -41,7 +50,9 @@ export class ClientLockHost implements LockHost {
 
   async awaitTurn(turn: Turn, signal: AbortSignal): Promise<TurnNews> {
     const { queueKey, token, permits } = turn;
-    const { locks } = this.#client.host.sessions;
+    const { clock, sessions } = this.#client.host;
+    const { locks } = sessions;
+    if (clock.now() >= turn.enqueuedAt + SELF_WAIT_MS) this.#warnOfSelfWait(turn);
     try {
       if (permits === undefined && !locks.isOnEtcd) return await this.#poll(turn, signal);
     } catch (error) {
@@ -55,6 +66,18 @@ export class ClientLockHost implements LockHost {
     };
     const { isForeign } = this;
     return await viewsOf(this.#client).wait({ queueKey, token, permits, user: 0, isForeign, checkOldest, signal });
+  }
+
+  /** Only a warning, because another task of the process may rightly wait (docs/internals/decisions/0039). */
+  #warnOfSelfWait({ queueKey, enqueuedAt }: Turn): void {
+    const { sessions, warn } = this.#client.host;
+    const [oldest] = holdersOf.get(sessions)?.get(queueIn(this.#client, queueKey)) ?? [];
+    if (oldest === undefined || oldest.since > enqueuedAt || oldest.hasWarned) return;
+    oldest.hasWarned = true;
+    warn(
+      `a call has waited ${SELF_WAIT_MS / 1_000} s for the ${queueKey.kind} "${decodeUtf8(nameOf(queueKey))}", which the same client ` +
+        "holds. If the holder awaits this call, it waits for itself forever: locks are not reentrant",
+    );
   }
 
   /**
@@ -134,6 +157,10 @@ export class Holder {
   readonly ended: Cancellation = new Cancellation();
   /** True once a key is known to have been deleted by another client. */
   isDeleted = false;
+  /** When the lock was acquired, in milliseconds on the client's monotonic clock. */
+  readonly since: number;
+  /** True once a waiter of the same client has warned of this holder. */
+  hasWarned = false;
   /** For each key, when the latest request was sent that has confirmed it. */
   readonly #confirmedAt: number[];
   #deadline: number;
@@ -146,6 +173,7 @@ export class Holder {
     this.queueKeys = queueKeys;
     this.token = token;
     this.revision = revision;
+    this.since = host.clock.now();
     this.#confirmedAt = queueKeys.map(() => sentAt);
     this.#deadline = sentAt + session.ttl * 1_000;
     this.#timer = host.clock.after(FOLLOW_AFTER_MS, () => this.#follow());
@@ -184,9 +212,10 @@ export class Holder {
 
   #follow(): void {
     this.#setDeadline();
-    for (const [i, { key }] of this.queueKeys.entries()) {
+    for (const [i, queueKey] of this.queueKeys.entries()) {
+      this.#register(queueIn(this.session.client, queueKey));
       void followKey(this.session, this.ended, {
-        key,
+        key: queueKey.key,
         revision: this.revision,
         confirmedAt: this.#confirmedAt[i],
         isOurs: ({ createRevision }) => createRevision === this.token,
@@ -197,6 +226,17 @@ export class Holder {
         lost: () => this.deleted(i),
       });
     }
+  }
+
+  #register(queue: string): void {
+    const { sessions } = this.session.client.host;
+    const queues = holdersOf.get(sessions) ?? new Map<string, Set<Holder>>();
+    const holders = queues.get(queue) ?? new Set();
+    holdersOf.set(sessions, queues.set(queue, holders.add(this)));
+    onceAborted(this.ended, () => {
+      holders.delete(this);
+      if (holders.size === 0) queues.delete(queue);
+    });
   }
 
   #setDeadline(): void {

@@ -229,7 +229,7 @@ export async function acquireHolder(
  * them again. It throws `TOO_MANY_CONFLICTS` at its fifth yield. The lock is also the write lock for `acquireReadLock`.
  *
  * The lock is not reentrant. If its holder acquires the same name again, it deadlocks, because that call cannot be
- * distinguished from another task of the same process.
+ * distinguished from another task of the same process. After about 10 seconds, the client logs a warning.
  *
  * Throws `INVALID_REQUEST` if the name is empty, or if the queue under `<name>/` contains data or a lock
  * `<name>/<more>`. Throws `CANCELLED` if `signal` aborts, `DEADLINE_EXCEEDED` after `timeoutMs`, and the errors of a

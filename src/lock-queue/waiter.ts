@@ -78,6 +78,8 @@ export interface Turn {
   readonly token: Revision;
   readonly permits: Permits;
   readonly context: CallContext;
+  /** When the write was sent that has enqueued the key. */
+  readonly enqueuedAt: number;
   /** When the latest request was sent that has confirmed the key. */
   confirmedAt: number;
   /** True until the host has first looked at the queue. */
@@ -201,7 +203,7 @@ export abstract class Waiter {
     using context = waiting;
     const { queueKeys, permits } = this.request;
     const turnOf = (queueKey: QueueKey, context: CallContext): Turn => {
-      return { queueKey, token, permits, context, confirmedAt: entry.sentAt, isNew: true };
+      return { queueKey, token, permits, context, enqueuedAt: entry.sentAt, confirmedAt: entry.sentAt, isNew: true };
     };
     let confirmation: Confirmation | undefined;
     if (queueKeys.length === 1) confirmation = await this.#awaitTurn(turnOf(queueKeys[0]!, context));

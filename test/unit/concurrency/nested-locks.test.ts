@@ -1,6 +1,6 @@
 /** Programs that take their locks in one global order: nested, with several names in one call, or by trying. */
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { ClientView } from "../../../src/client/namespace.ts";
@@ -101,6 +101,40 @@ describe("a caller with several names", () => {
     const { revision } = await stage.settle(client.delete("b/", { prefix: true }));
     await stage.settle(holder.release());
     expect((await stage.settle(waiting)).fencingToken).toBeGreaterThan(revision);
+  });
+});
+
+describe("a lock that waits for itself", () => {
+  test.each([
+    ["a lock", (client: Client) => acquireLock(client, "app/jobs")],
+    ["a reader", (client: Client) => acquireReadLock(client, "app/jobs")],
+    [
+      "a Mutex in a namespace",
+      async (client: Client) => new Mutex(await Session.open(client.namespace("app/")), "jobs").lock(),
+    ],
+  ])("logs one warning: %s", async (_, wait) => {
+    const stage = await Stage.open(682);
+    const { client } = await stage.client();
+    const warn = vi.spyOn(client.host, "warn");
+    const holder = await stage.settle(acquireLock(client, "app/jobs"));
+    const waiting = wait(client);
+    await stage.world.runFor(9_000);
+    expect(warn).not.toHaveBeenCalled();
+    await stage.world.runFor(20_000);
+    expect(warn.mock.calls).toEqual([[expect.stringMatching(/lock "(app\/)?jobs", which the same client holds/)]]);
+    await stage.settle(Promise.all([holder.release(), waiting]));
+  });
+
+  test("is not a long queue of one client, nor a wait for another client", async () => {
+    const stage = await Stage.open(683);
+    const [{ client }, { client: other }] = [await stage.client(), await stage.client()];
+    const warn = vi.spyOn(client.host, "warn");
+    const work = (by: Client, ms: number) => withLock(by, "jobs", () => sleep(by.host.clock, ms));
+    await stage.settle(work(client, 100));
+    const slow = work(other, 16_000);
+    await stage.world.runFor(100);
+    await stage.settle(Promise.all([slow, work(client, 6_000), work(client, 6_000), work(client, 0)]));
+    expect(warn).not.toHaveBeenCalled();
   });
 });
 
