@@ -1,14 +1,18 @@
 import { onceAborted } from "../base/abort.ts";
+import { concatBytes, encodeUtf8, toByteString } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
-import { check, func, object, positive, type Schema } from "../base/validate.ts";
+import { check, func, object, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
+import { createdAt } from "../lock-queue/queue.ts";
+import type { CallContext } from "../lock-queue/retry.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
-import { TTL_MAX } from "../protocol/requests.ts";
+import { type Compare, TTL_MAX } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
-import { acquireLockWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
+import { acquireWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
+import { lockStatus } from "./lock-status.ts";
 
 export interface InitializeOptions extends LockOptions {
   /**
@@ -16,16 +20,36 @@ export interface InitializeOptions extends LockOptions {
    * For scheduled jobs, put the scheduled time into `name`, and set this option.
    */
   readonly expireAfter?: number | undefined;
+  /**
+   * For scheduled jobs: the name of a lock that all runs of the job share, such as `locks/import`. Runs then never
+   * overlap. If another run holds this lock and renews its lease, this run is skipped: the key `name` gets the value
+   * `skipped`, and the call returns false. Finding that out takes about a third of the `ttl`. A crashed run renews
+   * nothing, so it causes no skip. All callers must pass the same lock. Default: runs with different names may overlap.
+   */
+  readonly skipIfRunning?: string | Uint8Array | undefined;
 }
 
-const OPTIONS: Schema<InitializeOptions> = object({ ...LOCK_FIELDS, expireAfter: positive });
+const OPTIONS: Schema<InitializeOptions> = object({
+  ...LOCK_FIELDS,
+  expireAfter: positive,
+  skipIfRunning: textOrBytes,
+});
+/** Remaining TTLs are whole seconds. After this time, the TTL of a lease is lower, unless it was renewed. */
+const PROBE_MS = 1_100;
+
+/** The key that records a run. */
+interface Marker {
+  readonly key: Uint8Array;
+  /** In seconds. */
+  readonly ttl: number | undefined;
+}
 
 /**
  * Runs `fn` once for the whole cluster, however many processes call this. Calls that arrive while `fn` runs wait until
  * it has finished. Later calls return immediately. Returns true if this call ran `fn` and marked it as done.
  *
  * After `fn` has finished, the key `name` is written, with the fencing token of the run as its value. A `Mutex` of the
- * same name ensures that only one process runs `fn` at a time.
+ * same name, or the lock `skipIfRunning`, ensures that only one process runs `fn` at a time.
  *
  * If a process crashes midway, another one runs `fn` from the start. So `fn` must be idempotent, and its writes need
  * the condition `isOwner()`. If `fn` throws, this call throws the same error, and another process may try. Throws
@@ -40,8 +64,9 @@ const OPTIONS: Schema<InitializeOptions> = object({ ...LOCK_FIELDS, expireAfter:
  * await initializeOnce(client, "setup/v1", async ({ isOwner }) => {
  *   await client.txn().if(isOwner()).then(op.put("config/limit", "100")).commit();
  * });
- * const today = new Date().toISOString().slice(0, 10);
- * await initializeOnce(client, `reports/${today}`, () => sendReport(today), { expireAfter: 86_400 });
+ * // In a cron job. `date` is the scheduled time.
+ * const options = { expireAfter: 3_600, skipIfRunning: "locks/report" };
+ * await initializeOnce(client, `reports/${date.toISOString()}`, () => sendReport(date), options);
  */
 export async function initializeOnce(
   client: ClientView,
@@ -52,18 +77,33 @@ export async function initializeOnce(
   check(clientSchema, client, "client");
   check(func(), fn, "the initialization callback");
   check(OPTIONS, options);
-  const { signal, timeoutMs, expireAfter: ttl } = options;
-  const marker = bytesOf(name, "name of an initialization");
-  if (marker.length === 0) throw malformedRequest("an initialization needs a name");
+  const { signal, timeoutMs, expireAfter: ttl, skipIfRunning } = options;
+  const marker: Marker = { key: bytesOf(name, "name of an initialization"), ttl };
+  const jobLock = skipIfRunning === undefined ? undefined : bytesOf(skipIfRunning, "name of a lock");
+  if (marker.key.length === 0) throw malformedRequest("an initialization needs a name");
+  if (jobLock?.length === 0) throw malformedRequest("a lock needs a name");
+  if (jobLock !== undefined && toByteString(marker.key).startsWith(`${toByteString(jobLock)}/`)) {
+    throw malformedRequest(
+      'the name of a run must not be in the queue of skipIfRunning: start that lock with "locks/"',
+    );
+  }
   // Fail early. Otherwise only the write of the marker would fail, and each call would run the job again.
   if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
   using context = new ClientCallContext(client, { signal, timeoutMs });
   const isDone = async (): Promise<boolean> =>
-    (await context.retry((call) => client.get(marker, { countOnly: true, ...call }))).count > 0;
+    (await context.retry((call) => client.get(marker.key, { countOnly: true, ...call }))).count > 0;
 
   if (await isDone()) return false;
   for (;;) {
-    const lock = await acquireLockWithin(client, marker, context, options);
+    const lock = await (jobLock === undefined
+      ? acquireWithin(
+          client,
+          context,
+          { kind: "lock", names: [marker.key], value: encodeUtf8(client.host.holder) },
+          options,
+        )
+      : acquireOrSkip(client, jobLock, marker, context, options));
+    if (lock === undefined) return false;
     lock.session.hasJob = true;
     let recording: Promise<boolean> | undefined;
     try {
@@ -73,7 +113,7 @@ export async function initializeOnce(
       await fn(lock);
       // The caller's timeout and signal limit only the wait. They must not cancel the write of the marker, or the
       // finished job would run again.
-      recording = record(client, marker, lock, ttl).finally(() => lock[Symbol.asyncDispose]());
+      recording = recordRun(client, marker, lock).finally(() => lock[Symbol.asyncDispose]());
     } finally {
       if (recording === undefined)
         await awaitCleanup(client.host.clock, lock[Symbol.asyncDispose](), context.cancellation);
@@ -89,39 +129,87 @@ function abortOf(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => onceAborted(signal, resolve));
 }
 
-/**
- * Writes the marker, and retries until a member responds or the client closes. Returns whether the marker is from this
- * run.
- */
-async function record(
+/** Waits for the lock that all runs of a job share. Returns `undefined` if the run is recorded as skipped, or as done. */
+async function acquireOrSkip(
   client: ClientView,
-  marker: Uint8Array,
-  lock: LockHandle,
-  ttl: number | undefined,
-): Promise<boolean> {
+  jobLock: Uint8Array,
+  marker: Marker,
+  caller: CallContext,
+  options: LockOptions,
+): Promise<LockHandle | undefined> {
+  using context = caller.child();
+  // The value of each key in the queue names its run.
+  const run = concatBytes([encodeUtf8(" "), marker.key]);
+  let isSkipped = false;
+  const skip = async (): Promise<void> => {
+    for (;;) {
+      const holder = (await context.retry((call) => lockStatus(client, jobLock, { limit: 1, ...call }))).holders[0]?.kv;
+      // This run has started. If it crashes, it must run again, whatever starts in between.
+      if (holder !== undefined && toByteString(holder.value).endsWith(toByteString(run))) return;
+      if (holder === undefined) await context.pause(PROBE_MS);
+      else if (await isRenewed(client, holder.lease, context)) {
+        // Only while that holder has the lock, because the next one may be this run.
+        isSkipped =
+          (await record(client, marker, "skipped", createdAt(holder.key, holder.createRevision), context)) !==
+          undefined;
+        if (isSkipped) throw new StoreError("CANCELLED");
+      }
+    }
+  };
+  skip().catch((error: StoreError) => context.end(error));
+  try {
+    const value = concatBytes([encodeUtf8(client.host.holder), run]);
+    return await acquireWithin(client, context, { kind: "lock", names: [jobLock], value }, options);
+  } catch (error) {
+    if (isSkipped) return undefined;
+    throw error;
+  } finally {
+    context.end(new StoreError("CANCELLED"));
+  }
+}
+
+/** Whether the lease is renewed within the next second. The key of a crashed holder stays until its lease expires. */
+async function isRenewed(client: ClientView, lease: LeaseId, context: CallContext): Promise<boolean> {
+  const read = () => context.retry((call) => client.lease.timeToLive(lease, call));
+  const before = await read();
+  await context.pause(PROBE_MS);
+  const after = await read();
+  // A new leader extends all leases.
+  return after.ttl > 0 && after.ttl >= before.ttl && after.header.raftTerm === before.header.raftTerm;
+}
+
+/** Retries until a member responds or the client closes. Returns whether the marker is from this run. */
+async function recordRun(client: ClientView, marker: Marker, lock: LockHandle): Promise<boolean> {
   using context = new ClientCallContext(client, {});
   const mine = String(lock.fencingToken);
-  const write = (lease: LeaseId | undefined) => (call: WaitOptions) =>
+  const value = await record(client, marker, mine, lock.isOwner(), context);
+  if (value !== undefined) return value === mine;
+  throw new StoreError("SESSION_LOST", {
+    message: "quorate: the session was lost while initializing: another process may have taken over",
+  });
+}
+
+/** Writes the marker if there is none, and `condition` holds. Returns the value that it then has, if it exists. */
+async function record(
+  client: ClientView,
+  { key, ttl }: Marker,
+  value: string,
+  condition: Compare,
+  context: CallContext,
+): Promise<string | undefined> {
+  const write = (call: WaitOptions) =>
     client
       .txn(call)
-      .if(lock.isOwner(), compare.createRevision(marker, "=", 0))
-      .then(op.put(marker, mine, { lease }))
-      .else(op.get(marker))
+      .if(condition, compare.createRevision(key, "=", 0))
+      .then(op.put(key, value, { ttl }))
+      // An earlier attempt may have written the key, but its response was lost.
+      .else(op.get(key))
       .commit();
   for (;;) {
-    const lease = ttl === undefined ? ttl : (await context.retry((call) => client.lease.grant(ttl, call))).id;
-    const written = await context.retry(write(lease)).catch((error: unknown) => {
-      // The new lease has expired during an outage.
+    const written = await context.retry(write).catch((error: unknown) => {
+      // On etcd, the new lease has expired during an outage.
       if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
     });
-    if (written === undefined) continue;
-    if (written.succeeded) return true;
-    // An earlier attempt may have written the key, but its response was lost. Otherwise another process has taken over.
-    const [found] = written.results[0].kvs;
-    if (lease !== undefined && found?.lease !== lease) await client.lease.revoke(lease).catch(() => {});
-    if (found !== undefined) return found.text() === mine;
-    throw new StoreError("SESSION_LOST", {
-      message: "quorate: the session was lost while initializing: another process may have taken over",
-    });
+    if (written !== undefined) return written.succeeded ? value : written.results[0].kvs[0]?.text();
   }
 }

@@ -1,11 +1,12 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
-import { encodeUtf8, unshared } from "../base/bytes.ts";
+import { unshared } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { createdAt, type QueueKind } from "../lock-queue/queue.ts";
+import { createdAt } from "../lock-queue/queue.ts";
+import type { CallContext } from "../lock-queue/retry.ts";
 import { queueValueOf } from "../lock-queue/sharing.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
 import type { Compare } from "../protocol/requests.ts";
@@ -171,33 +172,15 @@ export class LockHandle<Condition = Compare> extends SharedLockHandle<Condition>
 const released = (): StoreError =>
   new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" });
 
-async function acquire(
+/** Acquires an exclusive lock or a leadership inside another call, whose context limits the wait. */
+export async function acquireWithin(
   client: ClientView,
-  context: ClientCallContext,
+  context: CallContext,
+  request: Pick<OwnLeaseRequest, "kind" | "names" | "value">,
   { ttl = TTL, signal }: LockOptions,
-  kind: QueueKind,
-  name: Uint8Array,
-  value: Uint8Array,
 ): Promise<LockHandle> {
-  const held = await acquireOnOwnLease(client, context, {
-    kind,
-    names: [name],
-    value,
-    ttl,
-    permits: undefined,
-    waits: true,
-  });
+  const held = await acquireOnOwnLease(client, context, { ...request, ttl, permits: undefined, waits: true });
   return new LockHandle(held!, signal);
-}
-
-/** Like `acquireLock`, for use inside another call, whose call context limits the wait. */
-export function acquireLockWithin(
-  client: ClientView,
-  name: string | Uint8Array,
-  context: ClientCallContext,
-  options: LockOptions,
-): Promise<LockHandle> {
-  return acquire(client, context, options, "lock", bytesOf(name, "name of a lock"), encodeUtf8(client.host.holder));
 }
 
 /** Validates the arguments, and acquires a lock of any mode. Returns `undefined` if a caller that does not wait finds it busy. */
@@ -334,7 +317,7 @@ export async function withLeadership<T>(
   ];
   const campaign = async (): Promise<LockHandle> => {
     using context = new ClientCallContext(client, waitOf(options));
-    return await acquire(client, context, options, "election", own, value);
+    return await acquireWithin(client, context, { kind: "election", names: [own], value }, options);
   };
   using outages = new ClientCallContext(client, { signal });
   for (let hasRun = false; ; hasRun = true) {

@@ -137,6 +137,10 @@ const nested = (name: string, id: string, what: string, ...edits: Edit[]): Mutan
   ...{ id, what, edits },
   probe: { kind: "rule", file: "test/unit/concurrency/nested-locks.test.ts", name },
 });
+const scheduled = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
+  ...{ id, what, edits },
+  probe: { kind: "rule", file: "test/unit/concurrency/initialize-once.test.ts", name },
+});
 const lockCase = (name: string): Probe => ({ kind: "small", cases: [`lock-queue/${name}`] });
 const handover = (name: string): Probe => ({ kind: "rule", file: "test/unit/concurrency/handover.test.ts", name });
 const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
@@ -1807,6 +1811,16 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "acquireOnOwnLease", find: "isFree(seen, request.permits, waiter.lease)", replace: "false" }],
     probe: handover("are refused only by a holder"),
   },
+  scheduled("crashes after", "once-skips-for-crashed", "a run is skipped for the key of a crashed run", {
+    in: "isRenewed",
+    find: "after.ttl >= before.ttl",
+    replace: "true",
+  }),
+  scheduled("a new leader has extended", "once-skips-after-election", "an election counts as a renewal", {
+    in: "isRenewed",
+    find: "after.header.raftTerm === before.header.raftTerm",
+    replace: "true",
+  }),
   shared("faults", "shared-compacted", "a compaction fails the waiters", {
     in: "viewsOf",
     find: 'StoreError.is(error, "COMPACTED")',

@@ -3,6 +3,7 @@ import { op } from "../../../src/client/txn.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
 describe("initializeOnce", () => {
@@ -94,5 +95,90 @@ describe("initializeOnce", () => {
     await initializeOnce(client, "setup", () => {});
     await mutex.lock();
     expect((await client.get("setup")).kvs[0]?.text()).toMatch(/^[0-9]+$/);
+  });
+});
+
+describe("a scheduled job with skipIfRunning", () => {
+  async function open(seed: number) {
+    const stage = await Stage.open(seed);
+    const servers = [await stage.client(), await stage.client(), await stage.client()];
+    const log: string[] = [];
+    /** Server `i` starts a run that takes `ms`. */
+    const start = (i: number, run: number, ms: number): Promise<boolean> => {
+      const { client } = servers[i]!;
+      const job = async (): Promise<void> => {
+        log.push(`${i} starts ${run}`);
+        await sleep(client.host.clock, ms);
+        log.push(`${i} ends ${run}`);
+      };
+      return initializeOnce(client, `runs/${run}`, job, { expireAfter: 3_600, skipIfRunning: "locks/job" });
+    };
+    const records = async (): Promise<string[]> =>
+      (await stage.settle(servers[2]!.client.get("runs/", { prefix: true }))).kvs.map((kv) =>
+        kv.text().replace(/^\d+$/, "done"),
+      );
+    // A process that never resumes has crashed.
+    const crash = (i: number): void => servers[i]!.host.pause();
+    return { stage, log, start, records, crash };
+  }
+
+  test("runs once, and is skipped on all servers while the previous run is active", async () => {
+    const { stage, log, start, records } = await open(690);
+    const first = Promise.all([0, 1, 2].map((i) => start(i, 1, 12_000)));
+    await stage.world.runFor(2_000);
+    const startedAt = stage.now;
+    expect(await stage.settle(Promise.all([0, 1].map((i) => start(i, 2, 10))))).toEqual([false, false]);
+    expect(stage.now - startedAt).toBeLessThan(6_000);
+    expect((await stage.settle(first)).filter(Boolean)).toHaveLength(1);
+    // This server is late.
+    expect(await stage.settle(start(2, 2, 10))).toBe(false);
+    expect(await stage.settle(start(2, 3, 10))).toBe(true);
+    expect(log.map((line) => line.slice(2))).toEqual(["starts 1", "ends 1", "starts 3", "ends 3"]);
+    expect(await records()).toEqual(["done", "skipped", "done"]);
+  });
+
+  test.each([100, 3_000, 3_500, 7_000])(
+    "runs again if its server crashes after %i ms, before the next run",
+    async (ms) => {
+      const { stage, log, start, records, crash } = await open(691);
+      start(0, 1, 60_000).catch(() => {});
+      await stage.world.runFor(50);
+      const again = start(1, 1, 10);
+      await stage.world.runFor(ms);
+      crash(0);
+      await stage.world.runFor(50);
+      expect(await stage.settle(Promise.all([again, start(2, 2, 10)]))).toEqual([true, true]);
+      expect(log).toEqual(["0 starts 1", "1 starts 1", "1 ends 1", "2 starts 2", "2 ends 2"]);
+      expect(await records()).toEqual(["done", "done"]);
+    },
+  );
+
+  test("is not skipped for a crashed run whose lease a new leader has extended", async () => {
+    const { stage, start, crash } = await open(692);
+    start(0, 1, 60_000).catch(() => {});
+    await stage.world.runFor(50);
+    crash(0);
+    const next = start(1, 2, 10);
+    await stage.world.runFor(4_000);
+    stage.cluster.kill(stage.cluster.leader!, "process");
+    expect(await stage.settle(next)).toBe(true);
+  });
+
+  test("that has crashed runs again, even if the next run gets the lock first", async () => {
+    const { stage, log, start, records, crash } = await open(693);
+    start(0, 1, 60_000).catch(() => {});
+    await stage.world.runFor(50);
+    crash(0);
+    const next = start(2, 2, 8_000);
+    await stage.world.runFor(50);
+    expect(await stage.settle(Promise.all([start(1, 1, 10), next]))).toEqual([true, true]);
+    expect(log.slice(1)).toEqual(["2 starts 2", "2 ends 2", "1 starts 1", "1 ends 1"]);
+    expect(await records()).toEqual(["done", "done"]);
+  });
+
+  test.each(["", "runs"])("rejects the lock %j", async (skipIfRunning) => {
+    const { client, asked } = await member();
+    expect((await failure(initializeOnce(client, "runs/1", () => {}, { skipIfRunning }))).code).toBe("INVALID_REQUEST");
+    expect(asked()).toEqual([]);
   });
 });
