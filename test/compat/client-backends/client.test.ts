@@ -17,6 +17,7 @@ import { Election, observeElection } from "../../../src/concurrency/election.ts"
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
 import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/lock.ts";
+import { lockStatus } from "../../../src/concurrency/lock-status.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import {
@@ -495,6 +496,27 @@ describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
       while ((await client.get(`${name}/`, { prefix: true })).count < 3);
       expect(await second.release()).toBe(true);
       expect(await (await third).release()).toBe(true);
+    });
+
+    it("shared callers that only try join the holders, and a refused one writes no key", async () => {
+      const name = `${at}tried`;
+      const tries = await Promise.all(Array.from({ length: 5 }, () => tryAcquireSemaphore(client, name, 3)));
+      const held = tries.filter((permit) => permit !== undefined);
+      expect(await lockStatus(client, name)).toMatchObject({ holders: { length: 3 }, waiters: [], freePermits: 0 });
+      const { header } = await client.get(name);
+      expect(await tryAcquireLock(client, name)).toBeUndefined();
+      expect((await client.get(name)).header.revision).toBe(header.revision);
+      for (const permit of held) await permit.release();
+    });
+
+    it("a caller with several names yields to a holder that nests them", async () => {
+      const [a, b] = [`${at}outer`, `${at}inner`];
+      const outer = await acquireLock(client, a);
+      const both = withLock(client, [a, b], ({ fencingToken }) => fencingToken);
+      while ((await client.get(`${b}/`, { prefix: true })).count < 1);
+      const inner = await withLock(client, b, ({ fencingToken }) => fencingToken);
+      await outer.release();
+      expect(await both).toBeGreaterThan(inner);
     });
 
     it("readers share a lock, and take turns with a writer that has several names", async () => {
