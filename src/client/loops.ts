@@ -33,7 +33,8 @@ export function iterate<T>(
         }
       }
     } catch (error) {
-      if (!hasReturned) throw error;
+      // A stack has only 10 frames, and the generators below this one would push the caller out.
+      if (!hasReturned) throw forCaller(error);
     } finally {
       unsubscribe();
     }

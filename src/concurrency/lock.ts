@@ -1,6 +1,6 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
-import { forCaller, StoreError } from "../base/errors.ts";
+import { forCaller, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
@@ -179,8 +179,8 @@ export async function acquireWithin(
   request: Pick<OwnLeaseRequest, "kind" | "names" | "value">,
   { ttl = TTL, signal }: LockOptions,
 ): Promise<LockHandle> {
-  const held = await acquireOnOwnLease(client, context, { ...request, ttl, permits: undefined, waits: true });
-  return new LockHandle(held!, signal);
+  const own = { ...request, ttl, permits: undefined, waits: true };
+  return new LockHandle((await acquireOnOwnLease(client, context, own).catch(throwForCaller))!, signal);
 }
 
 /** Validates the arguments, and acquires a lock of any mode. Returns `undefined` if a caller that does not wait finds it busy. */
@@ -193,14 +193,14 @@ export async function acquireHolder(
   check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
   using context = new ClientCallContext(client, waitOf(options));
-  return await acquireOnOwnLease(client, context, {
-    kind: "lock",
-    names: namesOf(name),
-    value: unshared(queueValueOf(client.host.holder, permits)),
-    ttl: options.ttl ?? TTL,
-    permits,
-    waits,
-  });
+  const value = unshared(queueValueOf(client.host.holder, permits));
+  const request = { kind: "lock", names: namesOf(name), value, ttl: options.ttl ?? TTL, permits, waits } as const;
+  try {
+    return await acquireOnOwnLease(client, context, request);
+  } catch (error) {
+    // A stack has only 10 frames, and those of the engine would push the caller out.
+    throw forCaller(error);
+  }
 }
 
 /**

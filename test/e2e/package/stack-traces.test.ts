@@ -3,10 +3,24 @@
  * timer.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { type Client, op, Session, withLock } from "../../../src/index.ts";
+import {
+  type Client,
+  initializeOnce,
+  Mutex,
+  op,
+  Session,
+  withLeadership,
+  withLock,
+  withSemaphore,
+} from "../../../src/index.ts";
 import { openClient, openNode } from "../../support/node.ts";
 
 const NEVER = 1e9;
+/**
+ * A stack has 10 frames by default, and those of the event loop come before the async ones. Their number depends on
+ * timing: `processTicksAndRejections`, `runNextTicks`, `processImmediate`, and `callbackTrampoline` with async hooks.
+ */
+const EVENT_LOOP_FRAMES_MAX = 4;
 const lease = 99n as Session["lease"];
 
 /** The function that makes the call must be in the stack. */
@@ -55,6 +69,19 @@ const CALLS: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
   "withLock, with the name of a folder": async function caller(client) {
     await withLock(client, "folder", () => {});
   },
+  withSemaphore: async function caller(client) {
+    await withSemaphore(client, "folder", 2, () => {});
+  },
+  withLeadership: async function caller(client) {
+    await withLeadership(client, "folder", () => {});
+  },
+  initializeOnce: async function caller(client) {
+    await initializeOnce(client, "run", () => {}, { skipIfRunning: "folder" });
+  },
+  "Mutex.lock": async function caller(client) {
+    await using session = await Session.open(client);
+    await new Mutex(session, "folder").lock();
+  },
   "Session.open": async function caller(client) {
     await Session.open(client, { lease });
   },
@@ -78,6 +105,8 @@ describe.each(["in the process", "over a socket"])("%s", (where) => {
       () => expect.unreachable("it must fail"),
       (reason) => reason,
     );
-    expect(error.stack).toMatch(/^\s+at .*\bcaller\b.*stack-traces\.test\.ts:\d+/m);
+    const frames = error.stack!.split("\n").filter((line) => /^\s+at /.test(line) && !line.includes("node:internal"));
+    const kept = frames.slice(0, Error.stackTraceLimit - EVENT_LOOP_FRAMES_MAX).join("\n");
+    expect(kept).toMatch(/\bcaller\b.*stack-traces\.test\.ts:\d+/);
   });
 });
