@@ -81,13 +81,7 @@ export async function holdLock(
   }
   await withClient(globals, async (client, call) => {
     await requireReachable(client, call);
-    const holder = await acquireHolder(client, [name, ...and], { permits, waits }, { ttl, signal: call.signal }).catch(
-      async (error: unknown) => {
-        // After Ctrl-C, the keys may be deleted in the background. The process must not exit before that.
-        await client.host.sessions.revokeAll();
-        throw error;
-      },
-    );
+    const holder = await acquireHolder(client, [name, ...and], { permits, waits }, { ttl, signal: call.signal });
     // Print nothing, because cron would mail the line.
     if (holder === undefined) throw new SilentExit(EXIT.busy);
     const { session, queueKeys } = holder;

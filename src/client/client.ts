@@ -64,6 +64,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly holder?: string | undefined;
   /** Without this class, the client has no snapshots. Browsers have no file for one, and need not download its code. */
   readonly SnapshotStream?: typeof SnapshotStream | undefined;
+  /** Whether `close()` waits for the cleanups of cancelled lock calls. Default true. */
+  readonly awaitsCleanups?: boolean | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
@@ -152,6 +154,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #timeoutMs: number;
+  readonly #awaitsCleanups: boolean;
   readonly #closing = new Cancellation();
   /** One callback for each call that waits for a connection or in backoff. It fails the call. */
   readonly #waits = new Set<(error: StoreError) => void>();
@@ -175,6 +178,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#clock = options.clock;
     this.#random = options.random;
     this.#timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
+    this.#awaitsCleanups = options.awaitsCleanups ?? true;
     this.host = {
       clock: options.clock,
       random: options.random,
@@ -625,11 +629,14 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * "unknown". Safe to call twice.
    *
    * The signals of the client's sessions and locks abort, and their leases expire after their TTL. A client of an
-   * embedded member revokes these leases first, as `node.close()` does.
+   * embedded member revokes these leases first, as `node.close()` does. If a cancelled lock call is still deleting its
+   * keys, this waits for that, for at most 5 seconds.
    */
   async close(): Promise<void> {
     const revoking = this.host.isInProcess ? this.host.sessions.revokeAll() : undefined;
     if (revoking !== undefined) await revoking;
+    const { cleanups } = this.host.sessions;
+    if (cleanups !== undefined && this.#awaitsCleanups) await cleanups;
     if (this.#closed) return;
     this.#closed = true;
     this.#writes.close(CLOSED);

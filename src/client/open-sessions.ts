@@ -24,6 +24,7 @@ export class OpenSessions {
   readonly #clock: Clock;
   readonly #open = new LinkedList<OpenSession>();
   #revoking: Promise<void> | undefined;
+  readonly #cleanups = new Set<Promise<unknown>>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -36,6 +37,17 @@ export class OpenSessions {
   /** Returns a function that removes the session. */
   add(session: OpenSession): () => void {
     return this.#open.add(session);
+  }
+
+  /** A call has ended before its keys were deleted. `cleanup` must have a timeout, and never reject. */
+  addCleanup(cleanup: Promise<unknown>): void {
+    this.#cleanups.add(cleanup);
+    void cleanup.then(() => this.#cleanups.delete(cleanup));
+  }
+
+  /** Resolves when the present cleanups are over. Undefined if there are none. */
+  get cleanups(): Promise<unknown> | undefined {
+    return this.#cleanups.size === 0 ? undefined : Promise.all(this.#cleanups);
   }
 
   /** Ends all sessions, without revoking their leases. */

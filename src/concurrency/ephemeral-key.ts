@@ -111,7 +111,7 @@ export class EphemeralKey implements AsyncDisposable {
         this.#closed.signal.throwIfAborted();
         revision = await this.#put(session.lease, context, before);
       } catch (error) {
-        await awaitCleanup(context.clock, session.close(), context.cancellation);
+        await awaitCleanup(session.client.host, session.close(), context.cancellation);
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
         throw error;
       }

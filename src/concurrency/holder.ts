@@ -40,10 +40,12 @@ const queueIn = ({ host }: ClientView, { prefix }: QueueKey): string =>
 export class ClientLockHost implements LockHost {
   readonly isForeign: IsForeign = hasOtherName;
   readonly send: Send = (request, call) => this.#client.request(request, call);
+  readonly sessions: OpenSessions;
   readonly #client: ClientView;
   readonly #ttlMs: number;
 
   constructor(client: ClientView, ttl: number) {
+    this.sessions = client.host.sessions;
     this.#client = client;
     this.#ttlMs = ttl * 1_000;
   }

@@ -5,7 +5,7 @@ import type { LeaseId } from "../base/ids.ts";
 import { check, func, object, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { compare, op } from "../client/txn.ts";
+import { compare, type Op, op } from "../client/txn.ts";
 import { createdAt } from "../lock-queue/queue.ts";
 import type { CallContext } from "../lock-queue/retry.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
@@ -24,7 +24,8 @@ export interface InitializeOptions extends LockOptions {
    * For scheduled jobs: the name of a lock that all runs of the job share, such as `locks/import`. Runs then never
    * overlap. If another run holds this lock and renews its lease, this run is skipped: the key `name` gets the value
    * `skipped`, and the call returns false. Finding that out takes about a third of the `ttl`. A crashed run renews
-   * nothing, so it causes no skip. All callers must pass the same lock. Default: runs with different names may overlap.
+   * nothing, so it causes no skip. Nor is it skipped itself: the key `<name>/started` records its start. All callers must
+   * pass the same lock. Default: runs with different names may overlap.
    */
   readonly skipIfRunning?: string | Uint8Array | undefined;
 }
@@ -42,6 +43,8 @@ interface Marker {
   readonly key: Uint8Array;
   /** In seconds. */
   readonly ttl: number | undefined;
+  /** With `skipIfRunning`: the key that exists from the start of the run until it is recorded. */
+  readonly started: Uint8Array | undefined;
 }
 
 /**
@@ -78,11 +81,12 @@ export async function initializeOnce(
   check(func(), fn, "the initialization callback");
   check(OPTIONS, options);
   const { signal, timeoutMs, expireAfter: ttl, skipIfRunning } = options;
-  const marker: Marker = { key: bytesOf(name, "name of an initialization"), ttl };
+  const key = bytesOf(name, "name of an initialization");
   const jobLock = skipIfRunning === undefined ? undefined : bytesOf(skipIfRunning, "name of a lock");
-  if (marker.key.length === 0) throw malformedRequest("an initialization needs a name");
+  const marker: Marker = { key, ttl, started: jobLock && concatBytes([key, encodeUtf8("/started")]) };
+  if (key.length === 0) throw malformedRequest("an initialization needs a name");
   if (jobLock?.length === 0) throw malformedRequest("a lock needs a name");
-  if (jobLock !== undefined && toByteString(marker.key).startsWith(`${toByteString(jobLock)}/`)) {
+  if (jobLock !== undefined && toByteString(key).startsWith(`${toByteString(jobLock)}/`)) {
     throw malformedRequest(
       'the name of a run must not be in the queue of skipIfRunning: start that lock with "locks/"',
     );
@@ -90,33 +94,28 @@ export async function initializeOnce(
   // Fail early. Otherwise only the write of the marker would fail, and each call would run the job again.
   if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
   using context = new ClientCallContext(client, { signal, timeoutMs });
-  const isDone = async (): Promise<boolean> =>
-    (await context.retry((call) => client.get(marker.key, { countOnly: true, ...call }))).count > 0;
+  const acquire = (name: Uint8Array, within: CallContext): Promise<LockHandle> =>
+    acquireWithin(client, within, { kind: "lock", names: [name], value: encodeUtf8(client.host.holder) }, options);
 
-  if (await isDone()) return false;
+  if (await exists(client, key, context)) return false;
   for (;;) {
     const lock = await (jobLock === undefined
-      ? acquireWithin(
-          client,
-          context,
-          { kind: "lock", names: [marker.key], value: encodeUtf8(client.host.holder) },
-          options,
-        )
-      : acquireOrSkip(client, jobLock, marker, context, options));
+      ? acquire(key, context)
+      : acquireOrSkip(client, jobLock, marker, context, acquire));
     if (lock === undefined) return false;
     lock.session.hasJob = true;
     let recording: Promise<boolean> | undefined;
     try {
-      if (await isDone()) return false;
-      // That read may have outlasted the lock. Then another process may be running the job.
-      if (lock.isLost) continue;
+      const state = await start(client, marker, lock, context);
+      if (state === "recorded") return false;
+      // That request may have outlasted the lock. Then another process may be running the job.
+      if (state === "lost" || lock.isLost) continue;
       await fn(lock);
       // The caller's timeout and signal limit only the wait. They must not cancel the write of the marker, or the
       // finished job would run again.
       recording = recordRun(client, marker, lock).finally(() => lock[Symbol.asyncDispose]());
     } finally {
-      if (recording === undefined)
-        await awaitCleanup(client.host.clock, lock[Symbol.asyncDispose](), context.cancellation);
+      if (recording === undefined) await awaitCleanup(client.host, lock[Symbol.asyncDispose](), context.cancellation);
     }
     // In an outage, a caller that has given up waits only while the session is alive. The marker write is retried in
     // the background.
@@ -129,39 +128,55 @@ function abortOf(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => onceAborted(signal, resolve));
 }
 
+async function exists(client: ClientView, key: Uint8Array, context: CallContext): Promise<boolean> {
+  return (await context.retry((call) => client.get(key, { countOnly: true, ...call }))).count > 0;
+}
+
+/** Checks, as the holder of the lock, that the run is not recorded yet. */
+async function start(
+  client: ClientView,
+  { key, ttl, started }: Marker,
+  lock: LockHandle,
+  context: CallContext,
+): Promise<"started" | "recorded" | "lost"> {
+  if (started === undefined) return (await exists(client, key, context)) ? "recorded" : "started";
+  const found = await unlessRecorded(client, key, [lock.isOwner()], [op.put(started, "", { ttl })], context);
+  if (found === true) return "started";
+  return found === undefined ? "lost" : "recorded";
+}
+
 /** Waits for the lock that all runs of a job share. Returns `undefined` if the run is recorded as skipped, or as done. */
 async function acquireOrSkip(
   client: ClientView,
   jobLock: Uint8Array,
   marker: Marker,
   caller: CallContext,
-  options: LockOptions,
+  acquire: (name: Uint8Array, within: CallContext) => Promise<LockHandle>,
 ): Promise<LockHandle | undefined> {
   using context = caller.child();
-  // The value of each key in the queue names its run.
-  const run = concatBytes([encodeUtf8(" "), marker.key]);
-  let isSkipped = false;
+  const [{ key, ttl }, started] = [marker, marker.started!];
+  let isRecorded = false;
   const skip = async (): Promise<void> => {
-    for (;;) {
-      const holder = (await context.retry((call) => lockStatus(client, jobLock, { limit: 1, ...call }))).holders[0]?.kv;
-      // This run has started. If it crashes, it must run again, whatever starts in between.
-      if (holder !== undefined && toByteString(holder.value).endsWith(toByteString(run))) return;
+    do {
+      // A run that has started is never skipped. If it crashes, it must run again, whatever starts in between.
+      const holder = (await exists(client, started, context))
+        ? undefined
+        : (await context.retry((call) => lockStatus(client, jobLock, { limit: 1, ...call }))).holders[0]?.kv;
       if (holder === undefined) await context.pause(PROBE_MS);
       else if (await isRenewed(client, holder.lease, context)) {
-        // Only while that holder has the lock, because the next one may be this run.
-        isSkipped =
-          (await record(client, marker, "skipped", createdAt(holder.key, holder.createRevision), context)) !==
-          undefined;
-        if (isSkipped) throw new StoreError("CANCELLED");
+        const conditions = [createdAt(holder.key, holder.createRevision), createdAt(started, 0)];
+        await unlessRecorded(client, key, conditions, [op.put(key, "skipped", { ttl })], context);
       }
-    }
+      // The marker may have expired by the time that this caller gets the lock.
+    } while (!(await exists(client, key, context)));
+    isRecorded = true;
+    throw new StoreError("CANCELLED");
   };
   skip().catch((error: StoreError) => context.end(error));
   try {
-    const value = concatBytes([encodeUtf8(client.host.holder), run]);
-    return await acquireWithin(client, context, { kind: "lock", names: [jobLock], value }, options);
+    return await acquire(jobLock, context);
   } catch (error) {
-    if (isSkipped) return undefined;
+    if (isRecorded) return undefined;
     throw error;
   } finally {
     context.end(new StoreError("CANCELLED"));
@@ -179,29 +194,33 @@ async function isRenewed(client: ClientView, lease: LeaseId, context: CallContex
 }
 
 /** Retries until a member responds or the client closes. Returns whether the marker is from this run. */
-async function recordRun(client: ClientView, marker: Marker, lock: LockHandle): Promise<boolean> {
+async function recordRun(client: ClientView, { key, ttl, started }: Marker, lock: LockHandle): Promise<boolean> {
   using context = new ClientCallContext(client, {});
   const mine = String(lock.fencingToken);
-  const value = await record(client, marker, mine, lock.isOwner(), context);
-  if (value !== undefined) return value === mine;
+  const writes = [op.put(key, mine, { ttl }), ...(started === undefined ? [] : [op.delete(started)])];
+  const found = await unlessRecorded(client, key, [lock.isOwner()], writes, context);
+  if (found !== undefined) return found === true || found === mine;
   throw new StoreError("SESSION_LOST", {
     message: "quorate: the session was lost while initializing: another process may have taken over",
   });
 }
 
-/** Writes the marker if there is none, and `condition` holds. Returns the value that it then has, if it exists. */
-async function record(
+/**
+ * Applies `writes` and returns true, if the marker `key` does not exist and `conditions` hold. Otherwise returns the
+ * marker's value, if it exists.
+ */
+async function unlessRecorded(
   client: ClientView,
-  { key, ttl }: Marker,
-  value: string,
-  condition: Compare,
+  key: Uint8Array,
+  conditions: readonly Compare[],
+  writes: readonly Op[],
   context: CallContext,
-): Promise<string | undefined> {
+): Promise<true | string | undefined> {
   const write = (call: WaitOptions) =>
     client
       .txn(call)
-      .if(condition, compare.createRevision(key, "=", 0))
-      .then(op.put(key, value, { ttl }))
+      .if(...conditions, compare.createRevision(key, "=", 0))
+      .then(...writes)
       // An earlier attempt may have written the key, but its response was lost.
       .else(op.get(key))
       .commit();
@@ -210,6 +229,6 @@ async function record(
       // On etcd, the new lease has expired during an outage.
       if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
     });
-    if (written !== undefined) return written.succeeded ? value : written.results[0].kvs[0]?.text();
+    if (written !== undefined) return written.succeeded || written.results[0].kvs[0]?.text();
   }
 }

@@ -144,13 +144,26 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
     }
   }
 
+  /**
+   * Like `release`. Once the caller's signal has aborted, it waits only 200 ms, and then relies on what this process knows.
+   *
+   * @internal
+   */
+  releaseInTime(): Promise<boolean> {
+    const [signal, releasing] = [this.#callerSignal, this.release()];
+    if (signal === undefined) return releasing;
+    return awaitCleanup(this.session.client.host, Promise.allSettled([releasing]), signal).then((settled) =>
+      settled === undefined && signal.aborted ? !this.isLost : releasing,
+    );
+  }
+
   /** Like `release`, but never rejects. Once the `signal` that you passed has aborted, it waits only 200 ms for a response. */
   async [Symbol.asyncDispose](): Promise<void> {
     const [hasWaited, signal] = [this.#isGivenUp, this.#callerSignal];
     if (this.#giveUp()) this.isReleased = true;
     const closing = this.#holder.close();
     if (signal === undefined) await closing;
-    else if (!hasWaited || !signal.aborted) await awaitCleanup(this.session.client.host.clock, closing, signal);
+    else if (!hasWaited || !signal.aborted) await awaitCleanup(this.session.client.host, closing, signal);
   }
 
   /** Returns whether the lock or the leadership was held until now, as far as this process knows. */
@@ -208,8 +221,9 @@ export async function acquireHolder(
  * lock. See `Mutex` for more about locks.
  *
  * `name` may be an array of up to 64 names. The caller enters all their queues in one transaction, so such calls cannot
- * deadlock each other. If it blocks one name while it waits long for another, it yields: it leaves the queues, and enters
- * them again. It throws `TOO_MANY_CONFLICTS` at its fifth yield. The lock is also the write lock for `acquireReadLock`.
+ * deadlock each other. If it blocks one name while the holder of another does not change, it yields: it leaves the
+ * queues, and enters them again. It throws `TOO_MANY_CONFLICTS` at its fifth yield. The lock is also the write lock for
+ * `acquireReadLock`.
  *
  * The lock is not reentrant. If its holder acquires the same name again, it deadlocks, because that call cannot be
  * distinguished from another task of the same process. After about 10 seconds, the client logs a warning.
@@ -253,7 +267,8 @@ export async function tryAcquireLock<N extends LockNames>(
  * throws the same error. In both cases the lock is released.
  *
  * Throws the errors of `acquireLock` before `fn` runs. Errors after `fn` has run have the outcome "unknown":
- * `SESSION_LOST` if the lock was lost before `fn` finished, and the errors of `LockHandle.release`.
+ * `SESSION_LOST` if the lock was lost before `fn` finished, and the errors of `LockHandle.release`. Once `signal` has
+ * aborted, the call waits only 200 ms for the release, which then goes on in the background.
  *
  * @example
  * await withLock(client, "jobs/nightly", async ({ isOwner, signal }) => {
@@ -280,7 +295,7 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
   lock.session.hasJob = true;
   const result = await fn(lock);
   // `fn` may have released the lock itself.
-  if (lock.isReleased || (await lock.release().catch(throwAfterJob))) return result;
+  if (lock.isReleased || (await lock.releaseInTime().catch(throwAfterJob))) return result;
   throw new StoreError("SESSION_LOST", {
     outcome: "unknown",
     message: "quorate: the lock was lost before the callback returned: another process may have taken over",
@@ -326,7 +341,7 @@ export async function withLeadership<T>(
     try {
       const result = await fn(leadership);
       // If no member responds, the leadership expires with its lease.
-      const hadKey = await awaitCleanup(client.host.clock, leadership.release(), signal);
+      const hadKey = await awaitCleanup(client.host, leadership.release(), signal);
       // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
       if ((leadership.isReleased || hadKey === undefined) && !leadership.isLost) return result;
     } catch (error) {

@@ -30,7 +30,7 @@ import {
   type LockRequest,
   Waiter,
 } from "../lock-queue/waiter.ts";
-import { ClientCallContext } from "./call-context.ts";
+import { ClientCallContext, warnOfFailure } from "./call-context.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
 import { closing, Session } from "./session.ts";
 
@@ -78,7 +78,7 @@ export async function acquireOnOwnLease(
       const holder = new OwnLeaseHolder(waiter.session!, waiter.request.queueKeys, confirmed);
       // A late response may have used up the TTL. Then the lease may have expired, and the next waiter holds the lock.
       if (holder.isHeld) return holder;
-      await awaitCleanup(clock, holder.close(), context.cancellation);
+      await awaitCleanup(client.host, holder.close(), context.cancellation);
     } catch (error) {
       context.throwIfEnded();
       if (waiter.yieldedFor !== undefined && ++yields < YIELDS_MAX) {
@@ -87,7 +87,7 @@ export async function acquireOnOwnLease(
         const startedAt = clock.now();
         const alone = await acquireOnOwnLease(client, context, { ...request, names: [nameOf(waiter.yieldedFor)] });
         deadlockTimeoutMs = 2 * Math.max(deadlockTimeoutMs, clock.now() - startedAt);
-        await awaitCleanup(clock, alone!.close(), context.cancellation);
+        await awaitCleanup(client.host, alone!.close(), context.cancellation);
       } else if (!isQueueKeyLost(error)) await context.backoffAfter(error, ++failures);
     }
   }
@@ -124,9 +124,12 @@ class OwnLeaseWaiter extends Waiter {
   }
 
   protected enqueue(context: CallContext): Promise<Entry> {
-    const { clock, sessions } = this.#client.host;
+    const { host } = this.#client;
     // An embedded member that closes before there is a session must revoke this lease too.
-    this.#unregister = sessions.add({ abort() {}, revoke: async () => void (await awaitCleanup(clock, this.leave())) });
+    this.#unregister = host.sessions.add({
+      abort() {},
+      revoke: async () => void (await awaitCleanup(host, this.leave())),
+    });
     return (this.#entering = this.#grant(context));
   }
 
@@ -211,7 +214,12 @@ function closeSession(session: Session): Promise<void> {
 async function keepRevoking(client: ClientView, lease: LeaseId, ttl: number): Promise<void> {
   const timeoutMs = Math.max(CLEANUP_TIMEOUT_MS, Math.min(ttl * 1_000, REVOKE_MS_MAX));
   using context = new ClientCallContext(client, { timeoutMs });
-  await context.retry((call) => client.lease.revoke(lease, call)).catch(() => {});
+  await context
+    .retry((call) => client.lease.revoke(lease, call))
+    .catch((error: unknown) => {
+      if (StoreError.is(error, "LEASE_NOT_FOUND")) return;
+      warnOfFailure(client, "the lease of a lock was not revoked, and blocks its queue until it expires", error);
+    });
 }
 
 export class OwnLeaseHolder extends Holder {

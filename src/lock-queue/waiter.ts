@@ -32,21 +32,27 @@ import {
   withRetries,
 } from "./queue.ts";
 import type { CallContext } from "./retry.ts";
-import { type Permits, type QueuesRead, requireSamePermits, stillFree } from "./sharing.ts";
+import { countHolders, type Permits, permitsOf, type QueuesRead, requireSamePermits, stillFree } from "./sharing.ts";
 
 /** A call waits at most this long for the deletion of its keys. The deletion continues in the background. */
 export const CLEANUP_TIMEOUT_MS = 5_000;
 /** The same after the caller's timeout or signal has fired. Any request waits this long beyond its timeout. */
 export const GRACE_MS = 200;
-/** How long a caller with several names may block others while it waits, before it suspects a deadlock. */
+/** A caller with several names suspects a deadlock if it waits this long for one holder, while it blocks others. */
 export const DEADLOCK_TIMEOUT_MS = 1_000;
 
-/** Where a waiter runs: in a client, or in a member's lock service. */
-export interface LockHost {
-  readonly send: Send;
-  readonly isForeign: IsForeign;
+export interface CleanupHost {
+  readonly clock: Clock;
   /** Replaces `GRACE_MS`. */
   readonly graceMs?: number | undefined;
+  /** A client finishes its cleanups before it closes. */
+  readonly sessions?: { addCleanup(cleanup: Promise<unknown>): void } | undefined;
+}
+
+/** Where a waiter runs: in a client, or in a member's lock service. */
+export interface LockHost extends Omit<CleanupHost, "clock"> {
+  readonly send: Send;
+  readonly isForeign: IsForeign;
   /** Waits for news of the key. The waiter retries it after an error, and repeats it while the key is waiting. */
   awaitTurn(turn: Turn, signal: AbortSignal): Promise<TurnNews>;
 }
@@ -148,7 +154,8 @@ export abstract class Waiter {
       }
     } catch (error) {
       this.left = this.leave(error);
-      const hasLeft = await awaitCleanup(context.clock, this.left, context.cancellation, this.#host.graceMs);
+      const { graceMs, sessions } = this.#host;
+      const hasLeft = await awaitCleanup({ clock: context.clock, graceMs, sessions }, this.left, context.cancellation);
       throw isQueueKeyLost(error) ? error : forCaller(error, hasLeft === true ? "rejected" : "unknown");
     }
   }
@@ -212,7 +219,7 @@ export abstract class Waiter {
       const pending = new Set(queueKeys.filter((_, i) => !entry.holds[i]));
       const turns = [...pending].map((one) => this.#awaitTurn(turnOf(one, all)).then(() => pending.delete(one)));
       const firstTurn = entry.holds.includes(true) ? Promise.resolve() : Promise.race(turns);
-      const yielded = firstTurn.then(() => this.#yieldIfBlocking(token, pending, all));
+      const yielded = firstTurn.then(() => this.#yieldIfBlocking(pending, all));
       await Promise.race([Promise.all(turns), yielded]).finally(() => all.end(new StoreError("CANCELLED")));
     }
     if (confirmation === undefined) {
@@ -226,18 +233,28 @@ export abstract class Waiter {
 
   /**
    * A caller that has its turn for only some of its names may be in a deadlock: the holder that it waits for may want
-   * one of the others. So if it blocks somebody for too long, this throws, and the caller leaves all its queues.
+   * one of the others. Such a holder never releases. So if the caller blocks somebody while it waits too long for the same
+   * holder, this throws, and the caller leaves all its queues.
    */
-  async #yieldIfBlocking(token: Revision, pending: ReadonlySet<QueueKey>, context: CallContext): Promise<never> {
-    const { queueKeys, deadlockTimeoutMs = DEADLOCK_TIMEOUT_MS } = this.request;
-    for (let ms = deadlockTimeoutMs; ; ms = DEADLOCK_TIMEOUT_MS) {
-      await context.pause(ms);
-      const granted = queueKeys.filter((queueKey) => !pending.has(queueKey));
-      const success = granted.map(({ prefix }): RequestOp => ({ ...first(prefix), sortOrder: "descend" }));
-      const send = withRetries(context, this.#host.send);
+  async #yieldIfBlocking(pending: ReadonlySet<QueueKey>, context: CallContext): Promise<never> {
+    const { queueKeys, permits = 1, deadlockTimeoutMs = DEADLOCK_TIMEOUT_MS } = this.request;
+    const send = withRetries(context, this.#host.send);
+    // Enough keys to include the first waiter.
+    const limit = Number.isSafeInteger(permits + 1) ? permits + 1 : 0;
+    const success = queueKeys.map(({ prefix }): RequestOp => ({ ...first(prefix), limit }));
+    let oldest: readonly { readonly token: Revision | undefined; readonly since: number }[] = [];
+    for (;;) {
+      await context.pause(DEADLOCK_TIMEOUT_MS);
       const { result } = await send<TxnRequest>({ kind: "txn", compare: [], success, failure: [] });
-      const blocks = granted.find((_, i) => ((result.results[i] as RangeResult).kvs[0]?.createRevision ?? 0) > token);
-      const [waitsFor] = pending;
+      const [queues, now] = [(result.results as readonly RangeResult[]).map(({ kvs }) => kvs), context.clock.now()];
+      oldest = queues.map(([kv], i) => {
+        const token = kv?.createRevision;
+        return oldest[i] !== undefined && oldest[i].token === token ? oldest[i] : { token, since: now };
+      });
+      const hasWaiter = (i: number): boolean =>
+        countHolders(queues[i]!.map(({ value }) => permitsOf(value))) < queues[i]!.length;
+      const waitsFor = queueKeys.find((one, i) => pending.has(one) && now - oldest[i]!.since >= deadlockTimeoutMs);
+      const blocks = queueKeys.find((one, i) => !pending.has(one) && hasWaiter(i));
       if (blocks === undefined || waitsFor === undefined) continue;
       this.yieldedFor = waitsFor;
       throw deadlock(waitsFor, blocks);
@@ -260,18 +277,22 @@ export abstract class Waiter {
  * has given up. Resolves with `undefined` if the cleanup fails or takes longer.
  */
 export async function awaitCleanup<T>(
-  clock: Clock,
+  { clock, sessions, graceMs = GRACE_MS }: CleanupHost,
   cleanup: Promise<T>,
   gaveUp?: Abortable,
-  graceMs: number = GRACE_MS,
 ): Promise<T | undefined> {
-  const over = deferred<T | undefined>();
+  const [over, graceOver] = [deferred<T | undefined>(), deferred<undefined>()];
   const end = (): void => over.resolve(undefined);
-  const timers: Timer[] = [clock.after(CLEANUP_TIMEOUT_MS, end)];
-  const unsubscribe = onceAborted(gaveUp, () => timers.push(clock.after(graceMs, end)));
+  const timeout = clock.after(CLEANUP_TIMEOUT_MS, end);
   cleanup.then(over.resolve, end);
-  const result = await over.promise;
+  const ended = over.promise.finally(() => timeout.cancel());
+  let grace: Timer | undefined;
+  const unsubscribe = onceAborted(gaveUp, () => {
+    sessions?.addCleanup(ended);
+    grace = clock.after(graceMs, () => graceOver.resolve(undefined));
+  });
+  const result = await Promise.race([ended, graceOver.promise]);
   unsubscribe();
-  for (const timer of timers) timer.cancel();
+  grace?.cancel();
   return result;
 }

@@ -141,7 +141,9 @@ export class SimulatedCluster {
    * Opens a client of all members, on a simulated host with this name. `pause`, `kill` and `partition` accept that name.
    */
   client(name: string): Promise<Client> {
-    return simulatedClient(this.world, name, this.names.map(SimulatedCluster.clientUrl));
+    // Simulated time stands still while a test awaits `close()`.
+    const options = () => ({ awaitsCleanups: false });
+    return simulatedClient(this.world, name, this.names.map(SimulatedCluster.clientUrl), options);
   }
 
   /** The names of the members. A member that replaces n2 has a name such as n2-2. */

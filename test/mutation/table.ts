@@ -1800,6 +1800,11 @@ export const MUTANTS: readonly Mutant[] = [
       replace: "deadlockTimeoutMs",
     },
   ),
+  nested("the queue that it waits in moves", "names-yield-in-moving-queue", "a caller yields in a queue that moves", {
+    in: "Waiter.#yieldIfBlocking",
+    find: "oldest[i].token === token",
+    replace: "true",
+  }),
   nested("one of its keys was deleted", "names-no-confirm", "a caller with several names confirms only the first", {
     in: "confirmKeys",
     find: "queueKeys.length === 1",
@@ -1814,6 +1819,11 @@ export const MUTANTS: readonly Mutant[] = [
   scheduled("crashes after", "once-skips-for-crashed", "a run is skipped for the key of a crashed run", {
     in: "isRenewed",
     find: "after.ttl >= before.ttl",
+    replace: "true",
+  }),
+  scheduled("arrives during the next run", "once-skips-started", "a run does not record its start", {
+    in: "start",
+    find: "started === undefined",
     replace: "true",
   }),
   scheduled("a new leader has extended", "once-skips-after-election", "an election counts as a renewal", {

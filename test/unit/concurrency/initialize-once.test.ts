@@ -99,7 +99,7 @@ describe("initializeOnce", () => {
 });
 
 describe("a scheduled job with skipIfRunning", () => {
-  async function open(seed: number) {
+  async function open(seed: number, expireAfter = 3_600) {
     const stage = await Stage.open(seed);
     const servers = [await stage.client(), await stage.client(), await stage.client()];
     const log: string[] = [];
@@ -111,7 +111,7 @@ describe("a scheduled job with skipIfRunning", () => {
         await sleep(client.host.clock, ms);
         log.push(`${i} ends ${run}`);
       };
-      return initializeOnce(client, `runs/${run}`, job, { expireAfter: 3_600, skipIfRunning: "locks/job" });
+      return initializeOnce(client, `runs/${run}`, job, { expireAfter, skipIfRunning: "locks/job" });
     };
     const records = async (): Promise<string[]> =>
       (await stage.settle(servers[2]!.client.get("runs/", { prefix: true }))).kvs.map((kv) =>
@@ -174,6 +174,28 @@ describe("a scheduled job with skipIfRunning", () => {
     expect(await stage.settle(Promise.all([start(1, 1, 10), next]))).toEqual([true, true]);
     expect(log.slice(1)).toEqual(["2 starts 2", "2 ends 2", "1 starts 1", "1 ends 1"]);
     expect(await records()).toEqual(["done", "done"]);
+  });
+
+  test("that has crashed is not skipped by a server that arrives during the next run", async () => {
+    const { stage, log, start, records, crash } = await open(694);
+    start(0, 1, 60_000).catch(() => {});
+    await stage.world.runFor(50);
+    crash(0);
+    const next = start(2, 2, 20_000);
+    await stage.world.runFor(12_000);
+    expect(await stage.settle(Promise.all([start(1, 1, 10), next]))).toEqual([true, true]);
+    expect(log.slice(1)).toEqual(["2 starts 2", "2 ends 2", "1 starts 1", "1 ends 1"]);
+    expect(await records()).toEqual(["done", "done"]);
+  });
+
+  test("that has finished does not run again behind a run that outlasts its record", async () => {
+    const { stage, log, start } = await open(695, 30);
+    const first = start(0, 1, 1_000);
+    await stage.world.runFor(50);
+    const next = start(2, 2, 40_000);
+    await stage.world.runFor(50);
+    expect(await stage.world.settle(Promise.all([first, next, start(1, 1, 10)]), 100_000)).toEqual([true, true, false]);
+    expect(log).toEqual(["0 starts 1", "0 ends 1", "2 starts 2", "2 ends 2"]);
   });
 
   test.each(["", "runs"])("rejects the lock %j", async (skipIfRunning) => {

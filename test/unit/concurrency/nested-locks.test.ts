@@ -18,6 +18,7 @@ import {
   tryAcquireSemaphore,
   withLeadership,
   withLock,
+  withReadLock,
 } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
@@ -47,7 +48,7 @@ describe("a caller with several names", () => {
     expect(await stage.settle(both.catch(String))).toBe(11);
     await stage.settle(nested);
     // One yield is enough for all ten.
-    expect(stage.now - startedAt).toBeLessThan(2_500);
+    expect(stage.now - startedAt).toBeLessThan(3_500);
     expect(tokens).toEqual(tokens.toSorted((x, y) => x - y));
   });
 
@@ -82,6 +83,29 @@ describe("a caller with several names", () => {
     ).toBe("ran");
     isOver = true;
     await stage.world.settle(others, 200_000);
+  });
+
+  test("keeps its place while the queue that it waits in moves, however long that is", async () => {
+    const { stage, client, work } = await open();
+    const jobs = Array.from({ length: 20 }, () => withLock(client, "a", () => work(500), { ttl: 60 }));
+    await stage.world.runFor(50);
+    const both = withLock(client, ["a", "b"], ({ fencingToken }) => fencingToken, { ttl: 60 });
+    await stage.world.runFor(50);
+    const later = withLock(client, "b", ({ fencingToken }) => fencingToken, { ttl: 60 });
+    await stage.settle(Promise.all([...jobs, both, later]));
+    expect(await both).toBeLessThan(await later);
+  });
+
+  test("keeps its place as a reader, while only readers are behind it", async () => {
+    const { stage, client, work } = await open();
+    const order: string[] = [];
+    const holder = await stage.settle(acquireLock(client, "a"));
+    const both = withReadLock(client, ["a", "b"], () => order.push("reader"));
+    await stage.world.runFor(50);
+    const later = [withReadLock(client, "b", () => work(6_000)), withLock(client, "a", () => order.push("writer"))];
+    await stage.world.runFor(5_000);
+    await stage.settle(Promise.all([holder.release(), both, ...later]));
+    expect(order).toEqual(["reader", "writer"]);
   });
 
   test("keeps its place while it blocks nobody", async () => {

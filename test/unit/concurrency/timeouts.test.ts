@@ -1,5 +1,5 @@
 /** Each call that takes a timeout or a signal returns on time during an outage, and cleans up afterwards. */
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../../src/base/deferred.ts";
 import {
   acquireLock,
@@ -50,7 +50,7 @@ describe.each(["ws:", "http:"])("over %s", (scheme) => {
     const stage = await Stage.open(680);
     const urls = stage.cluster.names.map((name) => SimulatedCluster.clientUrl(name).replace("ws:", scheme));
     const client = await simulatedClient(stage.world, "app", urls);
-    onTestFinished(() => client.close());
+    onTestFinished(() => stage.settle(client.close()));
     const links = stage.cluster.names.flatMap((name) => [["app", name] as const, [name, "app"] as const]);
     const setOutage = (isOn: boolean): void => {
       for (const [from, to] of links) stage.world.network[isOn ? "cut" : "heal"](from, to);
@@ -81,28 +81,58 @@ describe.each(["ws:", "http:"])("over %s", (scheme) => {
     expect((await stage.settle(client.get("held/", { prefix: true }))).count).toBe(1);
   });
 
-  test.each([withLock, withLeadership, initializeOnce])(
-    "%o ends on time if its function stops for an abort",
-    async (call) => {
-      const { stage, client, setOutage } = await open();
-      const abort = new AbortController();
-      const isRunning = deferred<void>();
-      const job = ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
-        isRunning.resolve();
-        return new Promise((resolve, reject) =>
-          signal.addEventListener("abort", call === withLeadership ? () => resolve() : reject),
-        );
-      };
-      const ended = (call as typeof withLock)(client, "jobs", job, { signal: abort.signal, ttl: 600 }).catch(nothing);
-      await stage.settle(isRunning.promise);
-      setOutage(true);
-      const abortedAt = stage.now;
-      abort.abort();
-      await stage.settle(ended);
-      expect(stage.now - abortedAt).toBeLessThan(201);
-      setOutage(false);
-      await stage.world.runFor(8_000);
-      expect((await stage.settle(client.get("jobs/", { prefix: true }))).count).toBe(0);
-    },
-  );
+  test.each([
+    [withLock, "throws"],
+    [withLock, "returns"],
+    [withLeadership, "returns"],
+    [initializeOnce, "throws"],
+  ])("%o ends on time if its function %s for an abort", async (call, how) => {
+    const { stage, client, setOutage } = await open();
+    const abort = new AbortController();
+    const isRunning = deferred<void>();
+    const job = ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
+      isRunning.resolve();
+      return new Promise((resolve, reject) =>
+        signal.addEventListener("abort", how === "returns" ? () => resolve() : reject),
+      );
+    };
+    const ended = (call as typeof withLock)(client, "jobs", job, { signal: abort.signal, ttl: 600 }).catch(nothing);
+    await stage.settle(isRunning.promise);
+    setOutage(true);
+    const abortedAt = stage.now;
+    abort.abort();
+    await stage.settle(ended);
+    expect(stage.now - abortedAt).toBeLessThan(201);
+    setOutage(false);
+    await stage.world.runFor(8_000);
+    expect((await stage.settle(client.get("jobs/", { prefix: true }))).count).toBe(0);
+  });
+
+  test("a client that closes after a timeout first finishes the cleanup", async () => {
+    const { stage, client: other } = await open();
+    // Without the followers, the leader commits the key only after the call has ended.
+    const { names, leader } = stage.cluster;
+    const followers = names.filter((name) => name !== leader).map((name) => stage.world.host(name));
+    const direct = await simulatedClient(stage.world, "direct", [
+      SimulatedCluster.clientUrl(leader!).replace("ws:", scheme),
+    ]);
+    await stage.settle(withLock(direct, "warm", nothing));
+    for (const follower of followers) follower.pause();
+    const closed = acquireLock(direct, "jobs", { timeoutMs: 100, ttl: 600 }).catch(() => direct.close());
+    await stage.world.runFor(500);
+    for (const follower of followers) follower.resume();
+    await stage.settle(closed);
+    await stage.world.runFor(1_000);
+    expect((await stage.settle(other.get("jobs/", { prefix: true }))).count).toBe(0);
+  });
+
+  test("a revoke that fails in the background is logged", async () => {
+    const { stage, client, setOutage } = await open();
+    const warn = vi.spyOn(client.host, "warn").mockImplementation(nothing);
+    const lock = await stage.settle(acquireLock(client, "jobs"));
+    setOutage(true);
+    await stage.settle(lock.release().catch(nothing));
+    await stage.world.runFor(11_000);
+    expect(warn.mock.calls).toEqual([[expect.stringContaining("blocks its queue until it expires")]]);
+  });
 });
