@@ -53,7 +53,7 @@ import {
 } from "./retry.ts";
 import type { Route } from "./route.ts";
 import type { SnapshotOptions, SnapshotStream } from "./snapshot.ts";
-import { TtlWrites } from "./ttl-writes.ts";
+import type { TtlWrites } from "./ttl-writes.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
 interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOnce"> {
@@ -64,6 +64,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly holder?: string | undefined;
   /** Without this class, the client has no snapshots. Browsers have no file for one, and need not download its code. */
   readonly SnapshotStream?: typeof SnapshotStream | undefined;
+  /** Without this class, a put with a `ttl` fails on etcd. Browsers cannot reach etcd. */
+  readonly TtlWrites?: typeof TtlWrites | undefined;
   /** Whether `close()` waits for the cleanups of cancelled lock calls. Default true. */
   readonly awaitsCleanups?: boolean | undefined;
 }
@@ -165,7 +167,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #listener: ClientObserver | undefined;
   readonly #writes: Admission;
   readonly #reads: Admission;
-  readonly #ttlWrites: TtlWrites;
+  readonly #ttlWrites: TtlWrites | undefined;
   readonly #SnapshotStream: typeof SnapshotStream | undefined;
   #waitingCalls = 0;
   #waitingBytes = 0;
@@ -189,7 +191,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       prefix: EMPTY,
       closed: this.#closing,
       sessions: new OpenSessions(options.clock),
-      isFallingBack: () => this.#ttlWrites.isFallingBack,
+      isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
       warn: (message) => this.#listener?.notify({ kind: "warning", message: `quorate: ${message}` }),
     };
     this.#onClosed = options.onClosed;
@@ -198,10 +200,12 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
     this.#writes = new Admission(options.clock, ADMISSION);
     this.#reads = new Admission(options.clock, ADMISSION);
-    this.#ttlWrites = new TtlWrites({
-      ...this.host,
-      send: (request, call, priority) => this.#send(request, call, priority),
-    });
+    this.#ttlWrites =
+      options.TtlWrites &&
+      new options.TtlWrites({
+        ...this.host,
+        send: (request, call, priority) => this.#send(request, call, priority),
+      });
     this.members = new Members(
       (request, call) => this.#sendCopy(request, call),
       (url, call) => this.status(url, call),
@@ -433,7 +437,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: RequestOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    if (!hasTtlPut(request)) return this.#send(request, options, priority);
+    if (this.#ttlWrites === undefined || !hasTtlPut(request)) return this.#send(request, options, priority);
     return this.#ttlWrites.send(request, options, priority) as Promise<Response<ResultOf<Q>>>;
   }
 
@@ -641,7 +645,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#closed = true;
     this.#writes.close(CLOSED);
     this.#reads.close(CLOSED);
-    this.#ttlWrites.close(CLOSED);
+    this.#ttlWrites?.close(CLOSED);
     for (const end of [...this.#waits]) end(closedError());
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
@@ -829,7 +833,7 @@ function unreachableError(error: unknown): StoreError {
 /** Creates the client for `connect`. Throws `BAD_CONFIG`. */
 export function openClient(
   options: ConnectionOptions,
-  world: Pick<ClientOptions, "clock" | "random" | "holder" | "dial" | "listener" | "SnapshotStream">,
+  world: Pick<ClientOptions, "clock" | "random" | "holder" | "dial" | "listener" | "SnapshotStream" | "TtlWrites">,
 ): Promise<Client> {
   const { exactlyOnce, preferLeader, timeoutMs, dialTimeoutMs } = options;
   return Client.open({

@@ -10,6 +10,7 @@ import { CONNECTION, type ConnectionOptions, channelOptions, endpointsOf } from 
 import type { Dial } from "../client/endpoints.ts";
 import { simulation } from "../client/simulated.ts";
 import { SnapshotStream } from "../client/snapshot.ts";
+import { TtlWrites } from "../client/ttl-writes.ts";
 import { silent } from "../platform/log.ts";
 import { useNodeBytes } from "../platform/node/bytes.ts";
 import { NodeClock } from "../platform/node/clock.ts";
@@ -69,7 +70,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   const speaksEtcd = options.protocol === "etcd";
   if (speaksEtcd) await checkForEtcd(endpoints, options);
   const listener = options.log === undefined ? diagnosticsAndWarning : diagnostics;
-  const world = { clock, random, holder: processName(), listener, SnapshotStream };
+  const world = { clock, random, holder: processName(), listener, SnapshotStream, TtlWrites };
   return openClient(options, { ...world, dial: dialler(options, clock, tls, speaksEtcd) });
 }
 

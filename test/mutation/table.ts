@@ -1760,8 +1760,8 @@ export const MUTANTS: readonly Mutant[] = [
   }),
   shared("one-client", "shared-try-waits", "a caller that only tries waits", {
     in: "acquireHolder",
-    find: "permits, waits, });",
-    replace: "permits, waits: true });",
+    find: "permits, waits } as const;",
+    replace: "permits, waits: true } as const;",
   }),
   {
     id: "try-enters-queue",

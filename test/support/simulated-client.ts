@@ -1,6 +1,7 @@
 /** Clients in a simulated world that speak quorate's protocol or etcd's. */
 import type { Client } from "../../src/client/client.ts";
 import { openEtcdChannel } from "../../src/client/etcd/channel.ts";
+import { TtlWrites } from "../../src/client/ttl-writes.ts";
 import { silent } from "../../src/platform/log.ts";
 import type { Credentials } from "../../src/protocol/identity.ts";
 import { MAX_FRAME_BYTES, simulatedClient as plainClient } from "../../src/testing/cluster.ts";
@@ -21,6 +22,7 @@ export function simulatedClient(
 ): Promise<Client> {
   return plainClient(world, name, endpoints, ({ clock, network }) => ({
     exactlyOnce,
+    TtlWrites,
     ...(preferLeader === undefined ? {} : { preferLeader }),
     dial: async (endpoint, timeoutMs) => {
       if (endpoint.startsWith("http:")) {
