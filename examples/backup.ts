@@ -13,10 +13,10 @@ await saveSnapshot(node.client(), file);
 console.log("saved revision", (await snapshotStatus(file)).revision);
 
 // The new member gets a new directory, and much higher revisions than the old member had.
-const { revision } = await restoreSnapshot({ file, dir: join(dir, "restored") });
+await restoreSnapshot({ file, dir: join(dir, "restored") });
 await using restored = await Node.open({ dir: join(dir, "restored") });
 const { kvs } = await restored.client().get("greeting");
-console.log("restored", kvs[0]?.text(), "at revision", revision);
+console.log("restored", kvs[0]?.text());
 
 await restored.close();
 await rm(dir, { recursive: true });

@@ -145,8 +145,11 @@ export type { Alarm, AutopilotStatus, AutopilotStep, PeerStats } from "./protoco
 
 // --- Backups: docs/operations/backup-and-restore.md ---
 
+export type { BackupOptions } from "./backup/options.ts";
 export type { SnapshotInfo, SnapshotOptions, SnapshotStream } from "./client/snapshot.ts";
 export {
+  type BackupInfo,
+  listBackups,
   type RestoredMember,
   type RestoreSnapshotOptions,
   restoreSnapshot,
@@ -155,6 +158,7 @@ export {
   saveSnapshot,
   snapshotStatus,
 } from "./node/snapshot.ts";
+export type { BackupTarget } from "./platform/backup-target.ts";
 
 // --- Errors: docs/reference/errors.md ---
 

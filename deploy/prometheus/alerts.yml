@@ -153,6 +153,13 @@ groups:
           summary: "the certificate that {{ $labels.instance }} presents to {{ $labels.shown_to }} expires within 14 days"
           action: Run `quorate certs init` again and copy the directories. No restart is needed.
 
+      - alert: QuorateBackupsFail
+        expr: quorate_backup_failures >= 3
+        labels: { severity: warning }
+        annotations:
+          summary: "the automatic backups of {{ $labels.instance }} keep failing"
+          action: Its log says why. Check that the backup target is reachable, has space, and accepts the credentials.
+
       - alert: QuorateNoBackup
         # A restart resets this metric, so take its maximum over a day. A new cluster has a day for its first backup.
         expr: |

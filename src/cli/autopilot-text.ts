@@ -1,3 +1,5 @@
+import { describeBackups } from "../health/backup.ts";
+import type { MemberStats } from "../health/stats.ts";
 import { formatId } from "../base/ids.ts";
 import { describeAutopilot, describeStep } from "../health/autopilot.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
@@ -13,4 +15,10 @@ export function autopilotText(status: AutopilotStatus | undefined): string {
     ({ name, clusterId }) => `  ${name} belongs to another cluster, ${formatId(clusterId)}\n`,
   );
   return `\nautopilot: ${describeAutopilot(status)}\n${[...steps, ...others].join("")}`;
+}
+
+/** Their line about the automatic backups. */
+export function backupText(members: readonly MemberStats[]): string {
+  const text = describeBackups(members);
+  return text === undefined ? "" : `\nbackups: ${text}\n`;
 }

@@ -18,6 +18,7 @@ const SUPPORTED_FORMATS: Readonly<Record<string, readonly Format[]>> = {
   doctor: FORMATS,
   snapshot: TEXT_ONLY,
   "snapshot status": FORMATS,
+  "snapshot list": FORMATS,
   ...{
     cluster: TEXT_ONLY,
     status: TEXT_ONLY,

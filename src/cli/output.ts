@@ -2,6 +2,8 @@
  * Formats responses as etcdctl does (etcd-semantics 14.2 and 14.3). Scripts parse this output, so the tests compare
  * every byte.
  */
+import { describeBackups } from "../health/backup.ts";
+import type { BackupInfo } from "../node/snapshot.ts";
 import Table from "cli-table3";
 import { EMPTY, equalBytes } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
@@ -18,7 +20,7 @@ import type { Permission, PermissionType } from "../protocol/permission.ts";
 import { FOLDER_COUNT_MAX, prefixEnd } from "../protocol/range.ts";
 import type { ChildEntry, MembersResult, Response } from "../protocol/responses.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
-import { autopilotText } from "./autopilot-text.ts";
+import { autopilotText, backupText } from "./autopilot-text.ts";
 import { fail } from "./exit.ts";
 import type { Format } from "./formats.ts";
 import { base64, fieldJson, goJson, headerJson, type Json, omitEmpty, responseJson } from "./go-json.ts";
@@ -362,12 +364,14 @@ export function formatHealthIssues(
   return formatted(options, {
     simple: () =>
       (found.length === 0 ? `no health issues: ${summary(members)}\n` : healthIssueLines(found)) +
+      backupText(members) +
       autopilotText(autopilot),
     json: () => ({
       healthy: found.length === 0,
       issues: found.map(({ id, severity, member, text, action, command, on }) => ({
         ...{ id, severity, member, text, action, command, on },
       })),
+      backups: describeBackups(members),
       autopilot: autopilot && {
         ...{ voters: autopilot.voters, pending: autopilot.pending, spares: autopilot.spares },
         ...{ standbys: autopilot.standbys, failureTolerance: autopilot.failureTolerance },
@@ -517,6 +521,16 @@ export function formatSnapshot(summary: SnapshotSummary, options: OutputOptions)
       [hash.toString(16), revision, String(records), humanBytes(bytes), serverVersion],
     ],
     json: () => ({ hash, revision, totalKey: records, totalSize: bytes, version: serverVersion }),
+  });
+}
+
+export function formatBackups(backups: readonly BackupInfo[], options: OutputOptions): string {
+  const rows = backups.map(({ time, generation, revision, isSealed, url }) => ({
+    ...{ time: new Date(time).toISOString(), generation, revision, sealed: isSealed, url },
+  }));
+  return formatted(options, {
+    table: () => [["time", "generation", "revision", "sealed", "url"], ...rows.map((row) => Object.values(row).map(String))],
+    json: () => rows,
   });
 }
 

@@ -31,6 +31,7 @@ export type HealthCheckId =
   | "LeaseRenewalsFail"
   | "FileDescriptorsLow"
   | "CertificateExpiring"
+  | "BackupsFail"
   | "NoBackup"
   | "ClockSkew"
   | "DuplicateClientUrl"
@@ -324,6 +325,13 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
           .map(([audience]) => ({ member, command, placeholders: { shown_to: audience } }));
       });
     },
+  },
+  BackupsFail: {
+    severity: "warning",
+    limit: 3,
+    text: "the automatic backups of {member} keep failing",
+    action: "Its log says why. Check that the backup target is reachable, has space, and accepts the credentials.",
+    find: each((now, limit) => now.backupFailures >= limit, STATUS, false),
   },
   NoBackup: {
     severity: "warning",

@@ -123,10 +123,14 @@ export interface Stats extends Sample, Trends {
   /** When the certificate presented to peers expires, as Unix time in milliseconds; 0 if there is none. */
   readonly peerCertificateExpiresAt: number;
   /**
-   * When a client last saved a snapshot of this member, as Unix time in milliseconds. 0 if none has since the member
-   * started.
+   * When a backup last had all data of this member, as Unix time in milliseconds: an automatic one, or a snapshot that a
+   * client has saved. 0 if none has since the member started.
    */
   readonly lastBackupAt: number;
+  /** The interval of the automatic backups; 0 if there are none. */
+  readonly backupIntervalMs: number;
+  /** How many automatic backups in a row have failed. Only the leader takes them. */
+  readonly backupFailures: number;
 }
 
 /** One member, as `client.stats()` reports it. */

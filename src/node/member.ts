@@ -1,4 +1,6 @@
 /** Assembles a member on Node.js: its disk, network, TLS and metrics. */
+import type { BackupOptions } from "../backup/options.ts";
+import { openBackupUrl } from "../platform/node/backup-url.ts";
 import { onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
@@ -65,8 +67,10 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
     jwtAudience,
     jwtIssuer,
     reroute: instead,
+    backup: givenBackup,
     ...rest
   } = options;
+  const backup = givenBackup && (await withTarget(givenBackup));
   const addresses = addressesOf({ ...rest, insecure, tls }, name, peers);
   const readJwt = await openJwtReader(jwtKeyFile, { audience: jwtAudience, issuer: jwtIssuer });
   // Like a listening server, an open member keeps its process alive.
@@ -80,7 +84,11 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
   };
   const newMetrics = (): NodeMetrics => new NodeMetrics({ expiresAt: secured?.expiresAt, dir });
   warnOnLowFdLimit(log, RESERVED_FDS);
-  return { world, serverOptions: { ...rest, ...addresses, name }, newMetrics };
+  return { world, serverOptions: { ...rest, ...addresses, name, backup }, newMetrics };
+}
+
+async function withTarget({ url, endpoint, ...backup }: BackupOptions): Promise<BackupOptions> {
+  return url === undefined ? backup : { ...backup, target: await openBackupUrl(url, endpoint) };
 }
 
 /** Opens a member in this thread. Throws the errors of `Node.open`. */

@@ -1,3 +1,4 @@
+import { BACKUP_FAILED } from "../server/background/backups.ts";
 import { NOT_READY, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
 import { closeReplica, followReplica, handOver, type LocalReplica } from "../autopilot/local-replica.ts";
 import type { NodeStatus, Role } from "../autopilot/status.ts";
@@ -47,6 +48,7 @@ function warningsOnly(name: string): Logger {
     ...silent,
     warn(fields, message) {
       if (message === NOT_READY && "reason" in fields) process.emitWarning(`quorate: ${message}: ${fields.reason}`);
+      if (message === BACKUP_FAILED && "error" in fields) process.emitWarning(`quorate: ${message}: ${fields.error}`);
       if (!("waitingFor" in fields) || !Array.isArray(fields.waitingFor)) return;
       const warning = `quorate: Node.open is waiting for ${fields.waitingFor.join(", ")}: ${message}`;
       if (warning !== last) process.emitWarning(warning);
@@ -123,6 +125,9 @@ export class Node implements AsyncDisposable {
         autopilot = false,
         ...rest
       } = copyOptions(options);
+      if (thread === true && rest.backup?.target !== undefined) {
+        throw badConfig("backup.target cannot move to a worker thread: use backup.url, or no thread");
+      }
       const log = withoutErrors(logger);
       const threads = thread === true ? await import("./thread.ts") : undefined;
       const router = await openRouter(rest, autopilot !== false, options.log && log);

@@ -87,8 +87,8 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    */
   readonly thread?: boolean | undefined;
   /**
-   * The member's logger. Default: nothing is logged, except a process warning while `Node.open` waits for peers, and
-   * another if the member stops with a fatal error.
+   * The member's logger. Default: nothing is logged, except for process warnings: while `Node.open` waits for peers,
+   * if a backup fails, and if the member stops with a fatal error.
    */
   readonly log?: Logger | undefined;
   /** Cancels `Node.open()` with `CANCELLED`, and releases all resources. It has no effect once the node is open. */
@@ -135,7 +135,7 @@ export function copyOptions<T>(value: T): T {
   const entries: [string, unknown][] = [];
   for (const name in value) {
     if (!Object.hasOwn(value, name) && name in Object.prototype) continue;
-    entries.push([name, name === "log" || name === "signal" ? value[name] : copyOptions(value[name])]);
+    entries.push([name, ["log", "signal", "target"].includes(name) ? value[name] : copyOptions(value[name])]);
   }
   return Object.fromEntries(entries) as T;
 }

@@ -1,3 +1,6 @@
+import { Catalog } from "../backup/catalog.ts";
+import { nameOf, positionOf } from "../backup/names.ts";
+import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -100,18 +103,68 @@ async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
   }
 }
 
+/** An automatic backup. */
+export interface BackupInfo {
+  /** Pass it to `snapshotStatus` or `restoreSnapshot` as the file. */
+  readonly url: string;
+  /** When it was taken, as Unix time in milliseconds. */
+  readonly time: number;
+  /** The generation of the cluster. */
+  readonly generation: number;
+  /** The store's revision. */
+  readonly revision: number;
+  /** Whether it was taken at a clean stop of all replicas, and so has all writes of its generation. */
+  readonly isSealed: boolean;
+}
+
 /**
- * Reads a whole snapshot file, verifies it, and returns a summary of its contents. Throws `SNAPSHOT_CORRUPT`,
- * `FORMAT_TOO_NEW`, `DISK_FAILED`.
+ * Lists the automatic backups at a `backup.url`, newest first. It does not verify them. Throws `BAD_CONFIG`, and
+ * `UNAVAILABLE` if the target fails.
+ */
+export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
+  check(text, url, "url");
+  return (await (await catalogAt(url)).backups()).map((backup) => {
+    const { time, generation, revision, isSealed } = backup;
+    return { url: url.replace(/\/*(?=\?|$)/, `/${nameOf(backup)}`), time, generation, revision, isSealed };
+  });
+}
+
+async function catalogAt(url: string): Promise<Catalog> {
+  return new Catalog(nodeWorld({ dir: "." }), await openBackupUrl(url));
+}
+
+/** For the URL of a target, the URL of its newest backup. Otherwise `file` itself. Throws the errors of `listBackups`. */
+export async function newestAt(file: string): Promise<string> {
+  if (!isBackupUrl(file) || BACKUP_NAME.test(file)) return file;
+  const [newest] = await listBackups(file);
+  if (newest === undefined) throw badConfig(`there is no backup at ${file}`);
+  return newest.url;
+}
+
+const BACKUP_NAME = /\/(backups\/[^/?]+\.snap)(?=\?|$)/;
+
+async function sourceOf(file: string): Promise<() => AsyncIterable<Uint8Array>> {
+  if (!isBackupUrl(file)) return () => readFileChunks(file);
+  const url = await newestAt(file);
+  const catalog = await catalogAt(url.replace(BACKUP_NAME, ""));
+  const backup = positionOf(BACKUP_NAME.exec(url)![1]!);
+  if (backup === undefined) throw badConfig(`${url} is not the URL of an automatic backup`);
+  return () => catalog.read(backup);
+}
+
+/**
+ * Reads a whole snapshot file, verifies it, and returns a summary of its contents. `file` may also be a URL from
+ * `listBackups`, or a `backup.url` for its newest backup. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DISK_FAILED`, and
+ * the errors of `listBackups`.
  */
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
-  return printable(await inspectSnapshot(readFileChunks(file), nodeChecksum));
+  return printable(await inspectSnapshot((await sourceOf(file))(), nodeChecksum));
 }
 
 /** Options of `restoreSnapshot()`. */
 export interface RestoreSnapshotOptions {
-  /** The snapshot file. */
+  /** The snapshot file, or a URL as for `snapshotStatus`. */
   readonly file: string;
   /** The data directory to create. It must be absent or empty. */
   readonly dir: string;
@@ -125,8 +178,11 @@ export interface RestoreSnapshotOptions {
    */
   readonly clusterToken?: string | undefined;
   /**
-   * Added to the snapshot's revision, so that existing clients notice the restore. Default 1,000,000,000. With 0, the
-   * revision and the history are kept.
+   * Added to the snapshot's revision, so that existing clients notice the restore, and fencing tokens do not go back.
+   * With 0, the revision and the history are kept. By default, the new revision is the Unix time in microseconds.
+   *
+   * With `peers`, all members need the same number, so the default is 1,000,000,000. A second restore would then repeat
+   * the fencing tokens of the first: pass `Date.now() * 1000 - revision`, computed once for all members.
    */
   readonly bumpRevision?: number | undefined;
   /**
@@ -166,7 +222,9 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   if (peers !== undefined && clusterToken === undefined) {
     throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
   }
-  const restored = await restoreDataDir(nodeWorld({ dir }), () => readFileChunks(file), {
+  const world = nodeWorld({ dir });
+  const restored = await restoreDataDir(world, await sourceOf(file), {
+    wallNow: peers === undefined ? world.clock.wallNow() : undefined,
     name,
     bootstrap:
       peers === undefined ? { kind: "alone" } : { kind: "static", clusterToken: clusterToken!, members: peers },

@@ -126,6 +126,8 @@ export interface ReplicaWorld extends World {
   readonly network: Network;
   /** The address that a member has reported to the autopilot. It may be newer than the one in the log. */
   readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
+  /** Resolves with an error if a member without data must not bootstrap a cluster. It may still join one. */
+  readonly objectionToBootstrap?: (() => Promise<unknown>) | undefined;
   /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */

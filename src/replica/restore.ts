@@ -37,7 +37,19 @@ const BUMP_REVISION = 1_000_000_000;
 /** The maximum bump. It leaves enough safe integers for the revisions of the new cluster. */
 const BUMP_MAX = 2 ** 52;
 
+/**
+ * The first revision of a cluster that replaces another, of which `known` is the highest known revision. No cluster
+ * writes a revision per microsecond. So the clock is above all revisions that were given out, even those of lost writes.
+ */
+export function revisionAbove(known: number, wallNow: number): number {
+  const micros = Math.floor(wallNow) * 1_000;
+  // Otherwise a clock is wrong. Always adding the bump would let the revisions run ahead of the clocks.
+  return micros > known ? micros : known + BUMP_REVISION;
+}
+
 export interface RestoreOptions {
+  /** Unix time in milliseconds, if only one member is restored. The default revision is then `revisionAbove`. */
+  readonly wallNow?: number | undefined;
   readonly name: string;
   /** The new cluster. */
   readonly bootstrap: Exclude<Bootstrap, { readonly kind: "join" }>;
@@ -85,7 +97,11 @@ export async function restoreDataDir(
   await requireEmpty(world);
   const initial = initialStateOf(world, options, options.peerUrl);
   const snapshot = await inspectSnapshot(source(), checksum);
-  const revision = snapshot.revision + bumpRevision;
+  const { wallNow } = options;
+  const revision =
+    wallNow === undefined || options.bumpRevision !== undefined
+      ? snapshot.revision + bumpRevision
+      : revisionAbove(snapshot.revision, wallNow);
   const data = [snapshot.hash, revision, options.withoutUsers === true].join();
   const clusterId = restoredClusterId(world, initial.clusterId, data);
   if ([initial.clusterId, clusterId].includes(snapshot.peerClusterId)) {
@@ -112,7 +128,7 @@ export async function restoreDataDir(
       // The other members also start with the restored keys, so record that they have data. If one of them comes back
       // without data, it must not count as new.
       seenMembers: initial.conf.voters.filter((id) => id !== initial.memberId),
-      records: recordsOf(world, source(), snapshot, bumpRevision, options.withoutUsers === true),
+      records: recordsOf(world, source(), snapshot, revision - snapshot.revision, options.withoutUsers === true),
       seed: [...memberRecords(initial.members), [CONF_KEY, encodeConfState(initial.conf)]],
       checksum,
     }).catch(async (error: unknown) => {

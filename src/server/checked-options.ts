@@ -19,6 +19,7 @@ export function checkedOptions(given: ServerOptions): CheckedOptions {
   if (all.electionTimeoutMs < 5 * all.heartbeatIntervalMs || all.heartbeatIntervalMs < all.tickMs) {
     throw badConfig(`the election timeout must be at least 5 heartbeats, and a heartbeat at least ${all.tickMs} ms`);
   }
+  if (all.backup?.url !== undefined) throw badConfig("a simulated member needs backup.target instead of backup.url");
   quotaOf(all.quotaBackendBytes);
   parseRetention(all.autoCompactionMode, all.autoCompactionRetention);
   if (bootstrap.kind === "static" && bootstrap.members.length > 1 && all.listenPeerUrl === undefined) {

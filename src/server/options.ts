@@ -1,3 +1,4 @@
+import { BACKUP_OPTIONS, type BackupOptions } from "../backup/options.ts";
 import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, schema, text } from "../base/validate.ts";
 import type { UiMode } from "../protocol/request-table.ts";
 import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
@@ -85,6 +86,11 @@ export interface ServerOptions extends ReplicaOptions {
    */
   readonly quotaBackendBytes?: number | undefined;
   /**
+   * Automatic backups, such as `{ url: "s3://bucket/my-app" }`. A backup holds all data and the password hashes. If the
+   * target has the backups of a cluster, no empty cluster is bootstrapped. Default: none.
+   */
+  readonly backup?: BackupOptions | undefined;
+  /**
    * The commands that start the members on this machine, by member name. The web UI and `quorate doctor` show them.
    *
    * @internal
@@ -121,6 +127,7 @@ export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = 
   ),
   autoCompactionIntervalMs: aboveZero,
   quotaBackendBytes: integer,
+  backup: BACKUP_OPTIONS,
   startCommands: recordOf(text),
   localSecret: text,
 };

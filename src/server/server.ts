@@ -3,6 +3,7 @@
  * come from `ReplicaWorld`, so the same code runs in the simulator.
  */
 
+import { Backups, objectionToEmptyCluster } from "./background/backups.ts";
 import type { Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
@@ -68,6 +69,7 @@ export class Server implements Service {
   readonly requestTimeoutMs: number;
   /** Resolves when the member has stopped: with the fatal error, or with `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
+  readonly backups: Backups | undefined;
 
   readonly #replica: Replica;
   #autopilot: AutopilotHooks | undefined;
@@ -105,7 +107,8 @@ export class Server implements Service {
   ): Promise<Server> {
     const options = checkedOptions(given);
     const clock = new OwnedClock(world.clock);
-    const owned = { ...world, clock };
+    const { backup } = options;
+    const owned = { ...world, clock, objectionToBootstrap: backup && (() => objectionToEmptyCluster(world, backup)) };
     const replica = await Replica.open(owned, options, metrics, aborted).catch((error: unknown) => {
       clock.end();
       throw error;
@@ -149,6 +152,7 @@ export class Server implements Service {
     const leases = (this.#leases = new LeaseExpirer(deps));
     const quota = new QuotaEnforcer(deps);
     const snapshots = new SnapshotSessions(deps);
+    const backups = (this.backups = options.backup && new Backups({ ...deps, backup: options.backup }));
     this.#listeners = new Listeners(this, deps);
     this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
     this.#locks = new LockService({
@@ -162,6 +166,7 @@ export class Server implements Service {
     const isLeaderless = (): boolean => this.isWithoutLeader;
     this.#stats = new StatsCollector({
       ...{ ...deps, metrics, status: this.#status, leases, quota, watches: this.#watches, snapshots, isLeaderless },
+      backups,
       listeners: this.#listeners.etcd.meter,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
     });
@@ -182,6 +187,7 @@ export class Server implements Service {
       this.#watches,
       this.#locks,
       snapshots,
+      ...(backups === undefined ? [] : [backups]),
       // Clients that are notified of a new leader may use it immediately.
       this.#listenersObserver(),
       // May propose immediately, so it comes last.

@@ -98,6 +98,19 @@ export async function* snapshotPieces(
   if (parts.length > 0) yield concatBytes(parts);
 }
 
+/** The whole file, for a member that stores it by itself. */
+export async function* snapshotFile(
+  head: SnapshotHead,
+  source: SnapshotSource,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const digest = sha256.create();
+  for await (const piece of snapshotPieces(head, source)) {
+    digest.update(piece);
+    yield piece;
+  }
+  yield digest.digest();
+}
+
 function framed(bytes: Uint8Array): Uint8Array[] {
   const length = new Uint8Array(4);
   viewOf(length).setUint32(0, bytes.length);

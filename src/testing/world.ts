@@ -3,6 +3,7 @@
  * demand. It runs one event, then all promise callbacks that follow from this event, then the next event. So the same
  * seed gives the same run.
  */
+import { MemoryTarget } from "./memory-target.ts";
 import { encodeUtf8, toHex } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
 import { StoreError } from "../base/errors.ts";
@@ -85,6 +86,8 @@ export class SimulatedWorld {
   readonly trace: Trace;
   /** @internal */
   readonly network: MemoryNetwork;
+  /** @internal */
+  readonly backupTarget: MemoryTarget = new MemoryTarget();
   /**
    * False while Node.js handles real I/O and real timers, between two batches of events.
    * @internal

@@ -1,4 +1,5 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
+import { describeBackups } from "../health/backup.ts";
 import { useRef } from "preact/hooks";
 import { autopilotOf } from "../health/autopilot.ts";
 import { checkHealth } from "../health/checks.ts";
@@ -42,6 +43,7 @@ export function Cluster() {
   const leader = members.find(({ now }) => now?.isLeader === 1);
   const issues = checkHealth(members);
   const worst = issues[0];
+  const backups = describeBackups(members);
   const isStale = error !== undefined || disconnectedAt !== undefined;
   const newestAt = Math.max(...members.map(({ now }) => now?.time ?? 0));
   return (
@@ -57,6 +59,7 @@ export function Cluster() {
         )}
       </h1>
       {leader !== undefined && <p class="muted subtitle">{faultToleranceText(members, leader)}</p>}
+      {backups !== undefined && <p class="muted subtitle">Backups: {backups}.</p>}
       <ErrorBanner error={error} />
       {issues.length > 0 && <HealthIssues issues={issues} />}
       <div class="section-header">

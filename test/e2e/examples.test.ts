@@ -10,7 +10,7 @@ import { freeBlock } from "../support/ports.ts";
 
 /** The examples that exit by themselves, with their output. */
 const OUTPUT: Readonly<Record<string, string>> = {
-  "backup.ts": "saved revision 2\nrestored hello at revision 1000000002\n",
+  "backup.ts": "saved revision 2\nrestored hello\n",
   "client.ts":
     "members: 1\nlease granted for 30 s\n" +
     "get services/7 { host: '10.0.0.7', port: 80 }\nput services/7\ndelete services/7\n",

@@ -49,8 +49,9 @@ test("restoring a single member keeps the keys, resets the lease to its full TTL
   expect(await readdir(root)).toEqual(["a.snap"]);
 
   const dir = join(root, "restored");
+  const micros = Date.now() * 1_000;
   const restored = await restoreSnapshot({ file, dir });
-  expect(restored.revision).toBe(saved.revision + 1_000_000_000);
+  expect(restored.revision).toBeGreaterThanOrEqual(micros);
   const again = await open({ dir });
   expect(again.node.id).toBe(restored.memberId);
   const after = await again.client.get("", { prefix: true });

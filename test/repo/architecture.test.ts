@@ -22,7 +22,7 @@ const LAYERS = [
   "src/server/etcd  src/server/services  src/server/watch",
   "src/server/auth  src/server/background  src/server/service.ts",
   "src/replica  src/client",
-  "src/state-machine  src/health",
+  "src/state-machine  src/health  src/backup",
   "src/kv  src/lease  src/auth  src/storage  src/transport  src/lock-queue",
   "src/raft  src/protocol  src/platform",
   "src/base",
@@ -126,7 +126,7 @@ const PURE: readonly Rule[] = [
 ];
 
 const PURE_FOLDERS =
-  /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\/|^src\/autopilot\/(life|startup|decide|observer|zones)\./;
+  /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\/|^src\/autopilot\/(life|startup|decide|observer|zones)\.|^src\/backup\/names\./;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
   /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;

@@ -40,6 +40,8 @@ export class SimulatedReplicas {
   readonly running = new Map<string, SimulatedReplica>();
   /** Errors with which replicas have stopped by themselves. */
   readonly failures: string[] = [];
+  /** The hosts that cannot reach the backup target. The option `backup` gets the world's target. */
+  readonly withoutTarget = new Set<string>();
   /** The row of the bootstrap hook. */
   stored: string | undefined;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
@@ -68,7 +70,8 @@ export class SimulatedReplicas {
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
-    const { threadStartMs, ...own } = { autopilot: {}, ...all };
+    const target = this.world.backupTarget.through(process.clock, () => this.withoutTarget.has(host));
+    const { threadStartMs, ...own } = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };
     const resume: Resume = async (resumes) => {
       await sleep(process.clock, threadStartMs!);
       stages.push(await Autopilot.start({ ...process, disk: withoutLock(process.disk) }, { ...own, resumes }));

@@ -88,6 +88,8 @@ export function registerServer(program: QuorateCommand): void {
     .setting("discovery", "<source>", "with --autopilot: dns:HOST[:PORT], srv:NAME, or peer-url,...", parseDiscovery)
     .switch("manual-bootstrap", "with --autopilot and a list: wait for the bootstrap command, and let any replica vote")
     .setting("swap-after", "<duration>", "with --autopilot: when a silent voter is swapped (5s)", parseDuration)
+    .setting("backup-url", "<url>", "back up automatically to s3://BUCKET/PREFIX or file:PATH")
+    .setting("backup-interval", "<duration>", "with --backup-url: the time between two backups (1m)", parseDuration)
     .setting("reroute", "<list>", "dial peers through a proxy or a tunnel, as peer-url=url,...", parseReroute)
     .option(
       "--skip-wait-for-peers",
@@ -113,6 +115,8 @@ export function registerServer(program: QuorateCommand): void {
       const join = options.join as readonly string[] | undefined;
       const initial = options.initialCluster as Peers | undefined;
       const autopilot = autopilotOf(options);
+      const { backupUrl, backupInterval } = options as { readonly backupUrl?: string; readonly backupInterval?: number };
+      if (backupUrl === undefined && backupInterval !== undefined) fail("badArguments", "--backup-interval needs --backup-url");
       if (named === undefined && autopilot === undefined && (cluster ?? join ?? initial) !== undefined) {
         fail("badArguments", "--name is required");
       }
@@ -191,6 +195,7 @@ export function registerServer(program: QuorateCommand): void {
           insecure,
           tls,
           autopilot,
+          backup: backupUrl === undefined ? undefined : { url: backupUrl, intervalMs: backupInterval },
           ...(join === undefined
             ? { peers, clusterToken: cluster?.clusterToken ?? settings.clusterToken }
             : { join: { endpoints: join, username, password } }),

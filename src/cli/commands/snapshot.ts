@@ -21,6 +21,8 @@ interface RestoreFlags {
   readonly withoutUsers?: boolean;
 }
 
+const FILE_OR_URL = "a file, the URL of an automatic backup, or the URL of a target for its newest backup";
+
 export function registerSnapshot(program: QuorateCommand): void {
   const snapshot = program
     .subcommand("snapshot", "back up and restore: save, inspect or restore a snapshot")
@@ -42,8 +44,20 @@ export function registerSnapshot(program: QuorateCommand): void {
     });
 
   snapshot
+    .subcommand("list", "list the automatic backups at a URL, newest first")
+    .argument("<url>", "s3://BUCKET/PREFIX or file:PATH")
+    .examples("$ quorate snapshot list file:backups -w table")
+    .run(async (globals, url: string) => {
+      const [{ listBackups }, { formatBackups }] = await Promise.all([
+        import("../../node/snapshot.ts"),
+        import("../output.ts"),
+      ]);
+      process.stdout.write(formatBackups(await listBackups(url), globals));
+    });
+
+  snapshot
     .subcommand("status", "verify a snapshot file and show its hash, revision, total keys, total size, version")
-    .argument("<file>")
+    .argument("<file>", FILE_OR_URL)
     .examples("$ quorate snapshot status backup.snap -w table")
     .run(async (globals, file: string) => {
       const [{ snapshotStatus }, { formatSnapshot }] = await Promise.all([
@@ -58,7 +72,7 @@ export function registerSnapshot(program: QuorateCommand): void {
       "restore",
       "restore a snapshot into the data directory of one member of a new cluster, or with --config of all its members",
     )
-    .argument("<file>")
+    .argument("<file>", FILE_OR_URL)
     .option(
       "--dir, --data-dir <dir>",
       "the new directory (quorate-data/<name>); with --config but no --name, the directory of the whole cluster",
@@ -68,7 +82,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .option("--initial-cluster-token <text>", "token of the new cluster; must differ from the token of the old one")
     .option("--initial-advertise-peer-urls <url>", "this member's address in --initial-cluster")
     .setting("config", "<file>", "cluster.config.json of the new cluster, instead of the flags")
-    .option("--bump-revision <n>", "add this to the revision (1000000000); 0 keeps it", wholeNumber(0))
+    .option("--bump-revision <n>", "add this to the revision (up to the time in microseconds); 0 keeps it", wholeNumber(0))
     .option("--mark-compacted", "mark all older revisions as compacted; --bump-revision always does this")
     .option("--without-users", "restore no users and roles, for example because the root password is lost")
     .examples(
@@ -121,15 +135,28 @@ async function save(file: string, command: Command): Promise<void> {
   });
 }
 
-async function restore(file: string, options: RestoreFlags): Promise<void> {
-  const { bumpRevision, markCompacted, withoutUsers } = options;
-  const [{ requireNewDir, restoreSnapshot }, { formatId }] = await Promise.all([
+async function restore(given: string, options: RestoreFlags): Promise<void> {
+  const { markCompacted, withoutUsers } = options;
+  const [{ newestAt, requireNewDir, restoreSnapshot, snapshotStatus }, { formatId }, { revisionAbove }] = await Promise.all([
     import("../../node/snapshot.ts"),
     import("../../base/ids.ts"),
+    import("../../replica/restore.ts"),
   ]);
   const { targets, cluster } = await planOf(options);
   // Check all directories first. Otherwise the command could stop half-way at one that is not empty.
   for (const { dir } of targets) await requireNewDir(dir);
+  const file = await newestAt(given);
+  let { bumpRevision } = options;
+  let warning = "";
+  const { peers: all } = targets[0]!;
+  if (bumpRevision === undefined && all !== undefined) {
+    const { revision } = await snapshotStatus(file);
+    const bump = revisionAbove(revision, Date.now()) - revision;
+    if (targets.length === all.length) bumpRevision = bump;
+    else {
+      warning = `warning: if this cluster was restored before, its fencing tokens may go back. Then restore each member with --bump-revision ${bump}\n`;
+    }
+  }
   for (const { name, dir, peers, clusterToken } of targets) {
     const { memberId, revision } = await restoreSnapshot({
       ...{ file, dir, name, peers, clusterToken, bumpRevision, withoutUsers },
@@ -137,6 +164,7 @@ async function restore(file: string, options: RestoreFlags): Promise<void> {
     });
     process.stderr.write(`restored member ${name} (${formatId(memberId)}) at revision ${revision} into ${dir}\n`);
   }
+  process.stderr.write(warning);
   if (cluster !== undefined) {
     const { writeRunConfig } = await import("../config.ts");
     process.stderr.write(

@@ -4,7 +4,7 @@ import type { Client, StatusResponse } from "../../client/client.ts";
 import { autopilotOf } from "../../health/autopilot.ts";
 import type { MemberStats } from "../../health/stats.ts";
 import type { Member } from "../../protocol/key-value.ts";
-import { autopilotText } from "../autopilot-text.ts";
+import { autopilotText, backupText } from "../autopilot-text.ts";
 import { EXIT, SilentExit } from "../exit.ts";
 import { type CallLimits, type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
 
@@ -35,7 +35,8 @@ export function registerStatus(program: QuorateCommand): void {
         const named = rows.map((row) =>
           autopilot?.standbys.includes(row[0]!) && row[2] === "learner" ? row.with(2, "standby") : row,
         );
-        process.stdout.write(aligned([["NAME", "ADDRESS", "STATE"], ...named, ...spares]) + autopilotText(autopilot));
+        const table = aligned([["NAME", "ADDRESS", "STATE"], ...named, ...spares]);
+        process.stdout.write(table + backupText(await stats) + autopilotText(autopilot));
         if (!rows.some(([, , state]) => state === NO_RESPONSE)) return;
         await warnIfNoQuorum(client, call);
         throw new SilentExit(EXIT.error);

@@ -2,6 +2,7 @@
  * The table of metrics. Each row says how to read one metric, and gives its name and help text in `/metrics`. Metrics
  * that etcd also has keep etcd's names, so that etcd's dashboards work.
  */
+import type { Backups } from "../background/backups.ts";
 import { type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
 import type { Sample, Stats, Trends } from "../../health/stats.ts";
 import type { Clock } from "../../platform/clock.ts";
@@ -33,6 +34,7 @@ export interface MetricSources {
   readonly authenticator: Authenticator;
   readonly passwords: Passwords;
   readonly snapshots: SnapshotSessions;
+  readonly backups: Backups | undefined;
   readonly consistency: { readonly hasMismatch: boolean };
   /** The next two are from the last sample. */
   readonly process: ProcessStats;
@@ -184,9 +186,15 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   peerCertificateExpiresAt: statOnly(({ process }) => process.peerCertificateExpiresAt),
   lastBackupAt: gauge(
     "quorate_last_backup_timestamp_seconds",
-    "when a client last saved a snapshot of this member, as Unix time in seconds; 0 if none since the member started",
-    ({ snapshots }) => snapshots.lastBackupAt,
+    "when a backup last had all data of this member, as Unix time in seconds; 0 if none has since the member started",
+    ({ snapshots, backups }) => Math.max(snapshots.lastBackupAt, backups?.currentAt ?? 0),
     1e-3,
+  ),
+  backupIntervalMs: statOnly(({ backups }) => backups?.intervalMs ?? 0),
+  backupFailures: gauge(
+    "quorate_backup_failures",
+    "how many automatic backups in a row have failed on this member, while it leads",
+    ({ backups }) => backups?.failures ?? 0,
   ),
 };
 

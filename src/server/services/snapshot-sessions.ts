@@ -14,7 +14,7 @@ import type { SnapshotRequest } from "../../protocol/requests.ts";
 import type { SnapshotPartResult } from "../../protocol/responses.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { decodeMeta, META_KEY } from "../../state-machine/records.ts";
+import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
 import { snapshotPieces } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
 
@@ -102,27 +102,17 @@ export class SnapshotSessions implements ReplicaObserver {
   async #begin(state: StateSnapshot): Promise<SnapshotSession> {
     const { clock, random, replica } = this.#host;
     try {
-      const stored = await state.read(META_KEY);
-      const meta = stored === undefined ? { revision: 1, compactRevision: -1 } : decodeMeta(stored);
+      const head = await snapshotHeadOf(state, replica);
       const estimatedBytes = Math.max(1, await replica.stateBytes());
       // The member may have stopped in the meantime.
       if (this.#stopped) throw new StoreError("STOPPED");
-      const head = {
-        peerClusterId: replica.peerClusterId,
-        memberId: replica.id,
-        index: state.index,
-        term: state.term,
-        revision: meta.revision,
-        compactRevision: meta.compactRevision,
-        serverVersion: VERSION,
-      };
       let id: number;
       do id = viewOf(random.bytes(4)).getUint32(0);
       while (this.#sessions.has(id));
       const session: SnapshotSession = {
         id,
         state,
-        revision: meta.revision,
+        revision: head.revision,
         estimatedBytes,
         pieces: snapshotPieces(head, state)[Symbol.asyncIterator](),
         lifetime: clock.after(this.#host.lifetimeMs ?? LIFETIME_MS, () => this.#close(session)),

@@ -123,6 +123,14 @@ test.skipIf(!hasPromtool)(
   },
 );
 
+test.skipIf(!hasPromtool)("QuorateBackupsFail fires at the third failure in a row", () => {
+  for (const [failures, firing] of [[2, []], [3, ["QuorateBackupsFail"]]] as const) {
+    const scrapes = new Scrapes();
+    for (let i = 0; i < 3; i++) scrapes.add(new Map([["n1", `quorate_backup_failures ${failures}\n`]]));
+    scrapes.check(firing, ',alertname="QuorateBackupsFail"');
+  }
+});
+
 test.skipIf(!hasPromtool)(
   "QuorateNoBackup fires a day after the last backup, or after the first day without one",
   { tags: ["nightly"] },

@@ -40,7 +40,7 @@ const HEALTHY: Stats = {
     maxFds: 1_024,
     diskFreeBytes: 5e9,
   },
-  ...{ diskBytes: 1e11, startedAt: NOW - DAY_MS },
+  ...{ diskBytes: 1e11, startedAt: NOW - DAY_MS, backupIntervalMs: 60_000, backupFailures: 2 },
   ...{ clientCertificateExpiresAt: NOW + 300 * DAY_MS, peerCertificateExpiresAt: NOW + 300 * DAY_MS, lastBackupAt: 0 },
 };
 
@@ -158,6 +158,7 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
     "the certificate that n3 presents to clients expires within 14 days",
     "quorate certs init certs --hosts n1,n2,n3",
   ],
+  BackupsFail: [with3({ backupFailures: 3 }), "the automatic backups of n3 keep failing", "quorate status"],
   NoBackup: [
     with3({ lastBackupAt: NOW - 1.1 * DAY_MS }),
     "the cluster has had no backup for a day",

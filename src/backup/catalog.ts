@@ -1,0 +1,191 @@
+/** The markers and backups in a target. The target may fail or hang, so each call here ends in a bounded time. */
+import { unlessAborted } from "../base/abort.ts";
+import { concatBytes, decodeUtf8, encodeUtf8, toHex } from "../base/bytes.ts";
+import { badConfig, messageOf, StoreError } from "../base/errors.ts";
+import type { BackupTarget } from "../platform/backup-target.ts";
+import { pauseAwareTimeout } from "../platform/clock.ts";
+import type { World } from "../platform/world.ts";
+import {
+  BACKUPS,
+  decodeMarker,
+  encodeMarker,
+  MARKERS,
+  type Marker,
+  nameOf,
+  newestFirst,
+  type Position,
+  positionOf,
+} from "./names.ts";
+
+const CALL_TIMEOUT_MS = 8_000;
+/** An upload or a download fails after this long without progress. */
+const STALL_TIMEOUT_MS = 60_000;
+const PROBE = "create-if-absent";
+
+/** All that a target holds, except for older markers. */
+export interface Contents {
+  readonly marker: Marker | undefined;
+  /** Newest first. */
+  readonly backups: readonly Position[];
+}
+
+/** Each method throws `UNAVAILABLE` if the target fails, and `CANCELLED` after `abort`. */
+export class Catalog {
+  readonly #world: Pick<World, "clock" | "random">;
+  readonly #target: BackupTarget;
+  readonly #calls = new Set<AbortController>();
+  /** The newest generation that was seen. There is a marker for each start of the cluster, so listing them is slow. */
+  #generation: number | undefined;
+  #honoursCondition = false;
+
+  constructor(world: Pick<World, "clock" | "random">, target: BackupTarget) {
+    this.#world = world;
+    this.#target = target;
+  }
+
+  /** Ends the calls in flight. Later calls work again. */
+  abort(): void {
+    for (const call of this.#calls) call.abort(new StoreError("CANCELLED"));
+  }
+
+  async contents(): Promise<Contents> {
+    const backups = await this.backups();
+    // Second, so that no backup is of a later generation than the marker.
+    return { marker: await this.newestMarker(), backups };
+  }
+
+  async newestMarker(): Promise<Marker | undefined> {
+    let newest = this.#generation === undefined ? undefined : await this.#marker(this.#generation);
+    if (newest === undefined) {
+      const numbers = (await this.#list(MARKERS)).map((name) => Number(name.slice(MARKERS.length)));
+      const highest = numbers.filter(Number.isSafeInteger).reduce((a, b) => Math.max(a, b), 0);
+      newest = highest === 0 ? undefined : await this.#marker(highest);
+    }
+    for (let next = newest; next !== undefined; next = await this.#marker(next.generation + 1)) newest = next;
+    this.#generation = newest?.generation;
+    return newest;
+  }
+
+  /**
+   * Creates the marker unless its generation has one, and returns the stored one. So a retry after a lost response still
+   * says who has won. Throws `BAD_CONFIG` if the target would overwrite a marker.
+   */
+  async claim(marker: Marker): Promise<Marker> {
+    const draw = (): string => toHex(this.#world.random.bytes(8));
+    this.#honoursCondition ||= (await this.#create(PROBE, draw())) === (await this.#create(PROBE, draw()));
+    if (!this.#honoursCondition) throw badConfig("the backup target is unsafe: it ignores create-if-absent");
+    return decodeMarker(await this.#create(MARKERS + marker.generation, encodeMarker(marker)), marker.generation);
+  }
+
+  /** Newest first. */
+  async backups(): Promise<readonly Position[]> {
+    const backups = (await this.#list(BACKUPS)).flatMap((name) => positionOf(name) ?? []);
+    return backups.sort((a, b) => newestFirst(a, b) || b.time - a.time);
+  }
+
+  upload(backup: Position, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    return this.#call(STALL_TIMEOUT_MS, (signal, progress) => {
+      async function* watched(): AsyncGenerator<Uint8Array, void, undefined> {
+        for await (const chunk of chunks) {
+          signal.throwIfAborted();
+          progress();
+          yield chunk;
+        }
+      }
+      return this.#target.put(nameOf(backup), watched(), signal);
+    });
+  }
+
+  async *read(backup: Position): AsyncGenerator<Uint8Array, void, undefined> {
+    if (!(yield* this.#read(nameOf(backup), STALL_TIMEOUT_MS))) throw targetFailed(`${nameOf(backup)} is missing`);
+  }
+
+  delete(backup: Position): Promise<void> {
+    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(nameOf(backup), signal));
+  }
+
+  #list(prefix: string): Promise<readonly string[]> {
+    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.list(prefix, signal));
+  }
+
+  async #marker(generation: number): Promise<Marker | undefined> {
+    const text = await this.#text(MARKERS + generation);
+    return text === undefined ? undefined : decodeMarker(text, generation);
+  }
+
+  /** Returns the stored text. */
+  async #create(name: string, text: string): Promise<string> {
+    await this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.create(name, encodeUtf8(text), signal));
+    const stored = await this.#text(name);
+    if (stored === undefined) throw targetFailed(`${name} is missing after it was created`);
+    return stored;
+  }
+
+  async #text(name: string): Promise<string | undefined> {
+    const chunks: Uint8Array[] = [];
+    const reading = this.#read(name, CALL_TIMEOUT_MS);
+    for (;;) {
+      const { done, value } = await reading.next();
+      if (done === true) return value ? decodeUtf8(concatBytes(chunks)) : undefined;
+      chunks.push(value);
+    }
+  }
+
+  /** Returns whether the object exists. */
+  async *#read(name: string, timeoutMs: number): AsyncGenerator<Uint8Array, boolean, undefined> {
+    const call = new AbortController();
+    let chunks: AsyncIterator<Uint8Array> | undefined;
+    this.#calls.add(call);
+    try {
+      const found = await this.#within(call, timeoutMs, (signal) => this.#target.get(name, signal));
+      chunks = found?.[Symbol.asyncIterator]();
+      while (chunks !== undefined) {
+        const next = await this.#within(call, timeoutMs, () => chunks!.next());
+        if (next.done === true) return true;
+        yield next.value;
+      }
+      return false;
+    } finally {
+      this.#calls.delete(call);
+      chunks?.return?.().catch(() => {});
+    }
+  }
+
+  #call<T>(timeoutMs: number, work: Work<T>): Promise<T> {
+    const call = new AbortController();
+    this.#calls.add(call);
+    return this.#within(call, timeoutMs, work).finally(() => this.#calls.delete(call));
+  }
+
+  async #within<T>(call: AbortController, timeoutMs: number, work: Work<T>): Promise<T> {
+    const { signal } = call;
+    const timeOut = (): void => call.abort(targetFailed(`no response within ${timeoutMs} ms`));
+    let timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
+    const progress = (): void => {
+      timer.cancel();
+      timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
+    };
+    try {
+      signal.throwIfAborted();
+      return await unlessAborted(work(signal, progress), signal, () => signal.reason);
+    } catch (error) {
+      // Without the cause, whose fields may have credentials.
+      const failure = StoreError.is(error) ? error : targetFailed(messageOf(error));
+      call.abort(failure);
+      throw failure;
+    } finally {
+      timer.cancel();
+    }
+  }
+}
+
+/** `progress` restarts the timeout. */
+type Work<T> = (signal: AbortSignal, progress: () => void) => Promise<T>;
+
+function targetFailed(why: string): StoreError {
+  return new StoreError("UNAVAILABLE", { message: `quorate: the backup target has failed: ${why}` });
+}
+
+export function isEmpty({ marker, backups }: Contents): boolean {
+  return marker === undefined && backups.length === 0;
+}

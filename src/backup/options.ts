@@ -1,0 +1,49 @@
+import { aboveZero, count, object, positive, type Schema, text, withMethods } from "../base/validate.ts";
+import type { BackupTarget } from "../platform/backup-target.ts";
+
+/** The options of automatic backups. Give all members the same ones. Set either `url` or `target`. */
+export interface BackupOptions {
+  /**
+   * Where the backups go. Each cluster needs its own place.
+   * - "s3://BUCKET/PREFIX", optionally with "?endpoint=URL" and "region=NAME". It needs the package `@aws-sdk/client-s3`,
+   *   and takes the credentials from that package's usual sources.
+   * - "file:PATH", a directory that all members share.
+   */
+  readonly url?: string | undefined;
+  /** For an "s3:" URL: the address of a store other than Amazon's, such as "http://minio:9000". */
+  readonly endpoint?: string | undefined;
+  /** Your own store. It cannot be used with `thread`. */
+  readonly target?: BackupTarget | undefined;
+  /** Milliseconds from the start of one backup to the next. There is none if nothing has changed. Default 60,000. */
+  readonly intervalMs?: number | undefined;
+  /** Retention: this many of the newest backups are kept. At least 1. Default 10. */
+  readonly keepLast?: number | undefined;
+  /** Retention: the last backup of each hour is kept, for this many hours that have one. Default 24. */
+  readonly keepHourly?: number | undefined;
+  /** The same for days, in UTC. Default 30. */
+  readonly keepDaily?: number | undefined;
+}
+
+const FIELDS = object<BackupOptions>({
+  url: text,
+  endpoint: text,
+  target: withMethods<BackupTarget>("a backup target", "put", "create", "get", "list", "delete"),
+  intervalMs: aboveZero,
+  keepLast: positive,
+  keepHourly: count,
+  keepDaily: count,
+});
+
+export const BACKUP_OPTIONS: Schema<BackupOptions> = {
+  validate(value) {
+    // The usual message would quote the string, which may have a password.
+    if (typeof value === "string") return { at: "", why: (place) => `${place} must be an object, such as { url }` };
+    const issue = FIELDS.validate(value);
+    if (issue !== undefined) return issue;
+    const { url, target } = value as BackupOptions;
+    if ((url === undefined) !== (target === undefined)) return undefined;
+    return { at: "", why: (place) => `${place} needs either url or target` };
+  },
+};
+
+export const BACKUP_DEFAULTS = { intervalMs: 60_000, keepLast: 10, keepHourly: 24, keepDaily: 30 } as const;

@@ -1,0 +1,27 @@
+import { resolve } from "node:path";
+import { fileURLToPath } from "node:url";
+import { badConfig } from "../../base/errors.ts";
+import type { BackupTarget } from "../backup-target.ts";
+import { fileTarget } from "./file-target.ts";
+import { s3Target } from "./s3-target.ts";
+
+export const isBackupUrl = (text: string): boolean => /^(s3|file):/.test(text);
+
+/** Does not touch the target yet. Throws `BAD_CONFIG`, without quoting the URL: a user may have put a password there. */
+export async function openBackupUrl(text: string, givenEndpoint?: string): Promise<BackupTarget> {
+  const url = URL.canParse(text) ? new URL(text) : undefined;
+  if (url?.protocol === "file:" && url.host === "" && text !== "file:" && givenEndpoint === undefined) {
+    return fileTarget(text.startsWith("file://") ? fileURLToPath(url) : resolve(text.slice("file:".length)));
+  }
+  const { endpoint = givenEndpoint, region, ...unknown } = Object.fromEntries(url?.searchParams ?? []);
+  if (url?.protocol !== "s3:" || !/^[\w.-]+$/.test(url.host) || hasUser(url) || Object.keys(unknown).length > 0) {
+    throw badConfig("the backup URL must be file:PATH, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME], without credentials");
+  }
+  if (endpoint !== undefined && (!/^https?:/.test(endpoint) || !URL.canParse(endpoint) || hasUser(new URL(endpoint)))) {
+    throw badConfig("the endpoint of the backup must be an http: or https: URL, without credentials");
+  }
+  const prefix = url.pathname.replace(/\/*$/, "/").slice(1);
+  return s3Target({ bucket: url.host, prefix, endpoint, region });
+}
+
+const hasUser = ({ username, password }: URL): boolean => username + password !== "";

@@ -1,0 +1,50 @@
+/** A backup target in a directory, such as a volume that all replicas mount. */
+import { randomUUID } from "node:crypto";
+import { link, mkdir, readdir, rm, stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import type { BackupTarget } from "../backup-target.ts";
+import { readFileChunks, syncDirectory, writeFileAtomically } from "./files.ts";
+
+/** A killed process leaves the file that it was writing. No upload pauses for this long. */
+const ABANDONED_MS = 3_600_000;
+
+const unless =
+  (code: string) =>
+  (error: NodeJS.ErrnoException): undefined => {
+    if (error.code !== code) throw error;
+  };
+
+export function fileTarget(root: string): BackupTarget {
+  const write = async (path: string, chunks: AsyncIterable<Uint8Array>): Promise<void> => {
+    const dir = dirname(path);
+    if ((await mkdir(dir, { recursive: true, mode: 0o700 })) !== undefined) await syncDirectory(dirname(dir));
+    for (const name of (await readdir(dir)).filter((each) => each.endsWith(".part"))) {
+      const file = await stat(join(dir, name)).catch(unless("ENOENT"));
+      if (file !== undefined && Date.now() - file.mtimeMs > ABANDONED_MS) await rm(join(dir, name), { force: true });
+    }
+    await writeFileAtomically(path, chunks, async () => {});
+  };
+  return {
+    put: (name, chunks) => write(join(root, name), chunks),
+    async create(name, bytes) {
+      const path = join(root, name);
+      const part = `${path}.${randomUUID()}.part`;
+      await write(part, chunksOf(bytes));
+      // Unlike a rename, a link never replaces a file, also on NFS.
+      await link(part, path)
+        .catch(unless("EEXIST"))
+        .finally(() => rm(part, { force: true }));
+      await syncDirectory(dirname(path));
+    },
+    get: async (name) => (await stat(join(root, name)).catch(unless("ENOENT"))) && readFileChunks(join(root, name)),
+    async list(prefix) {
+      const names = (await readdir(join(root, prefix)).catch(unless("ENOENT"))) ?? [];
+      return names.filter((name) => !name.endsWith(".part")).map((name) => prefix + name);
+    },
+    delete: (name) => rm(join(root, name), { force: true }),
+  };
+}
+
+async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array, void, undefined> {
+  yield bytes;
+}

@@ -1,0 +1,180 @@
+/** Automatic backups: the leader uploads its state, reads the upload back, and thins out the older ones (decision 53). */
+import { Catalog, isEmpty } from "../../backup/catalog.ts";
+import { expired, type Marker, nameOf, objectionToUpload, type Position } from "../../backup/names.ts";
+import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
+import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
+import { sleep, type Timer } from "../../platform/clock.ts";
+import type { World } from "../../platform/world.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
+import type { Replica } from "../../replica/replica.ts";
+import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
+import { inspectSnapshot, snapshotFile } from "../../storage/snapshot-file.ts";
+
+/** The message of the warning. */
+export const BACKUP_FAILED = "the backup has failed";
+const TICK_MS = 1_000;
+/** While clients write, a backup moves at most this many bytes per millisecond, so that it takes little of their CPU time. */
+const BUSY_BYTES_PER_MS = 10_000;
+const PACE_BYTES = 128 << 10;
+
+interface BackupsOptions extends Pick<World, "clock" | "random" | "checksum" | "log"> {
+  readonly replica: Replica;
+  /** With a `target`. */
+  readonly backup: BackupOptions;
+}
+
+export class Backups implements ReplicaObserver {
+  readonly intervalMs: number;
+  /** When the target last had all that this member had applied, as Unix time in milliseconds. 0 if that is unknown. */
+  currentAt = 0;
+  /** How many attempts in a row have failed. */
+  failures = 0;
+  readonly #o: BackupsOptions;
+  readonly #catalog: Catalog;
+  #timer: Timer | undefined;
+  #running: Promise<void> | undefined;
+  #dueAt = 0;
+  /** The last backup that this member has uploaded and verified. */
+  #verified: Position | undefined;
+  #logged: string | undefined;
+
+  constructor(options: BackupsOptions) {
+    this.#o = options;
+    this.#catalog = new Catalog(options, options.backup.target!);
+    this.intervalMs = options.backup.intervalMs ?? BACKUP_DEFAULTS.intervalMs;
+  }
+
+  start(): void {
+    this.#timer = this.#o.clock.every(Math.min(TICK_MS, this.intervalMs), () => this.#tick());
+  }
+
+  onTermApplied(): void {
+    this.#tick();
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+    this.#catalog.abort();
+  }
+
+  #tick(): void {
+    const { clock, replica, log } = this.#o;
+    const { role, term } = replica.soft;
+    // Before its first entry, a leader's last applied entry does not show that its log is the newest.
+    const isResponsible = role === "leader" && replica.machine.applied.term === term;
+    if (!isResponsible) this.failures = 0;
+    // The timer may fire a little early.
+    if (!isResponsible || this.#running !== undefined || !replica.isRunning || clock.now() + 10 < this.#dueAt) return;
+    this.#dueAt = clock.now() + this.intervalMs;
+    const succeeded = (): void => {
+      this.failures = 0;
+      this.#logged = undefined;
+    };
+    const failed = (cause: unknown): void => {
+      if (!replica.isRunning || StoreError.is(cause, "CANCELLED")) return;
+      this.#dueAt = clock.now() + Math.min(this.intervalMs, TICK_MS * 2 ** this.failures);
+      this.failures += 1;
+      const error = messageOf(cause);
+      if (error !== this.#logged) log.warn({ error }, BACKUP_FAILED);
+      this.#logged = error;
+    };
+    this.#running = this.#backUp()
+      .then(succeeded, failed)
+      .finally(() => {
+        this.#running = undefined;
+      });
+  }
+
+  async #backUp(): Promise<void> {
+    const { clock, replica, backup: options } = this.#o;
+    const { generation } = await this.#requireOwnTarget();
+    const backups = await this.#catalog.backups();
+    const verified = this.#verified;
+    const now = clock.wallNow();
+    if (verified?.index === replica.machine.applied.index && backups.map(nameOf).includes(nameOf(verified))) {
+      this.currentAt = now;
+      return;
+    }
+    // A new leader continues the schedule of the old one.
+    const [newest] = backups;
+    if (this.failures === 0 && newest?.generation === generation && newest.time > this.currentAt && newest.time <= now) {
+      this.currentAt = newest.time;
+      this.#dueAt = clock.now() + newest.time + this.intervalMs - now;
+      return;
+    }
+    const backup = await this.#upload(generation);
+    await this.#verify(backup);
+    this.#verified = backup;
+    this.currentAt = backup.time;
+    for (const each of expired(backups, backup, options)) await this.#catalog.delete(each);
+  }
+
+  /** A cluster that is older than its target claims it here. Throws `CLUSTER_MISMATCH`. */
+  async #requireOwnTarget(): Promise<Marker> {
+    const { clock, replica } = this.#o;
+    const { clusterId: id, revision } = replica.machine;
+    const own = { id, peerId: replica.peerClusterId, generation: 1, revision, time: Math.round(clock.wallNow()) };
+    let newest = await this.#catalog.newestMarker();
+    if (newest === undefined || (newest.id === id && newest.generation < own.generation)) {
+      newest = await this.#catalog.claim(own);
+    }
+    const objection = objectionToUpload(own, newest);
+    if (objection === undefined) return newest;
+    throw new StoreError("CLUSTER_MISMATCH", { message: `quorate: the backup target is not used, because ${objection}` });
+  }
+
+  async #upload(generation: number): Promise<Position> {
+    const { clock, replica } = this.#o;
+    const time = Math.round(clock.wallNow());
+    const state = await replica.snapshot();
+    try {
+      const head = await snapshotHeadOf(state, replica);
+      const backup = { generation, isSealed: false, term: head.term, index: head.index, revision: head.revision, time };
+      const file = snapshotFile(head, state);
+      // A target that hangs leaves the file open.
+      await this.#catalog.upload(backup, this.#paced(file)).finally(() => file.return());
+      return backup;
+    } finally {
+      await state.close();
+    }
+  }
+
+  async #verify(backup: Position): Promise<void> {
+    try {
+      await inspectSnapshot(this.#paced(this.#catalog.read(backup)), this.#o.checksum);
+    } catch (error) {
+      // After any other error, the backup may be good.
+      if (StoreError.is(error, "SNAPSHOT_CORRUPT")) await this.#catalog.delete(backup);
+      throw error;
+    }
+  }
+
+  async *#paced(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
+    const { clock, replica } = this.#o;
+    let { index } = replica.machine.applied;
+    let bytes = 0;
+    for await (const chunk of chunks) {
+      yield chunk;
+      bytes += chunk.length;
+      if (bytes < PACE_BYTES) continue;
+      const before = index;
+      index = replica.machine.applied.index;
+      if (index > before) await sleep(clock, bytes / BUSY_BYTES_PER_MS);
+      else await new Promise<void>((resolve) => clock.defer(resolve));
+      bytes = 0;
+    }
+  }
+}
+
+/** Why a new, empty cluster must not begin with this target: its retention would thin out the real backups. */
+export async function objectionToEmptyCluster(
+  world: Pick<World, "clock" | "random">,
+  { target }: BackupOptions,
+): Promise<unknown> {
+  const advice =
+    "Restore them with `quorate snapshot restore`. For an empty cluster, use a new target (docs/operations/backup-and-restore.md)";
+  return new Catalog(world, target!).contents().then(
+    (contents) => (isEmpty(contents) ? undefined : badConfig(`the backup target has the backups of a cluster. ${advice}`)),
+    (error) => error,
+  );
+}

@@ -1,0 +1,59 @@
+/** Automatic backups of real members, to a directory. */
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { listBackups, Node, type NodeOptions, restoreSnapshot, snapshotStatus, withLock } from "../../src/index.ts";
+import { temporaryDir } from "../support/directory.ts";
+
+const POLL = { timeout: 60_000 };
+
+async function backedUp(node: Node, url: string, value: string): Promise<number> {
+  const { revision } = (await node.client().put("key", value)).header;
+  await expect.poll(async () => (await listBackups(url))[0]?.revision, POLL).toBe(revision);
+  return revision;
+}
+
+test("a single member backs up by itself, and a URL restores the newest backup or an older one", async () => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  await using node = await Node.open({ dir: join(root, "data"), backup: { url, intervalMs: 50 } });
+  const first = await backedUp(node, url, "1");
+  const second = await backedUp(node, url, "2");
+  await node.close();
+  expect(await snapshotStatus(url)).toMatchObject({ revision: second });
+  const older = (await listBackups(url)).find(({ revision }) => revision === first)!;
+  for (const [file, value] of [[url, "2"], [older.url, "1"]] as const) {
+    await restoreSnapshot({ file, dir: join(root, value) });
+    await using restored = await Node.open({ dir: join(root, value) });
+    expect(await restored.client().getText("key")).toBe(value);
+  }
+
+  await expect(Node.open({ dir: join(root, "empty"), backup: { url } })).rejects.toMatchObject({
+    code: "BAD_CONFIG",
+    message: expect.stringContaining("has the backups of a cluster"),
+  });
+  await expect(snapshotStatus(`file:${root}/nothing`)).rejects.toThrow("there is no backup");
+});
+
+test("a second restore of one backup gives no fencing token again", async () => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  await using node = await Node.open({ backup: { url, intervalMs: 50 } });
+  await backedUp(node, url, "1");
+  const tokens: number[] = [];
+  for (const dir of [join(root, "first"), join(root, "second")]) {
+    await restoreSnapshot({ file: url, dir });
+    await using restored = await Node.open({ dir });
+    for (let i = 0; i < 2; i++) tokens.push(await withLock(restored.client(), "lock", (lock) => lock.fencingToken));
+  }
+  expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
+});
+
+test.each<[unknown, string]>([
+  [{}, "either url or target"],
+  ["s3://id:hunter2@bucket", "must be an object, such as { url }"],
+  [{ url: "file:x", keepLast: 0 }, "keepLast"],
+  [{ target: {} }, "a backup target"],
+])("the option %j is rejected", async (backup, why) => {
+  const rejection = { code: "BAD_CONFIG", message: expect.stringContaining(why) };
+  await expect(Node.open({ backup } as NodeOptions)).rejects.toMatchObject(rejection);
+});

@@ -1,0 +1,27 @@
+/** Scenarios of replicas that have the world's backup target. */
+import { BACKUPS, newestFirst, type Position, positionOf } from "../../src/backup/names.ts";
+import type { BackupOptions } from "../../src/backup/options.ts";
+import type { Rig } from "./replica-scenario.ts";
+import type { ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
+
+export const INTERVAL_MS = 5_000;
+
+/** As in a Deployment. */
+export const withBackup =
+  (backup: BackupOptions = {}) =>
+  ({ platform }: SimulatedReplicas): ReplicaOptions => ({
+    autopilot: platform,
+    backup: { intervalMs: INTERVAL_MS, ...backup },
+  });
+
+/** Newest first. */
+export function backupsOf({ world }: Pick<Rig, "world">): Position[] {
+  const names = [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(BACKUPS));
+  return names.map((name) => positionOf(name)!).sort(newestFirst);
+}
+
+/** Flips a bit in the middle of an object. */
+export function corrupt({ world }: Pick<Rig, "world">, name: string): void {
+  const [first] = world.backupTarget.objects.get(name)!;
+  first![first!.length >> 1]! ^= 1;
+}

@@ -1,0 +1,124 @@
+/** The same tests on each implementation of `BackupTarget`. */
+import { randomBytes } from "node:crypto";
+import { existsSync, mkdirSync, utimesSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
+import { inspect } from "node:util";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { MemoryTarget } from "../../../src/testing/memory-target.ts";
+import { exposedPaths, temporaryDir } from "../../support/directory.ts";
+import { S3Server } from "../../support/s3-server.ts";
+
+const { signal } = new AbortController();
+
+async function* chunksOf(bytes: Buffer, failure?: Error): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += 300_001) yield bytes.subarray(at, at + 300_001);
+  if (failure !== undefined) throw failure;
+}
+
+async function read(target: BackupTarget, name: string): Promise<Buffer | undefined> {
+  const chunks = await target.get(name, signal);
+  return chunks && buffer(chunks);
+}
+
+function conforms(open: () => Promise<BackupTarget>, largeBytes: number): void {
+  test("stores, lists and deletes objects", async () => {
+    const target = await open();
+    expect(await target.list("a/", signal)).toEqual([]);
+    expect(await read(target, "a/1")).toBeUndefined();
+    for (const length of [1, largeBytes, largeBytes + 1]) {
+      const bytes = randomBytes(length);
+      await target.put(`a/${length}`, chunksOf(bytes), signal);
+      expect((await read(target, `a/${length}`))?.equals(bytes)).toBe(true);
+    }
+    await target.put("ab/1", chunksOf(randomBytes(1)), signal);
+    for (let i = 0; i < 2; i++) await target.delete("a/1", signal);
+    expect((await target.list("a/", signal)).toSorted()).toEqual([`a/${largeBytes}`, `a/${largeBytes + 1}`]);
+  });
+
+  test("stores nothing of an upload that fails", async () => {
+    const target = await open();
+    await expect(target.put("a/1", chunksOf(randomBytes(largeBytes), new Error("no more")), signal)).rejects.toThrow();
+    expect(await target.list("a/", signal)).toEqual([]);
+  });
+
+  test("of concurrent creations, all see the same one", async () => {
+    const target = await open();
+    const seen = await Promise.all(
+      Array.from({ length: 8 }, async (_, i) => {
+        await target.create("a/1", Buffer.from([i]), signal);
+        return (await read(target, "a/1"))![0];
+      }),
+    );
+    expect(new Set(seen).size).toBe(1);
+    expect(await target.list("a/", signal)).toEqual(["a/1"]);
+  });
+}
+
+describe("in memory", () => conforms(async () => new MemoryTarget().through(new NodeClock()), 400_000));
+
+describe("file:", () => {
+  conforms(() => openBackupUrl(`file:${temporaryDir()}/new`), 400_000);
+
+  test("only the owner can read a backup, and what a killed process has left is removed", async () => {
+    const root = temporaryDir();
+    const target = await openBackupUrl(`file://${root}`);
+    mkdirSync(join(root, "a"), { mode: 0o700 });
+    for (const name of ["old.part", "new.part"]) writeFileSync(join(root, "a", name), "", { mode: 0o600 });
+    utimesSync(join(root, "a/old.part"), 1, 1);
+    for (const name of ["a/1", "b/1"]) await target.put(name, chunksOf(randomBytes(1)), signal);
+    expect(["old.part", "new.part"].map((name) => existsSync(join(root, "a", name)))).toEqual([false, true]);
+    expect(exposedPaths(root)).toEqual([]);
+  });
+});
+
+describe("s3:", { tags: ["nightly"] }, () => {
+  const dir = temporaryDir(afterAll);
+  let server: S3Server;
+  let prefixes = 0;
+  beforeAll(async () => {
+    server = await S3Server.start(dir);
+    for (const [name, value] of Object.entries(server.env)) vi.stubEnv(name, value);
+    return async () => {
+      vi.unstubAllEnvs();
+      await server.stop();
+    };
+  }, 300_000);
+
+  // Exactly two parts, and one byte more.
+  conforms(() => openBackupUrl(`s3://bucket/${++prefixes}/`, server.endpoint), 10 << 20);
+
+  test("a missing bucket is not an empty one", async () => {
+    const target = await openBackupUrl("s3://other", server.endpoint);
+    await expect(target.get("a/1", signal)).rejects.toThrow("NoSuchBucket");
+    await expect(target.list("a/", signal)).rejects.toThrow("NoSuchBucket");
+  });
+
+  test("an error has no credentials", async () => {
+    vi.stubEnv("AWS_SECRET_ACCESS_KEY", "the-wrong-secret");
+    const error = await (await openBackupUrl(server.urlOf("x"))).list("a/", signal).catch((cause) => cause);
+    expect(error.message).toContain("SignatureDoesNotMatch");
+    expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(
+      new RegExp(`the-wrong-secret|${server.env.AWS_ACCESS_KEY_ID}`),
+    );
+  });
+});
+
+test.each([
+  "",
+  "backups",
+  "file:",
+  "file://host/x",
+  "https://bucket",
+  "s3://id:hunter2@bucket",
+  "s3://bucket?secret=hunter2",
+  "s3://bucket?endpoint=http://id:hunter2@host",
+  "s3://bucket?endpoint=host",
+])("the URL %j is rejected, and not quoted", async (url) => {
+  const error = await openBackupUrl(url).catch((cause) => cause);
+  expect(error.code).toBe("BAD_CONFIG");
+  expect(inspect(error)).not.toContain("hunter2");
+});
