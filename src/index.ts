@@ -14,7 +14,7 @@
 // --- Opening and connecting: docs/guide/embedding.md ---
 
 export type { AutopilotOptions } from "./autopilot/options.ts";
-export type { NodeStatus, Role } from "./autopilot/status.ts";
+export type { NodeStatus, RecoverOptions, Recovery, Role } from "./autopilot/status.ts";
 export type { Client } from "./client/client.ts";
 export type { ConnectionOptions } from "./client/connection.ts";
 export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts";

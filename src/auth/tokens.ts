@@ -37,10 +37,13 @@ export interface Signer {
   readonly signingKey: Uint8Array;
   /** A restored cluster has a new id, so it rejects the tokens of the old cluster. */
   readonly clusterId: ClusterId;
+  /** A recovery rejects older tokens too, because it may lose a user, and give its number to a new one. */
+  readonly recoveryRevision?: number | undefined;
 }
 
-function signatureOf(content: string, { hmac, signingKey, clusterId }: Signer): string {
-  return toHex(hmac(signingKey, encodeUtf8(`${clusterId}.${content}`)));
+function signatureOf(content: string, { hmac, signingKey, clusterId, recoveryRevision }: Signer): string {
+  const issuer = recoveryRevision ? `${clusterId}/${recoveryRevision}` : clusterId;
+  return toHex(hmac(signingKey, encodeUtf8(`${issuer}.${content}`)));
 }
 
 /** Constant-time comparison: the timing must not reveal how much of a forged signature is correct. */

@@ -2,31 +2,54 @@
  * The shell around the life of a replica (life.ts). It holds the data directory and the peer port, and runs a member
  * only while the cluster needs one here. `#update` runs after every change, and `#run` does the slow work.
  */
+
+import { isEmpty } from "../backup/catalog.ts";
+import { nameOf } from "../backup/names.ts";
 import { toHex } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, type MemberId, memberId, NO_CLUSTER } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
 import type { RoutedMember } from "../client/router.ts";
-import { OwnedClock } from "../platform/clock.ts";
+import { OwnedClock, sleep } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import { type InitialState, initialStateOf, joinState, randomId } from "../replica/bootstrap.ts";
 import { hasPort } from "../replica/membership.ts";
 import { createMember } from "../replica/opening.ts";
 import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../replica/options.ts";
+import { revisionAbove } from "../replica/restore.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { formatAddress, parseAddress, parseListenAddress } from "../transport/address.ts";
-import { finishRetiring, readCluster, retireData, withoutLock, writeCluster } from "./directory.ts";
+import { mayVote } from "./decide.ts";
+import {
+  finishFounding,
+  finishRetiring,
+  readCluster,
+  readFounderId,
+  retireData,
+  withoutLock,
+  writeCluster,
+} from "./directory.ts";
 import { Executor } from "./executor.ts";
+import { Founder } from "./founder.ts";
+import { describe, type Founding, recoveryOf } from "./generations.ts";
 import { bootstrapHookOf, discoveryOf, type Polled, peerUrlOf } from "./hooks.ts";
 import { firstMemory, type Input, Life, type LifeOptions, type Memory, type Task } from "./life.ts";
-import { Links } from "./links.ts";
+import { Links, type RecoveryRequest } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
-import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "./options.ts";
+import {
+  AUTOPILOT_DEFAULTS,
+  AUTOPILOT_OPTIONS,
+  type AutopilotSettings,
+  LOCK_DELAY_MS,
+  RECOVER_OPTIONS,
+  requireAlone,
+} from "./options.ts";
+import type { Recovery } from "./status.ts";
 
 export interface AutopilotReplicaOptions extends Omit<ServerOptions, "bootstrap"> {
   readonly peers?: readonly StaticMember[] | undefined;
@@ -37,6 +60,8 @@ export interface AutopilotReplicaOptions extends Omit<ServerOptions, "bootstrap"
    * port, and continues through the returned function. It keeps the lock of the data directory.
    */
   readonly startThread?: (() => Promise<Resume>) | undefined;
+  /** The disk cannot move to that thread. So a replica that has founded a generation stays in this one. */
+  readonly isInMemory?: boolean | undefined;
   /** Set in that thread. */
   readonly resumes?: Suspended | undefined;
 }
@@ -57,7 +82,15 @@ type Metrics = Parameters<typeof Server.open>[2];
 const TICK_MS = 250;
 /** A reason is logged when the replica has not been ready for this long. */
 const WARN_AFTER_MS = 5_000;
-/** The message of that warning. */
+/** A member with data waits this long for the backup target, which may name a later generation. */
+const TARGET_WAIT_MS = 2_000;
+/** The backoff after a founding has failed doubles up to this. */
+const FOUNDING_BACKOFF_MAX_MS = 16_000;
+/** `recover` waits this long for a reason against it to go away. A leader and its links outlive a quorum by seconds. */
+const RECOVER_WAIT_MS = 5_000;
+/** A founder has this long for its first backup. Until then, `recover` does not take it for dead. */
+const FIRST_BACKUP_MS = 10_000;
+/** The message of the warning after `WARN_AFTER_MS`. */
 export const NOT_READY = "this replica is not ready";
 export const SECOND_CLUSTER =
   "found a second cluster: stop one of them (docs/operations/troubleshooting.md#split-brain)";
@@ -78,10 +111,17 @@ export class Autopilot implements Stage {
   readonly #processClock: ReplicaWorld["clock"];
   readonly #options: AutopilotReplicaOptions;
   readonly #metrics: Metrics;
+  readonly #instance: string;
   readonly #links: Links;
   readonly #hook: Polled<ClusterId, ClusterId> | undefined;
   #discovery: Polled<void, readonly string[]> | undefined;
   #life!: Life;
+  #founder!: Founder;
+  #founding: Founding | undefined;
+  /** The failures of foundings in a row. */
+  #foundingFailure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
+  #hasFounded = false;
+  #isMoving = false;
   #suspended: Omit<Suspended, "memory">;
   #member: { readonly server: Server; readonly executor: Executor } | undefined;
   #nextTask: Deferred<Task> | undefined;
@@ -104,7 +144,7 @@ export class Autopilot implements Stage {
     let lock: DiskLock | undefined;
     try {
       lock = await world.disk.lock();
-      await autopilot.#open(instance);
+      await autopilot.#open();
     } catch (error) {
       await autopilot.#release(lock);
       throw error;
@@ -118,12 +158,17 @@ export class Autopilot implements Stage {
     this.#processClock = world.clock;
     this.#options = options;
     this.#metrics = metrics;
+    this.#instance = instance;
     this.#suspended = options.resumes ?? { listenPeerUrl: options.listenPeerUrl, created: undefined };
     const own = { ...this.#world, onChange: this.#wake };
     const { bootstrap } = options.autopilot;
     const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
     this.#hook = typeof bootstrap === "function" ? bootstrapHookOf(own, bootstrap) : undefined;
-    this.#links = new Links({ ...own, secret, clusterToken, instance, onBootstrap: () => this.bootstrap() });
+    const commands = {
+      onBootstrap: () => this.bootstrap(),
+      onRecover: (request: RecoveryRequest) => this.recover(request),
+    };
+    this.#links = new Links({ ...own, secret, clusterToken, instance, ...commands });
   }
 
   /**
@@ -140,8 +185,113 @@ export class Autopilot implements Stage {
     if (objection !== undefined) throw badConfig(`cannot bootstrap a cluster: ${objection}`);
     if (this.#nextTask === undefined || life.isClosing) throw new StoreError("STOPPED");
     const { clock, random } = this.#world;
-    this.#start(life.bootstrap(this.#hook?.value ?? clusterId(randomId(random)), clock.now()));
-    await this.#until(() => this.#member ?? (this.#options.startThread && this.#suspended.created), "unknown");
+    const stored = this.#hook?.value;
+    const id = stored ?? clusterId(randomId(random));
+    // The stored cluster may have served, and its fencing tokens must not come again.
+    const recovery = stored && { revision: revisionAbove(0, clock.wallNow()), lockDelayMs: LOCK_DELAY_MS };
+    if (!recovery && this.#founder.target === undefined) this.#start(life.bootstrap(id, clock.now()));
+    else await this.#found({ id, generation: 1, source: undefined, recovery: recovery || undefined });
+    await this.#untilInPlace();
+  }
+
+  /** A move to another thread closes the link of a command. So this does not wait for a member there. */
+  async #untilInPlace(): Promise<void> {
+    await this.#until(
+      () => (this.#life.founded === undefined && (this.#member || this.#isMoving)) || undefined,
+      "unknown",
+    );
+  }
+
+  async recover({ isForwarded, ...options }: RecoveryRequest): Promise<Recovery> {
+    check(RECOVER_OPTIONS, options);
+    const { clock } = this.#world;
+    const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
+    const founder = this.#founder;
+    const refusal = (why: string): StoreError => badConfig(`cannot recover the cluster: ${why}`);
+    const pause = (ms: number): Promise<unknown> => Promise.race([sleep(clock, ms), this.stopped]);
+    // Read only once, so that two calls at the same time claim the same generation.
+    const contents = await founder.read();
+    const { marker } = contents ?? {};
+    if (marker !== undefined && contents!.backups[0]?.generation !== marker.generation) {
+      await pause(Math.min(FIRST_BACKUP_MS, Math.max(0, marker.time + FIRST_BACKUP_MS - clock.wallNow())));
+      const [newest] = (await founder.read())!.backups;
+      if ((newest?.generation ?? 0) >= marker.generation)
+        throw refusal(`generation ${newest!.generation} has just begun`);
+    }
+    const verified = new Set<string>();
+    for (const deadline = clock.now() + RECOVER_WAIT_MS; ; ) {
+      if (this.#isMoving)
+        return (await Promise.race([this.next, this.#stoppedError()])).recover({
+          ...options,
+          isForwarded,
+        } as RecoveryRequest);
+      if (this.#phase !== "running" || this.#life.isClosing) throw new StoreError("STOPPED");
+      this.#update();
+      const remains = this.#life.remains(founder.withoutCorrupt(contents));
+      if (typeof remains === "string") {
+        if (clock.now() >= deadline) throw refusal(remains);
+        await pause(TICK_MS);
+        continue;
+      }
+      const generation = Math.max(remains.generation, founder.lostGeneration);
+      const founding = recoveryOf({ ...remains, generation }, clock.wallNow(), lockDelayMs);
+      const { position, replica } = founding.source ?? {};
+      if (position === undefined && (contents === undefined || isEmpty(contents))) {
+        throw refusal("no replica has data, and there is no backup");
+      }
+      if (position === undefined && contents!.backups.length > 0)
+        throw refusal("no replica has data, and all backups are corrupt");
+      if (replica !== undefined && replica.instance !== this.#instance) {
+        if (isForwarded === true) throw refusal(`${replica.name} has newer data: recover there`);
+        return this.#links.forward(replica.peerUrl, options);
+      }
+      if (!mayVote(rulesOf(this.#options).policy, this.state.name))
+        throw refusal(`${this.state.name} is not in the list of peers`);
+      if (position !== undefined && replica === undefined && !verified.has(nameOf(position))) {
+        await founder.verify(position);
+        verified.add(nameOf(position));
+        continue;
+      }
+      if (!dryRun) {
+        await this.#found(founding);
+        await this.#untilInPlace();
+      }
+      return { ...describe(founding), corrupt: [...founder.corrupt] };
+    }
+  }
+
+  async #stoppedError(): Promise<never> {
+    throw new StoreError("STOPPED", { cause: await this.stopped });
+  }
+
+  async #found(founding: Founding): Promise<void> {
+    const { generation, recovery } = founding;
+    this.#founding = founding;
+    try {
+      await this.#founder.found(founding, this.member?.replica, (cluster) => {
+        this.#life.founded = cluster;
+        this.#hasFounded = true;
+        this.#foundingFailure = undefined;
+        const fields = { cluster: formatId(cluster.id), generation, ...(recovery && describe(founding)) };
+        this.#world.log.info(fields, recovery ? "recovered the cluster" : "founded a generation of the cluster");
+      });
+    } finally {
+      this.#founding = undefined;
+    }
+  }
+
+  /** Only a target that ignores create-if-absent is fatal. */
+  #onFoundingFailed(error: unknown): void {
+    const { clock } = this.#world;
+    if (StoreError.is(error, "BAD_CONFIG")) this.#fail(error);
+    const backoffMs = Math.min(FOUNDING_BACKOFF_MAX_MS, 2 * (this.#foundingFailure?.backoffMs ?? 500));
+    const isLost = StoreError.is(error, "CANCELLED") || StoreError.is(error, "CLUSTER_MISMATCH");
+    const text = isLost
+      ? "waiting for the next generation"
+      : `cannot found a generation: ${messageOf(error).replace(/^quorate: /, "")}`;
+    this.#foundingFailure = isLost
+      ? { text, backoffMs: 500, until: clock.now() + 2_000 }
+      : { text, backoffMs, until: clock.now() + backoffMs };
   }
 
   handover(options: CloseOptions): void {
@@ -175,13 +325,24 @@ export class Autopilot implements Stage {
     this.#stopped.resolve(undefined);
   }
 
-  async #open(instance: string): Promise<void> {
+  async #open(): Promise<void> {
+    const instance = this.#instance;
     const world = this.#world;
     const { disk, random, clock } = world;
-    const { name, resumes, peers = [], advertisePeerUrl, allowedOrigins = [], autopilot, secret } = this.#options;
+    const {
+      name,
+      resumes,
+      peers = [],
+      advertisePeerUrl,
+      allowedOrigins = [],
+      autopilot,
+      secret,
+      backup,
+    } = this.#options;
     const { listenPeerUrl, created } = this.#suspended;
     const drawId = (): MemberId => memberId(randomId(random));
     await finishRetiring(disk);
+    await finishFounding(disk);
     const hasData = (await probeDataDir(disk)) === "present";
     if (created !== undefined && !hasData) await createMember(world, ...created);
     const known = { id: drawId(), cluster: await readCluster(disk), startedAt: Math.round(clock.wallNow()) };
@@ -198,11 +359,29 @@ export class Autopilot implements Stage {
       const { discovery = [] } = autopilot;
       if (typeof discovery !== "function") seeds.push(...discovery.map((address) => peerUrlOf(address, url)));
       else this.#discovery = discoveryOf({ ...world, onChange: this.#wake }, discovery, url);
-    } else if (memory.data === "none" && memory.cluster !== undefined) {
+    } else if (memory.data === "none" && memory.cluster !== undefined && backup === undefined) {
       throw badConfig("the data directory belongs to a spare of a cluster, which needs a peer address (listenPeerUrl)");
     }
-    const command = `${world.ownCommand ?? "quorate"} bootstrap ${peerUrl}${secret ? " --secret-file FILE" : ""}`;
-    const own = { name, instance, peerUrl, seeds, command, drawId, candidate: clusterId(randomId(random)) };
+    const commandOf = (verb: string): string =>
+      `${world.ownCommand ?? "quorate"} ${verb} ${peerUrl}${secret ? " --secret-file FILE" : ""}`;
+    const how = peerUrl === undefined ? "call `node.recover()`" : `run \`${commandOf("recover")}\``;
+    const hook = typeof autopilot.bootstrap === "function" ? autopilot.bootstrap : undefined;
+    const candidate = clusterId(randomId(random));
+    const founderId = (await readFounderId(disk)) ?? candidate;
+    this.#founder = new Founder({
+      ...world,
+      name,
+      peerUrl,
+      founderId,
+      hook,
+      target: backup?.target,
+      onChange: this.#wake,
+    });
+    const own = {
+      ...{ name, instance, peerUrl, seeds, drawId, candidate, founderId, command: commandOf("bootstrap") },
+      recovery: `${how} (docs/operations/backup-and-restore.md#recover-a-cluster)`,
+      bootstrapsByTarget: backup !== undefined && autopilot.bootstrap === undefined,
+    };
     this.#life = new Life({ ...own, ...rulesOf(this.#options) }, memory, clock.now());
     this.state = memory.state;
   }
@@ -227,6 +406,8 @@ export class Autopilot implements Stage {
 
   async #release(lock: DiskLock | undefined): Promise<void> {
     this.#phase = "ended";
+    this.#founder?.close();
+    await this.#founder?.busy;
     await this.#links.close();
     this.#world.clock.end();
     // Last, because a process that waits for the directory needs the port too.
@@ -234,27 +415,44 @@ export class Autopilot implements Stage {
   }
 
   async #run(): Promise<void> {
-    const { disk, log } = this.#world;
-    const { startThread } = this.#options;
+    const { disk, log, clock } = this.#world;
+    const { startThread, isInMemory } = this.#options;
     const life = this.#life;
     while (life.failure === undefined) {
-      if (!life.hasData) {
+      if (life.founded !== undefined) {
+        await finishFounding(disk);
+        life.installed(clock.now());
+      } else if (!life.hasData) {
         const next = (this.#nextTask = deferred<Task>());
         this.#update();
         const task = await next.promise;
         if (task.kind === "stop") return;
         if (task.kind === "adopt") await writeCluster(disk, task.cluster);
-        else await this.#createMember(task);
-        if (task.kind === "adopt") continue;
+        if (task.kind === "adopt" || task.kind === "install") continue;
+        await this.#createMember(task);
       }
       this.#update();
-      if (startThread !== undefined) return await this.#move(startThread);
+      if (startThread !== undefined && !(isInMemory && this.#hasFounded)) return await this.#move(startThread);
+      if (life.memory.data === "unopened") await this.#askTarget();
       await this.#runMember();
-      if (life.memory.data !== "obsolete" || this.#isKilled) return;
-      log.info({ id: formatId(life.memory.id) }, "this member was removed: moving its data aside");
+      if (this.#isKilled) return;
+      if (this.#founding !== undefined) await this.#founder.busy;
+      if (life.founded !== undefined) continue;
+      if (life.memory.data !== "obsolete") return;
+      const why = life.isSuperseded ? "a later generation has replaced this member" : "this member was removed";
+      log.info({ id: formatId(life.memory.id) }, `${why}: moving its data aside`);
       await retireData(disk, life.memory.cluster!);
       life.retired();
     }
+  }
+
+  /** Old disks may return after a recovery, with a quorum. They should not serve again, not even for a moment. */
+  async #askTarget(): Promise<void> {
+    const { clock } = this.#world;
+    const { target } = this.#founder;
+    const deadline = clock.now() + TARGET_WAIT_MS;
+    while (target?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
+    if (target !== undefined) this.#update();
   }
 
   async #createMember(task: Extract<Task, { readonly id: unknown }>): Promise<void> {
@@ -272,6 +470,7 @@ export class Autopilot implements Stage {
 
   /** Continues in another thread. Resolves when the replica has stopped there. */
   async #move(startThread: () => Promise<Resume>): Promise<void> {
+    this.#isMoving = true;
     // The links stay open while the thread loads its code, so the leader sees that this replica is alive.
     const resume = await startThread();
     if (this.#isKilled) return;
@@ -285,7 +484,7 @@ export class Autopilot implements Stage {
   /** Resolves when the member has stopped. */
   async #runMember(): Promise<void> {
     const { disk, log, clock } = this.#world;
-    const { peers: _, clusterToken, autopilot, startThread, resumes, ...given } = this.#options;
+    const { peers: _, clusterToken, autopilot, startThread, isInMemory, resumes, ...given } = this.#options;
     const wake = this.#wake;
     const world = {
       ...this.#world,
@@ -293,6 +492,7 @@ export class Autopilot implements Stage {
       log: withoutRemovalError(log),
       disk: withoutLock(disk),
       network: this.#links.memberNetwork,
+      isSuperseded: () => this.#life.isSuperseded,
       addressOf: (id: MemberId) => this.#life.memory.addresses.get(id),
       autopilot: {
         observer: { onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake },
@@ -305,7 +505,12 @@ export class Autopilot implements Stage {
     const options = { ...given, advertisePeerUrl: this.state.peerUrl, bootstrap };
     const server = await Server.open(world, options, this.#metrics);
     const { electionTimeoutMs } = checkedOptions(options);
-    this.#member = { server, executor: new Executor({ replica: server.replica, clock, log, electionTimeoutMs, wake }) };
+    const { replica, backups } = server;
+    const drainMs = rulesOf(this.#options).closeTimeoutMs / 4;
+    this.#member = {
+      server,
+      executor: new Executor({ replica, backups, drainMs, clock, log, electionTimeoutMs, wake }),
+    };
     this.#update();
     const error = await server.stopped;
     this.#member = undefined;
@@ -348,7 +553,8 @@ export class Autopilot implements Stage {
     const { addresses } = life.memory;
     const { server, executor } = this.#member ?? {};
     const output = life.update(this.#input());
-    const { task, closeMember, discoveryIntervalMs, hookCall, plan } = output;
+    const { task, closeMember, discoveryIntervalMs, hookCall, targetCall, founding, objectionToFounding, plan } =
+      output;
     if (output.holdsClients) this.#formed ??= deferred();
     else {
       this.#formed?.resolve();
@@ -357,6 +563,13 @@ export class Autopilot implements Stage {
     if ([...life.memory.addresses].some(([id, url]) => addresses.get(id) !== url)) server?.replica.updatePeers();
     if (discoveryIntervalMs !== undefined) this.#discovery?.refresh(undefined, discoveryIntervalMs);
     if (hookCall !== undefined) this.#hook?.refresh(hookCall.id, hookCall.intervalMs);
+    if (targetCall !== undefined) this.#founder.target?.refresh(targetCall.lists, targetCall.intervalMs);
+    if (founding !== undefined) this.#found(founding).catch((error) => this.#onFoundingFailed(error));
+    if (objectionToFounding !== undefined) {
+      this.#founder.cancel(
+        new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${objectionToFounding}` }),
+      );
+    }
     this.#links.setTargets(output.targets);
     if (task !== undefined) this.#start(task);
     if (plan !== undefined) executor?.follow(plan);
@@ -373,21 +586,36 @@ export class Autopilot implements Stage {
   /** Runs the executor too. */
   #input(): Input {
     const { reports, found, tried, problem } = this.#links;
+    const { clock } = this.#world;
+    const { target } = this.#founder;
+    const [now, failure] = [clock.now(), this.#foundingFailure];
     const input = {
-      ...{ now: this.#world.clock.now(), reports, found, tried, problem, isIdle: this.#nextTask !== undefined },
-      ...{ discovery: this.#discovery, hook: this.#hook },
+      ...{ now, wallNow: clock.wallNow(), reports, found, tried, problem, isIdle: this.#nextTask !== undefined },
+      ...{ discovery: this.#discovery, hook: this.#hook, founding: this.#founding },
+      target: target && {
+        hasEnded: target.hasEnded,
+        failure: target.failure,
+        value: this.#founder.withoutCorrupt(target.value),
+      },
+      foundingFailure: failure !== undefined && now < failure.until ? failure.text : undefined,
     };
     if (this.#member === undefined) return { ...input, member: undefined };
     const { server, executor } = this.#member;
     const { id, replica, clientUrl, localUrl } = server;
-    const cluster =
-      server.clusterId === NO_CLUSTER ? undefined : { id: server.clusterId, peerId: server.peerClusterId };
+    const { number: generation, isSealed, recoveryRevision } = replica.machine.generation;
+    const identity = { id: server.clusterId, peerId: server.peerClusterId, generation, recoveryRevision };
+    const cluster = server.clusterId === NO_CLUSTER ? undefined : identity;
     return {
       ...input,
       member: {
         ...{ ...replica.soft, id, cluster, clientUrl, localUrl, conf: replica.conf, members: server.members() },
         phase: replica.isRunning ? "running" : replica.isStopped ? "stopped" : "closing",
-        plan: cluster && executor.run(...this.#life.leadership(reports)),
+        plan:
+          cluster === undefined || this.#life.isSuperseded
+            ? undefined
+            : executor.run(...this.#life.leadership(reports)),
+        position: { ...replica.lastEntry, generation, isSealed, revision: replica.machine.revision },
+        isUploadingSeal: server.backups?.isUploadingSeal === true,
         isConnectedTo: (other) => replica.connectedSince(other) !== undefined,
         hasPersistedRemovalOf: (other) => replica.rejects(other),
       },
@@ -440,6 +668,7 @@ function checkOptions({
   clusterToken,
   autopilot,
   startThread,
+  isInMemory,
   resumes,
   ...options
 }: AutopilotReplicaOptions): void {

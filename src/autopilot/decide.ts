@@ -114,7 +114,7 @@ type Candidate = ObservedMember | ObservedSpare;
 /** A platform's signals arrive a few milliseconds apart. The leader waits this long, so that one change is enough. */
 const GATHER_MS = 50;
 /** The same before a single voter is left. If that one gets its signal too, all voters keep their data. */
-const GATHER_LAST_MS = 500;
+export const GATHER_LAST_MS = 500;
 /** A new learner may drop its links for a moment, for example to move to a worker thread. */
 const LEARNER_GRACE_MS = 1_500;
 /** A learner is removed after this long without progress. Its successor needs a snapshot, so there is no hurry. */
@@ -135,6 +135,11 @@ export function isStalled({ swapAfterMs }: Policy, { stalledMs }: ObservedMember
 /** Whether the cluster can count on this member. */
 export function isStaying(policy: Policy, member: ObservedMember): boolean {
   return member.isConnected && member.shutdown === "no" && !isStalled(policy, member);
+}
+
+/** A member that is cut off may stay. A seal is still safe, because that member can found the next generation. */
+export function areAllClosing({ isAnyStaying, members }: Observation): boolean {
+  return !isAnyStaying && !members.some(({ isConnected, shutdown }) => isConnected && shutdown === "no");
 }
 
 /** The leader's next step. Call this only while no membership change is in flight. */

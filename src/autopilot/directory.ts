@@ -11,6 +11,14 @@ import type { ClusterIdentity } from "./report.ts";
 const REMOVED = "removed";
 /** The files move here first. While it exists, the data directory has no member. */
 const REMOVING = "removing";
+/** The first member of a generation is prepared here. A crash discards it. */
+const FOUNDING = "founding";
+/** The same directory, once the generation is won. A crash no longer undoes that. */
+const FOUNDED = "founded";
+/** The same, once the old data is out of the way. */
+const INSTALLING = "installing";
+/** The file with the directory's `founderId`. */
+const FOUNDER = "founder";
 /** Files that belong to one member id. */
 const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster", DIVERGED_MARKER]);
 
@@ -18,15 +26,61 @@ const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster"
 export async function readCluster(disk: Disk): Promise<ClusterIdentity | undefined> {
   const text = await readTextFile(disk, CLUSTER_MARKER);
   if (text === undefined) return undefined;
-  const [id, peerId] = text.split("\n").map(parseId);
-  if (id && peerId) return { id: clusterId(id), peerId: clusterId(peerId) };
+  const lines = text.trim().split("\n");
+  const [id, peerId] = lines.map(parseId);
+  const [generation = 1, recoveryRevision = 0] = lines.slice(2).map(Number);
+  if (id && peerId && [generation, recoveryRevision].every(Number.isSafeInteger)) {
+    return { id: clusterId(id), peerId: clusterId(peerId), generation, recoveryRevision };
+  }
   throw new StoreError("DATA_DIR_MISMATCH", {
     message: `quorate: the file "${CLUSTER_MARKER}" in the data directory is corrupt: use an empty directory`,
   });
 }
 
-export function writeCluster(disk: Disk, { id, peerId }: ClusterIdentity): Promise<void> {
-  return writeTextFile(disk, CLUSTER_MARKER, `${formatId(id)}\n${formatId(peerId)}\n`);
+export function writeCluster(disk: Disk, { id, peerId, generation, recoveryRevision }: ClusterIdentity): Promise<void> {
+  return writeTextFile(
+    disk,
+    CLUSTER_MARKER,
+    `${formatId(id)}\n${formatId(peerId)}\n${generation}\n${recoveryRevision}\n`,
+  );
+}
+
+/** Undefined if this directory has never tried to found a generation. */
+export async function readFounderId(disk: Disk): Promise<bigint | undefined> {
+  return parseId((await readTextFile(disk, FOUNDER))?.trim() ?? "");
+}
+
+export function writeFounderId(disk: Disk, id: bigint): Promise<void> {
+  return writeTextFile(disk, FOUNDER, `${formatId(id)}\n`);
+}
+
+/** Returns an empty disk for the first member of a generation. */
+export async function beginFounding(disk: Disk): Promise<Disk> {
+  await abandonFounding(disk);
+  await disk.makeDirectory(FOUNDING);
+  return withoutLock(disk, FOUNDING);
+}
+
+export function abandonFounding(disk: Disk): Promise<void> {
+  return disk.remove(FOUNDING);
+}
+
+export async function commitFounding(disk: Disk, cluster: ClusterIdentity): Promise<void> {
+  await writeCluster(withoutLock(disk, FOUNDING), cluster);
+  await disk.rename(FOUNDING, FOUNDED);
+}
+
+/** Replaces the old member with the one of `commitFounding`, if there is one. Neither may be open. Safe to repeat. */
+export async function finishFounding(disk: Disk): Promise<void> {
+  const names = await disk.list("");
+  if (names.includes(FOUNDING)) await abandonFounding(disk);
+  if (names.includes(FOUNDED)) {
+    if (names.some(isDataName)) await disk.makeDirectory(REMOVING);
+    await finishRetiring(disk);
+    await disk.rename(FOUNDED, INSTALLING);
+  } else if (!names.includes(INSTALLING)) return;
+  for (const name of await disk.list(INSTALLING)) await disk.rename(`${INSTALLING}/${name}`, name);
+  await disk.remove(INSTALLING);
 }
 
 /** Moves the data of a removed member aside. Only the data of the previous removed member is deleted. */
@@ -48,17 +102,18 @@ export async function finishRetiring(disk: Disk): Promise<void> {
   await disk.rename(REMOVING, REMOVED);
 }
 
-/** The disk for a member whose replica already holds the lock. */
-export function withoutLock(disk: Disk): Disk {
+/** The disk for a member whose replica already holds the lock. With `directory`, it has only that part. */
+export function withoutLock(disk: Disk, directory?: string): Disk {
+  const at = (path: string): string => [directory, path].filter(Boolean).join("/");
   return {
     lock: async () => ({ close: async () => {} }),
-    openDatabase: (path, options) => disk.openDatabase(path, options),
-    openLog: (path) => disk.openLog(path),
-    openFile: (path, options) => disk.openFile(path, options),
-    exists: (path) => disk.exists(path),
-    list: (path) => disk.list(path),
-    makeDirectory: (path) => disk.makeDirectory(path),
-    remove: (path) => disk.remove(path),
-    rename: (from, to) => disk.rename(from, to),
+    openDatabase: (path, options) => disk.openDatabase(at(path), options),
+    openLog: (path) => disk.openLog(at(path)),
+    openFile: (path, options) => disk.openFile(at(path), options),
+    exists: (path) => disk.exists(at(path)),
+    list: (path) => disk.list(at(path)),
+    makeDirectory: (path) => disk.makeDirectory(at(path)),
+    remove: (path) => disk.remove(at(path)),
+    rename: (from, to) => disk.rename(at(from), at(to)),
   };
 }

@@ -9,15 +9,19 @@ import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
 import { majority } from "../raft/quorum.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { Backups } from "../server/background/backups.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";
 import {
+  areAllClosing,
   type Decision,
   decide,
+  GATHER_LAST_MS,
   isStalled,
   isStaying,
   mayVote,
   namesOf,
   type Observation,
+  type ObservedMember,
   type Policy,
   releasesClosing,
   type Step,
@@ -54,6 +58,10 @@ export interface ExecutorOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly electionTimeoutMs: number;
+  /** With them, the last replicas seal the data before they stop. */
+  readonly backups: Backups | undefined;
+  /** For how long their clients may go on after all have begun to close. */
+  readonly drainMs: number;
   /** Call `run` again. */
   readonly wake: () => void;
 }
@@ -73,6 +81,8 @@ export class Executor {
   #suspects: readonly string[] = [];
   /** The last entry that was committed only to see who persists it. */
   #probe = { index: 0, at: -Infinity };
+  /** Since when all replicas are closing. */
+  #allClosingSince: number | undefined;
 
   constructor(options: ExecutorOptions) {
     this.#o = options;
@@ -102,10 +112,15 @@ export class Executor {
     const observation = this.#observe(sight);
     const { members } = observation;
     const successors = members.filter((each) => !each.isLeader && !each.isLearner && isStaying(policy, each));
+    const { isSealed } = replica.machine.generation;
+    const isSealing = isSealed || (this.#o.backups !== undefined && areAllClosing(observation));
+    this.#allClosingSince = isSealing ? (this.#allClosingSince ?? now) : undefined;
     let decision: Decision;
     if (this.#pending !== undefined) decision = this.#pending;
+    else if (isSealed) decision = this.#uploadSeal();
     else if (isJoint(replica.conf)) decision = { kind: "wait", reason: "a swap is in flight" };
     else if (!replica.conf.voters.includes(replica.id)) decision = { kind: "wait", reason: "the leader was removed" };
+    else if (isSealing) decision = this.#seal(reports, term);
     else if (transfers && successors.length > 0 && !this.#leading.hasTransferred) {
       this.#leading.hasTransferred = true;
       decision = { kind: "wait", reason: "the leader is shutting down" };
@@ -120,6 +135,7 @@ export class Executor {
     const plan = planOf(policy, observation, decision, hasZones);
     return {
       ...plan,
+      isSealing,
       backoff: this.#backoff.level,
       suspects: this.#suspects,
       status: { ...plan.status, steps: this.#steps, otherClusters: [] },
@@ -135,6 +151,21 @@ export class Executor {
     if (backoff !== this.#backoff.level) this.#backoff = { level: backoff, since: clock.now() };
   }
 
+  /** An open request may outlast the grace period of its process. So the seal waits only a while for the clients. */
+  #seal(reports: readonly Report[], term: Term): Decision {
+    const { clock, backups, drainMs } = this.#o;
+    const wait = { kind: "wait", reason: "all replicas are shutting down, and the data is not sealed yet" } as const;
+    const isDue = reports.every(({ isDrained }) => isDrained) || clock.now() - this.#allClosingSince! >= drainMs;
+    if (isDue) this.#track(wait, backups!.seal(term));
+    return wait;
+  }
+
+  #uploadSeal(): Decision {
+    if (this.#o.backups?.uploadSeal() !== false) return { kind: "idle", reason: "the data is sealed", settled: [] };
+    this.#wakeSoon();
+    return { kind: "wait", reason: "the sealed data is not in the backup target yet" };
+  }
+
   /**
    * Without writes, a member whose disk hangs looks caught up for ever. A change that needs it would never end. So before
    * the voters change, the leader commits an entry, and counts only on the members that persist it.
@@ -142,6 +173,12 @@ export class Executor {
   #decide(policy: Policy, observation: Observation): Decision {
     const { replica, clock } = this.#o;
     const decision = decide(policy, observation);
+    // Listed voters exit at once, even with the quorum. If the signal for the others is on its way, the seal needs them.
+    const isEarly = ({ shutdown, shutdownMs }: ObservedMember): boolean =>
+      shutdown !== "no" && shutdownMs < GATHER_LAST_MS;
+    if (decision.kind === "idle" && policy.listed && this.#o.backups && observation.members.some(isEarly)) {
+      return { kind: "wait", reason: "more replicas may be shutting down" };
+    }
     if (
       decision.kind !== "change" ||
       decision.promote.length + decision.remove.filter((each) => !each.isLearner).length === 0

@@ -5,8 +5,9 @@ import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Random } from "../platform/random.ts";
 import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
+import type { BootstrapHook } from "./options.ts";
 
-const CALL_TIMEOUT_MS = 10_000;
+export const CALL_TIMEOUT_MS = 10_000;
 /** A replica dials at most this many of the discovered addresses. Any replica that it reaches names the members. */
 const DISCOVERED_MAX = 32;
 
@@ -103,12 +104,9 @@ export function discoveryOf(
   });
 }
 
-export function bootstrapHookOf(
-  world: HookWorld,
-  store: (id: string) => Promise<string>,
-): Polled<ClusterId, ClusterId> {
+export function bootstrapHookOf(world: HookWorld, store: BootstrapHook): Polled<ClusterId, ClusterId> {
   return new Polled(world, "the bootstrap hook", async (id) => {
-    const stored = parseId(await store(formatId(id)));
+    const stored = parseId(await store(formatId(id), 1));
     if (!stored) throw new TypeError("the result is not the stored id");
     return clusterId(stored);
   });

@@ -6,7 +6,12 @@
  *        |                           ^                    |                       |                     | ^
  *        |                           +--------------- is removed, and moves its data aside -------------+ |
  *        +-------------------------------------- bootstraps the cluster ----------------------------------+
+ *
+ * When its generation is over, a replica in any role may found the next one (generations.ts), or becomes a spare of it.
  */
+
+import { type Contents, isEmpty as isUnused } from "../backup/catalog.ts";
+import type { Position } from "../backup/names.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -16,6 +21,16 @@ import { isRemovalDurable } from "../replica/removal.ts";
 import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
 import { isSameAddress } from "../transport/address.ts";
 import { mayVote, type Policy, type Shutdown } from "./decide.ts";
+import {
+  type Founding,
+  hasLaterBackup,
+  isSuperseded,
+  type Knowledge,
+  type Remains,
+  type Source,
+  successorOf,
+  supersedes,
+} from "./generations.ts";
 import type { CloseOptions, ReplicaState } from "./local-replica.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "./report.ts";
 import {
@@ -46,6 +61,12 @@ export interface LifeOptions {
   readonly list: Extract<Authority, { readonly kind: "list" }> | undefined;
   /** The command that makes this replica bootstrap. */
   readonly command: string;
+  /** How to recover its cluster, in words. */
+  readonly recovery: string;
+  /** Whether the backup target decides who bootstraps the cluster. */
+  readonly bootstrapsByTarget: boolean;
+  /** See `Knowledge`. */
+  readonly founderId: bigint;
   readonly policy: Policy;
   readonly closeTimeoutMs: number;
   readonly drawId: () => MemberId;
@@ -78,7 +99,7 @@ export interface Memory {
   state: ReplicaState;
 }
 
-/** The last call of discovery or of the bootstrap hook. */
+/** The last call of discovery, of the bootstrap hook, or of the backup target. */
 interface LastCall<T> {
   readonly hasEnded: boolean;
   readonly value: T | undefined;
@@ -96,6 +117,9 @@ interface RunningMember extends Pick<ClusterView, "term" | "leader" | "members">
   readonly localUrl: string | undefined;
   /** Set while it leads. */
   readonly plan: Omit<Plan, "isForming"> | undefined;
+  /** The end of its log. */
+  readonly position: Omit<Position, "time">;
+  readonly isUploadingSeal: boolean;
   isConnectedTo(id: MemberId): boolean;
   hasPersistedRemovalOf(id: MemberId): boolean;
 }
@@ -103,6 +127,8 @@ interface RunningMember extends Pick<ClusterView, "term" | "leader" | "members">
 /** What the shell sees now. */
 export interface Input {
   readonly now: number;
+  /** Unix time in milliseconds. */
+  readonly wallNow: number;
   /** Those of all linked replicas. */
   readonly reports: readonly Report[];
   /** The instances among them that this replica has dialled. */
@@ -113,6 +139,11 @@ export interface Input {
   readonly problem: string | undefined;
   readonly discovery: LastCall<readonly string[]> | undefined;
   readonly hook: LastCall<ClusterId> | undefined;
+  readonly target: LastCall<Contents> | undefined;
+  /** The founding in flight. */
+  readonly founding: Founding | undefined;
+  /** Why the last founding has failed, until it is time to try again. */
+  readonly foundingFailure: string | undefined;
   readonly member: RunningMember | undefined;
   /** The directory is empty, and the shell waits for a task. */
   readonly isIdle: boolean;
@@ -123,6 +154,8 @@ export type Task =
   | { readonly kind: "adopt"; readonly cluster: ClusterIdentity }
   | { readonly kind: "bootstrap"; readonly id: ClusterId }
   | { readonly kind: "join"; readonly id: MemberId; readonly clusterId: ClusterId; readonly members: readonly Member[] }
+  /** Move the member of `founded` into place. */
+  | { readonly kind: "install" }
   | { readonly kind: "stop" };
 
 export interface Output {
@@ -135,6 +168,12 @@ export interface Output {
   readonly discoveryIntervalMs: number | undefined;
   /** The same for the bootstrap hook. */
   readonly hookCall: { readonly id: ClusterId; readonly intervalMs: number } | undefined;
+  /** The same for the backup target. `lists`: its backups are needed too. */
+  readonly targetCall: { readonly lists: boolean; readonly intervalMs: number } | undefined;
+  /** Found this generation. */
+  readonly founding: Founding | undefined;
+  /** Give the founding in flight up, for this reason. */
+  readonly objectionToFounding: string | undefined;
   readonly report: Report;
   /** The newest plan of a leader. */
   readonly plan: Plan | undefined;
@@ -150,6 +189,12 @@ interface Situation extends Input {
   readonly peers: readonly Report[];
   readonly view: ClusterView | undefined;
   readonly plan: Plan | undefined;
+  /** The views of the running members, including this one. */
+  readonly views: readonly ClusterView[];
+  /** The generation is sealed or superseded, so it serves nobody. */
+  readonly isOver: boolean;
+  /** The newest later generation that a linked replica belongs to. */
+  readonly successor: ClusterIdentity | undefined;
 }
 
 /** For this long, a new cluster grows without stabilization. One from a list serves no clients until it has grown. */
@@ -158,10 +203,10 @@ const FORMING_MS = 10_000;
 const SEARCH_INTERVAL_MS = 1_000;
 /** The same for a leader that looks for a second cluster, and for a hook that has stored another replica's id. */
 const RECHECK_INTERVAL_MS = 10_000;
-/** A restore replaces a cluster. So a replica suggests one only after it has searched for a leader for this long. */
+/** The same for a leader that looks for a later generation in the backup target. */
+const GENERATION_INTERVAL_MS = 5_000;
+/** A recovery replaces a cluster. So a replica suggests one only after it has searched for a leader for this long. */
 const ADVISE_AFTER_MS = 10_000;
-const LOST_QUORUM_HINT =
-  ". If their data is lost, restore a backup (docs/operations/backup-and-restore.md). The autopilot never continues without a quorum";
 
 /** The state of a replica that knows no cluster. */
 export function waitingState(name: string, id: MemberId, reason: string): ReplicaState {
@@ -186,6 +231,10 @@ export class Life {
   readonly memory: Memory;
   /** The fatal error. The first one counts. */
   failure: StoreError | undefined;
+  /** The generation that this replica has won, until its member is in place. */
+  founded: ClusterIdentity | undefined;
+  /** A later generation is known, so the member must not serve. */
+  isSuperseded = false;
   readonly #o: LifeOptions;
   /** Set once the replica wants to give its vote away. With `stops`, it also stops then. */
   #exit:
@@ -197,6 +246,10 @@ export class Life {
   #waitReason = "starting";
   #earlierObjection: string | undefined;
   #leaderlessSince: number | undefined;
+  /** When the member last had a leader, as Unix time in milliseconds. 0 if it has had none in this process. */
+  #currentAt = 0;
+  /** As of the last update. */
+  #situation: Situation | undefined;
 
   /** Each thread has its own clock, so the times in `memory` begin again at `now`. */
   constructor(options: LifeOptions, memory: Memory, now: number) {
@@ -247,13 +300,80 @@ export class Life {
   /** For the bootstrap command: why the replica must not obey it. Undefined while the replica does not know yet. */
   objectionToCommand(input: Input): { readonly objection: string | undefined } | undefined {
     const { name, policy } = this.#o;
-    const { reports, hook } = input;
+    const { reports, hook, target, founding } = input;
     const known = objectionTo([this.#ownReport, ...reports]);
     // Beside a replica that knows a cluster, the hook may never be called.
     if (known !== undefined) return { objection: known };
+    if (founding !== undefined) return { objection: `${name} is bootstrapping one` };
+    if (target?.hasEnded === false) return undefined;
+    const byTarget = target && this.#objectionOfTarget(target);
+    if (byTarget !== undefined) return { objection: byTarget };
     if (!this.#hasSearched(input) || hook?.hasEnded === false) return undefined;
     if (!mayVote(policy, name)) return { objection: `${name} is not in the list of peers` };
     return { objection: hook && hook.value === undefined ? "the bootstrap hook has no result" : undefined };
+  }
+
+  /** Why no empty cluster may begin with this target. */
+  #objectionOfTarget({ value, failure }: LastCall<Contents>, advises: boolean = true): string | undefined {
+    if (failure !== undefined || value === undefined) return waitingForTarget(failure);
+    if (isUnused(value)) return undefined;
+    const text = "the backup target belongs to a cluster that has not stopped cleanly, or still runs";
+    return advises ? `${text}. If its voters are lost, ${this.#o.recovery}` : text;
+  }
+
+  /** For `recover`: why the replica must not obey it, or else what is left of the cluster. Call it right after `update`. */
+  remains(contents: Contents | undefined): Remains | string {
+    const situation = this.#situation!;
+    const { reports, discovery, founding, member } = situation;
+    const { cluster } = this.memory;
+    // Backups that were copied to a new target have no marker.
+    const copied = contents?.backups.length ? (situation.hook?.value ?? this.#o.candidate) : undefined;
+    const id = cluster?.id ?? contents?.marker?.id ?? copied;
+    if (founding !== undefined || this.founded !== undefined) return `${this.#o.name} is founding the next generation`;
+    if (this.hasData && member === undefined) return `${this.#o.name} is opening its data`;
+    if (discovery?.value === undefined && discovery?.failure !== undefined) return searchFailure(situation)!;
+    if (!this.#hasSearched(situation)) return "not all replicas have been asked yet";
+    if (id === undefined) return "no replica has data, and there is no backup";
+    if ((contents?.marker?.id ?? id) !== id) return "the backup target belongs to another cluster";
+    const related = reports.filter(
+      (report) =>
+        report.cluster === undefined ||
+        (cluster === undefined
+          ? report.cluster.id === id
+          : isSameCluster(report.cluster, cluster) || supersedes(cluster, report.cluster)),
+    );
+    const busy = related.find(({ isFounding, hasData, id }) => isFounding || (hasData && id === undefined));
+    if (busy !== undefined)
+      return `${busy.name} is ${busy.isFounding ? "founding the next generation" : "opening its data"}`;
+    const objection =
+      objectionToRecovery(situation) ??
+      (cluster === undefined ? objectionTo(related.filter(({ view }) => view)) : undefined);
+    if (objection !== undefined) return objection;
+    const clusters = [cluster, ...related.map((report) => report.cluster)].flatMap((each) => each ?? []);
+    return {
+      ...{
+        id,
+        contents,
+        survivors: [this.#ownSource(situation), ...related.map(sourceOf)].flatMap((each) => each ?? []),
+      },
+      generation: Math.max(0, ...clusters.map((each) => each.generation)),
+      revision: Math.max(0, ...clusters.map((each) => each.recoveryRevision)),
+    };
+  }
+
+  /** The member of `founded` is in place. */
+  installed(now: number): void {
+    this.#enter(this.founded!);
+    this.founded = undefined;
+    this.memory.data = "unopened";
+    this.memory.formingSince = now;
+  }
+
+  #enter(cluster: ClusterIdentity): void {
+    const { memory } = this;
+    const state = { ...memory.state, members: [], autopilot: undefined };
+    Object.assign(memory, { cluster, state, hasSettled: false, formingSince: undefined });
+    this.isSuperseded = false;
   }
 
   memberStopped(error: StoreError | undefined): void {
@@ -273,16 +393,21 @@ export class Life {
     const { memory } = this;
     const { member, reports } = input;
     if (member !== undefined) {
+      if (member.leader !== undefined && !member.position.isSealed && !this.isSuperseded)
+        this.#currentAt = input.wallNow;
       memory.id = member.id;
       if (memory.data === "unopened") memory.data = "member";
       memory.cluster = member.cluster ?? memory.cluster;
     }
     const peers = this.#peersAmong(reports);
+    const successor = this.#noticeSuccessor(input);
     const own = this.#ownView(input, peers);
-    const view = newestView([own, ...peers.map((peer) => peer.view)]);
+    const views = [own, ...peers.map((peer) => peer.view)].filter((each) => each !== undefined);
+    const view = newestView(views);
     const plan = view?.plan;
-    const situation = { ...input, peers, view, plan };
-    this.#leaderlessSince = view?.leader === undefined ? (this.#leaderlessSince ?? input.now) : undefined;
+    const isOver = this.isSuperseded || views.some(({ position }) => position?.isSealed);
+    const situation = (this.#situation = { ...input, peers, view, plan, views, isOver, successor });
+    this.#leaderlessSince = view?.leader === undefined || isOver ? (this.#leaderlessSince ?? input.now) : undefined;
     if (plan?.isForming === true || this.#isGathering) this.#holdsClients = true;
     else if (plan !== undefined || view?.leader === undefined) this.#holdsClients = false;
 
@@ -290,15 +415,17 @@ export class Life {
     const hookCall = this.#hookCall(situation);
     if (member !== undefined) this.#noticeRemoval(peers);
     const closeMember = member && this.#closeMember(situation);
-    const task = input.isIdle ? this.#nextTask(situation) : undefined;
+    const task = input.isIdle && input.founding === undefined ? this.#nextTask(situation) : undefined;
+    const founding = task === undefined ? this.#nextFounding(situation) : undefined;
     const isEmpty = !this.hasData && memory.cluster === undefined && !this.isClosing;
     const report = {
       ...this.#ownReport,
       confirms: isEmpty ? confirmedBy(this.#asEmpty(input), reports) : undefined,
       memberUrls: peers.filter((peer) => peer.view !== undefined).map(({ peerUrl }) => peerUrl),
       view: own,
+      isFounding: (founding ?? input.founding ?? this.founded) !== undefined,
     };
-    const usesMember = this.#updateState(situation);
+    const usesMember = this.#updateState({ ...situation, founding: founding ?? input.founding });
     const holdsClients = this.#holdsClients;
     return {
       task,
@@ -306,11 +433,78 @@ export class Life {
       targets: this.#targets,
       discoveryIntervalMs,
       hookCall,
+      targetCall: this.#targetCall(situation),
+      founding,
+      objectionToFounding: input.founding && this.#objectionToFounding(situation),
       report,
       plan,
       usesMember,
       holdsClients,
     };
+  }
+
+  /** Returns the newest later generation among the linked replicas. */
+  #noticeSuccessor({ reports, target, member, founding }: Input): ClusterIdentity | undefined {
+    const { memory } = this;
+    const later = reports.flatMap(({ cluster }) => (supersedes(cluster, memory.cluster) ? [cluster!] : []));
+    const [successor] = later.sort((a, b) => b.generation - a.generation);
+    const known = { cluster: memory.cluster, contents: target?.value };
+    this.isSuperseded ||= successor !== undefined || this.founded !== undefined || isSuperseded(known);
+    const isReplaced =
+      this.founded !== undefined || (founding === undefined && (successor !== undefined || hasLaterBackup(known)));
+    if (member !== undefined && isReplaced) memory.data = "obsolete";
+    return successor;
+  }
+
+  #targetCall({ target, view, plan, isOver }: Situation): Output["targetCall"] {
+    if (target === undefined) return undefined;
+    if (plan === undefined || isOver) return { lists: true, intervalMs: SEARCH_INTERVAL_MS };
+    // A superseded leader has no plan, so the others then look too.
+    return view?.leader === this.memory.id ? { lists: false, intervalMs: GENERATION_INTERVAL_MS } : undefined;
+  }
+
+  #ownSource({ member, views, peers }: Situation): Source | undefined {
+    const own = views.find((view) => !peers.some((peer) => peer.view === view));
+    return member?.phase === "running" && this.memory.data !== "obsolete"
+      ? sourceOf({ ...this.#ownReport, view: own })
+      : undefined;
+  }
+
+  /** The generation that this replica should found now, without an operator. */
+  #nextFounding(situation: Situation): Founding | undefined {
+    const { memory } = this;
+    const { name, policy, founderId, candidate } = this.#o;
+    const { target, member, isIdle, founding, foundingFailure } = situation;
+    if (target?.value === undefined || (target.failure ?? founding ?? foundingFailure ?? this.founded) !== undefined)
+      return undefined;
+    if (!(isIdle || (member?.phase === "running" && memory.data !== "obsolete")) || !mayVote(policy, name))
+      return undefined;
+    if (this.#exit !== undefined || this.#objectionToFounding(situation) !== undefined) return undefined;
+    const known: Knowledge = {
+      cluster: memory.cluster,
+      own: this.#ownSource(situation),
+      founderId,
+      contents: target.value,
+    };
+    if (memory.cluster !== undefined) return successorOf(known);
+    if (this.hasData) return undefined;
+    const linked = linkedPeers(situation);
+    if (isUnused(target.value)) {
+      const { kind } = startupStep(this.#asEmpty(situation), linked);
+      return kind === "bootstrap" ? { id: candidate, generation: 1, source: undefined } : undefined;
+    }
+    const isForeign = ({ cluster }: Peer): boolean => cluster !== undefined && cluster.id !== target.value!.marker?.id;
+    return this.#hasSearched(situation) && !linked.some(isForeign) ? successorOf(known) : undefined;
+  }
+
+  #objectionToFounding(situation: Situation): string | undefined {
+    const { founding, reports, successor } = situation;
+    if (this.isClosing || this.failure !== undefined) return `${this.#o.name} is closing`;
+    const isFirst = ({ cluster }: Report): boolean =>
+      cluster?.id === founding?.id && cluster?.generation === founding?.generation;
+    if (successor !== undefined || (founding !== undefined && reports.some(isFirst)))
+      return "another replica has founded the generation";
+    return founding?.recovery === undefined ? undefined : objectionToRecovery(situation);
   }
 
   #peersAmong(reports: readonly Report[]): readonly Report[] {
@@ -327,7 +521,8 @@ export class Life {
   #ownView({ now, member, reports }: Input, peers: readonly Report[]): ClusterView | undefined {
     if (member?.cluster === undefined || member.phase === "stopped") return undefined;
     const { memory } = this;
-    const { term, leader, members, conf, plan } = member;
+    const { term, leader, members, conf, plan, position } = member;
+    const hasStopped = leader === undefined || position.isSealed || this.isSuperseded;
     if (memory.formingSince !== undefined) {
       const most = Math.min(this.#o.policy.voters, this.#o.list?.names.length ?? Infinity);
       const hasGrown = !isJoint(conf) && conf.voters.length >= most - 1 + (most % 2);
@@ -344,6 +539,7 @@ export class Life {
       removed: peers.flatMap(({ id }) => id ?? []).filter(isRemoved),
       plan: plan && { ...plan, isForming: this.#isGathering, status: { ...plan.status, otherClusters } },
       votersOutgoing: isJoint(conf) ? conf.votersOutgoing : undefined,
+      position: hasStopped ? { ...position, time: Math.round(this.#currentAt) } : undefined,
     };
   }
 
@@ -365,20 +561,20 @@ export class Life {
         list: list?.list,
         memberUrls: [],
       },
-      ...{ id: data === "unopened" ? undefined : id, hasData: this.hasData },
+      ...{ id: data === "unopened" ? undefined : id, hasData: this.hasData, isDrained: this.isClosing },
     };
   }
 
   #asEmpty(input: Input): EmptyReplica {
-    const { instance, name, candidate, command, list, peerUrl } = this.#o;
+    const { instance, name, candidate, command, recovery, list, peerUrl, bootstrapsByTarget } = this.#o;
     const { hook } = input;
     const other: Authority =
       hook === undefined
-        ? { kind: peerUrl === undefined ? "alone" : "manual" }
+        ? { kind: peerUrl === undefined ? "alone" : bootstrapsByTarget ? "target" : "manual" }
         : { kind: "hook", stored: hook.value, failure: hook.failure };
     const obstacle = searchFailure(input) ?? (this.#hasSearched(input) ? undefined : "looking for the other replicas");
     return {
-      ...{ instance, name, candidate, command, authority: list ?? other, obstacle },
+      ...{ instance, name, candidate, command, recovery, authority: list ?? other, obstacle },
       ...{ earlierObjection: this.#earlierObjection, isSearchOver: this.#isSearchOver(input) },
     };
   }
@@ -392,8 +588,9 @@ export class Life {
    * Keeps links to all members. Without a leader, and as the leader, also to all that discovery finds. Returns the
    * interval of discovery.
    */
-  #search({ peers, view, plan, member, reports, found, discovery }: Situation): number | undefined {
+  #search({ peers, view, member, reports, found, discovery, ...situation }: Situation): number | undefined {
     const { memory } = this;
+    const plan = situation.isOver ? undefined : situation.plan;
     const { peerUrl: ownUrl, seeds } = this.#o;
     if (ownUrl === undefined) return undefined;
     const members = view?.members ?? member?.members ?? memory.state.members;
@@ -409,7 +606,7 @@ export class Life {
     };
     memory.staying = new Set(members.map(({ id }) => id).filter(stays));
     const urls = members.flatMap((each) => (each.id === memory.id ? [] : this.#urlsOf(each)));
-    const isLeader = member !== undefined && view?.leader === member.id;
+    const isLeader = member !== undefined && view?.leader === member.id && !situation.isOver;
     if (plan === undefined || isLeader) urls.push(...seeds, ...(discovery?.value ?? []));
     const informants = memory.cluster === undefined ? reports.filter(({ instance }) => found.has(instance)) : peers;
     if (plan === undefined) urls.push(...informants.flatMap(({ memberUrls }) => memberUrls));
@@ -432,12 +629,15 @@ export class Life {
 
   /** A replica of a cluster stores that cluster's id too, because the cluster may be older than the hook. */
   #hookCall(input: Input): Output["hookCall"] {
-    const { hook, member } = input;
+    const { hook, member, target } = input;
     const { cluster } = this.memory;
     if (hook === undefined || this.isClosing || this.failure !== undefined) return undefined;
     if (cluster === undefined) {
-      const id = this.hasData ? undefined : idToStore(this.#asEmpty(input), linkedPeers(input));
-      if (id === undefined || (id === this.#o.candidate && !this.#hasSearched(input))) return undefined;
+      let id = this.hasData ? undefined : idToStore(this.#asEmpty(input), linkedPeers(input));
+      if (id === this.#o.candidate && !this.#hasSearched(input)) return undefined;
+      // The cluster in the target may be older than the hook too.
+      if (id === this.#o.candidate && target !== undefined) id = target.value && (target.value.marker?.id ?? id);
+      if (id === undefined) return undefined;
       return { id, intervalMs: hook.value === undefined ? SEARCH_INTERVAL_MS : RECHECK_INTERVAL_MS };
     }
     // Until the member has its state, the id may be that of the directory before a restore.
@@ -455,18 +655,29 @@ export class Life {
 
   #nextTask(situation: Situation): Task | undefined {
     const { memory } = this;
-    const { peers, now } = situation;
+    const { peers, now, target, successor } = situation;
+    if (this.founded !== undefined) return { kind: "install" };
     if (this.isClosing || this.failure !== undefined) return { kind: "stop" };
+    if (successor !== undefined) {
+      this.#enter(successor);
+      return { kind: "adopt", cluster: successor };
+    }
     if (memory.cluster === undefined) {
       const linked = linkedPeers(situation);
       this.#earlierObjection =
         objectionTo(linked.filter(({ cluster }) => cluster !== undefined)) ?? this.#earlierObjection;
       const step = startupStep(this.#asEmpty(situation), linked);
-      if (step.kind === "bootstrap") return this.bootstrap(this.#o.candidate, now);
-      if (step.kind === "wait") this.#waitReason = step.reason;
-      else memory.cluster = step.cluster;
-      return step.kind === "adopt" ? step : undefined;
+      if (step.kind === "adopt") {
+        memory.cluster = step.cluster;
+        return step;
+      }
+      // With a target, the first generation is founded like any other.
+      if (step.kind === "bootstrap" && target === undefined) return this.bootstrap(this.#o.candidate, now);
+      const byTarget = target && this.#objectionOfTarget(target, this.#isSearchOver(situation));
+      this.#waitReason = byTarget ?? (step.kind === "wait" ? step.reason : "starting");
+      return undefined;
     }
+    if (situation.isOver) return undefined;
     if (peers.some(({ view }) => view?.removed.includes(memory.id))) memory.id = this.#o.drawId();
     const { members } = peers.find(({ view }) => view?.members.some(({ id }) => id === memory.id))?.view ?? {};
     if (members === undefined) return undefined;
@@ -485,7 +696,8 @@ export class Life {
 
   #closeMember(situation: Situation): Output["closeMember"] {
     if (this.failure !== undefined) return { transferLeadership: false, isOverdue: false };
-    if (this.#exit?.stops !== true) return undefined;
+    // A founding ends soon, and its claim may have won.
+    if (this.#exit?.stops !== true || situation.founding !== undefined) return undefined;
     const { deadline, timeoutMs, transferLeadership = true } = this.#exit;
     const isFree = this.#isFree(situation);
     if (!isFree && situation.now < deadline) return undefined;
@@ -498,6 +710,8 @@ export class Life {
     const { id, data, staying } = this.memory;
     const { member, peers, view, plan } = situation;
     if (data === "none" || data === "obsolete") return true;
+    if (member?.isUploadingSeal === true) return false;
+    if (this.isSuperseded) return true;
     // A release after `handover()` was decided without knowing that this replica leaves.
     if (plan?.released.includes(id) && (!this.#exit?.leave || plan.leaving.includes(id))) return true;
     if (member === undefined || view?.leader !== undefined) return false;
@@ -541,10 +755,15 @@ export class Life {
       },
       ...{ peerUrl: this.#o.peerUrl, clientUrl: running?.clientUrl, localUrl: running?.localUrl },
       autopilot: plan?.status ?? lastStatus(before.autopilot, situation),
-      isHandedOver: this.#exit !== undefined && (this.#isFree(situation) || situation.now >= this.#exit.deadline),
+      recoveryRevision: memory.cluster?.recoveryRevision,
+      // Before a seal, there is nobody to hand over to. The application should drain its requests now.
+      isHandedOver:
+        this.#exit !== undefined &&
+        (this.#isFree(situation) || plan?.isSealing === true || situation.now >= this.#exit.deadline),
+      isBlocked: isBlocked(situation, this.hasData) && this.founded === undefined,
     };
     const prefersOthers = (this.#exit !== undefined || this.#isStalled(situation)) && staying.length > 0;
-    return running?.cluster !== undefined && !this.#holdsClients && !prefersOthers;
+    return running?.cluster !== undefined && !this.#holdsClients && !prefersOthers && !situation.isOver;
   }
 
   #isStalled({ plan }: Situation): boolean {
@@ -553,8 +772,18 @@ export class Life {
 
   #whyNotReady(situation: Situation, leader: MemberId | undefined): string | undefined {
     const { cluster, hasSettled } = this.memory;
-    const { view, member, reports, discovery } = situation;
+    const { view, member, reports, discovery, founding, foundingFailure, target } = situation;
     if (this.isClosing) return "closing";
+    const next = founding ?? this.founded;
+    if (next !== undefined)
+      return next.generation === 1 ? "bootstrapping the cluster" : `founding generation ${next.generation}`;
+    const advice = this.#isSearchOver(situation) ? `. If their data is lost, ${this.#o.recovery}` : "";
+    if (foundingFailure !== undefined && (leader === undefined || situation.isOver)) return foundingFailure;
+    if (this.isSuperseded) return `a later generation has replaced this one, and none of its members responds${advice}`;
+    if (situation.isOver) {
+      if (target === undefined) return `the data is sealed: set the option backup again, or ${this.#o.recovery}`;
+      return `the data is sealed: ${target.failure ? waitingForTarget(target.failure) : "waiting for the next generation"}`;
+    }
     if (leader !== undefined) {
       if (this.#isStalled(situation)) return "this voter does not keep up with the log: its disk may hang";
       if (this.#holdsClients) return "the new cluster is adding its voters";
@@ -568,7 +797,6 @@ export class Life {
       if (this.hasData) return `there is no leader${detail}`;
       return this.#waitReason === problem ? problem : this.#waitReason + detail;
     }
-    const advice = this.#isSearchOver(situation) ? LOST_QUORUM_HINT : "";
     if (view === undefined) {
       const other = reports.find((peer) => peer.view !== undefined)?.cluster;
       // The situation is older than the cluster that this replica has just adopted.
@@ -583,9 +811,9 @@ export class Life {
 }
 
 /** The view of the highest term counts. Within a term, the leader's is the newest. */
-function newestView(views: readonly (ClusterView | undefined)[]): ClusterView | undefined {
+function newestView(views: readonly ClusterView[]): ClusterView | undefined {
   const rank = ({ leader, plan }: ClusterView): number => (plan !== undefined ? 2 : Number(leader !== undefined));
-  return views.filter((view) => view !== undefined).sort((a, b) => b.term - a.term || rank(b) - rank(a))[0];
+  return views.toSorted((a, b) => b.term - a.term || rank(b) - rank(a))[0];
 }
 
 function votersOf({ members }: ClusterView): readonly MemberId[] {
@@ -596,6 +824,26 @@ function quorumLoss(configuration: Configuration, { member, peers }: Situation):
   const isUp = (id: MemberId): boolean =>
     id === member?.id || member?.isConnectedTo(id) === true || peers.some((peer) => peer.id === id);
   return lostQuorum(configuration, isUp)?.text;
+}
+
+/** A leader counts even if this replica cannot reach its followers, because it steps down without a quorum. */
+function objectionToRecovery(situation: Situation): string | undefined {
+  const { views, isOver, successor } = situation;
+  if (successor !== undefined) return `generation ${successor.generation} exists already`;
+  const serves = (view: ClusterView): boolean => view.leader !== undefined || quorumLoss(view, situation) === undefined;
+  return !isOver && views.some(serves) ? "the cluster has a quorum" : undefined;
+}
+
+function sourceOf({ name, instance, peerUrl, view }: Report): Source | undefined {
+  return view?.position && { position: view.position, replica: { name, instance, peerUrl } };
+}
+
+function waitingForTarget(failure: string | undefined): string {
+  return `waiting for the backup target${failure === undefined ? "" : ` (${failure.replace(/^quorate: /, "")})`}`;
+}
+
+function isBlocked({ target, founding, isOver, isIdle }: Situation, hasData: boolean): boolean {
+  return target?.hasEnded === true && founding === undefined && (isOver || (isIdle && !hasData));
 }
 
 /** The reports, for a replica that knows no cluster. */

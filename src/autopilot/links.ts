@@ -2,9 +2,18 @@
  * The peer port of a replica, and its links to other replicas. A link is a connection over which both ends send their
  * reports. The port stays open while members come and go behind it: it passes every other connection to the member.
  *
- *     frame := REPORT sequence (8 bytes) report  |  BOOTSTRAP  |  RESULT error?
+ *     frame := REPORT sequence (8 bytes) report  |  BOOTSTRAP  |  RECOVER json  |  RESULT error?  |  RECOVERED json
  */
-import { concatBytes, EMPTY, equalBytes, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import {
+  concatBytes,
+  decodeUtf8,
+  EMPTY,
+  encodeUtf8,
+  equalBytes,
+  readCounter,
+  viewOf,
+  writeCounter,
+} from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { clusterId, type MemberId, memberId } from "../base/ids.ts";
@@ -22,10 +31,13 @@ import type { Connection, Listener, Network } from "../transport/network.ts";
 import { peerListenOptions } from "../transport/peers.ts";
 import { RejectionLog } from "../transport/rejection-log.ts";
 import { decodeReport, encodeReport, type Report } from "./report.ts";
+import type { RecoverOptions, Recovery } from "./status.ts";
 
 const REPORT = 1;
 const BOOTSTRAP = 2;
 const RESULT = 3;
+const RECOVER = 4;
+const RECOVERED = 5;
 const REPORT_HEADER = 9;
 const REPORT_BYTES_MAX = 1 << 20;
 /** Like the limit of a member, because its connections share the port. */
@@ -40,8 +52,8 @@ const BACKOFF_MAX_MS = 1_000;
 const LINKS_MAX = 2_048;
 const COMMAND_TIMEOUT_MS = 10_000;
 /**
- * The ids in the handshake, which the proof covers. Only `requestBootstrap` has the second. So whoever hijacks a
- * replica's link does not get the right to bootstrap.
+ * The ids in the handshake, which the proof covers. Only a command has the second. So whoever hijacks a
+ * replica's link does not get the right to bootstrap or recover.
  */
 const REPLICA = memberId(1);
 const COMMAND = memberId(2);
@@ -56,12 +68,19 @@ export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
   readonly onChange: () => void;
   /** Handles `requestBootstrap`. */
   readonly onBootstrap: () => Promise<void>;
+  /** Handles `requestRecovery`. */
+  readonly onRecover: (request: RecoveryRequest) => Promise<Recovery>;
+}
+
+export interface RecoveryRequest extends RecoverOptions {
+  /** Another replica has got the call, and has found the newest state here. */
+  readonly isForwarded?: boolean | undefined;
 }
 
 interface Link {
   readonly connection: Connection;
   readonly target: Target | undefined;
-  readonly mayBootstrap: boolean;
+  readonly isCommand: boolean;
   received: { readonly sequence: number; readonly report: Report } | undefined;
   silentHeartbeats: number;
 }
@@ -276,12 +295,12 @@ export class Links {
     target.timer = clock.after(most * (0.5 + random.next() / 2), () => this.#dial(target));
   }
 
-  #install(connection: Connection, target: Target | undefined, mayBootstrap: boolean): void {
+  #install(connection: Connection, target: Target | undefined, isCommand: boolean): void {
     if (this.#isClosed) {
       connection.close("STOPPED: this replica is closing");
       return;
     }
-    const link: Link = { connection, target, mayBootstrap, received: undefined, silentHeartbeats: 0 };
+    const link: Link = { connection, target, isCommand, received: undefined, silentHeartbeats: 0 };
     this.#links.add(link);
     if (target !== undefined) target.link = link;
     connection.onFrame = (frame) => this.#onFrame(link, frame);
@@ -292,7 +311,7 @@ export class Links {
   /** Ignores unknown kinds of frames, which a newer release may send. */
   #onFrame(link: Link, frame: Uint8Array): void {
     link.silentHeartbeats = 0;
-    if (frame[0] === BOOTSTRAP && link.mayBootstrap) void this.#serveBootstrap(link.connection);
+    if (link.isCommand && (frame[0] === BOOTSTRAP || frame[0] === RECOVER)) void this.#serve(link.connection, frame);
     if (frame[0] !== REPORT) return;
     try {
       if (frame.length > REPORT_BYTES_MAX) throw new RangeError("too large");
@@ -322,12 +341,23 @@ export class Links {
     this.#o.onChange();
   }
 
-  async #serveBootstrap(connection: Connection): Promise<void> {
-    const result = await this.#o.onBootstrap().then(
-      () => EMPTY,
-      (cause) => encodeError(StoreError.is(cause) ? cause : new StoreError("INTERNAL", { outcome: "unknown", cause })),
-    );
-    connection.send(concatBytes([Uint8Array.of(RESULT), result]));
+  async #serve(connection: Connection, frame: Uint8Array): Promise<void> {
+    try {
+      if (frame[0] === RECOVER) connection.send(jsonFrame(RECOVERED, await this.#o.onRecover(jsonIn(frame))));
+      else {
+        await this.#o.onBootstrap();
+        connection.send(Uint8Array.of(RESULT));
+      }
+    } catch (cause) {
+      const error = StoreError.is(cause) ? cause : new StoreError("INTERNAL", { outcome: "unknown", cause });
+      connection.send(concatBytes([Uint8Array.of(RESULT), encodeError(error)]));
+    }
+  }
+
+  /** Passes a call of `recover` on to the replica at this address. */
+  forward(url: string, options: RecoverOptions): Promise<Recovery> {
+    const network = { dial: (to: string) => this.#connect(to) };
+    return requestRecovery({ ...this.#o, network }, url, { ...options, isForwarded: true });
   }
 
   /** A slow receiver misses reports. It gets the newest one at a later heartbeat. */
@@ -371,7 +401,7 @@ function isTransient(error: unknown): boolean {
 
 /** Both sides prove that they know the secret. The real ids are in the reports. */
 function shakeHands(
-  { clock, random, hmac, secret, ownUrls }: LinkWorld & Pick<HandshakeOptions, "ownUrls">,
+  { clock, random, hmac, secret, ownUrls }: Omit<LinkWorld, "network"> & Pick<HandshakeOptions, "ownUrls">,
   connection: Connection,
   dials: { readonly id: MemberId; readonly url: string } | undefined,
   events: ConstructorParameters<typeof Handshake>[2],
@@ -390,12 +420,34 @@ function shakeHands(
 }
 
 /** Makes the replica at this peer address bootstrap a cluster. Throws the errors of `Autopilot.bootstrap`. */
-export async function requestBootstrap(world: LinkWorld, url: string, isRedirected = false): Promise<void> {
+export async function requestBootstrap(world: CommandWorld, url: string): Promise<void> {
+  await sendCommand(world, url, Uint8Array.of(BOOTSTRAP));
+}
+
+/** Makes the replica at this peer address recover its cluster. Throws the errors of `Autopilot.recover`. */
+export async function requestRecovery(world: CommandWorld, url: string, request: RecoveryRequest): Promise<Recovery> {
+  return jsonIn(await sendCommand(world, url, jsonFrame(RECOVER, request)));
+}
+
+type CommandWorld = Omit<LinkWorld, "network"> & { readonly network: Pick<Network, "dial"> };
+
+const jsonFrame = (kind: number, value: object): Uint8Array =>
+  concatBytes([Uint8Array.of(kind), encodeUtf8(JSON.stringify(value))]);
+const jsonIn = (frame: Uint8Array) => JSON.parse(decodeUtf8(frame.subarray(1)));
+
+/** Resolves with the response. */
+async function sendCommand(
+  world: CommandWorld,
+  url: string,
+  command: Uint8Array,
+  isRedirected = false,
+): Promise<Uint8Array> {
   const connection = await world.network.dial(url, DIAL);
-  const done = deferred<string | undefined>();
+  const done = deferred<string | Uint8Array>();
   const fail = (code: StoreError["code"], message?: string): void =>
     done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
-  const timer = world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
+  const startTimer = (): Timer => world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
+  let timer = startTimer();
   shakeHands(
     world,
     connection,
@@ -406,18 +458,22 @@ export async function requestBootstrap(world: LinkWorld, url: string, isRedirect
       onDone: () => {
         connection.onClose = (reason) => fail("CONNECTION_LOST", errorFromCloseReason(reason).message);
         connection.onFrame = (frame) => {
+          if (frame[0] === RESULT && frame.length > 1) return done.reject(decodeError(frame.slice(1)));
+          if (frame[0] === RESULT || frame[0] === RECOVERED) return done.resolve(frame.slice());
           // Respond to each report, or the replica would close the link as silent.
-          if (frame[0] !== RESULT) connection.send(Uint8Array.of(RESULT));
-          else if (frame.length === 1) done.resolve(undefined);
-          else done.reject(decodeError(frame.slice(1)));
+          connection.send(Uint8Array.of(RESULT));
+          if (command[0] !== RECOVER) return;
+          // A recovery copies all data, so only silence ends the wait.
+          timer.cancel();
+          timer = startTimer();
         };
-        connection.send(Uint8Array.of(BOOTSTRAP));
+        connection.send(command);
       },
     },
   );
-  const redirect = await done.promise.finally(() => {
+  const response = await done.promise.finally(() => {
     timer.cancel();
     connection.close("done");
   });
-  if (redirect !== undefined) await requestBootstrap(world, redirect, true);
+  return typeof response === "string" ? sendCommand(world, response, command, true) : response;
 }

@@ -4,7 +4,7 @@ import type { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import type { RoutedMember, Router } from "../client/router.ts";
 import type { Member } from "../protocol/key-value.ts";
-import type { NodeStatus } from "./status.ts";
+import type { NodeStatus, RecoverOptions, Recovery } from "./status.ts";
 
 /** Plain data, so that it can be sent to another thread. */
 export interface ReplicaState extends NodeStatus {
@@ -12,6 +12,8 @@ export interface ReplicaState extends NodeStatus {
   /** The id of its member, or the id under which it would join. */
   readonly id: MemberId;
   readonly clusterId: ClusterId | undefined;
+  /** See `Generation`. */
+  readonly recoveryRevision?: number | undefined;
   readonly leader: MemberId | undefined;
   readonly members: readonly Member[];
   /** The peer addresses of the voters that clients should use. The leader comes first. */
@@ -22,6 +24,8 @@ export interface ReplicaState extends NodeStatus {
   readonly localUrl?: string | undefined;
   /** After `handover`: the cluster does not need this replica any more, or the time is up. */
   readonly isHandedOver?: boolean | undefined;
+  /** The replica has asked the backup target, and cannot go on by itself now. */
+  readonly isBlocked?: boolean | undefined;
 }
 
 export interface CloseOptions {
@@ -39,6 +43,8 @@ export interface LocalReplica {
   onChange(listener: () => void): () => void;
   /** The caller vouches that no cluster exists. Throws `BAD_CONFIG` if the replica knows otherwise, and `STOPPED`. */
   bootstrap(): Promise<void>;
+  /** See `Node.recover`. */
+  recover(options: RecoverOptions): Promise<Recovery>;
   /** Begins to give the vote away. `state.isHandedOver` says when that is over. */
   handover(options: CloseOptions): void;
   /** Includes the handover. Idempotent. */
@@ -92,6 +98,7 @@ export function throughStages(first: Stage): LocalReplica {
     stopped: first.stopped,
     onChange: listeners.add,
     bootstrap: () => current.bootstrap(),
+    recover: (options) => current.recover(options),
     handover(options) {
       if (handingOver === undefined) current.handover((handingOver = options));
     },
@@ -106,7 +113,8 @@ export function throughStages(first: Stage): LocalReplica {
 /** Makes the clients of the router follow the role of a replica with the autopilot, until it stops. */
 export function followReplica(router: Router, replica: LocalReplica): void {
   const update = (): void => {
-    router.setCluster({ clusterId: replica.state.clusterId, peerUrls: replica.state.voterUrls });
+    const { clusterId, recoveryRevision, voterUrls: peerUrls } = replica.state;
+    router.setCluster({ clusterId, recoveryRevision, peerUrls });
     router.setMember(replica.server);
   };
   replica.onChange(update);

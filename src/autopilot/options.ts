@@ -1,5 +1,9 @@
 import { badConfig } from "../base/errors.ts";
-import { aboveZero, count, listOf, object, type Schema, schema, text } from "../base/validate.ts";
+import { aboveZero, count, flag, listOf, object, type Schema, schema, text } from "../base/validate.ts";
+import type { RecoverOptions } from "./status.ts";
+
+/** See `AutopilotOptions.bootstrap`. */
+export type BootstrapHook = (id: string, generation: number) => Promise<string>;
 
 /** The options of the autopilot. All replicas should have the same ones, except for `zone`. */
 export interface AutopilotOptions {
@@ -28,14 +32,15 @@ export interface AutopilotOptions {
   readonly discovery?: string | readonly string[] | (() => Promise<readonly string[]>) | undefined;
   /**
    * What may bootstrap the cluster.
-   * - A function: a compare-and-set in a store that all replicas share. It must store `id` if no id is stored, and
-   *   return the stored id. The replica whose id was stored bootstraps the cluster. It is called again while it fails.
+   * - A function: a compare-and-set in a store that all replicas share. It must store `id` if no id is stored for
+   *   `generation`, and return the stored id. The replica whose id was stored for generation 1 bootstraps the cluster.
+   *   It is called again while it fails. Without `backup`, each recovery stores an id for the next generation.
    * - "manual": only `node.bootstrap()` or `quorate bootstrap`.
    *
-   * Default with `peers`: the agreement of all of them. Only they may then vote. Default without `peers`: "manual". A
-   * replica without a peer address bootstraps alone.
+   * Default with `peers`: the agreement of all of them. Only they may then vote. Default without `peers`: the target
+   * of `backup` decides, or else "manual". A replica without a peer address bootstraps alone.
    */
-  readonly bootstrap?: "manual" | ((id: string) => Promise<string>) | undefined;
+  readonly bootstrap?: "manual" | ((id: string, generation: number) => Promise<string>) | undefined;
   /**
    * Milliseconds after which a voter that is silent, or whose log does not grow, is swapped for a standby. If that voter
    * turns out to run, the time doubles, up to eight times this value, until ten minutes have passed without such a swap. Without a successor, a
@@ -48,7 +53,10 @@ export interface AutopilotOptions {
    * wait. Default 10,000.
    */
   readonly stabilizationMs?: number | undefined;
-  /** Milliseconds for which `handover()` and `close()` each try to give this replica's vote away. Default 20,000. */
+  /**
+   * Milliseconds for which `handover()` and `close()` each try to give this replica's vote away, or to upload the sealed
+   * data if all replicas close. Their requests then have a quarter of this time to drain. Default 20,000.
+   */
   readonly closeTimeoutMs?: number | undefined;
 }
 
@@ -84,6 +92,11 @@ export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptio
   stabilizationMs: count,
   closeTimeoutMs: count,
 });
+
+export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({ dryRun: flag, lockDelayMs: count });
+
+/** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
+export const LOCK_DELAY_MS = 15_000;
 
 export const AUTOPILOT_DEFAULTS = {
   voters: 3,

@@ -1,10 +1,12 @@
 /** What replicas tell each other. Each sends its whole report after every change, and once a second. */
+import type { Position } from "../backup/names.ts";
 import type { ClusterId, MemberId, Term } from "../base/ids.ts";
 import { autopilotStatus, cluster, memberInfo } from "../protocol/common-messages.ts";
 import {
   boolean,
   count,
   type Field,
+  flag,
   integer,
   listOf,
   member,
@@ -26,6 +28,9 @@ export interface ClusterIdentity {
   readonly id: ClusterId;
   /** The id in the handshake between members. */
   readonly peerId: ClusterId;
+  /** These two follow from the ids. They are as in `Generation`. */
+  readonly generation: number;
+  readonly recoveryRevision: number;
 }
 
 /** The cluster, as a running member sees it. */
@@ -39,6 +44,8 @@ export interface ClusterView {
   readonly plan?: Plan | undefined;
   /** Set in a joint configuration: the voters before the swap. */
   readonly votersOutgoing?: readonly MemberId[] | undefined;
+  /** How far its log has got. Absent while the cluster serves, because it changes with each write. */
+  readonly position?: Position | undefined;
 }
 
 /** What the leader's last decision means for the other replicas. */
@@ -57,6 +64,8 @@ export interface Plan {
   readonly suspects: readonly string[];
   /** A new cluster from a list does not have all its voters yet, and serves no clients. */
   readonly isForming: boolean;
+  /** All replicas are closing, so the leader seals the data. */
+  readonly isSealing: boolean;
   readonly status: AutopilotStatus;
 }
 
@@ -83,6 +92,10 @@ export interface Report {
   /** The addresses of the members to which it has a link. */
   readonly memberUrls: readonly string[];
   readonly view?: ClusterView | undefined;
+  /** Its clients are done, because the application has called `close()`. */
+  readonly isDrained?: boolean | undefined;
+  /** It is preparing the next generation. */
+  readonly isFounding?: boolean | undefined;
 }
 
 const REPORT: Field<Report> = tuple<Report>({
@@ -95,7 +108,9 @@ const REPORT: Field<Report> = tuple<Report>({
   id: optional(member),
   hasData: boolean,
   shutdown: oneOf<Shutdown>({ no: 0, closing: 1, leaving: 2 }, "shutdown"),
-  cluster: optional(tuple<ClusterIdentity>({ id: cluster, peerId: cluster })),
+  cluster: optional(
+    tuple<ClusterIdentity>({ id: cluster, peerId: cluster, generation: count, recoveryRevision: count }),
+  ),
   list: optional(text),
   confirms: optional(text),
   memberUrls: listOf(text),
@@ -114,12 +129,25 @@ const REPORT: Field<Report> = tuple<Report>({
           backoff: count,
           suspects: listOf(text),
           isForming: boolean,
+          isSealing: boolean,
           status: autopilotStatus,
         }),
       ),
       votersOutgoing: optional(listOf(member)),
+      position: optional(
+        tuple<Position>({
+          generation: count,
+          isSealed: boolean,
+          term: count,
+          index: count,
+          revision: count,
+          time: integer,
+        }),
+      ),
     }),
   ),
+  isDrained: flag,
+  isFounding: flag,
 });
 
 export function encodeReport(report: Report): Uint8Array {

@@ -13,6 +13,8 @@ export type Authority =
   | { readonly kind: "list"; readonly names: readonly string[]; readonly list: string }
   /** `stored` is the hook's last result. `failure` is set if its last call has failed. */
   | { readonly kind: "hook"; readonly stored: ClusterId | undefined; readonly failure: string | undefined }
+  /** The backup target, which `successorOf` asks first. */
+  | { readonly kind: "target" }
   | { readonly kind: "manual" };
 
 /** The part of a report that matters here. */
@@ -31,6 +33,8 @@ export interface EmptyReplica {
   readonly authority: Authority;
   /** The command that makes this replica bootstrap. */
   readonly command: string;
+  /** How to recover a cluster. */
+  readonly recovery: string;
   /** Why the search may have missed a cluster. The replica then does not suggest the command. */
   readonly obstacle?: string | undefined;
   /** An `objectionTo` replicas that may be gone by now. The replica then does not suggest the command either. */
@@ -92,7 +96,7 @@ export function objectionTo(peers: readonly Peer[]): string | undefined {
 }
 
 export function startupStep(self: EmptyReplica, peers: readonly Peer[]): StartupStep {
-  const { authority, name, command, obstacle, earlierObjection, isSearchOver } = self;
+  const { authority, name, command, recovery, obstacle, earlierObjection, isSearchOver } = self;
   const stored = authority.kind === "hook" ? authority.stored : undefined;
   const { cluster } =
     peers.find((peer) => isJoinable(peer) && (stored === undefined || peer.cluster?.id === stored)) ?? {};
@@ -102,7 +106,7 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
   const member = peers.find(({ view }) => view !== undefined);
   const waitForMember = (objection: string): StartupStep => {
     const wanted = stored === undefined ? "that cluster" : `the stored cluster ${formatId(stored)}`;
-    const advice = isSearchOver && member === undefined ? ". If all its data is lost, restore a backup" : "";
+    const advice = isSearchOver && member === undefined ? `. If its voters are lost, ${recovery}` : "";
     return wait(`${objection}: waiting for a member of ${wanted}${advice}`);
   };
   if (member?.hasOnlyDialledIn === true) {
@@ -113,6 +117,9 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
   switch (authority.kind) {
     case "alone":
       return { kind: "bootstrap" };
+    case "target":
+      if (earlierObjection !== undefined) return waitForMember(earlierObjection);
+      return obstacle === undefined ? { kind: "bootstrap" } : wait(obstacle);
     case "manual":
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
       return wait(obstacle ?? `no cluster was found. If this is the first start, run \`${command}\``);

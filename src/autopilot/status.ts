@@ -25,3 +25,39 @@ export interface NodeStatus {
   /** What the autopilot knows, and what it did. Undefined without the autopilot, and until a leader has reported. */
   readonly autopilot: AutopilotStatus | undefined;
 }
+
+/** Options of `node.recover()`. */
+export interface RecoverOptions {
+  /** Changes nothing, and only says what a recovery would do now. Default false. */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * Milliseconds for which the recovered cluster grants no lock and no leadership, rounded up to seconds. Choose more
+   * than the TTL of your locks: a holder that has lost its cluster stops only then. Default 15,000.
+   */
+  readonly lockDelayMs?: number | undefined;
+}
+
+/** What a recovery has done, or would do. */
+export interface Recovery {
+  /** The newest state that is left. Undefined if there is none, so that the cluster begins empty. */
+  readonly source:
+    | {
+        readonly kind: "replica" | "backup";
+        /** The name of the replica, or of the object in the target. */
+        readonly name: string;
+        readonly generation: number;
+        /** The last revision that is known to be committed. A replica's log may add more. */
+        readonly revision: number;
+        /** When the state was last current, as Unix time in milliseconds. Undefined if the replica has restarted since. */
+        readonly time: number | undefined;
+      }
+    | undefined;
+  /** Which acknowledged writes may be lost, in words. Undefined if none can be. */
+  readonly mayLose: string | undefined;
+  /** The names of newer backups that cannot be used. */
+  readonly corrupt: readonly string[];
+  /** The number of the new generation. */
+  readonly generation: number;
+  /** Its first revision. */
+  readonly revision: number;
+}

@@ -71,8 +71,11 @@ export class Catalog {
    * says who has won. Throws `BAD_CONFIG` if the target would overwrite a marker.
    */
   async claim(marker: Marker): Promise<Marker> {
-    const draw = (): string => toHex(this.#world.random.bytes(8));
-    this.#honoursCondition ||= (await this.#create(PROBE, draw())) === (await this.#create(PROBE, draw()));
+    if (!this.#honoursCondition) {
+      const probe = (): Promise<string> => this.#create(PROBE, toHex(this.#world.random.bytes(8)));
+      const first = await probe();
+      this.#honoursCondition = (await probe()) === first;
+    }
     if (!this.#honoursCondition) throw badConfig("the backup target is unsafe: it ignores create-if-absent");
     return decodeMarker(await this.#create(MARKERS + marker.generation, encodeMarker(marker)), marker.generation);
   }

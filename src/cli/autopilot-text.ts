@@ -1,7 +1,7 @@
-import { describeBackups } from "../health/backup.ts";
-import type { MemberStats } from "../health/stats.ts";
 import { formatId } from "../base/ids.ts";
 import { describeAutopilot, describeStep } from "../health/autopilot.ts";
+import { describeBackups } from "../health/backup.ts";
+import type { MemberStats } from "../health/stats.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 
 /** The lines of `status` and `doctor` about the autopilot: where it stands, and its last steps, oldest first. */

@@ -2,8 +2,7 @@
  * Formats responses as etcdctl does (etcd-semantics 14.2 and 14.3). Scripts parse this output, so the tests compare
  * every byte.
  */
-import { describeBackups } from "../health/backup.ts";
-import type { BackupInfo } from "../node/snapshot.ts";
+
 import Table from "cli-table3";
 import { EMPTY, equalBytes } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
@@ -12,8 +11,10 @@ import type { HashKvResponse, StatusResponse } from "../client/client.ts";
 import type { WatchEvent, WatchResponse } from "../client/watch.ts";
 import type { LockQueueEntry, LockStatus } from "../concurrency/lock-status.ts";
 import { autopilotOf } from "../health/autopilot.ts";
+import { describeBackups } from "../health/backup.ts";
 import type { HealthIssue } from "../health/checks.ts";
 import type { MemberStats, Sample } from "../health/stats.ts";
+import type { BackupInfo } from "../node/snapshot.ts";
 import { keyValue, memberInfo } from "../protocol/common-messages.ts";
 import type { KeyValue, Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Permission, PermissionType } from "../protocol/permission.ts";
@@ -529,7 +530,10 @@ export function formatBackups(backups: readonly BackupInfo[], options: OutputOpt
     ...{ time: new Date(time).toISOString(), generation, revision, sealed: isSealed, url },
   }));
   return formatted(options, {
-    table: () => [["time", "generation", "revision", "sealed", "url"], ...rows.map((row) => Object.values(row).map(String))],
+    table: () => [
+      ["time", "generation", "revision", "sealed", "url"],
+      ...rows.map((row) => Object.values(row).map(String)),
+    ],
     json: () => rows,
   });
 }

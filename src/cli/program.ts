@@ -11,6 +11,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Register>>> = {
   cluster: async () => (await import("./commands/cluster.ts")).registerCluster,
   server: async () => (await import("./commands/server.ts")).registerServer,
   bootstrap: async () => (await import("./commands/bootstrap.ts")).registerBootstrap,
+  recover: async () => (await import("./commands/recover.ts")).registerRecover,
   status: async () => (await import("./commands/status.ts")).registerStatus,
   put: async () => (await import("./commands/put.ts")).registerPut,
   get: async () => (await import("./commands/get.ts")).registerGet,

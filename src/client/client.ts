@@ -234,6 +234,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const route = new Endpoints({ ...options, dialTimeoutMs, preferLeader });
     const client = new Client(route, options);
     route.isUsed = () => client.#metrics.hasResponses || client.#watches.size > 0;
+    route.onRecovery = () => client.host.sessions.endAfterRecovery();
     return client;
   }
 

@@ -90,6 +90,9 @@ export class Endpoints implements Route {
   leader: LeaderChange | undefined;
   #connecting: Promise<ClientChannel> | undefined;
   #clusterId: ClusterId | undefined;
+  #recoveryRevision = 0;
+  /** Called when the client first reaches its cluster after a recovery. */
+  onRecovery: (() => void) | undefined;
   /** Whether the client has received a response, and so must stay with its cluster. */
   isUsed: () => boolean = () => false;
   #closed = false;
@@ -414,25 +417,36 @@ export class Endpoints implements Route {
    * A wrong address must not cause writes to another cluster. So the client accepts only members of the first cluster
    * that it reached. If that cluster fails before its first response, the client may switch to another one: the first
    * member may have been left behind when its cluster was restored.
+   *
+   * A recovered cluster keeps its id. The client follows it, and never returns to the members that it has replaced.
    */
   #checkCluster(target: Target, channel: ClientChannel): void {
-    const { clusterId } = channel;
+    const { clusterId, recoveryRevision = 0 } = channel;
+    let isReplaced = false;
     if (this.#ring.includes(target)) {
       this.#clusterId ??= clusterId;
       const isServed = this.#ring.some((each) => each.channel !== undefined && each.failedAt === undefined);
-      if (clusterId !== this.#clusterId && !isServed && !this.isUsed()) this.#switchCluster(clusterId);
+      if (clusterId !== this.#clusterId && !isServed && !this.isUsed()) this.#switchCluster(channel);
+      if (clusterId === this.#clusterId && recoveryRevision > this.#recoveryRevision) {
+        this.#switchCluster(channel);
+        this.onRecovery?.();
+      }
+      isReplaced = clusterId === this.#clusterId && recoveryRevision < this.#recoveryRevision;
     }
-    if (this.#clusterId === undefined || clusterId === this.#clusterId) return;
+    if (!isReplaced && (this.#clusterId === undefined || clusterId === this.#clusterId)) return;
     channel.close();
     target.failedAt = this.#o.clock.now();
+    if (isReplaced)
+      throw new StoreError("UNAVAILABLE", { message: `quorate: a recovery has replaced ${target.endpoint}` });
     throw new StoreError("CLUSTER_MISMATCH", {
       message: `etcdserver: cluster ID mismatch (${target.endpoint} is in another cluster than before. If this cluster was restored, open a new client)`,
-      details: { expected: this.#clusterId, found: clusterId },
+      details: { expected: this.#clusterId!, found: clusterId },
     });
   }
 
-  #switchCluster(clusterId: ClusterId): void {
+  #switchCluster({ clusterId, recoveryRevision = 0 }: ClientChannel): void {
     this.#clusterId = clusterId;
+    this.#recoveryRevision = recoveryRevision;
     // The terms of two clusters cannot be compared.
     this.leader = undefined;
     for (const target of this.#ring) this.#retire(target);

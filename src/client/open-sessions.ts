@@ -3,6 +3,7 @@
  * would wait a whole TTL for its own locks.
  */
 import { deferred } from "../base/deferred.ts";
+import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Clock } from "../platform/clock.ts";
 
@@ -12,6 +13,8 @@ const GRACE_MS = 1_000;
 export interface OpenSession {
   /** Ends the session, because its client is closing, or because of `cause`. */
   abort(cause?: unknown): void;
+  /** Revokes the lease of a session that has ended, in the background. */
+  discard?(): void;
   /** Never rejects, and has a timeout. `graceOver` resolves at the end of the grace period for running functions. */
   revoke(graceOver: Promise<void>): Promise<void>;
 }
@@ -53,6 +56,15 @@ export class OpenSessions {
   /** Ends all sessions, without revoking their leases. */
   loseAll(cause: unknown): void {
     for (const session of this.#takeAll()) session.abort(cause);
+  }
+
+  /** A recovery may have lost writes of the sessions, so they end. A member cannot tell their leases from other leases. */
+  endAfterRecovery(): void {
+    const cause = new StoreError("CONNECTION_LOST", { message: "quorate: the cluster was recovered" });
+    for (const session of this.#takeAll()) {
+      session.abort(cause);
+      session.discard?.();
+    }
   }
 
   #takeAll(): readonly OpenSession[] {

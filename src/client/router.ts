@@ -54,6 +54,8 @@ export interface RouterClientOptions {
 export interface Voters {
   /** If it is unknown, the first voter that responds determines the cluster. */
   readonly clusterId?: ClusterId | undefined;
+  /** See `ServerHello`. */
+  readonly recoveryRevision?: number | undefined;
   readonly peerUrls: readonly string[];
 }
 
@@ -66,6 +68,7 @@ export class Router {
   readonly #clients = new Map<Client, NodeRoute>();
   /** All calls go to this cluster. Never changes once it is known. */
   #clusterId: ClusterId | undefined;
+  #recoveryRevision = 0;
   /** The linearizable read that shows whether the member has caught up with its leader. */
   #confirmation: { isDone: boolean } | undefined;
   #isClosing = false;
@@ -123,11 +126,21 @@ export class Router {
    * Call this with each new list of the voters' peer URLs. Clients leave a voter that is no longer listed. An empty
    * list changes nothing, because the old addresses are better than none.
    */
-  setCluster({ clusterId = NO_CLUSTER, peerUrls }: Voters): void {
+  setCluster({ clusterId = NO_CLUSTER, recoveryRevision, peerUrls }: Voters): void {
     if (clusterId !== NO_CLUSTER) this.#clusterId ??= clusterId;
+    if (clusterId === this.#clusterId) this.#followRecovery(recoveryRevision);
     if (peerUrls.length === 0 || peerUrls.join() === this.#host.peerUrls.join()) return;
     this.#host.peerUrls = peerUrls;
     this.#update();
+  }
+
+  /** Returns false for a cluster that a recovery has replaced. */
+  #followRecovery(recoveryRevision = 0): boolean {
+    if (recoveryRevision > this.#recoveryRevision) {
+      this.#recoveryRevision = recoveryRevision;
+      for (const { host } of [...this.#clients.keys()]) host.sessions.endAfterRecovery();
+    }
+    return recoveryRevision === this.#recoveryRevision;
   }
 
   /** Revokes the sessions of all clients, and allows no new ones. Returns undefined if there is nothing to wait for. */
@@ -208,10 +221,11 @@ export class Router {
   async #dial(url: string, options: PeerDialOptions): Promise<ClientChannel> {
     const channel = await this.#o.dial(url, options);
     this.#clusterId ??= channel.clusterId;
-    if (channel.clusterId === this.#clusterId) return channel;
+    const { clusterId, recoveryRevision } = channel;
+    const isOwn = clusterId === this.#clusterId;
+    if (isOwn && this.#followRecovery(recoveryRevision)) return channel;
     channel.close();
-    throw new StoreError("UNAVAILABLE", {
-      message: `quorate: ${url} belongs to cluster ${formatId(channel.clusterId)}, not ${formatId(this.#clusterId)}`,
-    });
+    const other = `belongs to cluster ${formatId(clusterId)}, not ${formatId(this.#clusterId)}`;
+    throw new StoreError("UNAVAILABLE", { message: `quorate: ${url} ${isOwn ? "was replaced by a recovery" : other}` });
   }
 }

@@ -107,6 +107,7 @@ export class Session implements AsyncDisposable {
           cause === undefined ? "quorate: the session is closed because its client is closing" : undefined,
           cause,
         ),
+      discard: () => void (this.#endsWithClient && this[Symbol.asyncDispose]()),
       revoke: async (graceOver) => {
         if (this.hasJob) await Promise.race([this.#closed.promise, graceOver]);
         if (this.#endsWithClient || this.#closing !== undefined) await this[Symbol.asyncDispose]();

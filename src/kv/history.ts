@@ -90,11 +90,7 @@ export class ChangeHistory {
     this.#stagedBytes = 0;
     this.#next = revision + 1;
     if (staged === undefined) {
-      this.#staged = [];
-      this.#revisions = [];
-      this.#head = 0;
-      this.bytes = 0;
-      this.first = this.#next;
+      this.restart(revision + 1);
       return;
     }
     if (staged.length === 1) {
@@ -109,6 +105,16 @@ export class ChangeHistory {
       this.#revisions = this.#revisions.slice(this.#head);
       this.#head = 0;
     }
+  }
+
+  /** Empties the history. `next` is as in the constructor. */
+  restart(next: number): void {
+    this.#staged = [];
+    this.#revisions = [];
+    this.#head = 0;
+    this.bytes = 0;
+    this.first = next;
+    this.#next = next;
   }
 
   /** Undefined if the history does not have this revision. */

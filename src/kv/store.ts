@@ -466,6 +466,13 @@ export class Store {
     this.compactRevision = at;
   }
 
+  /** Goes on at a much higher revision, and compacts all below it. */
+  skipTo(at: number): void {
+    this.revision = revision(Math.max(at, this.revision));
+    this.compactRevision = this.revision;
+    this.history.restart(this.revision + 1);
+  }
+
   /**
    * True if no key of the span changed from revision `from` to `at`, even if `from` is compacted. False also if this
    * member no longer knows. The caller must pin `at`.

@@ -6,10 +6,11 @@
  * Both the client's concurrency primitives and a member's lock and election services run this code.
  */
 
-import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes, toByteString } from "../base/bytes.ts";
+import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, isBytes } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
+import { endsWithLease, SLASH } from "../protocol/lock-keys.ts";
 import type { Compare, RangeRequest, Request, TxnRequest } from "../protocol/requests.ts";
 import type { KeyAhead, Response, ResultOf } from "../protocol/responses.ts";
 import type { CallContext } from "./retry.ts";
@@ -45,8 +46,6 @@ export function withRetries(context: CallContext, send: Send): RetryingSend {
     });
   };
 }
-
-const SLASH = 0x2f;
 
 export type QueueKind = "lock" | "election";
 
@@ -113,13 +112,6 @@ export const hasNoLease: IsForeign = (_, { lease }) => lease === NO_LEASE;
 
 export const hasOtherName: IsForeign = (queueKey, before) =>
   before.key.lastIndexOf(SLASH) >= queueKey.prefix.length || !endsWithLease(before);
-
-/** Whether this is the key of a lock or an election, and not data. Some of etcd's clients write the lease in decimal. */
-function endsWithLease({ key, lease }: KeyAhead): boolean {
-  if (lease === NO_LEASE) return false;
-  const id = toByteString(key.subarray(key.lastIndexOf(SLASH) + 1)).replace(/^0+/, "");
-  return id === lease.toString(16) || id === lease.toString() || id === BigInt.asUintN(64, lease).toString(16);
-}
 
 /**
  * The error for a caller that would wait for a foreign key. Data may never be deleted. And the caller itself may hold

@@ -71,7 +71,15 @@ export async function startReplica(
   try {
     const replica = await Autopilot.start(
       world,
-      { ...serverOptions, peers, clusterToken, autopilot, localSecret, ...threads },
+      {
+        ...serverOptions,
+        peers,
+        clusterToken,
+        autopilot,
+        localSecret,
+        isInMemory: options.dir === undefined,
+        ...threads,
+      },
       metrics,
     );
     file?.follow(throughStages(replica));

@@ -28,6 +28,7 @@ export function fixedReplica(member: LocalMember): LocalReplica {
     stopped: member.stopped,
     onChange: listeners.add,
     bootstrap: () => Promise.reject(badConfig("bootstrap() needs the autopilot")),
+    recover: () => Promise.reject(badConfig("recover() needs the autopilot")),
     handover() {},
     close({ transferLeadership = true }) {
       stop();

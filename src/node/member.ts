@@ -1,12 +1,12 @@
 /** Assembles a member on Node.js: its disk, network, TLS and metrics. */
 import type { BackupOptions } from "../backup/options.ts";
-import { openBackupUrl } from "../platform/node/backup-url.ts";
 import { onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { RoutedMember } from "../client/router.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
+import { openBackupUrl } from "../platform/node/backup-url.ts";
 import { warnOnLowFdLimit } from "../platform/node/fd-limit.ts";
 import type { ExpectedClaims } from "../platform/node/jwt.ts";
 import { nodeWorld } from "../platform/node/world.ts";

@@ -1,7 +1,7 @@
-import { BACKUP_FAILED } from "../server/background/backups.ts";
 import { NOT_READY, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
 import { closeReplica, followReplica, handOver, type LocalReplica } from "../autopilot/local-replica.ts";
-import type { NodeStatus, Role } from "../autopilot/status.ts";
+import { RECOVER_OPTIONS } from "../autopilot/options.ts";
+import type { NodeStatus, RecoverOptions, Recovery, Role } from "../autopilot/status.ts";
 import { onceAborted } from "../base/abort.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -13,6 +13,7 @@ import { simulation } from "../client/simulated.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
+import { BACKUP_FAILED } from "../server/background/backups.ts";
 import { openAutopilot } from "./autopilot.ts";
 import { fixedReplica } from "./fixed-replica.ts";
 import { openMember } from "./member.ts";
@@ -106,7 +107,8 @@ export class Node implements AsyncDisposable {
    *
    * With `autopilot`, it returns as soon as the replica listens, and opens its data afterwards. Errors from then on,
    * such as `WAL_CORRUPT`, resolve `closed`. If another process has the `dir`, this one is a spare, and takes over when
-   * the directory is free.
+   * the directory is free. A single member with `backup` has the autopilot by default. It returns when it serves, or when
+   * it must wait: for the target, or for `recover()`.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.
@@ -122,9 +124,14 @@ export class Node implements AsyncDisposable {
         log: logger = warningsOnly(options.name ?? "default"),
         signal,
         thread,
-        autopilot = false,
+        autopilot: given,
         ...rest
       } = copyOptions(options);
+      const isImplied =
+        given === undefined &&
+        rest.backup !== undefined &&
+        (rest.peers ?? rest.join ?? rest.listenPeerUrl) === undefined;
+      const autopilot = given ?? isImplied;
       if (thread === true && rest.backup?.target !== undefined) {
         throw badConfig("backup.target cannot move to a worker thread: use backup.url, or no thread");
       }
@@ -139,9 +146,21 @@ export class Node implements AsyncDisposable {
         const startThread = await threads?.threadStarter(settings, log);
         replica = await openAutopilot(rest, settings, { log, signal, startThread });
       }
-      return new Node(replica, router, autopilot !== false);
+      const node = new Node(replica, router, autopilot !== false);
+      if (isImplied) await node.#opened(signal);
+      return node;
     } catch (error) {
       throw withOwnCommand(error);
+    }
+  }
+
+  /** Without the option `autopilot`, callers expect the member and its errors at once. */
+  async #opened(signal: AbortSignal | undefined): Promise<void> {
+    try {
+      await this.#until(() => this.isReady || this.#replica.state.isBlocked === true, signal);
+    } catch (error) {
+      await this.close();
+      throw error;
     }
   }
 
@@ -220,13 +239,16 @@ export class Node implements AsyncDisposable {
    */
   async ready(options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
     check(READY_OPTIONS, options);
-    const { signal } = options;
-    if (this.isReady && signal?.aborted !== true) return;
+    await this.#until(() => this.isReady, options.signal);
+  }
+
+  async #until(holds: () => boolean, signal: AbortSignal | undefined): Promise<void> {
+    if (holds() && signal?.aborted !== true) return;
     const cleanUps: (() => void)[] = [];
     await new Promise<void>((resolve, reject) => {
       cleanUps.push(
         onceAborted(signal, () => reject(new StoreError("CANCELLED", { cause: signal?.reason }))),
-        this.#replica.onChange(() => this.isReady && resolve()),
+        this.#replica.onChange(() => holds() && resolve()),
         onceAborted(this.#stopped.signal, () => reject(this.#stopped.signal.reason)),
       );
     }).finally(() => {
@@ -241,6 +263,21 @@ export class Node implements AsyncDisposable {
    */
   bootstrap(): Promise<void> {
     return this.#replica.bootstrap();
+  }
+
+  /**
+   * Makes the cluster go on after it has lost its quorum for good. It needs the autopilot. Call it on any one replica, and
+   * only after a person has decided that the lost voters do not return: never at each start.
+   *
+   * It takes the newest state among the running replicas and the backups, and begins a new generation with it. The other
+   * replicas join that. Writes may be lost, so first look at the result of `dryRun`. All sessions and locks end.
+   *
+   * Throws `BAD_CONFIG` while it can reach a quorum, or if no data is left; `UNAVAILABLE` if the backup target or the
+   * bootstrap hook fails; and `CLUSTER_MISMATCH` or `CANCELLED` if another call was first.
+   */
+  async recover(options: RecoverOptions = {}): Promise<Recovery> {
+    check(RECOVER_OPTIONS, options);
+    return this.#replica.recover({ dryRun: options.dryRun, lockDelayMs: options.lockDelayMs });
   }
 
   /** Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. */
@@ -284,7 +321,8 @@ export class Node implements AsyncDisposable {
    * sessions that were opened with a `lease`, and keys with a `ttl` are not revoked.
    *
    * With the autopilot, it includes `handover()`. With `leave`, a voter gives up its vote even without a successor, if
-   * the other voters have a quorum: use this to shrink a cluster with fixed `peers`.
+   * the other voters have a quorum: use this to shrink a cluster with fixed `peers`. If all replicas close, and have
+   * `backup`, they seal the data and upload it. The next replicas then go on by themselves, even with empty disks.
    */
   async close(options: { readonly transferLeadership?: boolean; readonly leave?: boolean } = {}): Promise<void> {
     check(CLOSE_OPTIONS, options);

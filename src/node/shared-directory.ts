@@ -90,6 +90,10 @@ class DirectoryWaiter implements Stage {
     throw badConfig("cannot bootstrap a cluster: another process has the data directory");
   }
 
+  async recover(): Promise<never> {
+    throw badConfig("cannot recover the cluster: another process has the data directory, so recover there");
+  }
+
   /** This process has no vote. If it gets the directory later, the next stage hands that one over. */
   handover(): void {
     this.state = { ...this.state, isHandedOver: true };

@@ -1,6 +1,5 @@
 import { Catalog } from "../backup/catalog.ts";
 import { nameOf, positionOf } from "../backup/names.ts";
-import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -9,6 +8,7 @@ import { check, count, firstArgument, flag, func, object, type Schema, text } fr
 import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
+import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { nodeChecksum } from "../platform/node/checksum.ts";
 import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
 import { nodeWorld } from "../platform/node/world.ts";

@@ -2,6 +2,7 @@
 import type { Suspended } from "../autopilot/autopilot.ts";
 import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
+import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
 import type { Logger } from "../platform/log.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
 import type { LocalMember, MemberOptions } from "./member.ts";
@@ -51,6 +52,7 @@ export type ToWorker =
   | readonly ["channel", member: number, ToListener]
   | readonly ["result", call: number, value: unknown, PlainError | undefined]
   | readonly ["handover" | "close", CloseOptions]
+  | readonly ["recover", call: number, RecoverOptions]
   /** Closes as fast as possible, or cancels the opening. */
   | readonly ["stop"];
 
@@ -62,7 +64,8 @@ export type FromWorker =
   | readonly ["memberStopped", member: number, PlainError | undefined]
   /** The first of these messages says that the plan is open. Only the autopilot has a state. */
   | readonly ["state", ReplicaState | undefined, member: number | undefined]
-  | readonly ["hook", call: number, Hook, argument: string | undefined]
+  | readonly ["hook", call: number, Hook, args: readonly unknown[]]
+  | readonly ["recovered", call: number, Recovery | undefined, PlainError | undefined]
   | readonly ["log", keyof Logger, fields: object, message: string]
   /** The last message: the databases are closed. The error stopped the worker, or prevented its opening. */
   | readonly ["stopped", PlainError | undefined];

@@ -1,6 +1,7 @@
 /** The entry point of the worker thread that runs a member (decision 49). The build makes it `dist/cjs/thread-worker.js`. */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
+import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
@@ -29,6 +30,7 @@ export const workerUrl: string = import.meta.url;
 interface Running {
   readonly stopped: Promise<StoreError | undefined>;
   handover?(options: CloseOptions): void;
+  recover?(options: RecoverOptions): Promise<Recovery>;
   close(options: CloseOptions): Promise<void>;
   stopNow(error?: StoreError): void;
 }
@@ -123,7 +125,9 @@ class MemberWorker {
       };
     }
     const { settings, hooks, resumes } = autopilot;
-    const forwarded = Object.fromEntries(hooks.map((name) => [name, (id?: string) => this.#callHook(name, id)]));
+    const forwarded = Object.fromEntries(
+      hooks.map((name) => [name, (...args: unknown[]) => this.#callHook(name, args)]),
+    );
     const replica = await startReplica(options, { ...settings, ...forwarded }, { log, resumes });
     const send = (): void => this.#sendState(replica.state, replica.server && replica.member);
     replica.onChange(send);
@@ -164,11 +168,11 @@ class MemberWorker {
     return number;
   }
 
-  #callHook(name: Hook, argument: string | undefined): Promise<unknown> {
+  #callHook(name: Hook, args: readonly unknown[]): Promise<unknown> {
     const result = deferred<unknown>();
     this.#calls.set(++this.#last, result);
     if (this.#calls.size > HOOK_CALLS_MAX) this.#calls.delete(this.#calls.keys().next().value!);
-    this.#outbox.send(["hook", this.#last, name, argument]);
+    this.#outbox.send(["hook", this.#last, name, args]);
     return result.promise;
   }
 
@@ -190,6 +194,12 @@ class MemberWorker {
       }
       case "handover":
         this.#running?.handover?.(message[1]);
+        break;
+      case "recover":
+        this.#running?.recover?.(message[2]).then(
+          (recovery) => this.#outbox.send(["recovered", message[1], recovery, undefined]),
+          (error) => this.#outbox.send(["recovered", message[1], undefined, plain(error)]),
+        );
         break;
       case "close":
         void this.#running?.close(message[1]);

@@ -8,6 +8,7 @@ import { Worker } from "node:worker_threads";
 import type { Resume } from "../autopilot/autopilot.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
+import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
 import { onceAborted } from "../base/abort.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
@@ -145,6 +146,8 @@ class MemberThread implements Stage {
   readonly #hooks: Pick<AutopilotOptions, Hook>;
   readonly #outbox: Outbox<ToWorker>;
   readonly #members = new Map<number, MemberProxy>();
+  readonly #recoveries = new Map<number, Deferred<Recovery>>();
+  #lastCall = 0;
   readonly #listeners = new Listeners();
   readonly onChange = this.#listeners.add;
 
@@ -184,6 +187,14 @@ class MemberThread implements Stage {
   /** A replica moves to its thread only when it has data. */
   async bootstrap(): Promise<void> {
     throw badConfig(`cannot bootstrap a cluster: ${this.state.name} belongs to one`);
+  }
+
+  async recover(options: RecoverOptions): Promise<Recovery> {
+    if (!running.has(this)) throw new StoreError("STOPPED");
+    const result = deferred<Recovery>();
+    this.#recoveries.set(++this.#lastCall, result);
+    this.#outbox.send(["recover", this.#lastCall, options]);
+    return result.promise;
   }
 
   handover({ transferLeadership, leave }: CloseOptions): void {
@@ -233,6 +244,13 @@ class MemberThread implements Stage {
       case "hook":
         void this.#callHook(message[1], message[2], message[3]);
         break;
+      case "recovered": {
+        const [, call, recovery, error] = message;
+        if (error === undefined) this.#recoveries.get(call)?.resolve(recovery!);
+        else this.#recoveries.get(call)?.reject(fromPlainError(error));
+        this.#recoveries.delete(call);
+        break;
+      }
       case "log":
         Atomics.sub(this.shared, SLOT.unreadLogs, 1);
         // If the logger throws, the other messages of this batch must still be handled.
@@ -274,11 +292,11 @@ class MemberThread implements Stage {
     proxy?.stopped.resolve(error as StoreError | undefined);
   }
 
-  async #callHook(call: number, name: Hook, argument: string | undefined): Promise<void> {
-    const hook = this.#hooks[name] as (argument: string | undefined) => Promise<unknown>;
+  async #callHook(call: number, name: Hook, args: readonly unknown[]): Promise<void> {
+    const hook = this.#hooks[name] as (...args: unknown[]) => Promise<unknown>;
     try {
       // A result that cannot be cloned must not fail the whole batch of messages.
-      this.#outbox.send(["result", call, structuredClone(await hook(argument)), undefined]);
+      this.#outbox.send(["result", call, structuredClone(await hook(...args)), undefined]);
     } catch (error) {
       this.#outbox.send(["result", call, undefined, toPlainError(messageOf(error))]);
     }
@@ -289,6 +307,8 @@ class MemberThread implements Stage {
     if (running.size === 0) process.off("exit", closeBeforeExit);
     for (const number of [...this.#members.keys()]) this.#removeMember(number, error);
     for (const waiting of [this.#loaded, this.#opened]) waiting.reject(error ?? new StoreError("STOPPED"));
+    for (const call of this.#recoveries.values())
+      call.reject(new StoreError("STOPPED", { outcome: "unknown", cause: error }));
     this.#stopped.resolve(error as StoreError | undefined);
   }
 }

@@ -390,6 +390,8 @@ export interface ServerHello extends Stamp {
   readonly maxCalls: number;
   /** The maximum total bytes of the requests in flight. */
   readonly maxCallBytes: number;
+  /** The revision at which the cluster's last recovery began. Absent or 0 if there was none. */
+  readonly recoveryRevision?: number | undefined;
 }
 
 export function encodeClientHello(version: number = PROTOCOL_VERSION): Uint8Array {
@@ -402,14 +404,16 @@ export function decodeClientHello(bytes: Uint8Array, start: number = 0): number 
 }
 
 export function encodeServerHello(hello: ServerHello, version: number = PROTOCOL_VERSION): Uint8Array {
-  const { clusterId, memberId, maxMessageBytes, maxCalls, maxCallBytes } = hello;
-  return pack([GREETING, version, clusterId, memberId, maxMessageBytes, maxCalls, maxCallBytes]);
+  const { clusterId, memberId, maxMessageBytes, maxCalls, maxCallBytes, recoveryRevision } = hello;
+  const optional = recoveryRevision ? [recoveryRevision] : [];
+  return pack([GREETING, version, clusterId, memberId, maxMessageBytes, maxCalls, maxCallBytes, ...optional]);
 }
 
 /** Throws `PROTOCOL_VERSION` if the server speaks another version, and `RangeError` if it is not a quorate server. */
 export function decodeServerHello(bytes: Uint8Array, start: number = 0): ServerHello {
   const from = new MsgpackReader(bytes, start);
   const version = readGreeting(from);
+  const fields = new MsgpackReader(bytes, start).array();
   if (version !== PROTOCOL_VERSION) {
     throw new StoreError("PROTOCOL_VERSION", {
       message: `quorate: the server uses protocol version ${version}, this client version ${PROTOCOL_VERSION}`,
@@ -422,5 +426,6 @@ export function decodeServerHello(bytes: Uint8Array, start: number = 0): ServerH
     maxMessageBytes: from.count(),
     maxCalls: from.count(),
     maxCallBytes: from.count(),
+    recoveryRevision: fields > 7 ? from.count() : undefined,
   };
 }

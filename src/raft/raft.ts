@@ -493,6 +493,17 @@ export class Raft {
     return index <= commit ? log.entryAt(index) : undefined;
   }
 
+  /** All later entries, committed or not. Undefined if some of them are compacted. */
+  entriesAfter(index: number): readonly Entry[] | undefined {
+    const { log } = this.#core;
+    return index < log.base.index ? undefined : log.entriesFrom(index + 1, Infinity);
+  }
+
+  get lastEntry(): EntryId {
+    const { lastIndex: index, lastTerm: term } = this.#core.log;
+    return { index, term };
+  }
+
   status(): RaftStatus {
     const core = this.#core;
     const progress: PeerStatus[] = [];

@@ -128,6 +128,8 @@ export interface ReplicaWorld extends World {
   readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
   /** Resolves with an error if a member without data must not bootstrap a cluster. It may still join one. */
   readonly objectionToBootstrap?: (() => Promise<unknown>) | undefined;
+  /** Whether a later generation of the cluster is known. The member then serves nobody. */
+  readonly isSuperseded?: (() => boolean) | undefined;
   /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */

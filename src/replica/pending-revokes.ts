@@ -4,7 +4,7 @@
  */
 import type { LeaseId, LogIndex } from "../base/ids.ts";
 import type { Entry } from "../raft/entry.ts";
-import { revokedLeases } from "../state-machine/entry-codec.ts";
+import { isCommand, revokedLeases } from "../state-machine/entry-codec.ts";
 
 export class PendingRevokes {
   readonly #committedAt: (index: LogIndex) => Entry | undefined;
@@ -32,6 +32,8 @@ export class PendingRevokes {
       const entry = this.#committedAt(at);
       if (entry === undefined) return true;
       if (entry.kind !== "normal") continue;
+      // After a seal, the next generation may be counting the TTL already.
+      if (isCommand(entry.data, "clusterSeal")) return true;
       for (const revoked of revokedLeases(entry.data)) {
         this.#entries.delete(revoked);
         this.#entries.set(revoked, at);

@@ -27,12 +27,13 @@ import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, Result, ResultOf } from "../protocol/responses.ts";
+import type { Entry, EntryId } from "../raft/entry.ts";
 import type { ConfChange, ConfState } from "../raft/membership-types.ts";
 import { Raft, type RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Command, Envelope, MembershipCommand } from "../state-machine/command.ts";
 import { encodeEnvelope, GROUP_BYTES_MAX, sealEnvelope } from "../state-machine/entry-codec.ts";
-import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
+import { type Applied, type StateMachine, sealedError } from "../state-machine/state-machine.ts";
 import type { DataDir } from "../storage/data-dir.ts";
 import { installingSnapshot, type StateBackend, type StateSnapshot } from "../storage/state-backend.ts";
 import { PeerMesh, type PeerMeshOptions } from "../transport/peers.ts";
@@ -297,12 +298,31 @@ export class Replica {
   }
 
   /**
-   * The error for new calls: `STOPPED` once the member closes, and `MEMBER_REMOVED` if the member was removed and keeps
+   * The error for new calls: `STOPPED` once the member closes or its generation is over, and `MEMBER_REMOVED` if the member was removed and keeps
    * running only because the others may need it.
    */
   get rejection(): StoreError | undefined {
     if (this.#phase !== "running") return new StoreError("STOPPED");
-    return this.#removal.rejectsCallers ? this.#removal.rejection() : undefined;
+    return this.#removal.rejectsCallers ? this.#removal.rejection() : this.#endOfGeneration;
+  }
+
+  /** The next generation may have newer writes, so even reads must fail. */
+  get #endOfGeneration(): StoreError | undefined {
+    if (this.machine.generation.isSealed) return sealedError();
+    if (this.#world.isSuperseded?.() !== true) return undefined;
+    return new StoreError("STOPPED", { message: "quorate: a later generation has replaced this member's cluster" });
+  }
+
+  /** The last entry of the log. It need not be committed. */
+  get lastEntry(): EntryId {
+    return this.#raft.lastEntry;
+  }
+
+  /** The log after a `snapshot`. Throws `UNAVAILABLE` if it has been compacted since. */
+  entriesAfter(index: number): readonly Entry[] {
+    const entries = this.#raft.entriesAfter(index);
+    if (entries === undefined) throw installingSnapshot();
+    return entries;
   }
 
   /** Throws `rejection`. `evenIfRemoved` allows the request on a removed member. */
@@ -379,6 +399,8 @@ export class Replica {
    * lease.
    */
   linearizable(deadline: number, lease?: LeaseId): Promise<void> {
+    const end = this.#endOfGeneration;
+    if (end !== undefined) return Promise.reject(end);
     const mayRevoke = (one: LeaseId, index: LogIndex): boolean =>
       this.#revokes.mayRevoke(one, this.machine.applied.index, index);
     const waiting = this.#reads.wait(deadline, lease === undefined ? undefined : (index) => !mayRevoke(lease, index));
@@ -630,7 +652,7 @@ export class Replica {
     for (const observer of this.#observers) observer.onSnapshotInstalled?.(machine);
     this.#flusher.resume(state);
     this.#proposals.replaced(index, machine.applied.term);
-    this.#reads.applied(machine.applied.index);
+    this.#releaseReads(machine.applied.index);
     this.#lastAppliedTerm = machine.applied.term;
     if (this.bootstrapped === undefined) this.#bootstrapped.resolve();
     this.#membership.updatePeers();
@@ -642,6 +664,11 @@ export class Replica {
       .close()
       .then(() => disk.remove(`state-${old.generation}`))
       .catch((error) => log.warn({ error: String(error) }, "could not remove the old state"));
+  }
+
+  #releaseReads(applied: LogIndex): void {
+    if (this.machine.generation.isSealed) this.#reads.failAll(sealedError());
+    this.#reads.applied(applied);
   }
 
   #notifyPeersChanged(): void {
@@ -733,7 +760,7 @@ export class Replica {
       },
       onIterationEnd: (index) => {
         this.#raft.applied(index);
-        this.#reads.applied(index);
+        this.#releaseReads(index);
         this.#driver.wake();
       },
       onFailure: (error) => this.fail(error),

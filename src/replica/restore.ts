@@ -14,6 +14,7 @@ import {
   decodeMeta,
   encodeLease,
   encodeMeta,
+  GENERATION_KEY,
   META_KEY as MACHINE_KEY,
   type StateMachineMeta,
 } from "../state-machine/records.ts";
@@ -180,7 +181,7 @@ async function* recordsOf(
       for (const [key, stored] of next.value) {
         const payload = openRecord(key, stored, checksum)!;
         if (key[0] === KEY_SPACE.machine && key[1] === MACHINE_KEY[1]) meta = decodeMeta(payload);
-        else if (key[0] !== KEY_SPACE.machine || key[1] !== CLUSTER_KEY[1]) {
+        else if (key[0] !== KEY_SPACE.machine || (key[1] !== CLUSTER_KEY[1] && key[1] !== GENERATION_KEY[1])) {
           const kept = restoredPayload(key, payload, withoutUsers);
           if (kept !== undefined) yield [key, kept];
         }

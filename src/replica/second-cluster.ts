@@ -44,6 +44,8 @@ export class SecondClusterGuard {
   /** Whether this member is its cluster's only one. After a restart, it knows that only once it has applied its log. */
   get isAlone(): boolean {
     const { id, soft, machine } = this.#o.replica;
+    // The members of the last generation dial its founder, and learn from the autopilot that they are replaced.
+    if (machine.generation.number > 1) return false;
     if (soft.role !== "leader" || machine.applied.term !== soft.term) return false;
     return machine.members().every((member) => member.id === id);
   }

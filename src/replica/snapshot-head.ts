@@ -10,7 +10,8 @@ export async function snapshotHeadOf(
   { id, peerClusterId }: { readonly id: MemberId; readonly peerClusterId: ClusterId },
 ): Promise<SnapshotHead> {
   const stored = await state.read(META_KEY);
-  const { revision, compactRevision } = stored === undefined ? { revision: 1, compactRevision: -1 } : decodeMeta(stored);
+  const { revision, compactRevision } =
+    stored === undefined ? { revision: 1, compactRevision: -1 } : decodeMeta(stored);
   const { index, term } = state;
   return { peerClusterId, memberId: id, index, term, revision, compactRevision, serverVersion: VERSION };
 }

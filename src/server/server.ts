@@ -3,7 +3,6 @@
  * come from `ReplicaWorld`, so the same code runs in the simulator.
  */
 
-import { Backups, objectionToEmptyCluster } from "./background/backups.ts";
 import type { Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
@@ -30,6 +29,7 @@ import { Replica } from "../replica/replica.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
 import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
+import { Backups, objectionToEmptyCluster } from "./background/backups.ts";
 import { AutoCompactor, parseRetention } from "./background/compactor.ts";
 import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
@@ -306,6 +306,10 @@ export class Server implements Service {
 
   get clusterId(): ClusterId {
     return this.#replica.machine.clusterId;
+  }
+
+  get recoveryRevision(): number {
+    return this.#replica.machine.generation.recoveryRevision;
   }
 
   get bootstrapped(): Promise<void> | undefined {

@@ -17,6 +17,8 @@ export interface Service {
   readonly id: MemberId;
   /** `NO_CLUSTER` while `bootstrapped` is a promise. */
   readonly clusterId: ClusterId;
+  /** See `Generation`. */
+  readonly recoveryRevision: number;
   /** Resolves when this member knows that its cluster is bootstrapped. Undefined if it already is. */
   readonly bootstrapped?: Promise<void> | undefined;
   readonly clock: Clock;

@@ -9,7 +9,9 @@ import type { Store } from "../kv/store.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
 import { precheckPut, runDeleteRange, runPut, runTxn } from "../kv/txn.ts";
 import type { Lessor } from "../lease/lessor.ts";
+import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
+import { endsWithLease } from "../protocol/lock-keys.ts";
 import { addedBy } from "../protocol/request-table.ts";
 import type { DeleteRangeRequest } from "../protocol/requests.ts";
 import type { LeaseListResult, OpResult, Result } from "../protocol/responses.ts";
@@ -19,12 +21,15 @@ import type { ClientSessions } from "./client-sessions.ts";
 import type {
   ClientExpireCommand,
   Envelope,
+  FoundCommand,
   LeaseCheckpointCommand,
   LeaseRevokeCommand,
   TxnCommand,
 } from "./command.ts";
+import { lockDelayLease } from "./lock-delay.ts";
 import type { MemberStore } from "./members.ts";
 import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
+import type { Generation } from "./records.ts";
 
 export interface ApplyContext {
   readonly store: Store;
@@ -34,6 +39,8 @@ export interface ApplyContext {
   readonly clientSessions: ClientSessions;
   readonly users: Users;
   readonly bootstrap: (id: ClusterId, initialMembers: readonly Member[]) => void;
+  readonly generation: () => Generation;
+  readonly setGeneration: (generation: Generation) => void;
   readonly counts: OperationCounts;
 }
 
@@ -105,6 +112,11 @@ export function startCommand(
     case "clusterBootstrap":
       context.bootstrap(command.id, command.members ?? []);
       return { result: { kind: "members", members: members.list() } };
+    case "clusterSeal":
+      context.setGeneration({ ...context.generation(), isSealed: true });
+      return { result: { kind: "members", members: members.list() } };
+    case "clusterFound":
+      return { slices: applyFound(context, command, term, budget) };
     case "clientExpire":
       applyClientExpire(context, command, term);
       return { result: { kind: "members", members: members.list() } };
@@ -197,6 +209,35 @@ function* applyLeaseRevoke(
   store.endWrite();
   if (command.createRevision === undefined) return { kind: "leaseRevoke", revision: store.revision };
   return { kind: "leaseRevoke", revision: store.revision, matched };
+}
+
+function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, budget: Budget): Slices<Result> {
+  const { store, lessor, members, alarms } = context;
+  const { id, generation: number, member, recovery } = command;
+  for (const old of members.list()) members.apply({ kind: "memberRemove", id: old.id });
+  for (const alarm of alarms.list) alarms.memberRemoved(alarm.member);
+  members.apply({ kind: "memberAdd", ...member });
+  if (recovery !== undefined) {
+    // A lock may have been released since, and its former holder would never release it again.
+    for (const lease of lessor.list()) {
+      const keys = lessor.keys(lease);
+      budget.left -= 1 + keys.length;
+      if (keys.some((key) => endsWithLease({ key: store.keys.nameOf(key), lease }))) {
+        yield* applyLeaseRevoke(context, { kind: "leaseRevoke", id: lease }, term, budget);
+      }
+      if (budget.left <= 0) yield;
+    }
+    // A session may lack writes that were applied. Without it, the client reports them as unknown, and never repeats them.
+    context.clientSessions.clear();
+    store.skipTo(recovery.revision);
+    const delay = lockDelayLease(recovery.revision);
+    if (recovery.lockDelay > 0 && lessor.lookup(delay) === undefined)
+      lessor.grant(delay, recovery.lockDelay, SYSTEM_USER);
+  }
+  const { recoveryRevision } = context.generation();
+  context.setGeneration({ number, isSealed: false, recoveryRevision: recovery?.revision ?? recoveryRevision });
+  context.bootstrap(id, []);
+  return { kind: "members", members: members.list() };
 }
 
 /** Returns the leases that still exist. */

@@ -294,6 +294,11 @@ export class ClientSessions {
     if (client?.lastSequence === lastSequence) this.#evictClient(client);
   }
 
+  /** Removes all sessions. */
+  clear(): void {
+    while (this.#lru.oldest !== undefined) this.#evictClient(this.#lru.oldest);
+  }
+
   /** Clients without a write after the entry at `index`, the least recently active first. */
   idleSince(index: number, limit: number): { readonly id: number; readonly lastSequence: number }[] {
     const idle: { id: number; lastSequence: number }[] = [];

@@ -95,6 +95,17 @@ interface Commands extends MembershipCommands, UsersCommands {
      */
     members?: readonly Member[] | undefined;
   };
+  /** The last command of a generation. The state machine rejects all later ones, except for `clusterFound`. */
+  clusterSeal: Record<never, never>;
+  /** The first command of a generation. Only its founder has it in its log (replica/founding.ts). */
+  clusterFound: {
+    id: ClusterId;
+    generation: number;
+    /** Replaces all members. */
+    member: Member;
+    /** Set if writes may be lost. The store goes on at `revision`, and grants no lock for `lockDelay` seconds. */
+    recovery?: { readonly revision: number; readonly lockDelay: number } | undefined;
+  };
   /**
    * Expires the sessions of clients that have been idle for long. In an entry of another term, the command is a no-op.
    */
@@ -138,6 +149,7 @@ export type LeaseGrantCommand = OfKind<Commands, "leaseGrant">;
 export type LeaseRevokeCommand = OfKind<Commands, "leaseRevoke">;
 export type LeaseCheckpointCommand = OfKind<Commands, "leaseCheckpoint">;
 export type AlarmCommand = OfKind<Commands, "alarm">;
+export type FoundCommand = OfKind<Commands, "clusterFound">;
 export type ClientExpireCommand = OfKind<Commands, "clientExpire">;
 
 const passthrough = Object.fromEntries(PASSTHROUGH_KINDS.map((kind) => [kind, REQUESTS.table[kind]])) as Pick<
@@ -175,6 +187,14 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   userChangePassword: [113, password],
   clusterBootstrap: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
   memberReconfigure: [120, { voters: listOf(member), promote: listOf(member), remove: listOf(member) }],
+  clusterSeal: [121, {}],
+  clusterFound: [
+    122,
+    {
+      ...{ id: cluster, generation: count, member: memberInfo },
+      recovery: optional(tuple<{ revision: number; lockDelay: number }>({ revision: count, lockDelay: count })),
+    },
+  ],
 });
 
 /** A command, with the pending call that waits for it, and the client and user that sent it. */

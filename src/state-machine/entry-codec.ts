@@ -164,13 +164,17 @@ function tooNew(what: string): StoreError {
   });
 }
 
+/** Whether the envelope at `start` has a command of this kind. False for a group. Decodes nothing. */
+export function isCommand(data: Uint8Array, kind: Command["kind"], start: number = 0): boolean {
+  // The command is an array: its length comes first, then the number of its kind.
+  return data[start] === ONE && data[start + headerBytes(data[start + 1]!) + 1] === COMMANDS.numbers[kind];
+}
+
 /** The leases that an entry revokes. Does not decode its other commands. Throws the errors of `decodeEntry`. */
 export function revokedLeases(data: Uint8Array): readonly LeaseId[] {
   const revoked: LeaseId[] = [];
   const search = (start: number, end: number): void => {
-    // The command is an array: its length comes first, then the number of its kind.
-    const kind = start + headerBytes(data[start + 1]!) + 1;
-    if (data[start] !== ONE || data[kind] !== COMMANDS.numbers.leaseRevoke) return;
+    if (!isCommand(data, "leaseRevoke", start)) return;
     const { command } = decodeEnvelope(data.subarray(start, end));
     if (command.kind === "leaseRevoke") revoked.push(command.id);
   };

@@ -46,6 +46,20 @@ export const COMPACTED_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 1);
 /** The id of the cluster, from the first entry of its log. */
 export const CLUSTER_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 2);
 
+/** The `Generation`. Absent in a first generation that is not sealed. */
+export const GENERATION_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 3);
+
+/** A cluster begins a new generation after a clean stop of all its replicas, and at a recovery. */
+export interface Generation {
+  readonly number: number;
+  /** The state has all writes of the generation, and accepts no more. */
+  readonly isSealed: boolean;
+  /** The revision at which the last recovery began. Writes below it may be lost. 0 if there was none. */
+  readonly recoveryRevision: number;
+}
+
+export const FIRST_GENERATION: Generation = { number: 1, isSealed: false, recoveryRevision: 0 };
+
 export interface StateMachineMeta {
   /**
    * The store's revision. The records do not always show it, because a compaction may have removed the newest one
@@ -532,6 +546,24 @@ export function encodeCluster(id: ClusterId): Uint8Array {
 
 export function decodeCluster(bytes: Uint8Array): ClusterId {
   return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
+}
+
+/** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte */
+export function encodeGeneration({ number, recoveryRevision, isSealed }: Generation): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(18));
+  writer.u8(META_FORMAT);
+  writer.counter(number);
+  writer.counter(recoveryRevision);
+  writer.u8(Number(isSealed));
+  return writer.finish();
+}
+
+export function decodeGeneration(bytes: Uint8Array): Generation {
+  return decode("generation", META_FORMAT, bytes, (reader) => ({
+    number: reader.counter(),
+    recoveryRevision: reader.counter(),
+    isSealed: reader.u8() !== 0,
+  }));
 }
 
 /** The id of a removed member may never be reused. */

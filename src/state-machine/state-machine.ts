@@ -55,14 +55,19 @@ import {
   decodeClient,
   decodeCluster,
   decodeCompacted,
+  decodeGeneration,
   decodeHead,
   decodeLease,
   decodeMember,
   decodeMeta,
   encodeCluster,
   encodeCompacted,
+  encodeGeneration,
   encodeMember,
   encodeMeta,
+  FIRST_GENERATION,
+  GENERATION_KEY,
+  type Generation,
   META_KEY,
   type MemberRecord,
   memberKey,
@@ -166,6 +171,7 @@ export class StateMachineLoader {
   #meta: StateMachineMeta = EMPTY_META;
   #compacted = -1;
   #clusterId: ClusterId = NO_CLUSTER;
+  #generation: Generation = FIRST_GENERATION;
   #highestRevision = 0;
 
   /** `seed`: 8 random bytes for the hash table of keys. */
@@ -210,6 +216,7 @@ export class StateMachineLoader {
         if (key[1] === META_KEY[1]) this.#meta = decodeMeta(value);
         else if (key[1] === COMPACTED_KEY[1]) this.#compacted = decodeCompacted(value);
         else if (key[1] === CLUSTER_KEY[1]) this.#clusterId = decodeCluster(value);
+        else if (key[1] === GENERATION_KEY[1]) this.#generation = decodeGeneration(value);
         break;
     }
   }
@@ -234,6 +241,7 @@ export class StateMachineLoader {
       meta: this.#meta,
       compacted: this.#compacted,
       clusterId: this.#clusterId,
+      generation: this.#generation,
       members: this.#members,
       alarms: this.#alarms,
       clientSessions,
@@ -260,6 +268,7 @@ interface LoadedState {
   readonly meta: StateMachineMeta;
   readonly compacted: number;
   readonly clusterId: ClusterId;
+  readonly generation: Generation;
   readonly members: readonly MemberRecord[];
   readonly alarms: readonly Alarm[];
   readonly clientSessions: LoadedClientSessions;
@@ -284,6 +293,7 @@ export class StateMachine {
    * discarded. `NO_CLUSTER` until the first entry of the log is applied. Until then, no key can have changed.
    */
   clusterId: ClusterId;
+  generation: Generation;
   readonly #compactor: Compactor;
   readonly #hash: StateHash;
   readonly #context: ApplyContext;
@@ -312,8 +322,8 @@ export class StateMachine {
   #resultLimit: ResultLimit = NO_RESULT;
   #isFresh = false;
   /**
-   * The user may not run the request. The client session does not cache this rejection, so the client can authenticate
-   * and retry.
+   * The user may not run the request, or the generation is sealed. The client session does not cache this rejection, so
+   * the client can retry: after it has authenticated, or in the next generation.
    */
   #isDenied = false;
 
@@ -350,6 +360,7 @@ export class StateMachine {
     for (const record of loaded.users) this.users.load(record);
     this.access = new Access(this.users, this.lessor, this.store.keys);
     this.clusterId = loaded.clusterId;
+    this.generation = loaded.generation;
     this.#compactor = new Compactor(this.store, loaded.compacted, (revision) =>
       options.store.write(COMPACTED_KEY, encodeCompacted(revision)),
     );
@@ -361,6 +372,8 @@ export class StateMachine {
       clientSessions: this.clientSessions,
       users: this.users,
       bootstrap: (id, initialMembers) => this.#bootstrap(id, initialMembers),
+      generation: () => this.generation,
+      setGeneration: (generation) => this.#setGeneration(generation),
       counts: this.#counts,
     };
   }
@@ -458,7 +471,8 @@ export class StateMachine {
       const envelope = this.#envelopes[this.#position];
       if (envelope === undefined) return { kind: "members", members: this.#members.list() };
       const { index, term, isAwaited } = this.#current!;
-      const denied = this.users.isEnabled ? this.access.authorize(envelope.user, envelope.command) : undefined;
+      let denied = this.users.isEnabled ? this.access.authorize(envelope.user, envelope.command) : undefined;
+      if (this.generation.isSealed && envelope.command.kind !== "clusterFound") denied = sealedError();
       if (denied !== undefined) {
         this.#isDenied = true;
         throw denied;
@@ -593,6 +607,13 @@ export class StateMachine {
     this.#members.bootstrap(initialMembers);
   }
 
+  #setGeneration(generation: Generation): void {
+    this.generation = generation;
+    const record = encodeGeneration(generation);
+    this.#backend.write(GENERATION_KEY, record);
+    this.#hash.bytes(record);
+  }
+
   /** Call this between two entries, before each flush. */
   save(): void {
     if (this.#current !== undefined) fail("machine-order", `saved inside entry ${this.#current.index}`);
@@ -647,7 +668,14 @@ export const COMMAND_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "ROLE_NOT_GRANTED",
   "PERMISSION_NOT_GRANTED",
   "INVALID_AUTH_MANAGEMENT",
+  "STOPPED",
 ]);
+
+export function sealedError(): StoreError {
+  const message =
+    "quorate: all replicas have closed, and sealed the data. A replica with `autopilot` and `backup` goes on with it";
+  return new StoreError("STOPPED", { message });
+}
 
 /**
  * The size limit for the result of a request on this member. Every member builds the result of a write with a sequence

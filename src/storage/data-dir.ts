@@ -8,6 +8,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Disk, DiskLock } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
+import type { Entry } from "../raft/entry.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
@@ -53,6 +54,8 @@ export interface CreateOptions {
   readonly conf: ConfState;
   /** The log begins after this entry, as if a snapshot ended there. Default: index 0, term 0. */
   readonly base?: { readonly index: LogIndex; readonly term: Term };
+  /** The log after `base`. */
+  readonly entries?: readonly Entry[];
   /** Members that have data from the start. If one of them comes back with an empty directory, it has lost its data. */
   readonly seenMembers?: readonly MemberId[];
   /** The initial records of the state. */
@@ -109,7 +112,7 @@ export async function clearCreation(disk: Disk): Promise<void> {
  * `probeDataDir`. After a crash at any step the directory is empty or complete.
  */
 export async function createDataDir(disk: Disk, options: CreateOptions): Promise<void> {
-  const { identity, conf, checksum } = options;
+  const { identity, conf, checksum, entries = [] } = options;
   const base = options.base ?? { index: logIndex(0), term: term(0) };
   const at = (name: string): string => `${CREATING}/${name}`;
   await clearCreation(disk);
@@ -122,11 +125,11 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
       generation: FIRST_GENERATION,
       compacted: base,
       oldest: 1,
-      hardState: { term: base.term, votedFor: undefined, commit: base.index },
+      hardState: { term: (entries.at(-1) ?? base).term, votedFor: undefined, commit: base.index },
       truncateFrom: undefined,
       install: { ...base, conf },
       seenMembers: options.seenMembers ?? [],
-      entries: [],
+      entries,
     },
     0,
     checksum,

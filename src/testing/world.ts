@@ -3,7 +3,7 @@
  * demand. It runs one event, then all promise callbacks that follow from this event, then the next event. So the same
  * seed gives the same run.
  */
-import { MemoryTarget } from "./memory-target.ts";
+
 import { encodeUtf8, toHex } from "../base/bytes.ts";
 import { crc32 } from "../base/crc32.ts";
 import { StoreError } from "../base/errors.ts";
@@ -20,6 +20,7 @@ import type { Random } from "../platform/random.ts";
 import type { HttpExchange } from "../transport/http-exchange.ts";
 import { MemoryNetwork } from "../transport/memory.ts";
 import type { Connection, Network } from "../transport/network.ts";
+import { MemoryTarget } from "./memory-target.ts";
 import { guardDisk } from "./process-disk.ts";
 import { Trace } from "./trace.ts";
 import { ClockDrift, Gate, HostClock, VirtualClock } from "./virtual-clock.ts";

@@ -78,6 +78,8 @@ export interface ChannelOptions {
 
 export interface ClientChannel extends RetirableChannel {
   readonly clusterId: ClusterId;
+  /** As in `ServerHello`. */
+  readonly recoveryRevision?: number | undefined;
   readonly memberId: MemberId;
   /** The leader that the member reported last. `onLeader` is called for each report. */
   readonly leader: LeaderChange | undefined;
@@ -167,6 +169,7 @@ export function connectChannel(connection: Connection, options: ChannelOptions):
 
 class SocketChannel implements ClientChannel {
   readonly clusterId: ClusterId;
+  readonly recoveryRevision: number | undefined;
   readonly memberId: MemberId;
   readonly closed: Promise<void>;
   leader: LeaderChange | undefined;
@@ -215,6 +218,7 @@ class SocketChannel implements ClientChannel {
     this.#log = options.log;
     this.#hello = hello;
     this.clusterId = hello.clusterId;
+    this.recoveryRevision = hello.recoveryRevision;
     this.memberId = hello.memberId;
     const frameCapacity = hello.maxMessageBytes - MESSAGE_OVERHEAD - CALL_HEADER - OPERATION_BYTES;
     this.#maxSendBytes = Math.min(options.maxSendBytes ?? 2 << 20, frameCapacity);

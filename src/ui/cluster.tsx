@@ -1,7 +1,8 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
-import { describeBackups } from "../health/backup.ts";
+
 import { useRef } from "preact/hooks";
 import { autopilotOf } from "../health/autopilot.ts";
+import { describeBackups } from "../health/backup.ts";
 import { checkHealth } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
 import { Autopilot } from "./autopilot.tsx";

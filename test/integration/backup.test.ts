@@ -21,7 +21,10 @@ test("a single member backs up by itself, and a URL restores the newest backup o
   await node.close();
   expect(await snapshotStatus(url)).toMatchObject({ revision: second });
   const older = (await listBackups(url)).find(({ revision }) => revision === first)!;
-  for (const [file, value] of [[url, "2"], [older.url, "1"]] as const) {
+  for (const [file, value] of [
+    [url, "2"],
+    [older.url, "1"],
+  ] as const) {
     await restoreSnapshot({ file, dir: join(root, value) });
     await using restored = await Node.open({ dir: join(root, value) });
     expect(await restored.client().getText("key")).toBe(value);

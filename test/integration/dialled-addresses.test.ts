@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type WebSocket, WebSocketServer } from "ws";
-import { bootstrapAt } from "../../src/node/bootstrap.ts";
+import { commandsFor } from "../../src/node/bootstrap.ts";
 import { Node } from "../../src/node/node.ts";
 import type { NodeOptions } from "../../src/node/options.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
@@ -84,7 +84,7 @@ describe("a dialled address that sends too many bytes before its proof is discon
 test("a replica that listens on every address redirects from loopback to its advertised address", async () => {
   await using node = await Node.open({ ...OWN, listenPeerUrl: "ws://0.0.0.0:0", autopilot: { bootstrap: "manual" } });
   const url = `ws://localhost:${new URL(node.peerUrl!).port}`;
-  await bootstrapAt(url, OWN.secret, undefined);
+  await (await commandsFor(url, OWN.secret, undefined)).bootstrap();
   await node.client().put("a", "1");
   const dial = peerClientDialer({ ...nodeWorld({ dir: "." }), network: new WebSocketNetwork(), secret: OWN.secret });
   const closing = new AbortController();

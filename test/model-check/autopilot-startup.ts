@@ -131,14 +131,21 @@ export class StartupModel extends ActionModel<State> {
         ? { kind: "hook", stored: stored === undefined ? undefined : clusterId(stored), failure }
         : { kind: "list", names: this.#listed, list: "list" };
     const name = NAMES[i]!;
-    return { instance: name + life, name, candidate: clusterId(candidateOf(state, i)), authority, command: "" };
+    return {
+      instance: name + life,
+      name,
+      candidate: clusterId(candidateOf(state, i)),
+      authority,
+      command: "",
+      recovery: "",
+    };
   }
 
   #peers(state: State, i: number): Peer[] {
     return state.machines[i]!.heard.flatMap((report, j) => {
       if (report === null) return [];
       const id = report.cluster === undefined ? undefined : clusterId(report.cluster);
-      const cluster = id === undefined ? undefined : { id, peerId: id };
+      const cluster = id === undefined ? undefined : { id, peerId: id, generation: 1, recoveryRevision: 0 };
       return [{ ...report, name: NAMES[j]!, list: "list", cluster, view: report.hasData ? {} : undefined }];
     });
   }

@@ -2,6 +2,7 @@
  * The model checking cases, by name. The tests run those with a number of worlds, and `npm run test:model` any of
  * them.
  */
+import type { Options as GenerationsOptions } from "./autopilot-generations.ts";
 import type { Options as MembershipOptions } from "./autopilot-membership.ts";
 import type { Options as StartupOptions } from "./autopilot-startup.ts";
 import type { Budget as ClientsBudget } from "./client-sessions.ts";
@@ -56,6 +57,9 @@ const firstStart = (options: FirstStartOptions) => async (): Promise<Model> => {
 
 const startup = (options: StartupOptions) => async (): Promise<Model> =>
   new (await import("./autopilot-startup.ts")).StartupModel(options);
+
+const generations = (options: GenerationsOptions) => async (): Promise<Model> =>
+  new (await import("./autopilot-generations.ts")).GenerationsModel(options);
 
 const membership = (options: MembershipOptions) => async (): Promise<Model> =>
   new (await import("./autopilot-membership.ts")).MembershipModel(options);
@@ -394,6 +398,45 @@ export const CASES: readonly Case[] = [
     what: "two replicas call the hook. A response is lost, one restarts, the voter is swapped, and a disk is lost",
     model: startup({ authority: "hook", replicas: 2, budget: { lose: 1, restart: 1, move: 1, wipe: 1 } }),
     worlds: 1_704,
+  },
+  {
+    name: "autopilot/first-generation",
+    what: "two replicas start with an empty target. One crashes, and one loses its disk",
+    model: generations({ isRunning: false, budget: { write: 1, backup: 1, crash: 1, wipe: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/seal",
+    what: "a seal, with a backup and a copy before or after it. A replica crashes, and one loses its disk",
+    model: generations({ isRunning: true, budget: { write: 1, seal: 1, backup: 1, copy: 1, crash: 1, wipe: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/two-seals",
+    what: "two generations are sealed, and a replica crashes",
+    model: generations({ isRunning: true, budget: { write: 1, seal: 2, crash: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/recover",
+    what: "a recovery at any moment, also beside a seal and the old voter. A replica crashes",
+    model: generations({ isRunning: true, budget: { write: 2, seal: 1, copy: 1, recover: 1, crash: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/two-recoveries",
+    what: "two recoveries, while the clock is stuck. A replica loses its disk",
+    model: generations({ isRunning: true, clock: "stuck", budget: { write: 2, backup: 1, recover: 2, wipe: 1 } }),
+    worlds: 1,
+  },
+  {
+    name: "autopilot/generations",
+    what: "two seals and two recoveries, with a backup, a copy, a crash and a lost disk",
+    model: generations({
+      isRunning: true,
+      budget: { write: 2, seal: 2, backup: 1, copy: 1, recover: 2, crash: 1, wipe: 1 },
+    }),
+    worlds: undefined,
   },
   {
     name: "autopilot/swap",

@@ -6,11 +6,11 @@ import type { ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts"
 
 export const INTERVAL_MS = 5_000;
 
-/** As in a Deployment. */
+/** As in a Deployment, without a bootstrap hook. */
 export const withBackup =
   (backup: BackupOptions = {}) =>
   ({ platform }: SimulatedReplicas): ReplicaOptions => ({
-    autopilot: platform,
+    autopilot: { discovery: platform.discovery! },
     backup: { intervalMs: INTERVAL_MS, ...backup },
   });
 

@@ -20,6 +20,7 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
   return {
     id: STAMP.memberId,
     clusterId: STAMP.clusterId,
+    recoveryRevision: 0,
     clock,
     log: silent,
     isRunning: true,

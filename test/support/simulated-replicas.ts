@@ -44,6 +44,8 @@ export class SimulatedReplicas {
   readonly withoutTarget = new Set<string>();
   /** The row of the bootstrap hook. */
   stored: string | undefined;
+  /** Its rows for the later generations. */
+  readonly #later: Record<number, string> = {};
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
 
@@ -62,8 +64,12 @@ export class SimulatedReplicas {
   get platform(): AutopilotSettings {
     return {
       discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
-      bootstrap: async (id) => (this.stored ??= id),
+      bootstrap: async (id, generation) => this.store(id, generation),
     };
+  }
+
+  store(id: string, generation: number): string {
+    return generation === 1 ? (this.stored ??= id) : (this.#later[generation] ??= id);
   }
 
   /** Starts a replica on this host. Resolves when it listens, which takes virtual time. */

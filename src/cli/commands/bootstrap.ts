@@ -1,5 +1,21 @@
 /** `quorate bootstrap`: makes a waiting replica with the autopilot bootstrap a cluster. */
+import type { LocalReplica } from "../../autopilot/local-replica.ts";
+import type { ClientTls } from "../../node/tls.ts";
 import type { QuorateCommand } from "../globals.ts";
+
+/** The replica at a peer address, with the credentials of the command line. */
+export async function replicaAt(
+  address: string,
+  secretFile: string | undefined,
+  tls: ClientTls | undefined,
+): Promise<Pick<LocalReplica, "bootstrap" | "recover"> & { readonly url: string }> {
+  const [{ readSecret }, { commandsFor }] = await Promise.all([
+    import("../config.ts"),
+    import("../../node/bootstrap.ts"),
+  ]);
+  const url = address.includes("://") ? address : `${tls === undefined ? "ws" : "wss"}://${address}`;
+  return { url, ...(await commandsFor(url, secretFile === undefined ? undefined : readSecret(secretFile), tls)) };
+}
 
 export function registerBootstrap(program: QuorateCommand): void {
   program
@@ -8,12 +24,8 @@ export function registerBootstrap(program: QuorateCommand): void {
     .setting("secret-file", "<file>", "file that holds the cluster secret")
     .examples("$ quorate bootstrap ws://10.0.0.7:7401 --secret-file secret")
     .run(async ({ tls }, address: string, { secretFile }: { readonly secretFile?: string }) => {
-      const [{ readSecret }, { bootstrapAt }] = await Promise.all([
-        import("../config.ts"),
-        import("../../node/bootstrap.ts"),
-      ]);
-      const url = address.includes("://") ? address : `${tls === undefined ? "ws" : "wss"}://${address}`;
-      await bootstrapAt(url, secretFile === undefined ? undefined : readSecret(secretFile), tls);
+      const { url, bootstrap } = await replicaAt(address, secretFile, tls);
+      await bootstrap();
       process.stdout.write(`Bootstrapped a cluster at ${url}\n`);
     });
 }

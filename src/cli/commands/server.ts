@@ -115,8 +115,12 @@ export function registerServer(program: QuorateCommand): void {
       const join = options.join as readonly string[] | undefined;
       const initial = options.initialCluster as Peers | undefined;
       const autopilot = autopilotOf(options);
-      const { backupUrl, backupInterval } = options as { readonly backupUrl?: string; readonly backupInterval?: number };
-      if (backupUrl === undefined && backupInterval !== undefined) fail("badArguments", "--backup-interval needs --backup-url");
+      const { backupUrl, backupInterval } = options as {
+        readonly backupUrl?: string;
+        readonly backupInterval?: number;
+      };
+      if (backupUrl === undefined && backupInterval !== undefined)
+        fail("badArguments", "--backup-interval needs --backup-url");
       if (named === undefined && autopilot === undefined && (cluster ?? join ?? initial) !== undefined) {
         fail("badArguments", "--name is required");
       }
@@ -194,7 +198,7 @@ export function registerServer(program: QuorateCommand): void {
           advertisePeerUrl,
           insecure,
           tls,
-          autopilot,
+          autopilot: autopilot ?? false,
           backup: backupUrl === undefined ? undefined : { url: backupUrl, intervalMs: backupInterval },
           ...(join === undefined
             ? { peers, clusterToken: cluster?.clusterToken ?? settings.clusterToken }

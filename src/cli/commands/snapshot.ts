@@ -82,7 +82,11 @@ export function registerSnapshot(program: QuorateCommand): void {
     .option("--initial-cluster-token <text>", "token of the new cluster; must differ from the token of the old one")
     .option("--initial-advertise-peer-urls <url>", "this member's address in --initial-cluster")
     .setting("config", "<file>", "cluster.config.json of the new cluster, instead of the flags")
-    .option("--bump-revision <n>", "add this to the revision (up to the time in microseconds); 0 keeps it", wholeNumber(0))
+    .option(
+      "--bump-revision <n>",
+      "add this to the revision (up to the time in microseconds); 0 keeps it",
+      wholeNumber(0),
+    )
     .option("--mark-compacted", "mark all older revisions as compacted; --bump-revision always does this")
     .option("--without-users", "restore no users and roles, for example because the root password is lost")
     .examples(
@@ -137,11 +141,12 @@ async function save(file: string, command: Command): Promise<void> {
 
 async function restore(given: string, options: RestoreFlags): Promise<void> {
   const { markCompacted, withoutUsers } = options;
-  const [{ newestAt, requireNewDir, restoreSnapshot, snapshotStatus }, { formatId }, { revisionAbove }] = await Promise.all([
-    import("../../node/snapshot.ts"),
-    import("../../base/ids.ts"),
-    import("../../replica/restore.ts"),
-  ]);
+  const [{ newestAt, requireNewDir, restoreSnapshot, snapshotStatus }, { formatId }, { revisionAbove }] =
+    await Promise.all([
+      import("../../node/snapshot.ts"),
+      import("../../base/ids.ts"),
+      import("../../replica/restore.ts"),
+    ]);
   const { targets, cluster } = await planOf(options);
   // Check all directories first. Otherwise the command could stop half-way at one that is not empty.
   for (const { dir } of targets) await requireNewDir(dir);

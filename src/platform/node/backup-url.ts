@@ -15,7 +15,9 @@ export async function openBackupUrl(text: string, givenEndpoint?: string): Promi
   }
   const { endpoint = givenEndpoint, region, ...unknown } = Object.fromEntries(url?.searchParams ?? []);
   if (url?.protocol !== "s3:" || !/^[\w.-]+$/.test(url.host) || hasUser(url) || Object.keys(unknown).length > 0) {
-    throw badConfig("the backup URL must be file:PATH, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME], without credentials");
+    throw badConfig(
+      "the backup URL must be file:PATH, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME], without credentials",
+    );
   }
   if (endpoint !== undefined && (!/^https?:/.test(endpoint) || !URL.canParse(endpoint) || hasUser(new URL(endpoint)))) {
     throw badConfig("the endpoint of the backup must be an http: or https: URL, without credentials");

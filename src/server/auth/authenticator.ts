@@ -241,7 +241,8 @@ export class Authenticator {
 
   get #signer(): Parameters<typeof signToken>[1] {
     const { hmac, replica } = this.#o;
-    return { hmac, signingKey: replica.machine.users.signingKey, clusterId: replica.machine.clusterId };
+    const { users, clusterId, generation } = replica.machine;
+    return { hmac, signingKey: users.signingKey, clusterId, recoveryRevision: generation.recoveryRevision };
   }
 }
 

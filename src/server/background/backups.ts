@@ -3,16 +3,19 @@ import { Catalog, isEmpty } from "../../backup/catalog.ts";
 import { expired, type Marker, nameOf, objectionToUpload, type Position } from "../../backup/names.ts";
 import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
+import type { Term } from "../../base/ids.ts";
 import { sleep, type Timer } from "../../platform/clock.ts";
 import type { World } from "../../platform/world.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
+import { decodeGeneration, GENERATION_KEY } from "../../state-machine/records.ts";
 import { inspectSnapshot, snapshotFile } from "../../storage/snapshot-file.ts";
 
 /** The message of the warning. */
 export const BACKUP_FAILED = "the backup has failed";
 const TICK_MS = 1_000;
+const SEAL_TIMEOUT_MS = 5_000;
 /** While clients write, a backup moves at most this many bytes per millisecond, so that it takes little of their CPU time. */
 const BUSY_BYTES_PER_MS = 10_000;
 const PACE_BYTES = 128 << 10;
@@ -37,6 +40,7 @@ export class Backups implements ReplicaObserver {
   /** The last backup that this member has uploaded and verified. */
   #verified: Position | undefined;
   #logged: string | undefined;
+  #isHurried = false;
 
   constructor(options: BackupsOptions) {
     this.#o = options;
@@ -52,13 +56,51 @@ export class Backups implements ReplicaObserver {
     this.#tick();
   }
 
+  /**
+   * Commits the last entry of the generation, as the leader of this term. While the target fails, it throws instead: the
+   * next start would have to wait for the target, even with the data on its disk.
+   */
+  async seal(term: Term): Promise<void> {
+    const { replica, clock, log } = this.#o;
+    await this.#requireOwnTarget().catch((error: unknown) => {
+      this.#warn(error);
+      throw error;
+    });
+    await replica.propose({ kind: "clusterSeal" }, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
+    log.info({ generation: replica.machine.generation.number }, "all replicas are closing: sealed the data");
+  }
+
+  /** Call this after the seal, until it returns true: then the sealed state is in the target, and verified. */
+  uploadSeal(): boolean {
+    if (!this.#isHurried) {
+      this.#isHurried = true;
+      this.#catalog.abort();
+      void Promise.resolve(this.#running).then(() => {
+        this.#dueAt = 0;
+        this.#tick();
+      });
+    }
+    return this.#verified?.isSealed === true;
+  }
+
+  /** A member that has lost its quorum after the seal can still complete its upload. */
+  get isUploadingSeal(): boolean {
+    return this.#isHurried && this.#running !== undefined && this.#verified?.isSealed !== true;
+  }
+
+  #warn(cause: unknown): void {
+    const error = messageOf(cause);
+    if (error !== this.#logged) this.#o.log.warn({ error }, BACKUP_FAILED);
+    this.#logged = error;
+  }
+
   stop(): void {
     this.#timer?.cancel();
     this.#catalog.abort();
   }
 
   #tick(): void {
-    const { clock, replica, log } = this.#o;
+    const { clock, replica } = this.#o;
     const { role, term } = replica.soft;
     // Before its first entry, a leader's last applied entry does not show that its log is the newest.
     const isResponsible = role === "leader" && replica.machine.applied.term === term;
@@ -74,9 +116,7 @@ export class Backups implements ReplicaObserver {
       if (!replica.isRunning || StoreError.is(cause, "CANCELLED")) return;
       this.#dueAt = clock.now() + Math.min(this.intervalMs, TICK_MS * 2 ** this.failures);
       this.failures += 1;
-      const error = messageOf(cause);
-      if (error !== this.#logged) log.warn({ error }, BACKUP_FAILED);
-      this.#logged = error;
+      this.#warn(cause);
     };
     this.#running = this.#backUp()
       .then(succeeded, failed)
@@ -97,7 +137,8 @@ export class Backups implements ReplicaObserver {
     }
     // A new leader continues the schedule of the old one.
     const [newest] = backups;
-    if (this.failures === 0 && newest?.generation === generation && newest.time > this.currentAt && newest.time <= now) {
+    const mayWait = this.failures === 0 && !replica.machine.generation.isSealed;
+    if (mayWait && newest?.generation === generation && newest.time > this.currentAt && newest.time <= now) {
       this.currentAt = newest.time;
       this.#dueAt = clock.now() + newest.time + this.intervalMs - now;
       return;
@@ -112,15 +153,23 @@ export class Backups implements ReplicaObserver {
   /** A cluster that is older than its target claims it here. Throws `CLUSTER_MISMATCH`. */
   async #requireOwnTarget(): Promise<Marker> {
     const { clock, replica } = this.#o;
-    const { clusterId: id, revision } = replica.machine;
-    const own = { id, peerId: replica.peerClusterId, generation: 1, revision, time: Math.round(clock.wallNow()) };
+    const { clusterId: id, revision, generation } = replica.machine;
+    const own = {
+      id,
+      peerId: replica.peerClusterId,
+      generation: generation.number,
+      revision,
+      time: Math.round(clock.wallNow()),
+    };
     let newest = await this.#catalog.newestMarker();
     if (newest === undefined || (newest.id === id && newest.generation < own.generation)) {
       newest = await this.#catalog.claim(own);
     }
     const objection = objectionToUpload(own, newest);
     if (objection === undefined) return newest;
-    throw new StoreError("CLUSTER_MISMATCH", { message: `quorate: the backup target is not used, because ${objection}` });
+    throw new StoreError("CLUSTER_MISMATCH", {
+      message: `quorate: the backup target is not used, because ${objection}`,
+    });
   }
 
   async #upload(generation: number): Promise<Position> {
@@ -129,7 +178,9 @@ export class Backups implements ReplicaObserver {
     const state = await replica.snapshot();
     try {
       const head = await snapshotHeadOf(state, replica);
-      const backup = { generation, isSealed: false, term: head.term, index: head.index, revision: head.revision, time };
+      const record = await state.read(GENERATION_KEY);
+      const isSealed = record !== undefined && decodeGeneration(record).isSealed;
+      const backup = { generation, isSealed, term: head.term, index: head.index, revision: head.revision, time };
       const file = snapshotFile(head, state);
       // A target that hangs leaves the file open.
       await this.#catalog.upload(backup, this.#paced(file)).finally(() => file.return());
@@ -172,9 +223,10 @@ export async function objectionToEmptyCluster(
   { target }: BackupOptions,
 ): Promise<unknown> {
   const advice =
-    "Restore them with `quorate snapshot restore`. For an empty cluster, use a new target (docs/operations/backup-and-restore.md)";
+    "Start with the autopilot, which goes on with them, or run `quorate snapshot restore`. For an empty cluster, use a new target (docs/operations/backup-and-restore.md)";
   return new Catalog(world, target!).contents().then(
-    (contents) => (isEmpty(contents) ? undefined : badConfig(`the backup target has the backups of a cluster. ${advice}`)),
+    (contents) =>
+      isEmpty(contents) ? undefined : badConfig(`the backup target has the backups of a cluster. ${advice}`),
     (error) => error,
   );
 }

@@ -71,7 +71,7 @@ export type SocketHost = Pick<
   | "watch"
 > &
   // If absent, the host does no authentication itself.
-  Partial<Pick<Service, "isAuthenticated">>;
+  Partial<Pick<Service, "isAuthenticated" | "recoveryRevision">>;
 
 export interface ClientListenerOptions extends SessionOptions {
   readonly network: Network;
@@ -533,9 +533,10 @@ class SocketSession {
   #sendHello(version: number): void {
     this.#stamp = { clusterId: this.#service.clusterId, memberId: this.#service.id };
     const { maxMessageBytes, maxCalls, maxCallBytes } = this.#limits;
+    const { recoveryRevision } = this.#service;
     this.#write().plain(
       FROM_SERVER.hello,
-      encodeServerHello({ ...this.#stamp, maxMessageBytes, maxCalls, maxCallBytes }),
+      encodeServerHello({ ...this.#stamp, maxMessageBytes, maxCalls, maxCallBytes, recoveryRevision }),
     );
     this.#flush();
     this.#isHandshakeDone = true;

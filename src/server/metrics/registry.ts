@@ -2,7 +2,7 @@
  * The table of metrics. Each row says how to read one metric, and gives its name and help text in `/metrics`. Metrics
  * that etcd also has keep etcd's names, so that etcd's dashboards work.
  */
-import type { Backups } from "../background/backups.ts";
+
 import { type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
 import type { Sample, Stats, Trends } from "../../health/stats.ts";
 import type { Clock } from "../../platform/clock.ts";
@@ -15,6 +15,7 @@ import type { Replica } from "../../replica/replica.ts";
 import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../../transport/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
+import type { Backups } from "../background/backups.ts";
 import type { LeaseExpirer } from "../background/lease-expiry.ts";
 import type { QuotaEnforcer } from "../background/quota.ts";
 import type { SnapshotSessions } from "../services/snapshot-sessions.ts";

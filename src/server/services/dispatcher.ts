@@ -13,6 +13,7 @@ import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { type Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
+import { isDelayed } from "../../state-machine/lock-delay.ts";
 import type { Authorizer } from "../auth/authorizer.ts";
 import type { QuotaEnforcer } from "../background/quota.ts";
 import type { Call, Handler, Handlers, Responder } from "./handlers.ts";
@@ -96,8 +97,13 @@ export class Dispatcher {
     try {
       // Each change of users or roles creates a new `permissions` object. If it has changed, `recheck` checks the
       // permissions again.
-      const { permissions } = this.#replica.machine.users;
+      const { users, lessor, generation } = this.#replica.machine;
+      const { permissions } = users;
       this.#quota.admit(request);
+      if (isDelayed(request, lessor, generation.recoveryRevision)) {
+        // With this code, all clients and the lock service retry on the same member.
+        throw new StoreError("LEADER_CHANGED", { message: "quorate: no lock is granted so soon after a recovery" });
+      }
       const dispatch = handler(request, call);
       // A request that is proposed unchanged need not be encoded again.
       const encoded = dispatch === request ? call.encoded : undefined;

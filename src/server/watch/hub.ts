@@ -242,7 +242,7 @@ export class WatchHub {
     const isCompacted = this.#compacted !== store.compactRevision;
     if (isCompacted) this.#notifyAfterCompaction();
     else if (this.#seen === store.revision) return;
-    else if (this.#index.size === 0 && this.#matching === undefined) {
+    if (this.#index.size === 0 && this.#matching === undefined) {
       this.#seen = store.revision;
       return;
     }
@@ -491,7 +491,7 @@ export class WatchHub {
     const { store } = this.#source;
     if (!cursor.stream.accepts(cursor)) {
       cursor.stream.wait(cursor);
-    } else if (cursor.next < store.compactRevision && !cursor.resumed) {
+    } else if (cursor.next < store.compactRevision && !this.#mayResume(cursor)) {
       this.#cancelCompacted(cursor);
     } else if (cursor.next > store.revision) {
       cursor.synced = true;
@@ -514,6 +514,11 @@ export class WatchHub {
       const reader = new BatchReader(this.#source, cursor.selection, cursor, pinned, lane.budget, partBytes);
       lane.reading = { cursor, revision: store.revision, slices: reader.read(), unpin };
     }
+  }
+
+  /** From before a recovery, the client may have seen changes that the store has lost. */
+  #mayResume({ resumed, next }: Cursor): boolean {
+    return resumed && next >= (this.#source.generation?.recoveryRevision ?? 0);
   }
 
   /**

@@ -15,6 +15,7 @@ import { type WireEvent, weightOf } from "../../protocol/watch.ts";
 /** `StateMachine` implements this. */
 export interface WatchSource {
   readonly store: Store;
+  readonly generation?: { readonly recoveryRevision: number };
   /** Undefined if there is no such record. Version 0 is a tombstone. Throws `STATE_CORRUPT` for a corrupt record. */
   find(main: number, sub: number): Change | undefined;
 }

@@ -1,6 +1,6 @@
 /** The autopilot and `quorate bootstrap` with peer certificates, and without a cluster secret. */
 import { expect, onTestFinished, test, vi } from "vitest";
-import { bootstrapAt } from "../../../src/node/bootstrap.ts";
+import { commandsFor } from "../../../src/node/bootstrap.ts";
 import { Node } from "../../../src/node/node.ts";
 import type { NodeOptions } from "../../../src/node/options.ts";
 import { CertificateFolder } from "../../support/certificates.ts";
@@ -17,6 +17,8 @@ async function open(options: NodeOptions): Promise<Node> {
   onTestFinished(() => node.close());
   return node;
 }
+
+const bootstrapAt = async (...replica: Parameters<typeof commandsFor>) => (await commandsFor(...replica)).bootstrap();
 
 test("only a peer certificate bootstraps a cluster, and a standby works and takes over through TLS", async () => {
   const [{ member, client }, foreign] = await Promise.all([certificates(), certificates()]);

@@ -124,7 +124,10 @@ test.skipIf(!hasPromtool)(
 );
 
 test.skipIf(!hasPromtool)("QuorateBackupsFail fires at the third failure in a row", () => {
-  for (const [failures, firing] of [[2, []], [3, ["QuorateBackupsFail"]]] as const) {
+  for (const [failures, firing] of [
+    [2, []],
+    [3, ["QuorateBackupsFail"]],
+  ] as const) {
     const scrapes = new Scrapes();
     for (let i = 0; i < 3; i++) scrapes.add(new Map([["n1", `quorate_backup_failures ${failures}\n`]]));
     scrapes.check(firing, ',alertname="QuorateBackupsFail"');

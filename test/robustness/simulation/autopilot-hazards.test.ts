@@ -90,7 +90,14 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
 
   test("a report that a founder was empty counts only if it confirms the processes that run now", () => {
     const authority = { kind: "list", names: ["a", "b"], list: "a b" } as const;
-    const self: EmptyReplica = { instance: "a2", name: "a", candidate: clusterId(1), authority, command: "" };
+    const self: EmptyReplica = {
+      instance: "a2",
+      name: "a",
+      candidate: clusterId(1),
+      authority,
+      command: "",
+      recovery: "",
+    };
     const b: Peer = { instance: "b1", name: "b", hasData: false, list: "a b" };
     expect(startupStep(self, [{ ...b, confirms: "a1,b1" }]).kind).toBe("wait");
     expect(startupStep(self, [{ ...b, confirms: "a2,b1" }]).kind).toBe("bootstrap");
@@ -103,7 +110,7 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
     const bootstrapping = world.settle(replicas.get("x").autopilot.bootstrap(), 5_000);
     await expect(bootstrapping).rejects.toMatchObject({ code: "BAD_CONFIG" });
     await world.runFor(11_000);
-    expect(stateOf("x").reason).toContain("restore a backup");
+    expect(stateOf("x").reason).toContain("quorate recover ws://x:7401");
   });
 });
 

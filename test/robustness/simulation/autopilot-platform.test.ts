@@ -344,7 +344,7 @@ describe("zones", () => {
 /** The list in docs/guide/embedding.md. Hazards 7 and 13 in autopilot-hazards.test.ts test its other lines. */
 describe("what still stops a cluster", () => {
   async function expectStopped(rig: Rig, host: string): Promise<void> {
-    await rig.until(() => /restore a backup/.test(rig.stateOf(host).reason ?? ""), 15_000);
+    await rig.until(() => /quorate recover/.test(rig.stateOf(host).reason ?? ""), 15_000);
     expect(rig.replicas.leader).toBeUndefined();
   }
 

@@ -246,7 +246,7 @@ describe("a voter that fails", () => {
     await start(["a", "b"]);
     await world.runFor(35_000);
     expect(replicas.leader).toBeUndefined();
-    for (const host of THREE) expect(stateOf(host).reason).toMatch(/There is no quorum.*restore a backup/);
+    for (const host of THREE) expect(stateOf(host).reason).toMatch(/There is no quorum.*quorate recover/);
     wipe("c");
     await start(["c"]);
     await world.runFor(5_000);

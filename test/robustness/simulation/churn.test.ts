@@ -7,6 +7,15 @@ test.for<ChurnOptions>([
   { seed: 4, severity: "graceful", bootstrap: "hook", workload: "kv", faults: ["blue/green"], seconds: 3 },
   { seed: 2, severity: "survivable", bootstrap: "list", workload: "lock", seconds: 10 },
   { seed: 3, severity: "destructive", bootstrap: "hook", workload: "kv", faults: ["empty disk"], seconds: 10 },
+  {
+    seed: 5,
+    severity: "graceful",
+    bootstrap: "hook",
+    backup: true,
+    workload: "kv",
+    faults: ["scale to zero"],
+    seconds: 5,
+  },
 ])("every guarantee holds under $severity churn (seed $seed)", async (options) => {
   const report = await simulateChurn({ nodes: 3, ...options });
   expect(Object.entries(report.verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);

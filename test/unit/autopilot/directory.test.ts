@@ -1,14 +1,22 @@
 /** How a removed member moves its data aside. */
 import { expect, test } from "vitest";
-import { finishRetiring, readCluster, retireData } from "../../../src/autopilot/directory.ts";
+import {
+  beginFounding,
+  commitFounding,
+  finishFounding,
+  finishRetiring,
+  readCluster,
+  retireData,
+} from "../../../src/autopilot/directory.ts";
 import { clusterId } from "../../../src/base/ids.ts";
 import { initialStateOf } from "../../../src/replica/bootstrap.ts";
+import { createFounder } from "../../../src/replica/founding.ts";
 import { createMember } from "../../../src/replica/opening.ts";
-import { probeDataDir } from "../../../src/storage/data-dir.ts";
+import { openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
 test("after a power loss at any step, the member is whole, or is aside and its cluster is remembered", async () => {
-  const cluster = { id: clusterId(1), peerId: clusterId(2) };
+  const cluster = { id: clusterId(1), peerId: clusterId(2), generation: 2, recoveryRevision: 7 };
   const outcomes = new Set<string>();
   for (let steps = 0, isDone = false; !isDone; steps++) {
     const world = new SimulatedWorld({ seed: 1, syncMs: [1, 1] });
@@ -35,4 +43,38 @@ test("after a power loss at any step, the member is whole, or is aside and its c
     expect(await world.settle(readCluster(disk))).toEqual(cluster);
   }
   expect(outcomes).toEqual(new Set(["present", "empty"]));
+});
+
+test("a crash at any step of a founding leaves the old member, or the new one with the old data beside it", async () => {
+  const cluster = { id: clusterId(1), peerId: clusterId(2), generation: 2, recoveryRevision: 0 };
+  const outcomes = new Set<bigint>();
+  for (let steps = 0, isDone = false; !isDone; steps++) {
+    const world = new SimulatedWorld({ seed: steps });
+    const host = world.host("a");
+    const process = host.boot();
+    const old = initialStateOf(process, { name: "a", bootstrap: { kind: "alone" } }, undefined);
+    await world.settle(createMember(process, { ...old, clusterId: clusterId(9) }));
+    const files = await world.settle(process.disk.list(""));
+    const options = { ...cluster, name: "a", peerUrl: undefined };
+    await world.settle(
+      createFounder({ ...process, disk: await world.settle(beginFounding(process.disk)) }, options, undefined),
+    );
+    void commitFounding(process.disk, cluster)
+      .then(() => finishFounding(process.disk))
+      .then(() => {
+        isDone = true;
+      });
+    for (let i = 0; i < steps; i++) await world.step();
+    host.kill("power loss");
+
+    const { disk, checksum } = host.boot();
+    await world.settle(finishRetiring(disk).then(() => finishFounding(disk)));
+    const { identity } = await world.settle(openDataDir(disk, { checksum }));
+    outcomes.add(identity.clusterId);
+    const isNew = identity.clusterId === cluster.peerId;
+    expect(await world.settle(readCluster(disk))).toEqual(isNew ? cluster : undefined);
+    expect(await world.settle(disk.list("removed"))).toEqual(isNew ? files : []);
+    expect((await world.settle(disk.list(""))).join()).not.toMatch(/found|install/);
+  }
+  expect(outcomes).toEqual(new Set([9n, 2n]));
 });

@@ -16,6 +16,7 @@ test("a replica accepts 2,048 links, and rejects one more", async () => {
         clusterToken: "",
         onChange() {},
         onBootstrap: async () => {},
+        onRecover: () => Promise.reject(new Error("no recovery")),
       }),
   );
   await world.settle(voter!.listen("ws://voter:1", []));
@@ -38,6 +39,7 @@ test("the handshake of the command gives the right to bootstrap, and that of a r
     clusterToken: "",
     onChange() {},
     onBootstrap,
+    onRecover: () => Promise.reject(new Error("no recovery")),
   });
   const url = await world.settle(links.listen("ws://waiting:1", []));
   const other = world.host("other").boot();
@@ -69,6 +71,7 @@ test("a report above 1 MiB is not accepted", async () => {
         clusterToken: "",
         onChange() {},
         onBootstrap: async () => {},
+        onRecover: () => Promise.reject(new Error("no recovery")),
       }),
   );
   spare!.setTargets(new Set([await world.settle(voter!.listen("ws://voter:1", []))]));

@@ -51,6 +51,7 @@ function linksOf(world: SimulatedWorld, name: string, onBootstrap = async () => 
     clusterToken: "",
     onChange() {},
     onBootstrap,
+    onRecover: () => Promise.reject(new Error("no recovery")),
   });
   const unknown = { id: undefined, cluster: undefined, list: undefined, confirms: undefined, view: undefined };
   links.publish({

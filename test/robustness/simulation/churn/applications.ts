@@ -160,8 +160,11 @@ export class Applications {
     if (rate !== 1) this.#drifts.push({ host, from: now, until: Infinity });
   }
 
-  /** After the cluster has recovered: each replica's workload must make progress. Stops the workloads. */
-  async checkProgress(client: Client): Promise<Verdicts> {
+  /**
+   * After the cluster has recovered: each replica's workload must make progress. Stops the workloads. Without a client,
+   * the history is lost, and is not compared.
+   */
+  async checkProgress(client: Client | undefined): Promise<Verdicts> {
     const { clock } = this.#world;
     const running = [...this.#running];
     if (this.#workload === "lock") {
@@ -172,10 +175,10 @@ export class Applications {
       await Promise.all(running.map(({ contender }) => contender?.stop()));
       return {
         "progress resumes": hasResumed ? OK : violation(`no lock within ${PROGRESS_MS} ms for ${hosts.join(", ")}`),
-        ...this.#checkFencing(await committedWrites(client, "lock")),
+        ...(client && this.#checkFencing(await committedWrites(client, "lock"))),
       };
     }
-    if (this.#workload !== "watches") return {};
+    if (this.#workload !== "watches" || client === undefined) return {};
     const collector = new Collector({
       clock,
       newest: async () => (await client.get("k")).header.revision,

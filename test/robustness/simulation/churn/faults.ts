@@ -35,13 +35,15 @@ const WITH_HOOK = [
   ...(["new address", "exchanged addresses", "reused address", "duplicate name", "rollback to the founders"] as const),
   ...(["lying discovery", "failing discovery", "failing hook"] as const),
 ] as const;
+/** These need a backup target. */
+const WITH_BACKUP = ["scale to zero", "failing target"] as const;
 const GENERAL: readonly FaultKind[] = [
   ...(["partition", "one-way partition", "partial partition", "bridge", "flapping links", "leader isolation"] as const),
   ...(["loss", "duplication", "reordering", "slow links", "pause", "leader pause", "disk stall"] as const),
   ...(["kill", "kill of several", "power loss", "power loss of all", "torn write", "leadership transfer"] as const),
   ...(["fast clock", "slow clock", "clock jump", "disk full"] as const),
 ];
-type ChurnFault = (typeof GRACEFUL | typeof AT_ONCE | typeof ROUGH | typeof WITH_HOOK)[number];
+type ChurnFault = (typeof GRACEFUL | typeof AT_ONCE | typeof ROUGH | typeof WITH_HOOK | typeof WITH_BACKUP)[number];
 
 const REPLICAS_MAX = 8;
 /** How long a platform waits for the replicas to be ready, before it continues all the same. */
@@ -52,9 +54,17 @@ const CRASH_MODES: readonly CrashMode[] = ["process", "power loss", "torn write"
 export function drawFaults({ options }: Fleet, severity: Severity, random: RandomSource): readonly string[] {
   const hasHook = options.bootstrap === "hook";
   const graceful = [...GRACEFUL, ...(hasHook && severity !== "survivable" ? AT_ONCE : [])];
-  if (severity === "graceful") return graceful;
-  const churn = [...graceful, ...ROUGH, ...(hasHook ? WITH_HOOK : [])];
-  return ["scale out", ...churn.slice(1).filter(() => random() < 0.5), ...GENERAL.filter(() => random() < 0.25)];
+  const stop = severity === "survivable" ? "SIGTERM of all" : "scale to zero";
+  if (severity === "graceful") return options.hasBackup ? [...graceful, stop] : graceful;
+  const churn = [...graceful, ...ROUGH, ...(hasHook ? WITH_HOOK : [])].filter(
+    (each) => !options.hasBackup || each !== stop,
+  );
+  return [
+    "scale out",
+    ...(options.hasBackup ? [stop, "failing target"] : []),
+    ...churn.slice(1).filter(() => random() < 0.5),
+    ...GENERAL.filter(() => random() < 0.25),
+  ];
 }
 
 export class Churn {
@@ -78,6 +88,8 @@ export class Churn {
       async ({ durationMs, begin, end, wait }) => {
         while (this.#isBusy) await wait(100);
         this.#isBusy = this.#severity === "graceful";
+        // After "scale to zero", there may be no pod to strike.
+        if (this.#fleet.kept.length === 0) this.#fleet.refill();
         begin("");
         await inject(durationMs);
         if (this.#isBusy) await this.#ready();
@@ -158,6 +170,24 @@ export class Churn {
       await this.#evict(fleet.kept.filter((pod) => pod !== stays && this.#random() < 0.7));
       await this.#wait(ms);
       fleet.refill();
+    },
+    // The new replicas may arrive before the old ones have exited.
+    "scale to zero": async (ms) => {
+      const fleet = this.#fleet;
+      const old = fleet.kept;
+      const spreadMs = fleet.pick([0, 100, 1_000])!;
+      const exits = old.map((pod) => this.#wait(spreadMs * this.#random()).then(() => this.#terminate(pod)));
+      for (const pod of old) fleet.doom(pod);
+      await (this.#random() < 0.5 ? Promise.all(exits) : this.#wait(spreadMs));
+      await this.#wait(this.#random() < 0.5 ? 100 * this.#random() : ms);
+      fleet.refill();
+      await Promise.all(exits);
+    },
+    "failing target": async (ms) => {
+      const { backupTarget } = this.#fleet.world;
+      backupTarget.fault = this.#fleet.pick(["down", "hanging", "lossy", "full"] as const);
+      await this.#wait(ms);
+      backupTarget.fault = undefined;
     },
     "two crashes": async () => {
       const votes = (pod: Pod): boolean => this.#fleet.votes(pod);

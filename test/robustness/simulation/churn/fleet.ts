@@ -11,6 +11,7 @@ import { isJoint, isMember } from "../../../../src/raft/membership.ts";
 import type { ConfState } from "../../../../src/raft/membership-types.ts";
 import type { ServerOptions } from "../../../../src/server/options.ts";
 import type { Server } from "../../../../src/server/server.ts";
+import { FIRST_GENERATION, type Generation } from "../../../../src/state-machine/records.ts";
 import type { FaultControls, LinkFaults } from "../../../../src/testing/nemesis.ts";
 import type { CrashMode, SimulatedWorld } from "../../../../src/testing/world.ts";
 import { listOf, peerUrlOf, type SimulatedReplica, SimulatedReplicas } from "../../../support/simulated-replicas.ts";
@@ -52,6 +53,8 @@ export interface Application {
 
 interface FleetOptions {
   readonly bootstrap: Bootstrap;
+  /** With a backup target, which then stands in for the hook. */
+  readonly hasBackup: boolean;
   readonly voters: number;
   readonly standbys: number;
   /** The pods take turns in this many zones. 0: they have none. */
@@ -79,7 +82,10 @@ export class Fleet implements FaultControls {
   readonly founders: readonly string[];
   /** The pods whose disks exist, by host. */
   readonly pods = new Map<string, Pod>();
-  readonly hashes: HashAgreement = new HashAgreement();
+  /** By generation, because the log of a generation goes on after its seal. */
+  readonly hashes = new Map<number, HashAgreement>();
+  /** The newest generation that any member has had. */
+  generation: Generation = FIRST_GENERATION;
   /** The id of each cluster that a member has ever had. */
   readonly clusters = new Set<ClusterId>();
   /** Processes that had not exited when their grace period ended. */
@@ -150,10 +156,12 @@ export class Fleet implements FaultControls {
     pod.process = process;
     note("boot", host, pod.url);
     const autopilot = { voters, standbys, zone: pod.zone, swapAfterMs, stabilizationMs, closeTimeoutMs };
-    const hooks = { discovery: () => this.#discover(), bootstrap: (id: string) => this.#store(pod, process, id) };
+    const store = (id: string, generation: number): Promise<string> => this.#store(pod, process, id, generation);
+    const hooks = { discovery: () => this.#discover(), bootstrap: this.options.hasBackup ? undefined : store };
+    const backup = this.options.hasBackup ? { intervalMs: 3_000 } : undefined;
     const own =
       bootstrap === "list" ? { peers: listOf(this.founders), autopilot } : { autopilot: { ...autopilot, ...hooks } };
-    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, threadStartMs, ...own }).then(
+    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, threadStartMs, backup, ...own }).then(
       (replica) => {
         process.application = launch(host, replica);
         replica.autopilot.onChange(() => this.observe());
@@ -173,11 +181,11 @@ export class Fleet implements FaultControls {
     return this.lie === undefined ? truth : this.lie(truth);
   }
 
-  async #store(pod: Pod, process: Process, id: string): Promise<string> {
+  async #store(pod: Pod, process: Process, id: string, generation: number): Promise<string> {
     await sleep(this.world.clock, 20 * this.#random());
     await this.inHook?.(pod, false);
     const hasWon = this.replicas.stored === undefined;
-    const stored = (this.replicas.stored ??= id);
+    const stored = this.replicas.store(id, generation);
     await this.inHook?.(pod, hasWon);
     // The response reaches the process later if it is paused.
     while (pod.process === process && this.world.host(pod.host).paused) await sleep(this.world.clock, 10);
@@ -260,7 +268,8 @@ export class Fleet implements FaultControls {
   canLose(pod: Pod): boolean {
     this.observe();
     const { conf } = this;
-    if (conf === undefined) return false;
+    // Any pod may be about to found the next generation.
+    if (conf === undefined || this.generation.isSealed) return false;
     // The cluster may be about to shrink to this pod.
     if (this.options.bootstrap === "hook" && this.running.some(({ process }) => process!.isClosing)) return false;
     const voters = Math.min(conf.voters.length, isJoint(conf) ? conf.votersOutgoing.length : Infinity);
@@ -318,7 +327,9 @@ export class Fleet implements FaultControls {
       this.clusters.add(member.clusterId);
       const { conf, machine } = member.replica;
       pod.conf = conf;
-      if (machine.applied.index <= this.#appliedIndex) continue;
+      const { generation } = machine;
+      if ((generation.number - this.generation.number || machine.applied.index - this.#appliedIndex) <= 0) continue;
+      this.generation = generation;
       this.#appliedIndex = machine.applied.index;
       this.conf = conf;
       if (conf.voters.length >= this.options.voters || this.fewestVoters < Infinity) {
@@ -334,7 +345,9 @@ export class Fleet implements FaultControls {
     for (const [host, { autopilot }] of this.replicas.running) {
       if (autopilot.member === undefined || autopilot.member.clusterId === NO_CLUSTER) continue;
       const { applied, stateHash } = autopilot.member.status();
-      this.hashes.add({ member: host, time: this.world.clock.now(), applied, stateHash });
+      const { number } = autopilot.member.replica.machine.generation;
+      if (!this.hashes.has(number)) this.hashes.set(number, new HashAgreement());
+      this.hashes.get(number)!.add({ member: host, time: this.world.clock.now(), applied, stateHash });
     }
   }
 

@@ -31,6 +31,8 @@ export interface ChurnOptions {
   readonly severity?: Severity | undefined;
   readonly bootstrap?: Bootstrap | undefined;
   readonly faults?: readonly string[] | undefined;
+  /** Needs the bootstrap "hook", for which the target then stands in. Default with `faults`: false. */
+  readonly backup?: boolean | undefined;
 }
 
 /** How long the cluster may take to recover after the faults, in addition to the autopilot's own delays. */
@@ -67,6 +69,9 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if (voters !== 3 && voters !== 5) throw badConfig("a churn run has 3 or 5 voters");
   const trailingEntries = draw(undefined, 3, 20, 5_000);
 
+  const hasBackup =
+    options.backup ?? (bootstrap === "hook" && options.faults === undefined && world.random("backup")() < 0.5);
+
   const history = new History<RunRecord>((line) => world.trace.add(line));
   const note = (what: string, host: string, detail: string): void => history.note(clock.now(), what, host, detail);
   const events: Record<string, number> = {};
@@ -81,7 +86,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     };
   });
   const fleet: Fleet = new Fleet(world, {
-    ...{ bootstrap, voters, note, founders: voters + draw(undefined, 0, 0, 1, 2) },
+    ...{ bootstrap, hasBackup, voters, note, founders: voters + draw(undefined, 0, 0, 1, 2) },
     ...{ swapAfterMs: draw(undefined, 2_000, 5_000, 30_000), stabilizationMs: draw(undefined, 0, 1_000, 10_000) },
     // The default outlasts the grace period, so the platform kills a voter that is still waiting.
     closeTimeoutMs: seed % 2 === 0 ? 3_000 : undefined,
@@ -116,8 +121,11 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   // The leader waits up to eight times as long after earlier swaps.
   const limitMs = RECOVERY_MS + 2 * (8 * swapAfterMs + stabilizationMs);
   // Look once in a while, because `world.until` would ask after every event.
-  for (const end = clock.now() + limitMs; clock.now() < end && !hasRecovered(fleet); ) await world.runFor(250);
-  const isRecovered = hasRecovered(fleet);
+  const recovers = async (): Promise<boolean> => {
+    for (const end = clock.now() + limitMs; clock.now() < end && !hasRecovered(fleet); ) await world.runFor(250);
+    return hasRecovered(fleet);
+  };
+  const isRecovered = await recovers();
   const verdicts: Record<string, Verdict> = {};
   let isQuiet = false;
   void applications.kv.stop().then(() => {
@@ -128,20 +136,25 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     const { client } = fleet.replicas.get(fleet.pick(fleet.running)!.host);
     Object.assign(verdicts, await world.settle(checkStore(client, clock, history, [])));
     Object.assign(verdicts, await world.settle(errorsAsViolations(applications.checkProgress(client))));
-  } else if (severity !== "destructive" || fleet.hasQuorum) {
+  } else if (severity !== "destructive" || (fleet.hasQuorum && !fleet.generation.isSealed)) {
     verdicts["the cluster recovers by itself"] = violation(`not within ${limitMs} ms: ${statusText(fleet)}`);
   } else {
     events["lost quorum"] = 1;
-    const saysSo = fleet.running.every((pod) => /restore a backup/.test(fleet.stateOf(pod)?.reason ?? ""));
+    const saysSo = fleet.running.every((pod) =>
+      /quorate recover|restore a backup/.test(fleet.stateOf(pod)?.reason ?? ""),
+    );
     verdicts["a cluster without its quorum says so"] = unless(saysSo ? [] : [statusText(fleet)]);
+    Object.assign(verdicts, await recover(fleet, applications, recovers, events));
   }
+  events.generations = fleet.generation.number;
+  const hashes = [...fleet.hashes.values()];
   for (const timer of timers) timer.cancel();
 
   const clusters = [...fleet.clusters].map(formatId);
   const added = events["autopilot: add"] ?? 0;
   const { processes = 0 } = applications.metrics;
   let fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
-  if (bootstrap === "hook" && fleet.hasTerminated) fewest = 1;
+  if ((bootstrap === "hook" && fleet.hasTerminated) || fleet.generation.number > 1) fewest = 1;
   Object.assign(verdicts, applications.checkHolders(), {
     "never two clusters": unless(clusters.length > 1 ? clusters : []),
     "no progress without a quorum": unless(withoutQuorum),
@@ -149,7 +162,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     "the membership does not flap": unless(
       added > ADDS_PER_PROCESS * processes ? [`${added} learners were added`] : [],
     ),
-    "hash agreement": fleet.hashes.verdict(),
+    "hash agreement": hashes.map((each) => each.verdict()).find(({ verdict }) => verdict !== "ok") ?? OK,
     "no member fails": unless(fleet.failures),
     "errors are named": unless(applications.unexpected.map(String)),
   });
@@ -170,7 +183,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     metrics: applications.metrics,
     faults: Object.fromEntries(nemesis.kinds.map((kind) => [kind, nemesis.counts.get(kind) ?? 0])),
     rareEvents: events,
-    hashComparisons: fleet.hashes.compared,
+    hashComparisons: hashes.reduce((sum, { compared }) => sum + compared, 0),
     ...{ virtualMs: clock.now(), events: clock.events, traceHash: world.trace.hash },
   };
   for (const host of fleet.names) fleet.kill(host, "process");
@@ -187,17 +200,40 @@ function hasRecovered(fleet: Fleet): boolean {
   return isComplete && running.length === fleet.pods.size && voters.every((pod) => fleet.votes(pod));
 }
 
-/** The only manual step: if the hook's winner has died before it had any data, all replicas name this command. */
+/** The operator's step after a quorum loss. It needs a copy of the data. */
+async function recover(
+  fleet: Fleet,
+  applications: Applications,
+  recovers: () => Promise<boolean>,
+  events: Record<string, number>,
+): Promise<Record<string, Verdict>> {
+  const { world, replicas, options, founders } = fleet;
+  const hasCopy = [...replicas.running.values()].some(
+    ({ autopilot }) => autopilot.member?.bootstrapped === undefined && autopilot.member,
+  );
+  if (!hasCopy && !options.hasBackup) return {};
+  const { host } = fleet.pick(
+    fleet.running.filter(({ name }) => options.bootstrap === "hook" || founders.includes(name)),
+  )!;
+  const failure = await world.settle(replicas.get(host).autopilot.recover({})).then(() => undefined, String);
+  if (failure !== undefined || !(await recovers())) {
+    return { "one command recovers the cluster": violation(`${failure ?? "it has returned"}: ${statusText(fleet)}`) };
+  }
+  events["manual recovery"] = 1;
+  return world.settle(errorsAsViolations(applications.checkProgress(undefined)));
+}
+
+/** The only manual step during the faults: if the hook's winner has died before it had any data, all replicas name this command. */
 function operate(fleet: Fleet, events: Record<string, number>): void {
   const pods = [...fleet.pods.values()];
-  const asks = pods.every((pod) => fleet.stateOf(pod)?.reason?.includes("quorate bootstrap") === true);
+  const { hasBackup } = fleet.options;
+  const command = hasBackup ? "quorate recover" : "quorate bootstrap";
+  const asks = pods.length > 0 && pods.every((pod) => fleet.stateOf(pod)?.reason?.includes(command) === true);
   if (!asks || fleet.clusters.size > 0 || pods.some(({ host }) => fleet.world.host(host).paused)) return;
   events["manual bootstrap"] = (events["manual bootstrap"] ?? 0) + 1;
   // If a fault interrupts it, the replicas ask again.
-  fleet.replicas
-    .get(fleet.pick(pods)!.host)
-    .autopilot.bootstrap()
-    .catch(() => {});
+  const { autopilot } = fleet.replicas.get(fleet.pick(pods)!.host);
+  (hasBackup ? autopilot.recover({}) : autopilot.bootstrap()).catch(() => {});
 }
 
 /** Records the log lines in the history, and counts the autopilot's steps. */

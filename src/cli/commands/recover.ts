@@ -1,0 +1,38 @@
+/** `quorate recover`: makes the replicas that are left after a quorum loss found the next generation of their cluster. */
+import type { Recovery } from "../../autopilot/status.ts";
+import { parseDuration, type QuorateCommand } from "../globals.ts";
+import { replicaAt } from "./bootstrap.ts";
+
+interface RecoverFlags {
+  readonly secretFile?: string;
+  readonly dryRun?: boolean;
+  readonly lockDelay?: number;
+}
+
+export function registerRecover(program: QuorateCommand): void {
+  program
+    .subcommand("recover", "after a quorum loss: go on from the newest replica or backup, with the autopilot")
+    .argument("<peer-url>", "the peer address of any running replica; run this only if the lost voters do not return")
+    .setting("secret-file", "<file>", "file that holds the cluster secret")
+    .option("--dry-run", "only say which state would be used, and what may be lost")
+    .option("--lock-delay <duration>", "for how long no lock is granted afterwards (15s)", parseDuration)
+    .examples("$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run")
+    .run(async ({ tls, format }, address: string, { secretFile, dryRun, lockDelay }: RecoverFlags) => {
+      const replica = await replicaAt(address, secretFile, tls);
+      const recovery = await replica.recover({ dryRun, lockDelayMs: lockDelay && Math.ceil(lockDelay) });
+      process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : textOf(recovery, dryRun === true)}\n`);
+    });
+}
+
+function textOf({ source, corrupt, mayLose, generation, revision }: Recovery, isDryRun: boolean): string {
+  const age =
+    source?.time === undefined
+      ? "of unknown age"
+      : `${Math.max(0, Math.round((Date.now() - source.time) / 1_000))} s old`;
+  return [
+    ...corrupt.map((name) => `skipped: ${name} is corrupt`),
+    `source: ${source ? `${source.kind} ${source.name}, at revision ${source.revision}, ${age}` : "none"}`,
+    `may be lost: ${mayLose ?? "nothing"}`,
+    isDryRun ? "Nothing was changed" : `Recovered: generation ${generation} begins at revision ${revision}`,
+  ].join("\n");
+}

@@ -1,0 +1,480 @@
+/** Seals and recoveries, on virtual time (docs/operations/backup-and-restore.md). */
+import { describe, expect, test } from "vitest";
+import { handOver } from "../../../src/autopilot/local-replica.ts";
+import type { RecoverOptions } from "../../../src/autopilot/status.ts";
+import { MARKERS, nameOf } from "../../../src/backup/names.ts";
+import type { Client } from "../../../src/client/client.ts";
+import { acquireLock, withLock } from "../../../src/concurrency/lock.ts";
+import { Session } from "../../../src/concurrency/session.ts";
+import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { FIVE, FOUR, followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
+import { simulatedClient } from "../../support/simulated-client.ts";
+import { listOf, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
+
+const NEW = ["x", "y", "z"];
+const closeAll = ({ world, replicas }: Rig, limitMs = 1_000) =>
+  world.settle(Promise.all([...replicas.running.keys()].map((host) => replicas.close(host))), limitMs);
+const killAll = ({ replicas }: Rig) => [...replicas.running.keys()].map((host) => replicas.kill(host));
+const markersOf = ({ world }: Rig) => [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(MARKERS));
+const recover = ({ world, replicas }: Rig, host: string, options: RecoverOptions = { lockDelayMs: 0 }) =>
+  world.settle(replicas.get(host).autopilot.recover(options), 30_000);
+const tokenOf = ({ world, replicas }: Rig, host: string) =>
+  world.settle(
+    withLock(replicas.get(host).client, "lock", (lock) => lock.fencingToken),
+    60_000,
+  );
+const isSealed = ({ replicas }: Rig, host: string) =>
+  replicas.get(host).autopilot.member!.replica.machine.generation.isSealed;
+const isWhole = (rig: Rig) => rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, 15_000);
+const backedUp = async (rig: Rig, host: string, value: string): Promise<void> => {
+  const { header } = await rig.put(host, value);
+  await rig.until(() => backupsOf(rig)[0]?.revision === header.revision, 2 * INTERVAL_MS);
+  await rig.world.runFor(200);
+};
+
+/** Nothing serves, however long the replicas wait. */
+async function expectWaiting(rig: Rig, reason: RegExp): Promise<void> {
+  await rig.world.runFor(15_000);
+  for (const host of rig.replicas.running.keys()) expect(rig.stateOf(host).reason).toMatch(reason);
+}
+
+describe("the target as the bootstrap hook", () => {
+  test("replicas that cannot find each other make one cluster, which begins at revision 1", async () => {
+    const rig = setUp(1, () => ({ autopilot: { discovery: [] }, backup: {} }));
+    await rig.start(THREE);
+    await rig.world.runFor(5_000);
+    const [founder, ...others] = rig.replicas.withRole("voter");
+    expect(others).toEqual([]);
+    expect((await rig.put(founder!, "1")).header.revision).toBe(2);
+  });
+
+  test("a first start waits for the target, and a restart with data does not", async () => {
+    const rig = setUp(2, withBackup());
+    rig.world.backupTarget.fault = "down";
+    await rig.start(THREE);
+    await expectWaiting(rig, /waiting for the backup target.*connection refused/);
+    rig.world.backupTarget.fault = undefined;
+    await isWhole(rig);
+    await rig.put("a", "1");
+    killAll(rig);
+    rig.world.backupTarget.fault = "hanging";
+    await rig.start(THREE);
+    await rig.ready(8_000);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test("a target that ignores create-if-absent is refused", async () => {
+    const rig = setUp(3, withBackup());
+    rig.world.backupTarget.fault = "careless";
+    await rig.start(["a"]);
+    await rig.world.runFor(2_000);
+    expect(rig.replicas.failures.join()).toMatch(/BAD_CONFIG.*ignores create-if-absent/);
+    expect(markersOf(rig)).toEqual([]);
+  });
+
+  test.each<[string, (replicas: SimulatedReplicas) => object]>([
+    ["the target", withBackup()],
+    ["a list", () => ({ peers: listOf(NEW), backup: {} })],
+    ["a new hook", ({ platform }) => ({ autopilot: platform, backup: {} })],
+    ["no peer port", () => ({ listenPeerUrl: undefined, autopilot: {}, backup: {} })],
+  ])("with %s, nothing bootstraps an empty cluster beside the backups", async (_, options) => {
+    const rig = await started(4, THREE, withBackup());
+    killAll(rig);
+    await rig.start(NEW, { autopilot: {}, ...options(rig.replicas) });
+    await expectWaiting(rig, /has not stopped cleanly.*recover/);
+    await expect(rig.world.settle(rig.replicas.get("x").autopilot.bootstrap())).rejects.toThrow(
+      "backup target belongs to",
+    );
+    expect(markersOf(rig)).toHaveLength(1);
+  });
+});
+
+describe("a clean stop of all replicas", () => {
+  test.each([1, 2, 3, 5])("of %i loses nothing: new ones with empty disks go on", async (count) => {
+    const rig = setUp(10 + count, withBackup());
+    await rig.start(FIVE.slice(0, count));
+    await rig.ready(5_000);
+    await rig.world.settle(rig.replicas.get("a").client.put("large", "x".repeat(200_000), { ttl: 600 }));
+    const { header } = await rig.put("a", "last");
+    await closeAll(rig);
+    await rig.start(NEW, { threadStartMs: count % 2 === 0 ? 100 : undefined });
+    await isWhole(rig);
+    expect(await rig.get("y")).toBe("last");
+    expect(await rig.world.settle(rig.replicas.get("z").client.getText("large"))).toHaveLength(200_000);
+    expect((await rig.put("x", "next")).header).toMatchObject({
+      clusterId: header.clusterId,
+      revision: header.revision + 1,
+    });
+    expect(markersOf(rig)).toHaveLength(2);
+  });
+
+  test("of a list loses nothing, although the signals arrive one by one", async () => {
+    const rig = await started(16, THREE, () => ({ peers: listOf(THREE), backup: {} }));
+    const closing = [];
+    for (const host of THREE) {
+      closing.push(rig.replicas.close(host));
+      await rig.world.runFor(150);
+    }
+    await rig.world.settle(Promise.all(closing), 2_000);
+    for (const host of THREE) rig.wipe(host);
+    await rig.start(THREE);
+    await isWhole(rig);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test("lets requests drain first, but does not wait for one that never ends", async () => {
+    const rig = await started(17, THREE, withBackup());
+    await rig.world.settle(Promise.all(THREE.map((host) => handOver(rig.replicas.get(host).autopilot))), 500);
+    const closing = rig.replicas.close("a");
+    await rig.world.runFor(3_000);
+    await rig.put("b", "drained");
+    await rig.until(() => backupsOf(rig)[0]!.isSealed, 3_000);
+    await rig.world.settle(closing, 500);
+    const { client } = rig.replicas.get(rig.replicas.withRole("voter")[0]!);
+    await expect(rig.world.settle(client.put("key", "late"))).rejects.toMatchObject({ outcome: "rejected" });
+    await expect(rig.world.settle(client.get("key"))).rejects.toThrow();
+    killAll(rig);
+    await rig.start(["x"]);
+    await rig.ready();
+    expect(await rig.get("x")).toBe("drained");
+  });
+
+  test("is invisible to a remote client: its writes are applied once, and its session and watch go on", async () => {
+    const rig = await started(18, ["a"], (replicas) => ({
+      ...withBackup()(replicas),
+      listenClientUrl: "ws://db:7400",
+    }));
+    const { world } = rig;
+    const client = await world.settle(simulatedClient(world, "remote", ["ws://db:7400"]));
+    const session = await world.settle(Session.open(client));
+    const watch = client.watch("count");
+    await world.settle(watch.opened());
+    const revisions: number[] = [];
+    const writing = Promise.all(
+      FIVE.map(async () => {
+        for (let i = 0; i < 40; i++) revisions.push((await client.put("count", "")).header.revision);
+      }),
+    );
+    await world.runFor(30);
+    await closeAll(rig);
+    expect(revisions.length).toBeLessThan(200);
+    await rig.start(["x"]);
+    await world.settle(writing);
+    expect((await world.settle(client.get("count"))).kvs[0]!.version).toBe(200);
+    let events = 0;
+    while (events < 200) events += (await world.settle(watch.next())).value!.events.length;
+    expect(session.signal.aborted).toBe(false);
+  });
+
+  test("a replica that arrives during the seal goes on", async () => {
+    const rig = await started(19, THREE, withBackup());
+    rig.world.backupTarget.latencyMs = 200;
+    const closing = THREE.map((host) => rig.replicas.close(host));
+    await rig.until(() => isSealed(rig, "a"), 5_000);
+    await rig.start(["x"]);
+    await rig.world.settle(Promise.all(closing), 20_000);
+    await rig.ready(15_000);
+    expect(await rig.get("x")).toBe("1");
+  });
+
+  test("a sealed disk goes on without the upload, and old disks that return move their data aside", async () => {
+    const rig = await started(20, THREE, withBackup());
+    const { world, replicas } = rig;
+    for (const host of THREE) void replicas.close(host);
+    await rig.until(() => THREE.some((host) => isSealed(rig, host)), 5_000);
+    const leader = THREE.find((host) => isSealed(rig, host))!;
+    await world.settle(replicas.get(leader).autopilot.member!.replica.flush());
+    world.backupTarget.fault = "down";
+    killAll(rig);
+    await rig.start([leader]);
+    await expectWaiting(rig, /sealed: waiting for the backup target/);
+    world.backupTarget.fault = undefined;
+    await rig.ready(5_000);
+    await rig.put(leader, "2");
+    const old = THREE.filter((host) => host !== leader);
+    await rig.start(old);
+    await isWhole(rig);
+    expect(await rig.get(old[0]!)).toBe("2");
+    expect(await world.settle(world.host(old[0]!).disk.list("removed"))).toContain("wal");
+    expect(markersOf(rig)).toHaveLength(2);
+  });
+
+  test("does not seal while the target is down, so the disks start without it", async () => {
+    const rig = await started(21, THREE, withBackup());
+    rig.world.backupTarget.fault = "down";
+    await closeAll(rig, 25_000);
+    await rig.start(THREE);
+    await rig.ready(5_000);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test.each([true, false])(
+    "a founder dies after its claim. With its disk (%s) it goes on, and otherwise all wait",
+    async (hasDisk) => {
+      const rig = await started(22, THREE, withBackup());
+      await closeAll(rig);
+      await rig.start(["x"]);
+      await rig.until(() => markersOf(rig).length === 2, 5_000);
+      rig.replicas.kill("x", "power loss");
+      await rig.start(hasDisk ? NEW : ["y", "z"]);
+      if (!hasDisk) {
+        await expectWaiting(rig, /recover/);
+        expect(await recover(rig, "y")).toMatchObject({ generation: 3, mayLose: "all writes after generation 1" });
+      }
+      await rig.ready(5_000);
+      expect(await rig.get("y")).toBe("1");
+    },
+  );
+
+  test("a marker alone takes no data away", async () => {
+    const rig = await started(23, ["a"], withBackup());
+    await closeAll(rig);
+    await rig.start(["x"]);
+    await rig.until(() => markersOf(rig).length === 2, 5_000);
+    rig.wipe("x");
+    for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
+    await rig.start(["a"]);
+    await expectWaiting(rig, /a later generation has replaced this one.*recover/);
+    await recover(rig, "a");
+    expect(await rig.get("a")).toBe("1");
+  });
+});
+
+describe("recover", () => {
+  test("after the loss of all replicas takes the newest backup that is not corrupt", async () => {
+    const rig = await started(30, THREE, withBackup());
+    await backedUp(rig, "a", "good");
+    const [good] = backupsOf(rig);
+    await backedUp(rig, "a", "corrupt");
+    const bad = nameOf(backupsOf(rig)[0]!);
+    const token = await tokenOf(rig, "a");
+    killAll(rig);
+    corrupt(rig, bad);
+    await rig.start(NEW);
+    const plan = { source: { kind: "backup", name: nameOf(good!), time: good!.time }, corrupt: [bad], generation: 2 };
+    expect(await recover(rig, "y", { dryRun: true })).toMatchObject({
+      ...plan,
+      mayLose: expect.stringMatching(/^all writes after 2/),
+    });
+    await expectWaiting(rig, /quorate recover ws:\/\/[xyz]:7401/);
+    expect(await recover(rig, "y")).toMatchObject(plan);
+    await isWhole(rig);
+    expect(await rig.get("x")).toBe("good");
+    expect(await tokenOf(rig, "z")).toBeGreaterThan(token);
+  });
+
+  test("never begins empty because all backups are corrupt", async () => {
+    const rig = await started(31, ["a"], withBackup());
+    await closeAll(rig);
+    for (const backup of backupsOf(rig)) corrupt(rig, nameOf(backup));
+    await rig.start(["x"]);
+    await expectWaiting(rig, /recover/);
+    await expect(recover(rig, "x")).rejects.toThrow("all backups are corrupt");
+  });
+
+  test.each([undefined, 100])(
+    "keeps a write that the survivor does not know to be committed (thread: %s)",
+    async (threadStartMs) => {
+      const rig = await started(32, THREE, ({ platform }) => ({ autopilot: platform, threadStartMs }));
+      const { world, replicas } = rig;
+      const [leader, [survivor, other]] = [replicas.leader!, followersOf(rig) as [string, string]];
+      const value = "large".repeat(20_000);
+      const log = replicas.get(survivor).autopilot.member!.replica;
+      await world.runFor(500);
+      const { index } = log.lastEntry;
+      const writing = replicas.get(leader).client.put("key", value);
+      await rig.until(() => log.lastEntry.index > index + Number(leader !== "c"), 100);
+      world.network.cut(leader, survivor);
+      await world.settle(writing);
+      expect(log.status().commit).toBeLessThan(log.lastEntry.index);
+      for (const host of [leader, other]) rig.wipe(host);
+      await rig.start(["x", "y"]);
+      expect(await recover(rig, "x")).toMatchObject({ source: { kind: "replica", name: survivor } });
+      await isWhole(rig);
+      expect(await rig.get("y")).toBe(value);
+    },
+  );
+
+  test("prefers a backup to a survivor that lags", async () => {
+    const rig = await started(33, THREE, withBackup());
+    const [lagging] = followersOf(rig) as [string];
+    const others = THREE.filter((host) => host !== lagging);
+    partition(rig, [lagging], others);
+    await backedUp(rig, others[0]!, "2");
+    for (const host of others) rig.wipe(host);
+    expect(await recover(rig, lagging)).toMatchObject({ source: { kind: "backup" } });
+    expect(await rig.get(lagging)).toBe("2");
+  });
+
+  test("refuses while it reaches a quorum, and without any data", async () => {
+    const rig = await started(34, FOUR);
+    for (const host of FOUR) await expect(recover(rig, host)).rejects.toThrow("the cluster has a quorum");
+    killAll(rig);
+    await rig.start(["x"]);
+    await expect(recover(rig, "x")).rejects.toThrow("no replica has data, and there is no backup");
+  });
+
+  test.each([
+    ["a target", withBackup()],
+    ["a hook", undefined],
+  ])("twice at once, on both sides of a partition, makes one cluster with %s", async (_, options) => {
+    const rig = await started(35, FIVE, options);
+    await rig.world.runFor(2_000);
+    const sides = rig.replicas.withRole("standby") as [string, string];
+    for (const host of rig.replicas.voters) rig.wipe(host);
+    const heal = partition(rig, [sides[0]], [sides[1]]);
+    await rig.world.runFor(8_000);
+    const calls = sides.map((host) => rig.replicas.get(host).autopilot.recover({}));
+    const results = await rig.world.settle(Promise.allSettled(calls));
+    expect(results.map(({ status }) => status).sort()).toEqual(["fulfilled", "rejected"]);
+    heal();
+    await rig.ready(15_000);
+    await rig.put(sides[0], "2");
+    expect(await rig.get(sides[1])).toBe("2");
+  });
+
+  test("twice at once makes one cluster without a target or a hook, if the replicas reach each other", async () => {
+    const rig = await started(36, THREE, () => ({ peers: listOf(THREE) }));
+    for (const host of ["a", "b"]) rig.wipe(host);
+    await rig.start(["a", "b"]);
+    const results = await rig.world.settle(
+      Promise.allSettled(THREE.map((host) => rig.replicas.get(host).autopilot.recover({}))),
+    );
+    expect(results.filter(({ status }) => status === "fulfilled")).toHaveLength(1);
+    await isWhole(rig);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test.each(["sees it in the target", "meets it"])(
+    "an old quorum stops when it %s, and leaves the new backups alone",
+    async (how) => {
+      const rig = await started(37, THREE, withBackup({ keepLast: 1 }));
+      await backedUp(rig, "a", "2");
+      const heal = partition(rig, THREE, NEW);
+      if (how === "meets it") for (const host of THREE) rig.replicas.withoutTarget.add(host);
+      await rig.start(NEW);
+      await recover(rig, "x");
+      await backedUp(rig, "x", "new");
+      if (how === "meets it") await rig.put("a", "old");
+      else {
+        await rig.world.runFor(6_000);
+        await expect(rig.put("a", "old")).rejects.toMatchObject({ outcome: "rejected" });
+        expect(rig.replicas.withRole("spare")).toEqual(THREE);
+      }
+      heal();
+      await rig.until(
+        () => THREE.every((host) => rig.stateOf(host).recoveryRevision! > 0) && rig.replicas.areReady,
+        20_000,
+      );
+      expect(await rig.get("a")).toBe("new");
+      expect(backupsOf(rig).map(({ generation }) => generation)).toEqual([2]);
+      expect(rig.replicas.failures).toEqual([]);
+    },
+  );
+
+  test("an old voter that returns with its disk serves nothing, not even at its start", async () => {
+    const rig = await started(38, ["a"], withBackup());
+    await backedUp(rig, "a", "2");
+    killAll(rig);
+    await rig.start(["x"]);
+    await recover(rig, "x");
+    partition(rig, ["a"], ["x"]);
+    rig.world.backupTarget.latencyMs = 100;
+    await rig.start(["a"]);
+    await expect(rig.put("a", "old")).rejects.toMatchObject({ outcome: "rejected" });
+  });
+
+  test("fencing tokens grow over two recoveries from one backup, even if the clock has gone back", async () => {
+    const rig = await started(39, ["a"], withBackup({ intervalMs: 3_600_000 }));
+    const tokens = [await tokenOf(rig, "a")];
+    const first = new Set(backupsOf(rig).map(nameOf));
+    for (const host of ["x", "y"]) {
+      killAll(rig);
+      for (const name of backupsOf(rig).map(nameOf)) if (!first.has(name)) rig.world.backupTarget.objects.delete(name);
+      if (host === "y") rig.world.host(host).drift.jumpWall(-3_600_000);
+      await rig.start([host]);
+      await recover(rig, host);
+      tokens.push(await tokenOf(rig, host));
+    }
+    expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
+  });
+
+  test("an empty cluster that replaces the one in the hook gives higher fencing tokens", async () => {
+    const rig = await started(40, THREE);
+    const token = await tokenOf(rig, "a");
+    killAll(rig);
+    await rig.start(NEW);
+    await rig.world.settle(rig.replicas.get("x").autopilot.bootstrap());
+    expect(await tokenOf(rig, "y")).toBeGreaterThan(token);
+  });
+
+  test("locks wait for the lock delay, also after a restart, and writes do not", async () => {
+    const rig = await started(41, ["a"], withBackup());
+    await rig.world.settle(acquireLock(rig.replicas.get("a").client, "lock", { ttl: 3_600 }));
+    await backedUp(rig, "a", "2");
+    killAll(rig);
+    await rig.start(["x"]);
+    await recover(rig, "x", { lockDelayMs: 20_000 });
+    const startedAt = rig.world.clock.now();
+    await rig.world.settle(rig.replicas.get("x").client.put("key", "3"), 1_000);
+    rig.replicas.kill("x");
+    await rig.start(["x"]);
+    await tokenOf(rig, "x");
+    expect((rig.world.clock.now() - startedAt) / 1_000).toBeCloseTo(21, -0.5);
+  });
+
+  test.each(["remote", "of a replica"])("a running client (%s) follows, and knows what has ended", async (kind) => {
+    const rig = await started(42, THREE, withBackup({ intervalMs: 3_600_000 }));
+    const { world, replicas } = rig;
+    const [survivor] = followersOf(rig) as [string];
+    replicas.kill(survivor);
+    await rig.start([survivor], { listenClientUrl: "ws://db:7400" });
+    await rig.ready();
+    const client: Client =
+      kind === "remote"
+        ? await world.settle(simulatedClient(world, "remote", ["ws://db:7400"]))
+        : replicas.get(survivor).client;
+    const session = await world.settle(Session.open(client, { ttl: 600 }));
+    const lock = await world.settle(acquireLock(client, "lock", { ttl: 600 }));
+    await world.settle(client.put("ephemeral", "", { lease: session.lease }));
+    await world.settle(client.put("ttl", "", { ttl: 600 }));
+    await world.settle(client.put("leased", "", { lease: (await world.settle(client.lease.grant(600))).id }));
+    const watch = client.watch("unchanged");
+    await world.settle(watch.opened());
+    const ended = watch.next().catch((error) => error);
+    const lost = THREE.filter((host) => host !== survivor);
+    for (const host of lost) world.network.cut(host, survivor);
+    const inFlight = client.put("in flight", "", { timeoutMs: 60_000 }).catch((error) => error);
+    await world.runFor(100);
+    for (const host of lost) rig.wipe(host);
+    await recover(rig, survivor);
+    expect(await world.settle(inFlight)).toMatchObject({ outcome: "unknown" });
+    expect(await world.settle(ended)).toMatchObject({ code: "COMPACTED" });
+    expect([session.signal.aborted, lock.signal.aborted]).toEqual([true, true]);
+    await world.runFor(1_000);
+    expect((await world.settle(client.get("", { prefix: true }))).kvs.map((kv) => kv.keyText())).toEqual([
+      "key",
+      "leased",
+      "ttl",
+    ]);
+  });
+
+  test("a client never returns to the generation that a recovery has replaced", async () => {
+    const rig = await started(43, ["a"], (replicas) => ({
+      ...withBackup()(replicas),
+      listenClientUrl: "ws://old:7400",
+    }));
+    const { world } = rig;
+    await backedUp(rig, "a", "2");
+    rig.replicas.withoutTarget.add("a");
+    partition(rig, ["a"], ["x"]);
+    await rig.start(["x"], { listenClientUrl: "ws://new:7400" });
+    await recover(rig, "x");
+    const client = await world.settle(simulatedClient(world, "remote", ["ws://old:7400", "ws://new:7400"]));
+    const heal = partition(rig, ["remote"], ["a"]);
+    await world.settle(client.put("key", "new"));
+    heal();
+    rig.replicas.kill("x");
+    await expect(world.settle(client.get("key"))).rejects.toThrow("a recovery has replaced ws://old:7400");
+  });
+});
