@@ -33,7 +33,7 @@ export class Founder {
   /** The last contents of the target. The argument says whether to list the backups too. */
   readonly target: Polled<boolean, Contents> | undefined;
   /** The names of the backups that have turned out to be corrupt. */
-  readonly corrupt = new Set<string>();
+  readonly corrupt: Set<string> = new Set();
   /** The newest generation that the hook has given to another founder. */
   lostGeneration = 0;
   /** Resolves when the founding in flight has ended, in any way. */

@@ -4,7 +4,7 @@ import { type Clock, sleep } from "../platform/clock.ts";
 
 export class MemoryTarget {
   /** The chunks of each object. */
-  readonly objects = new Map<string, readonly Uint8Array[]>();
+  readonly objects: Map<string, readonly Uint8Array[]> = new Map();
   /** "down": calls fail. "lossy": they take effect, and then fail. "full": writes fail. "careless": `create` overwrites. */
   fault: "down" | "hanging" | "lossy" | "full" | "careless" | undefined;
   /** The time that a request takes, and its response too. */

@@ -33,6 +33,8 @@ export interface LinearizabilityOptions {
   readonly maxStates?: number;
   /** Also checks serializable reads: each must show the state at its revision, however stale. */
   readonly withSerializable?: boolean;
+  /** The revision of the empty store before the history. Default 1. A recovered cluster begins much higher. */
+  readonly firstRevision?: number;
 }
 
 /** Why an order fails: the gaps where another write might help, and the kinds of writes that were exhausted. */
@@ -58,6 +60,7 @@ interface Choice {
  * search down.
  */
 const CACHE_WEIGHT_MAX = 2_000_000;
+const GAPS_MAX = 1_000_000;
 
 /**
  * Checks that a history is linearizable: searches for an order of the operations that explains every response. Each
@@ -68,18 +71,18 @@ export function checkLinearizability(operations: readonly Operation[], options: 
   const maxStates = options.maxStates ?? 500_000;
   const writes = new Map<number, Known>();
   const reads = new Map<number, Known[]>();
-  let last = INITIAL.revision;
+  const first = options.firstRevision ?? INITIAL.revision;
+  let last = first;
 
   for (const operation of operations) {
     if (operation.outcome !== "ok") continue;
     const known = operation as Known;
     if (isSerializable(known) && options.withSerializable !== true) continue;
     const at = known.result.revision;
-    if (!(at >= INITIAL.revision))
-      return violation(`a response before the first revision: ${describeOperation(known)}`);
+    if (!(at >= first)) return violation(`a response before the first revision: ${describeOperation(known)}`);
     last = Math.max(last, at);
     if (changed(known)) {
-      if (at === INITIAL.revision) return violation(`a write at the first revision: ${describeOperation(known)}`);
+      if (at === first) return violation(`a write at the first revision: ${describeOperation(known)}`);
       const rival = writes.get(at);
       if (rival !== undefined) {
         return violation(`two writes at revision ${at}: ${describeOperation(rival)}; ${describeOperation(known)}`);
@@ -88,13 +91,17 @@ export function checkLinearizability(operations: readonly Operation[], options: 
     } else push(reads, at, known);
   }
 
+  // The search lists all gaps, which would exhaust the memory.
+  if (last - first > operations.length + GAPS_MAX)
+    return violation(`revision ${last} is far above all writes: set firstRevision`);
+
   const untimely = checkRealTimeOrder(writes, reads);
   if (untimely !== undefined) return violation(untimely);
 
-  const facts = new OrderFacts(operations, writes, reads, options.withSerializable === true, last);
+  const facts = new OrderFacts(operations, writes, reads, options.withSerializable === true, first, last);
   const failedOrders = new ConflictCache();
   const choices: Choice[] = [];
-  let state = INITIAL;
+  let state: ModelState = { ...INITIAL, revision: first };
   let used = EMPTY_FINGERPRINT;
   let visited = 0;
   let furthest = -1;

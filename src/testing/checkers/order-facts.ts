@@ -4,7 +4,7 @@
  * outcome may fill a gap, and where a key certainly was not written.
  */
 import type { HistoryKeyValue, HistoryOp, HistoryRequest, Operation } from "../history.ts";
-import { canWrite, INITIAL, shown } from "./model.ts";
+import { canWrite, shown } from "./model.ts";
 
 export type Known = Operation & { readonly result: NonNullable<Operation["result"]> };
 
@@ -44,11 +44,12 @@ export class OrderFacts {
     writes: ReadonlyMap<number, Known>,
     reads: ReadonlyMap<number, readonly Known[]>,
     withSerializable: boolean,
+    first: number,
     last: number,
   ) {
     this.last = last;
     const gaps: number[] = [];
-    for (let at = INITIAL.revision + 1; at <= last; at++) if (!writes.has(at)) gaps.push(at);
+    for (let at = first + 1; at <= last; at++) if (!writes.has(at)) gaps.push(at);
     this.gaps = gaps;
     this.#keys = keysOf(operations);
     this.#earliest = earliestResponses(writes, reads);

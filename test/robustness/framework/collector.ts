@@ -5,6 +5,8 @@ import type { WatchedEvent } from "./checkers/watches.ts";
 /** Options of `Collector`. */
 interface CollectorOptions {
   readonly clock: Clock;
+  /** The revision of the empty store. Default 1. */
+  readonly firstRevision?: number;
   /** The newest revision. Undefined if no member responds. */
   readonly newest: () => Promise<number | undefined>;
   /** Returns all watched keys at a revision. If it returns `undefined`, the collector retries later. */
@@ -18,12 +20,13 @@ export class Collector {
   readonly #o: CollectorOptions;
   readonly happened: Map<number, readonly WatchedEvent[]> = new Map();
   #before = new Map<string, string>();
-  #collected = 1;
+  #collected: number;
   #timer: Timer | undefined;
   #turn: Promise<void> | undefined;
 
   constructor(options: CollectorOptions) {
     this.#o = options;
+    this.#collected = options.firstRevision ?? 1;
   }
 
   /** Every change up to this revision has been read. */

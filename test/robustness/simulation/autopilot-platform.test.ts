@@ -343,8 +343,8 @@ describe("zones", () => {
 
 /** The list in docs/guide/embedding.md. Hazards 7 and 13 in autopilot-hazards.test.ts test its other lines. */
 describe("what still stops a cluster", () => {
-  async function expectStopped(rig: Rig, host: string): Promise<void> {
-    await rig.until(() => /quorate recover/.test(rig.stateOf(host).reason ?? ""), 15_000);
+  async function expectStopped(rig: Rig, host: string, advice = /quorate recover/): Promise<void> {
+    await rig.until(() => advice.test(rig.stateOf(host).reason ?? ""), 15_000);
     expect(rig.replicas.leader).toBeUndefined();
   }
 
@@ -367,7 +367,7 @@ describe("what still stops a cluster", () => {
     const rig = await started(50, THREE);
     await closeAll(rig, THREE);
     await rig.start(["x"]);
-    await expectStopped(rig, "x");
+    await expectStopped(rig, "x", /restore a backup/);
   });
 
   test("a voter is lost while the cluster tolerates no failure", async () => {

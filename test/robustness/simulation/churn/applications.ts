@@ -164,7 +164,7 @@ export class Applications {
    * After the cluster has recovered: each replica's workload must make progress. Stops the workloads. Without a client,
    * the history is lost, and is not compared.
    */
-  async checkProgress(client: Client | undefined): Promise<Verdicts> {
+  async checkProgress(client: Client | undefined, recoveryRevision = 0): Promise<Verdicts> {
     const { clock } = this.#world;
     const running = [...this.#running];
     if (this.#workload === "lock") {
@@ -181,12 +181,15 @@ export class Applications {
     if (this.#workload !== "watches" || client === undefined) return {};
     const collector = new Collector({
       clock,
+      firstRevision: recoveryRevision || 1,
       newest: async () => (await client.get("k")).header.revision,
       read: async (revision) => (await client.get("k", { prefix: true, revision })).kvs.map(toKeyValue),
     });
     const all: Verdicts[] = [];
     for (const { watches } of running) {
-      all.push(await checkWatchers(clock, watches!, collector, { compactedTo: 0, limitMs: CATCH_UP_MS }));
+      all.push(
+        await checkWatchers(clock, watches!, collector, { compactedTo: recoveryRevision, limitMs: CATCH_UP_MS }),
+      );
     }
     const records = this.#watches.flatMap((watches) => watches.records());
     all.push(checkWatches(records, collector.happened));

@@ -126,6 +126,9 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     return hasRecovered(fleet);
   };
   const isRecovered = await recovers();
+  // Set if the first founder has died, and the operator has begun again.
+  const { recoveryRevision } = fleet.generation;
+  const firstRevision = recoveryRevision || 1;
   const verdicts: Record<string, Verdict> = {};
   let isQuiet = false;
   void applications.kv.stop().then(() => {
@@ -135,7 +138,10 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if (isRecovered) {
     const { client } = fleet.replicas.get(fleet.pick(fleet.running)!.host);
     Object.assign(verdicts, await world.settle(checkStore(client, clock, history, [])));
-    Object.assign(verdicts, await world.settle(errorsAsViolations(applications.checkProgress(client))));
+    Object.assign(
+      verdicts,
+      await world.settle(errorsAsViolations(applications.checkProgress(client, recoveryRevision))),
+    );
   } else if (severity !== "destructive" || (fleet.hasQuorum && !fleet.generation.isSealed)) {
     verdicts["the cluster recovers by itself"] = violation(`not within ${limitMs} ms: ${statusText(fleet)}`);
   } else {
@@ -168,8 +174,8 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   });
   // These checks must know the write of every revision.
   if (workload !== "lock") {
-    verdicts.linearizability = checkLinearizability(history.operations());
-    verdicts["serializable reads"] = checkSerializable(history.records);
+    verdicts.linearizability = checkLinearizability(history.operations(), { firstRevision });
+    verdicts["serializable reads"] = checkSerializable(history.records, { firstRevision });
   }
   if (severity === "graceful") {
     verdicts["no call fails"] = unless(applications.failed);
