@@ -7,9 +7,10 @@
  * 4. What standbys cost: the puts per second of five replicas with two standbys against five without, and the resident
  *    memory of a standby against a spare's.
  * 5. Blue/green: the time from SIGTERM to three old replicas until the last has exited, with 2 MB and with 200 MB.
+ * 6. The puts per second and the leader's peak memory while 200 MB are backed up to MinIO, against the time before.
  *
  * `--seconds N` is the length of one measurement (default 4), and `--rounds N` their number (default 3). `--only NAME`
- * runs one part: "spares" (1 to 3), "standbys" or "blue-green". `--baseline DIR` also runs 5 with the build of another
+ * runs one part: "spares" (1 to 3), "standbys", "blue-green" or "backup". `--baseline DIR` also runs 5 with the build of another
  * checkout. Only those of its runs count that the data survives.
  */
 import type { ChildProcess } from "node:child_process";
@@ -21,6 +22,7 @@ import { count, flags } from "../../scripts/arguments.ts";
 import type { AutopilotOptions, NodeOptions, Role } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../../test/support/build.ts";
+import { S3Server } from "../../test/support/s3-server.ts";
 import { machineLine } from "../support/machine.ts";
 import { Scratch, stop } from "../support/scratch.ts";
 import { formatNumber, median } from "../support/statistics.ts";
@@ -95,8 +97,8 @@ async function withRole(replicas: readonly ChildProcess[], wanted: Role): Promis
 }
 
 /** Three voters, and a function that starts more replicas. */
-async function startCluster(settings: AutopilotOptions, library?: string) {
-  const options = { library, listenPeerUrl: ANY_PORT, autopilot: { ...settings, stabilizationMs: 0 } };
+async function startCluster(settings: AutopilotOptions, extras: NodeOptions & Extras = {}) {
+  const options = { ...extras, listenPeerUrl: ANY_PORT, autopilot: { ...settings, stabilizationMs: 0 } };
   const first = await startReplica({ ...options, bootstraps: true });
   const autopilot = { ...options.autopilot, discovery: [(await ask<Status>(first, "status")).peerUrl] };
   const more = (length: number): Promise<ChildProcess[]> =>
@@ -199,7 +201,7 @@ async function measureStandbys(): Promise<void> {
 
 /** Returns the milliseconds, or undefined if the data has not survived. */
 async function blueGreen(megabytes: number, library?: string): Promise<number | undefined> {
-  const { voters: blue, more } = await startCluster({}, library);
+  const { voters: blue, more } = await startCluster({}, { library });
   await ask(blue[0]!, "fill", { megabytes });
   const green = await more(3);
   const startedAt = performance.now();
@@ -229,7 +231,44 @@ async function measureBlueGreen(): Promise<void> {
     compare("blue/green with 200 MB, this build / baseline", ["200 MB", "baseline"], "ms", ["<=", 0.1]);
 }
 
-const PARTS = { spares: measureSpares, standbys: measureStandbys, "blue-green": measureBlueGreen };
+/** Under load, the upload and its verification take about 45 s. */
+const BACKUP_INTERVAL_MS = 90_000;
+
+async function measureBackup(): Promise<void> {
+  const s3 = await S3Server.start(join(scratch.dir, "s3"));
+  await using _ = { [Symbol.asyncDispose]: () => s3.stop() };
+  Object.assign(process.env, s3.env);
+  const { voters } = await startCluster({}, { backup: { url: s3.urlOf("bench"), intervalMs: BACKUP_INTERVAL_MS } });
+  const leader = voters[(await statusesOf(voters)).findIndex(({ isLeader }) => isLeader)]!;
+  await ask(leader, "fill", { megabytes: 200 });
+  await putsPerSecond(voters);
+  for (let round = 0; round < rounds; round++) {
+    const slices = [];
+    do {
+      const time = Date.now() + 500;
+      const rates = voters.map((voter) => ask<number>(voter, "write", { ms: 1_000, callers: CALLERS / voters.length }));
+      const rate = (await Promise.all(rates)).reduce((a, b) => a + b);
+      slices.push({ time, rate, ...(await ask<{ bytes: number; lastBackupAt: number }>(leader, "sample")) });
+    } while (slices.at(-1)!.lastBackupAt <= slices[0]!.time);
+    const { lastBackupAt } = slices.at(-1)!;
+    for (const when of ["before", "during"]) {
+      const part = slices.filter(({ time }) => time < lastBackupAt === (when === "before"));
+      record(`puts ${when} a backup`, part.reduce((sum, { rate }) => sum + rate, 0) / part.length);
+      record(`memory ${when} a backup`, Math.max(...part.map(({ bytes }) => bytes)) / 1e6);
+    }
+  }
+  await killAll(voters);
+  const pair = (name: string) => [`${name} during a backup`, `${name} before a backup`] as const;
+  compare("puts, during a backup of 200 MB / before", pair("puts"), "per s", [">=", 0.8]);
+  compare("the leader's peak memory, during - before", pair("memory"), "MB", ["<=", 50]);
+}
+
+const PARTS = {
+  spares: measureSpares,
+  standbys: measureStandbys,
+  "blue-green": measureBlueGreen,
+  backup: measureBackup,
+};
 const chosen = Object.entries(PARTS).filter(([name]) => name === (values.only ?? name));
 if (chosen.length === 0) throw new Error(`--only is one of ${Object.keys(PARTS).join(", ")}`);
 for (const [, measure] of chosen) await measure();

@@ -58,6 +58,12 @@ const commands = {
     await Promise.all(Array.from({ length: callers }, loop));
     return puts / ((performance.now() - start) / 1_000);
   },
+  /** Compacts, so that the data does not grow. Returns the resident bytes, and when the last verified backup began. */
+  async sample() {
+    await client.compact((await client.put("key/0", value)).header.revision);
+    const times = (await client.stats()).map(({ now }) => now?.lastBackupAt ?? 0);
+    return { bytes: process.memoryUsage.rss(), lastBackupAt: Math.max(...times) };
+  },
   /** Returns the resident bytes after some work. */
   async memory() {
     for (let i = 0; i < 200; i++) await client.put(`key/${i}`, value).then(() => client.get(`key/${i}`));

@@ -12,7 +12,8 @@ ENV NODE_ENV=production MALLOC_ARENA_MAX=2
 WORKDIR /app
 COPY --from=build /quorate/quorate-*.tgz ./
 # hadolint ignore=DL3016
-RUN echo '{ "type": "module" }' > package.json && npm install ./quorate-*.tgz && install -d -o node -g node /data /shared
+RUN echo '{ "type": "module" }' > package.json && npm install ./quorate-*.tgz @aws-sdk/client-s3 \
+  && install -d -o node -g node /data /backups
 COPY examples/web-service/*.js ./
 USER 1000
 ENV DATA_DIR=/data PEER_URL=ws://0.0.0.0:7401

@@ -1,6 +1,6 @@
 # QUORATE_SECRET=$(openssl rand -hex 32) docker compose -f examples/web-service/compose.yaml up
-# Add or remove replicas with `--scale web=8`. `stop` and `start` keep the data.
-# `down` discards the volumes of all voters, and so the data. Use `down --volumes`, which also deletes the cluster's id.
+# Add or remove replicas with `--scale web=8`. The data outlives `down`, because it is in the volume "backups".
+# `down --volumes` deletes it.
 services:
   web:
     image: web-service
@@ -12,10 +12,10 @@ services:
       QUORATE_SECRET: ${QUORATE_SECRET:?set it to a random string}
       # Docker resolves the name of a service to all its containers.
       DISCOVERY: dns:web
-      ID_FILE: /shared/cluster-id
+      BACKUP_URL: file:/backups
     # Each replica gets a free port: `docker compose ps` lists them.
     ports: ["127.0.0.1::8080"]
-    volumes: [/data, "shared:/shared"]
+    volumes: [/data, "backups:/backups"]
 
 volumes:
-  shared:
+  backups:

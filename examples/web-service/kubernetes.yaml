@@ -1,8 +1,8 @@
 # An autoscaled Deployment. Each pod has a new name and an empty disk, and nobody types a membership command.
-#   kubectl create secret generic web --from-literal=quorate-secret="$(openssl rand -hex 32)"
+# Set BACKUP_URL below to your bucket. Then:
+#   kubectl create secret generic web --from-literal=QUORATE_SECRET="$(openssl rand -hex 32)" \
+#     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl apply -f examples/web-service/kubernetes.yaml
-# The data lives only in up to five of the pods. It is lost if they all go at once: never scale to zero, never use
-# the strategy Recreate, and take backups. If that is not enough, use a StatefulSet with persistent volumes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -23,29 +23,6 @@ spec:
   selector: { app: web }
   ports:
     - { name: peer, port: 7401 }
----
-# For the bootstrap hook, which stores the cluster's id in a ConfigMap.
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: web
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: web
-rules:
-  # Kubernetes cannot restrict "create" to a name.
-  - { apiGroups: [""], resources: [configmaps], verbs: [create] }
-  - { apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [web-cluster] }
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: web
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: web }
-subjects:
-  - { kind: ServiceAccount, name: web }
 ---
 # So that draining nodes never evicts all pods at once.
 apiVersion: policy/v1
@@ -81,7 +58,6 @@ spec:
     metadata:
       labels: { app: web }
     spec:
-      serviceAccountName: web
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -102,15 +78,14 @@ spec:
             - { name: peer, containerPort: 7401 }
           env:
             - { name: DISCOVERY, value: "dns:web-peers" }
-            - { name: ID_CONFIGMAP, value: web-cluster }
+            - { name: BACKUP_URL, value: "s3://my-bucket/web" }
             - { name: DATA_DIR, value: /data/quorate }
             # The voters are spread over the nodes.
             - name: ZONE
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
-            - name: QUORATE_SECRET
-              valueFrom:
-                secretKeyRef: { name: web, key: quorate-secret }
+          envFrom:
+            - secretRef: { name: web }
           resources:
             requests: { cpu: 250m, memory: 256Mi }
           # A replica without a quorum is alive. Restarting it would not help.

@@ -6,18 +6,19 @@ import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigWatcher, Node, op, StoreError, withLeadership, withLock } from "quorate";
-import { inFile, inKubernetes } from "./bootstrap.js";
+import { inFile } from "./bootstrap.js";
 
 const { env } = process;
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
 
 // Without these variables, the replica is a cluster of one.
-const bootstrap = env.ID_FILE ? inFile(env.ID_FILE) : env.ID_CONFIGMAP && inKubernetes(env.ID_CONFIGMAP);
 const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
   listenPeerUrl: env.PEER_URL,
   secret: env.QUORATE_SECRET,
-  autopilot: { discovery: env.DISCOVERY, zone: env.ZONE, bootstrap },
+  // Only a cluster without backups needs a bootstrap hook.
+  autopilot: { discovery: env.DISCOVERY, zone: env.ZONE, bootstrap: env.ID_FILE && inFile(env.ID_FILE) },
+  backup: env.BACKUP_URL && { url: env.BACKUP_URL },
   thread: true,
 });
 const client = node.client();

@@ -1,8 +1,10 @@
 /** Automatic backups of real members, to a directory. */
+import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { listBackups, Node, type NodeOptions, restoreSnapshot, snapshotStatus, withLock } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { openNode } from "../support/node.ts";
 
 const POLL = { timeout: 60_000 };
 
@@ -30,11 +32,55 @@ test("a single member backs up by itself, and a URL restores the newest backup o
     expect(await restored.client().getText("key")).toBe(value);
   }
 
-  await expect(Node.open({ dir: join(root, "empty"), backup: { url } })).rejects.toMatchObject({
+  await expect(Node.open({ dir: join(root, "empty"), autopilot: false, backup: { url } })).rejects.toMatchObject({
     code: "BAD_CONFIG",
     message: expect.stringContaining("has the backups of a cluster"),
   });
   await expect(snapshotStatus(`file:${root}/nothing`)).rejects.toThrow("there is no backup");
+});
+
+test.each([false, true])("one process on a disposable disk keeps its data (thread: %s)", async (thread) => {
+  const root = temporaryDir();
+  for (let start = 0; start < 3; start++) {
+    await using node = await Node.open({ dir: join(root, `${start}`), thread, backup: { url: `file:${root}/target` } });
+    expect((await node.client().put("key", "")).header.revision).toBe(2 + start);
+  }
+});
+
+test.each([false, true])("after a crash, it waits for recover() (thread: %s)", async (thread) => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  await using first = await Node.open({ backup: { url, intervalMs: 50 } });
+  const revision = await backedUp(first, url, "1");
+  // To the copy, the first member has crashed.
+  cpSync(`${root}/target`, `${root}/copy`, { recursive: true });
+  await using node = await Node.open({ dir: join(root, "data"), thread, backup: { url: `file:${root}/copy` } });
+  expect(node.status).toMatchObject({ isReady: false, reason: expect.stringContaining("has not stopped cleanly") });
+  expect(await node.recover({ lockDelayMs: 0 })).toMatchObject({ source: { kind: "backup", revision }, generation: 2 });
+  expect(await node.client().getText("key")).toBe("1");
+});
+
+test("a token outlives a seal, but not a recovery, which may lose its user", async () => {
+  const root = temporaryDir();
+  const open = (target: string) => openNode({ backup: { url: `file:${root}/${target}`, intervalMs: 50 } });
+  const post = (node: Node, path: string, body: object, authorization = "") =>
+    fetch(`${node.clientUrl!.replace("ws:", "http:")}/v3/${path}`, {
+      ...{ method: "POST", body: JSON.stringify(body), headers: { authorization } },
+    });
+  const first = await open("target");
+  const own = first.client();
+  await own.request({ kind: "userAdd", name: "root", password: "password" });
+  await own.request({ kind: "userGrantRole", name: "root", role: "root" });
+  await own.request({ kind: "authEnable" });
+  const login = await post(first, "auth/authenticate", { name: "root", password: "password" });
+  const { token } = (await login.json()) as { token: string };
+  await backedUp(first, `file:${root}/target`, "1");
+  cpSync(`${root}/target`, `${root}/copy`, { recursive: true });
+  await first.close();
+  const [next, recovered] = [await open("target"), await open("copy")];
+  await recovered.recover();
+  expect((await post(next, "kv/range", { key: "a2V5" }, token)).status).toBe(200);
+  expect((await post(recovered, "kv/range", { key: "a2V5" }, token)).status).toBe(401);
 });
 
 test("a second restore of one backup gives no fencing token again", async () => {

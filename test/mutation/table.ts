@@ -66,6 +66,11 @@ const pilot = (id: string, what: string, edit: Edit, name: string, file = "autop
 const platform = (id: string, what: string, edit: Edit, name: string): Mutant =>
   pilot(id, what, edit, name, "autopilot-platform");
 
+/** The same, for a test of seals and recoveries, and for one of backups. */
+const generation = (id: string, what: string, edit: Edit, name: string): Mutant =>
+  pilot(id, what, edit, name, "generations");
+const backup = (id: string, what: string, edit: Edit, name: string): Mutant => pilot(id, what, edit, name, "backups");
+
 /** The same, for a model checking case of the autopilot. */
 const modelled = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   ...{ id: `pilot-${id}`, what, edits: [edit] },
@@ -2088,6 +2093,202 @@ export const MUTANTS: readonly Mutant[] = [
     "the newest spare is chosen, even beside a voter",
     { in: "spread", find: "countIn(taken, each) +", replace: "" },
     "hazard 11:",
+  ),
+  modelled(
+    "founds-unsealed",
+    "a state without a seal founds the next generation",
+    { in: "successorOf", find: "position.isSealed &&", replace: "" },
+    "two-seals",
+  ),
+  modelled(
+    "seal-founds-twice",
+    "an old seal founds another generation",
+    { in: "successorOf", find: "position.generation === generation - 1", replace: "true" },
+    "two-seals",
+  ),
+  modelled(
+    "never-resumes",
+    "a founder that restarts does not recognise its own marker",
+    { in: "isOwnClaim", find: "marker !== undefined &&", replace: "false &&" },
+    "two-seals",
+  ),
+  modelled(
+    "same-peer-id",
+    "all founders have one id, so each believes that it has won",
+    { in: "peerIdOf", find: "founderId +", replace: "" },
+    "two-seals",
+  ),
+  modelled(
+    "marker-takes-data",
+    "a marker alone makes a replica give up its sealed data",
+    { in: "hasLaterBackup", find: "each.generation > known.cluster!.generation", replace: "true" },
+    "two-seals",
+  ),
+  modelled(
+    "recovers-oldest",
+    "a recovery takes the oldest state",
+    { in: "recoveryOf", find: "newestFirst(a.position, b.position)", replace: "newestFirst(b.position, a.position)" },
+    "newest",
+  ),
+  modelled(
+    "ignores-generation",
+    "a longer log wins over a later generation",
+    { in: "newestFirst", find: "b.generation - a.generation ||", replace: "" },
+    "two-recoveries",
+  ),
+  modelled(
+    "ignores-marker-revision",
+    "a recovery ignores the revisions in the target",
+    { in: "recoveryOf", find: 'highest("revision")', replace: "source?.position.revision ?? 1" },
+    "two-recoveries",
+  ),
+  modelled(
+    "keeps-revision",
+    "a recovery trusts a clock that is behind",
+    { in: "revisionAbove", find: "known + BUMP_REVISION", replace: "known" },
+    "two-recoveries",
+  ),
+  generation(
+    "ignores-clock",
+    "a cluster that replaces an unknown one ignores the clock",
+    { in: "revisionAbove", find: "micros > known ? micros : known + BUMP_REVISION", replace: "known + 1" },
+    "replaces the one in the hook",
+  ),
+  generation(
+    "careless-target",
+    "a target that ignores create-if-absent is used",
+    { in: "Catalog.claim", find: "(await probe()) === first", replace: "true" },
+    "ignores create-if-absent",
+  ),
+  generation(
+    "loser-founds",
+    "a founder goes on although another has won",
+    { in: "Founder.#found", find: "!== peerId", replace: "=== undefined" },
+    "cannot find each other",
+  ),
+  generation(
+    "empty-beside-backups",
+    "the bootstrap command ignores the backups",
+    { in: "Life.#objectionOfTarget", find: "isUnused(value)", replace: "true" },
+    "nothing bootstraps an empty cluster",
+  ),
+  generation(
+    "writes-after-seal",
+    "the state machine applies writes after the seal",
+    { in: "StateMachine.#work", find: "this.generation.isSealed &&", replace: "false &&" },
+    "is invisible to a remote client",
+  ),
+  generation(
+    "serves-sealed",
+    "a sealed member serves reads",
+    { in: "Replica.#endOfGeneration", find: "this.machine.generation.isSealed", replace: "false" },
+    "lets requests drain first",
+  ),
+  generation(
+    "seals-without-target",
+    "the leader seals while the target is down",
+    { in: "Backups.seal", find: "throw error;", replace: "" },
+    "does not seal while the target is down",
+  ),
+  generation(
+    "exits-before-upload",
+    "the leader exits before the seal is in the target",
+    { in: "Backups.uploadSeal", find: "this.#verified?.isSealed === true", replace: "true" },
+    "new ones with empty disks go on",
+  ),
+  generation(
+    "seals-at-once",
+    "the seal does not wait for requests to drain",
+    { in: "Executor.#seal", find: "if (isDue)", replace: "if (true)" },
+    "lets requests drain first",
+  ),
+  generation(
+    "drops-log",
+    "a recovery leaves out entries that are not known to be committed",
+    {
+      in: "fromMember",
+      find: "member.entriesAfter(state.index)",
+      replace: "member.entriesAfter(state.index).filter(({ index }) => index <= member.status().commit)",
+    },
+    "does not know to be committed",
+  ),
+  generation(
+    "recovers-quorum",
+    "a cluster with a quorum is recovered",
+    { in: "objectionToRecovery", find: "views.some(serves)", replace: "false" },
+    "refuses while it reaches a quorum",
+  ),
+  generation(
+    "uses-corrupt",
+    "a recovery does not skip a corrupt backup",
+    { in: "Founder.withoutCorrupt", find: "!this.corrupt.has(nameOf(each))", replace: "true" },
+    "newest backup that is not corrupt",
+  ),
+  generation(
+    "ignores-hook",
+    "a recovery does not ask the hook",
+    { in: "Founder.#claim", find: "hook === undefined ||", replace: "true ||" },
+    "makes one cluster with a hook",
+  ),
+  generation(
+    "ignores-marker",
+    "an old quorum does not look at the target",
+    { in: "isSuperseded", find: "marker.generation > cluster.generation", replace: "false" },
+    "sees it in the target",
+  ),
+  generation(
+    "ignores-successor",
+    "an old quorum that meets its successor goes on",
+    { in: "supersedes", find: "a.generation > b.generation", replace: "false" },
+    "meets it",
+  ),
+  generation(
+    "serves-at-start",
+    "an old voter serves before it has asked the target",
+    { in: "Autopilot.#askTarget", find: "target?.hasEnded === false", replace: "false" },
+    "not even at its start",
+  ),
+  generation(
+    "no-lock-delay",
+    "a recovered cluster grants locks at once",
+    { in: "applyFound", find: "recovery.lockDelay > 0", replace: "false" },
+    "wait for the lock delay",
+  ),
+  generation(
+    "keeps-locks",
+    "the locks of before a recovery stay held",
+    { in: "applyFound", find: "keys.some(", replace: "[].some(" },
+    "wait for the lock delay",
+  ),
+  generation(
+    "resends-writes",
+    "a write in flight is resent after a recovery",
+    { in: "applyFound", find: "context.clientSessions.clear();", replace: "" },
+    "follows, and knows what has ended",
+  ),
+  generation(
+    "keeps-sessions",
+    "a session goes on after a recovery",
+    { in: "OpenSessions.endAfterRecovery", find: "this.#takeAll()", replace: "[]" },
+    "follows, and knows what has ended",
+  ),
+  generation(
+    "returns-to-old",
+    "a client returns to the generation before a recovery",
+    { in: "Endpoints.#checkCluster", find: "recoveryRevision < this.#recoveryRevision", replace: "false" },
+    "never returns to the generation",
+  ),
+  backup(
+    "skips-verification",
+    "older backups are deleted for one that was not verified",
+    { in: "Backups.#backUp", find: "await this.#verify(backup);", replace: "" },
+    "corrupt when it is read back",
+  ),
+  backup(
+    "uses-foreign-target",
+    "a cluster uploads to the target of another",
+    { in: "Backups.#requireOwnTarget", find: "objection === undefined", replace: "true" },
+    "target of another one",
   ),
   modelled(
     "never-shrinks",

@@ -126,7 +126,7 @@ const PURE: readonly Rule[] = [
 ];
 
 const PURE_FOLDERS =
-  /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\/|^src\/autopilot\/(life|startup|decide|observer|zones)\.|^src\/backup\/names\./;
+  /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\/|^src\/autopilot\/(life|startup|decide|observer|zones|generations)\.|^src\/backup\/names\./;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
   /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;

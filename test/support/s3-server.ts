@@ -24,8 +24,8 @@ function minio(): string {
 export class S3Server {
   /** The credentials, for the environment of a client. */
   readonly env = { AWS_ACCESS_KEY_ID: `id-${randomUUID().slice(0, 8)}`, AWS_SECRET_ACCESS_KEY: randomUUID() };
+  readonly port: number;
   readonly #dir: string;
-  readonly #port: number;
   #child: ChildProcess | undefined;
 
   /** Starts a server with the empty bucket "bucket". */
@@ -38,15 +38,16 @@ export class S3Server {
 
   private constructor(dir: string, port: number) {
     this.#dir = dir;
-    this.#port = port;
+    this.port = port;
   }
 
   get endpoint(): string {
-    return `http://127.0.0.1:${this.#port}`;
+    return `http://127.0.0.1:${this.port}`;
   }
 
-  urlOf(prefix: string): string {
-    return `s3://bucket/${prefix}?endpoint=${this.endpoint}`;
+  /** `port` may be that of a proxy. */
+  urlOf(prefix: string, port: number = this.port): string {
+    return `s3://bucket/${prefix}?endpoint=http://127.0.0.1:${port}`;
   }
 
   /** Also after `stop`, with the same objects. */
@@ -55,7 +56,7 @@ export class S3Server {
       ...{ MINIO_ROOT_USER: this.env.AWS_ACCESS_KEY_ID, MINIO_ROOT_PASSWORD: this.env.AWS_SECRET_ACCESS_KEY },
       ...{ MINIO_BROWSER: "off", MINIO_UPDATE: "off", HOME: this.#dir },
     };
-    const args = ["server", "--quiet", "--address", `127.0.0.1:${this.#port}`, this.#dir];
+    const args = ["server", "--quiet", "--address", `127.0.0.1:${this.port}`, this.#dir];
     const child = (this.#child = spawn(minio(), args, { env, stdio: "ignore" }));
     while ((await fetch(`${this.endpoint}/minio/health/cluster`).catch(() => undefined))?.ok !== true) {
       if (child.exitCode !== null) throw new Error(`MinIO has exited with ${child.exitCode}`);

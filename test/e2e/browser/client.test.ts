@@ -30,7 +30,8 @@ function namesOf(file: string): string[] {
 test("the bundle has the package's exports, except those for members, files and certificates", () => {
   const onNode = [
     ...["Node", "NodeOptions", "MemberTls", "ClientTls", "ServerOptions", "UiMode", "StaticMember", "RestoredMember"],
-    ...["AutopilotOptions", "NodeStatus", "Role"],
+    ...["AutopilotOptions", "NodeStatus", "Role", "RecoverOptions", "Recovery"],
+    ...["BackupOptions", "BackupInfo", "BackupTarget", "listBackups"],
     ...[
       "RequestTrace",
       "RestoreSnapshotOptions",

@@ -18,7 +18,7 @@ import { openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { installed } from "../../support/registry.ts";
 
-type Hook = (id: string) => Promise<string>;
+type Hook = (id: string, generation: number) => Promise<string>;
 const { inFile, inKubernetes, inPostgres } = (await import(
   pathToFileURL(resolve("examples/web-service/bootstrap.js")).href
 )) as {
@@ -33,10 +33,11 @@ const retried = <T>(call: () => Promise<T>): Promise<T> => vi.waitFor(call, { ti
 /** `hookOf` returns the hook for the cluster with this name. */
 async function expectCompareAndSet(hookOf: (name: string) => Hook): Promise<void> {
   const ids = Array.from({ length: 8 }, (_, i) => `id-${i}`);
-  const stored = await Promise.all(ids.map((id) => retried(() => hookOf("race")(id))));
+  const stored = await Promise.all(ids.map((id) => retried(() => hookOf("race")(id, 1))));
   expect(ids).toContain(stored[0]);
   expect(stored).toEqual(ids.map(() => stored[0]));
-  expect(await hookOf("race")("late")).toBe(stored[0]);
+  expect(await hookOf("race")("late", 1)).toBe(stored[0]);
+  for (const id of ["second", "late"]) expect(await hookOf("race")(id, 2)).toBe("second");
 
   // Two replicas that cannot find each other: only one bootstraps.
   const options = { listenPeerUrl: "ws://127.0.0.1:0", log: silent, autopilot: { bootstrap: hookOf("web-cluster") } };
@@ -59,7 +60,7 @@ function serve(command: string, args: readonly string[], signal: NodeJS.Signals,
 test("a file", async () => {
   const dir = temporaryDir();
   await expectCompareAndSet((name) => inFile(join(dir, name)));
-  expect(readdirSync(dir).filter((name) => name.startsWith("race"))).toEqual(["race"]);
+  expect(readdirSync(dir).filter((name) => name.startsWith("race"))).toEqual(["race", "race-2"]);
 });
 
 test("a row in PostgreSQL", { tags: ["nightly"] }, async ({ skip }) => {
@@ -84,7 +85,22 @@ test("a row in PostgreSQL", { tags: ["nightly"] }, async ({ skip }) => {
   await expectCompareAndSet((name) => inPostgres(pool, name));
 });
 
-test("a ConfigMap in Kubernetes, with the permissions of the example's manifest", async ({ skip }) => {
+const ACCOUNT = `apiVersion: v1
+kind: ServiceAccount
+metadata: { name: web }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: { name: web }
+rules: [{ apiGroups: [""], resources: [configmaps], verbs: [create, get] }]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: { name: web }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: web }
+subjects: [{ kind: ServiceAccount, name: web }]`;
+
+test("a ConfigMap in Kubernetes, which also accepts the example's manifest", async ({ skip }) => {
   const { KUBE_APISERVER } = process.env;
   if (KUBE_APISERVER === undefined) return skip("needs KUBE_APISERVER");
   const dir = temporaryDir();
@@ -115,12 +131,11 @@ test("a ConfigMap in Kubernetes, with the permissions of the example's manifest"
     return result as { readonly status: { readonly token: string } };
   };
   await retried(() => admin("GET", "/api/v1/namespaces/default", ""));
-  for (const object of readFileSync("examples/web-service/kubernetes.yaml", "utf8").split("\n---\n")) {
+  const manifest = readFileSync("examples/web-service/kubernetes.yaml", "utf8");
+  for (const object of `${manifest}\n---\n${ACCOUNT}`.split("\n---\n")) {
     const [, version, kind] = /^apiVersion: (.+)\nkind: (.+)$/m.exec(object)!;
     const path = `/${version === "v1" ? "api" : "apis"}/${version}/namespaces/default/${kind!.toLowerCase()}s`;
-    // The test races for a second name.
-    const yaml = object.replace("resourceNames: [", "resourceNames: [race, ");
-    await retried(() => admin("POST", `${path}?fieldValidation=Strict`, yaml));
+    await retried(() => admin("POST", `${path}?fieldValidation=Strict`, object));
   }
   const { status } = await admin("POST", "/api/v1/namespaces/default/serviceaccounts/web/token", "spec: {}");
   write("token", status.token);

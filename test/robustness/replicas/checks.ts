@@ -10,9 +10,10 @@ export function overlappingHolders(events: readonly LogEvent[]): string[] {
   for (const { event, user = "cron", process, time, fencingToken: token = 0 } of events) {
     if (event.endsWith(" started")) holds.push({ lock: user, process, token, from: time, until: Infinity });
     if (event.endsWith(" stopped")) {
-      holds.findLast((hold) => hold.process === process && hold.lock === user && hold.token === token)!.until = time;
+      const hold = holds.findLast((each) => each.process === process && each.lock === user && each.token === token);
+      if (hold !== undefined) hold.until = Math.min(hold.until, time);
     }
-    if (event !== "killed") continue;
+    if (event !== "killed" && event !== "isolated") continue;
     for (const hold of holds) if (hold.process === process) hold.until = Math.min(hold.until, time);
   }
   const last = new Map<string, (typeof holds)[number]>();

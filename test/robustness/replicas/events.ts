@@ -43,9 +43,9 @@ const scenario =
     await run.requireAllWrites();
   };
 
-const stopAll = (platform: Platform, replicas: readonly Replica[], graceMs?: number): Promise<unknown> =>
+export const stopAll = (platform: Platform, replicas: readonly Replica[], graceMs?: number): Promise<unknown> =>
   Promise.all(replicas.map((replica) => platform.stop(replica, "SIGTERM", graceMs)));
-const startMore = (platform: Platform, count: number): Promise<Replica[]> =>
+export const startMore = (platform: Platform, count: number): Promise<Replica[]> =>
   Promise.all(Array.from({ length: count }, () => platform.startReady()));
 
 async function rollOut(platform: Platform, old: ConstructorParameters<typeof Deployment>[1] = {}): Promise<void> {
@@ -69,7 +69,7 @@ const scaleDown = (from: number, to: number): Event => ({
 });
 
 /** One request never ends, and a keep-alive connection always has the next one waiting. */
-function keepBusy({ machine, port }: Replica): void {
+export function keepBusy({ machine, port }: Replica): void {
   const open = () => connect(port!, machine.address).on("error", () => {});
   open().write("PUT /flags/slow HTTP/1.1\r\nHost: web\r\nContent-Length: 4\r\n\r\ntr");
   const busy = open();

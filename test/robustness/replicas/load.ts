@@ -18,13 +18,17 @@ export class Load {
   mayFail = false;
   slowestMs = 0;
   readonly #platform: Platform;
-  readonly #accounts = new Map<string, Account>(USERS.map((user) => [user, { acknowledged: [], failed: 0 }]));
+  readonly #suffix: string;
+  readonly #accounts: ReadonlyMap<string, Account>;
   readonly #callers: Promise<void>[];
   #lastFlag = 0;
   #isStopped = false;
 
-  constructor(platform: Platform) {
+  /** With a `suffix`, it has its own users and flags. */
+  constructor(platform: Platform, suffix = "") {
     this.#platform = platform;
+    this.#suffix = suffix;
+    this.#accounts = new Map(USERS.map((user) => [user + suffix, { acknowledged: [], failed: 0 }]));
     this.#callers = Array.from({ length: CALLERS }, async () => {
       while (!this.#isStopped) {
         const { balanced } = platform;
@@ -43,6 +47,11 @@ export class Load {
     await Promise.all(this.#callers);
   }
 
+  /** The highest acknowledged balance of each user. */
+  get balances(): readonly (readonly [string, number])[] {
+    return [...this.#accounts].map(([user, { acknowledged }]) => [user, Math.max(0, ...acknowledged)]);
+  }
+
   /** Call this after `stop`. Compares the balances with the acknowledged deposits. */
   async lostDeposits(replica: Replica): Promise<string[]> {
     const lost: string[] = [];
@@ -54,7 +63,7 @@ export class Load {
   }
 
   async #act(replica: Replica): Promise<void> {
-    const user = USERS[randomInt(USERS.length)]!;
+    const user = USERS[randomInt(USERS.length)]! + this.#suffix;
     const account = this.#accounts.get(user)!;
     const choice = randomInt(10);
     if (choice < 7) {
@@ -66,7 +75,7 @@ export class Load {
       const { balance = least } = (await this.#call(replica, "GET", `/balances/${user}`)) ?? {};
       if (balance < least) this.#platform.problems.push(`${replica.label} read ${balance} for ${user} after ${least}`);
     } else {
-      const flag = `flag-${++this.#lastFlag}`;
+      const flag = `flag-${++this.#lastFlag}${this.#suffix}`;
       if ((await this.#call(replica, "PUT", `/flags/${flag}`, "true")) !== undefined) this.flags.push(flag);
     }
   }

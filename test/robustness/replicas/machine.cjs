@@ -1,20 +1,28 @@
 /**
- * Preloaded into each replica. It stands for what a platform gives a container: a host name, a DNS name for all
+ * Preloaded into each replica. It stands for what a platform gives a container: a host name, an address, a DNS name for all
  * replicas, a network that may be slow, and a disk that may hang. On a message from the test, it also blocks the
  * application's event loop, or fills the store.
  */
 const dns = require("node:dns/promises");
 const { randomBytes } = require("node:crypto");
 const fs = require("node:fs");
+const net = require("node:net");
 const os = require("node:os");
 const { isMainThread } = require("node:worker_threads");
 
-const { REPLICA_NAME, REPLICA_ADDRESSES, REPLICA_REROUTE, DATA_DIR } = process.env;
+const { REPLICA_NAME, REPLICA_ADDRESSES, REPLICA_REROUTE, REPLICA_BACKUP_MS, DATA_DIR, HOST } = process.env;
 os.hostname = () => REPLICA_NAME;
 const { lookup } = dns;
 dns.lookup = async (host, options) => {
   if (host !== "web-peers") return lookup(host, options);
   return JSON.parse(fs.readFileSync(REPLICA_ADDRESSES, "utf8")).map((address) => ({ address, family: 4 }));
+};
+
+// A proxy then knows who calls.
+const { connect } = net.Socket.prototype;
+net.Socket.prototype.connect = function (...args) {
+  Object.assign([args[0]].flat()[0], { localAddress: HOST });
+  return connect.apply(this, args);
 };
 
 const { fdatasync } = fs;
@@ -24,7 +32,11 @@ if (isMainThread) {
   const { Node } = require("quorate");
   const { open } = Node;
   let opened;
-  Node.open = (options) => (opened = open({ ...options, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) }));
+  Node.open = (options) => {
+    const backup = options.backup && { ...options.backup, intervalMs: Number(REPLICA_BACKUP_MS) };
+    opened = open({ ...options, backup, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) });
+    return opened;
+  };
   process.on("message", async ({ blockMs, idleMs, times = 0, megabytes = 0 }) => {
     const client = megabytes > 0 && (await opened).client();
     for (let i = 0; i < 4 * megabytes; i++) await client.put(`bulk/${i}`, randomBytes(250_000), { timeoutMs: 30_000 });

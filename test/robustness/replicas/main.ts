@@ -2,10 +2,10 @@
  * `npm run test:replicas`: runs examples/web-service as real processes, under load. Nothing changes the membership but
  * the autopilot. A scenario fails if an acknowledged write is lost, if a lock has two holders, if the cluster does not
  * serve afterwards, or if a call fails although no replica has crashed. It needs Linux, and a machine that is otherwise
- * idle.
+ * idle. The scenarios with backups install MinIO.
  *
  * usage: npm run test:replicas -- [SCENARIO...] [--repeat N]
- *   SCENARIO    "life" (life.ts), or a name in events.ts. Default: all
+ *   SCENARIO    "life" (life.ts), or a name in events.ts or disasters.ts. Default: all
  *   --repeat N  runs each scenario N times
  */
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
@@ -15,12 +15,13 @@ import { join, resolve } from "node:path";
 import { count, flags } from "../../../scripts/arguments.ts";
 import { built } from "../../support/build.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { DISASTERS } from "./disasters.ts";
 import { EVENTS } from "./events.ts";
 import { life } from "./life.ts";
 import { Platform } from "./platform.ts";
 import { Run, secondsSince } from "./run.ts";
 
-const SCENARIOS: Readonly<Record<string, (run: Run) => Promise<void>>> = { life, ...EVENTS };
+const SCENARIOS: Readonly<Record<string, (run: Run) => Promise<void>>> = { life, ...EVENTS, ...DISASTERS };
 const { values, positionals } = flags({
   allowPositionals: true,
   options: { repeat: { type: "string", default: "1" } },

@@ -2,7 +2,7 @@
  * What Kubernetes does for the example web service: it starts and stops replicas, lists them in DNS, probes their
  * readiness, and balances the load. Each replica has its own loopback address, so this needs Linux.
  */
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { appendFileSync, renameSync, writeFileSync } from "node:fs";
@@ -12,10 +12,14 @@ import { createInterface } from "node:readline";
 import { pipeline, Transform } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import type { Role } from "../../../src/index.ts";
+import { S3Server } from "../../support/s3-server.ts";
 
 const SERVICE = fileURLToPath(new URL("../../../examples/web-service/server.js", import.meta.url));
 const MACHINE = fileURLToPath(new URL("./machine.cjs", import.meta.url));
+const CLI = fileURLToPath(new URL("../../../quorate.js", import.meta.url));
+export const BACKUP_INTERVAL_MS = 2_000;
 const PROBE_MS = 200;
 /** A process is killed this long after SIGTERM. */
 const GRACE_MS = 30_000;
@@ -37,7 +41,7 @@ interface Probe {
   readonly reason?: string;
 }
 
-/** A line of the service's log. The platform adds the event "killed". */
+/** A line of the service's log. The platform adds the events "killed" and "isolated". */
 export interface LogEvent {
   readonly process: string;
   readonly time: number;
@@ -93,6 +97,9 @@ export class Platform {
   bytesPerSecond = Infinity;
   /** Undefined if the replicas dial each other directly. */
   #proxies: Server[] | undefined;
+  /** The addresses of the machines that a partition cuts off from the others, from the load and from the S3 server. */
+  #isolated: readonly string[] = [];
+  #s3: S3Server | undefined;
   #isOver = false;
   readonly #root: string;
   readonly #peerPort: number;
@@ -120,17 +127,40 @@ export class Platform {
     this.#proxies = [];
   }
 
-  #proxyFor(host: string): Server {
-    const limited = (): Transform =>
+  /** Call this before the first replica starts, and after `useProxies`. The replicas then have no bootstrap hook. */
+  async useBackups(): Promise<S3Server> {
+    this.#s3 = await S3Server.start(join(this.#root, "s3"));
+    this.#proxies?.push(this.#proxyFor("127.0.0.1", this.#s3.port));
+    return this.#s3;
+  }
+
+  /** Needs `useProxies`. An empty list heals the partition. Locks behind it do not count: only fencing stops them. */
+  isolate(replicas: readonly Replica[]): void {
+    this.#isolated = replicas.map(({ machine }) => machine.address);
+    for (const { label } of replicas) this.events.push({ process: label, time: Date.now(), event: "isolated" });
+  }
+
+  /** Runs `quorate recover` on a replica, and returns what it has printed. */
+  async recover({ machine }: Replica, ...flags: readonly string[]): Promise<string> {
+    const file = join(this.#root, "secret");
+    writeFileSync(file, this.#secret, { mode: 0o600 });
+    const args = [CLI, "recover", `${machine.address}:${this.#peerPort}`, "--secret-file", file, ...flags];
+    return (await promisify(execFile)(process.execPath, args)).stdout;
+  }
+
+  #proxyFor(host: string, port = this.#peerPort): Server {
+    const limited = (source: string): Transform =>
       new Transform({
-        transform: (chunk, _, done) => {
+        transform: async (chunk, _, done) => {
+          while (!this.#isOver && this.#isolated.includes(source) !== this.#isolated.includes(host)) await sleep(50);
           const ms = (1_000 * chunk.length) / this.bytesPerSecond;
           if (ms < 1) done(null, chunk);
           else setTimeout(done, ms, null, chunk);
         },
       });
     return createServer({ noDelay: true }, (from) => {
-      pipeline(from, limited(), connect({ host, port: this.#peerPort, noDelay: true }), limited(), from, () => {});
+      const source = from.remoteAddress!;
+      pipeline(from, limited(source), connect({ host, port, noDelay: true }), limited(source), from, () => {});
     }).listen(this.#peerPort + 1, host);
   }
 
@@ -143,7 +173,7 @@ export class Platform {
     const env = {
       ...{ REPLICA_NAME: name, REPLICA_ADDRESSES: join(this.#root, "dns.json"), HOST: address, PORT: "0" },
       ...{ DATA_DIR: dir, PEER_URL: `ws://${address}:${this.#peerPort}`, QUORATE_SECRET: this.#secret },
-      ...{ DISCOVERY: "dns:web-peers", ID_FILE: join(this.sharedDir, "cluster-id") },
+      ...{ DISCOVERY: "dns:web-peers", ...this.#bootstrapEnv() },
       ...{ ZONE: zone, REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)) },
       // Worker threads read this too.
       NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
@@ -154,7 +184,7 @@ export class Platform {
     createInterface(child.stderr!).on("line", (line) => this.note(`${replica.label} ${line}`));
     createInterface(child.stdout!).on("line", (line) => {
       const event: LogEvent = { ...JSON.parse(line), process: replica.label };
-      this.events.push(event);
+      if (!this.#isolated.includes(address)) this.events.push(event);
       replica.port ??= event.port;
       if (event.user === undefined) this.note(`${replica.label} ${line}`);
     });
@@ -168,6 +198,13 @@ export class Platform {
     await this.until(`${replica.label} listens`, () => replica.port !== undefined);
     void this.#probe(replica);
     return replica;
+  }
+
+  #bootstrapEnv(): object {
+    const s3 = this.#s3;
+    if (s3 === undefined) return { ID_FILE: join(this.sharedDir, "cluster-id") };
+    const url = s3.urlOf("web", this.#proxies && this.#peerPort + 1);
+    return { ...s3.env, BACKUP_URL: url, REPLICA_BACKUP_MS: String(BACKUP_INTERVAL_MS) };
   }
 
   async startReady(machine?: Machine): Promise<Replica> {
@@ -194,7 +231,8 @@ export class Platform {
 
   /** The load balancer keeps a replica that has been ready once. So calls continue during each election. */
   get balanced(): readonly Replica[] {
-    return this.replicas.filter(({ wasReady, isStopping }) => wasReady && !isStopping);
+    const isReachable = ({ machine }: Replica): boolean => !this.#isolated.includes(machine.address);
+    return this.replicas.filter(({ wasReady, isStopping }) => wasReady && !isStopping).filter(isReachable);
   }
 
   get ready(): readonly Replica[] {
@@ -243,7 +281,7 @@ export class Platform {
       replica.isStopping = true;
       replica.child.kill("SIGKILL");
     }
-    await Promise.all(exits);
+    await Promise.all([...exits, this.#s3?.stop()]);
   }
 
   #setReplicas(replicas: readonly Replica[]): void {

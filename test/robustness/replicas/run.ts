@@ -8,7 +8,7 @@ export const secondsSince = (time: number): string => ((performance.now() - time
 
 export class Run {
   readonly platform: Platform;
-  readonly load: Load;
+  load: Load;
 
   constructor(platform: Platform) {
     this.platform = platform;

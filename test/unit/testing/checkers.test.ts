@@ -221,6 +221,13 @@ describe("checkLinearizability", () => {
     expect(checkLinearizability(history(lines).operations())).toMatchObject({ verdict });
   });
 
+  test("the history of a recovered cluster needs its first revision", () => {
+    const firstRevision = 2 ** 50;
+    const operations = history([[0, 1, put("a", "1"), wrote(firstRevision + 1)]]).operations();
+    expect(checkLinearizability(operations, { firstRevision })).toMatchObject({ verdict: "ok" });
+    expect(checkLinearizability(operations)).toMatchObject({ message: expect.stringContaining("set firstRevision") });
+  });
+
   test("a search limit that is too small gives unknown, not ok", () => {
     const lines = LINEARIZABILITY.find(({ name }) => name.startsWith("the first guess"))!.lines;
     expect(checkLinearizability(history(lines).operations(), { maxStates: 2 })).toMatchObject({ verdict: "unknown" });

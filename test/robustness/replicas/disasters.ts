@@ -1,0 +1,216 @@
+/** The replicas back up to a real S3 server, and then lose their disks. Each scenario begins with a cluster under load. */
+import assert from "node:assert/strict";
+import { Readable } from "node:stream";
+import { buffer } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { listBackups } from "../../../src/index.ts";
+import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
+import type { S3Server } from "../../support/s3-server.ts";
+import { keepBusy, startMore, stopAll } from "./events.ts";
+import { Load } from "./load.ts";
+import { BACKUP_INTERVAL_MS, type Platform, type Replica } from "./platform.ts";
+import { hasFlags, type Run } from "./run.ts";
+
+/** A backup begins each interval, and is in the target this much later. */
+const UPLOAD_MS = 500;
+
+const scenario =
+  (replicas: number, act: (run: Run, s3: S3Server) => Promise<void>, prepare?: (platform: Platform) => void) =>
+  async (run: Run): Promise<void> => {
+    const { platform, step } = run;
+    prepare?.(platform);
+    const s3 = await platform.useBackups();
+    Object.assign(process.env, s3.env);
+    await step(`${replicas} replicas start, without a bootstrap hook`, async () => {
+      await startMore(platform, replicas);
+      await platform.settled(3);
+    });
+    await act(run, s3);
+    await run.requireAllWrites();
+  };
+
+const signalAll = (platform: Platform, replicas: readonly Replica[], signal: "SIGTERM" | "SIGKILL"): Promise<unknown> =>
+  Promise.all(replicas.map((replica) => platform.signal(replica, signal)));
+
+const newestBackup = async (s3: S3Server) => (await listBackups(s3.urlOf("web")))[0];
+
+/** Starts the replicas that are missing, and waits until the cluster serves. */
+async function comeBack({ platform, progress }: Run, replicas: number): Promise<void> {
+  await startMore(platform, replicas - platform.replicas.length);
+  await platform.settled(Math.min(3, replicas));
+  await progress();
+}
+
+/** Waits until the replicas ask for the command, and runs it. Returns what it has printed. */
+async function recover(platform: Platform, replicas: readonly Replica[]): Promise<string> {
+  const asks = ({ probe }: Replica): boolean => probe?.isReady === false && / recover ws:/.test(probe.reason ?? "");
+  await platform.until("each replica names the command", () => replicas.every(asks));
+  const output = await platform.recover(replicas.at(-1)!);
+  console.log(output.replace(/^(?=.)/gm, "    ").trimEnd());
+  await platform.until("they are ready", () => replicas.every((replica) => platform.ready.includes(replica)));
+  return output;
+}
+
+/** Returns a check that the writes until now are there. Later ones may be lost, so the check begins a new load. */
+function acknowledgedSoFar(run: Run): (replica: Replica) => Promise<void> {
+  const { balances, flags } = run.load;
+  const names = [...flags];
+  return async (replica) => {
+    await run.platform.until("the older flags are there", () => hasFlags(replica, names));
+    for (const [user, least] of balances) {
+      const { body } = await replica.call<{ balance: number }>("GET", `/balances/${user}`);
+      assert.ok(body.balance >= least, `${user} has ${body.balance}, but had ${least}`);
+    }
+    await run.load.stop();
+    // Calls for a lock time out during the lock delay.
+    await run.platform.until(
+      "a lock is granted",
+      async () => (await replica.call("POST", "/balances/eve")).status === 200,
+    );
+    run.load = new Load(run.platform, "-later");
+  };
+}
+
+/** Kills all replicas, so many intervals after the writes that must survive. Returns what the command has printed. */
+async function killAndRecover(run: Run, intervals: number, meanwhile?: () => Promise<void>): Promise<string> {
+  const { platform, load } = run;
+  await sleep(BACKUP_INTERVAL_MS);
+  const requireOlderWrites = acknowledgedSoFar(run);
+  await sleep(intervals * BACKUP_INTERVAL_MS + UPLOAD_MS);
+  load.mayFail = true;
+  await signalAll(platform, platform.replicas, "SIGKILL");
+  await load.stop();
+  await meanwhile?.();
+  const replicas = await Promise.all([1, 2, 3].map(() => platform.start()));
+  const output = await recover(platform, replicas);
+  await requireOlderWrites(replicas[0]!);
+  await comeBack(run, 3);
+  return output;
+}
+
+export const DISASTERS: Readonly<Record<string, (run: Run) => Promise<void>>> = {
+  "scale-to-zero": scenario(4, async (run) => {
+    const { platform, load, step } = run;
+    load.mayFail = true;
+    for (const replicas of [3, 1, 4]) {
+      await step(
+        `all replicas get SIGTERM with requests in flight, and ${replicas} start with empty disks`,
+        async () => {
+          await signalAll(platform, platform.replicas, "SIGTERM");
+          await comeBack(run, replicas);
+        },
+      );
+    }
+  }),
+
+  recreate: scenario(4, async (run) => {
+    const { platform, load, step } = run;
+    load.mayFail = true;
+    await step("the strategy Recreate, while each pod has an open request until it is killed", async () => {
+      platform.replicas.forEach(keepBusy);
+      await stopAll(platform, platform.replicas, 10_000);
+      await comeBack(run, 4);
+    });
+  }),
+
+  "kill-all": scenario(3, (run) =>
+    run.step("all replicas are killed. After one command, at most one interval is lost", async () => {
+      assert.match(await killAndRecover(run, 1), /^source: backup /);
+    }),
+  ),
+
+  "corrupt-backup": scenario(3, (run, s3) =>
+    run.step("the same, but the newest backup is corrupt: at most two intervals are lost", async () => {
+      let name = "";
+      const output = await killAndRecover(run, 2, async () => {
+        const target = await openBackupUrl(s3.urlOf("web"));
+        const { signal } = new AbortController();
+        name = /backups\/[^?]+/.exec((await newestBackup(s3))!.url)![0];
+        const bytes = await buffer((await target.get(name, signal))!);
+        bytes[bytes.length >> 1]! ^= 1;
+        await target.put(name, Readable.from([bytes]), signal);
+      });
+      assert.ok(output.startsWith(`skipped: ${name} is corrupt\nsource: backup `));
+    }),
+  ),
+
+  // Only the leader is sure to have all acknowledged writes.
+  "two-voters-lost": scenario(3, async (run) => {
+    const { platform, load, step } = run;
+    const leader = platform.leader!;
+    load.mayFail = true;
+    await step("both followers are killed. One command on an empty replica loses no write", async () => {
+      await signalAll(
+        platform,
+        platform.voters.filter((voter) => voter !== leader),
+        "SIGKILL",
+      );
+      const output = await recover(platform, [leader, await platform.start()]);
+      assert.ok(output.startsWith(`source: replica ${leader.machine.name},`));
+      await comeBack(run, 3);
+    });
+  }),
+
+  "target-down": scenario(3, async (run, s3) => {
+    const { platform, load, step } = run;
+    await s3.stop();
+    await step("the target is down, and all replicas are replaced: no call fails", async () => {
+      for (const old of platform.replicas) {
+        await platform.startReady();
+        await platform.stop(old);
+      }
+      await platform.settled(3);
+    });
+    load.mayFail = true;
+    await step("all replicas are killed, and start with their disks while it is still down", async () => {
+      const { replicas } = platform;
+      await signalAll(platform, replicas, "SIGKILL");
+      await Promise.all(replicas.map(({ machine }) => platform.startReady(machine)));
+      await comeBack(run, 3);
+    });
+    await step("it returns, and gets a new backup", async () => {
+      const returnedAt = Date.now();
+      await s3.start();
+      await platform.until("there is a new backup", async () => ((await newestBackup(s3))?.time ?? 0) > returnedAt);
+    });
+    await step("after a clean stop, new replicas wait for it", async () => {
+      await signalAll(platform, platform.replicas, "SIGTERM");
+      await s3.stop();
+      const replica = await platform.start();
+      await platform.until("it says so", () => /waiting for the backup target \(/.test(replica.probe?.reason ?? ""));
+      await s3.start();
+      await comeBack(run, 3);
+    });
+  }),
+
+  "old-quorum": scenario(
+    5,
+    async (run, s3) => {
+      const { platform, load, step } = run;
+      const leader = platform.leader!;
+      const old = [leader, platform.voters.find((voter) => voter !== leader)!];
+      const others = platform.replicas.filter((replica) => !old.includes(replica));
+      const put = async (flag: string): Promise<number> => (await leader.call("PUT", `/flags/${flag}`, "true")).status;
+      await step("a partition cuts two voters off. They go on, while the others are recovered", async () => {
+        const requireOlderWrites = acknowledgedSoFar(run);
+        await run.progress();
+        load.mayFail = true;
+        platform.isolate(old);
+        await recover(platform, others);
+        await requireOlderWrites(others[0]!);
+        assert.equal(await put("lost"), 200);
+      });
+      await step("the partition heals: the old voters join the new generation, and no call fails", async () => {
+        platform.isolate([]);
+        for (const replica of old) {
+          await platform.until("it has dropped its data", async () => !(await hasFlags(replica, ["lost"])));
+        }
+        await platform.settled(3);
+        assert.equal(await put("kept"), 200);
+        await platform.until("its write is everywhere", () => hasFlags(others[0]!, ["kept"]));
+        assert.equal((await newestBackup(s3))!.generation, 2);
+      });
+    },
+    (platform) => platform.useProxies(),
+  ),
+};
