@@ -74,6 +74,6 @@ const runs = await simulate(
       assert.ok((await client.get("tries/0")).kvs[0]!.version <= 10);
     });
   },
-  { seeds: 2 },
+  { seeds: 2, quiet: true },
 );
 console.log(`${runs.length} seeds: 20 jobs done, each once`);

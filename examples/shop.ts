@@ -95,6 +95,6 @@ if (role === "web") {
 } else if (role === "worker") {
   await runWorker(await connect(), name);
 } else {
-  await simulate(scenario, { seeds: 2 });
+  await simulate(scenario, { seeds: 2, quiet: true });
   console.log("all orders are done, each once");
 }

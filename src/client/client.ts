@@ -20,7 +20,7 @@ import {
 import { decodeMemberStats, type MemberStats } from "../health/stats.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
-import { type Channel, CLOSED } from "../protocol/channel.ts";
+import { type CallOptions, type Channel, CLOSED } from "../protocol/channel.ts";
 import { cloneRequest } from "../protocol/codec.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ruleOf } from "../protocol/request-table.ts";
@@ -508,7 +508,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         if (trace !== undefined) Object.assign(trace, { endpoint: this.#route.endpointOf(channel), attempts });
         try {
           const timeoutMs = Math.max(1, deadline - this.#clock.now());
-          const response = await channel.call(request, { timeoutMs, signal, operation });
+          const response = await this.attempt(channel, request, { timeoutMs, signal, operation });
           const ms = this.#clock.now() - startedAt;
           this.#metrics.succeeded(request, ms, response.result);
           if (ms >= SLOW_MS && request.kind !== "awaitTurn")
@@ -554,6 +554,15 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       operation?.registration.complete(operation);
       admission?.leave(sizeOf(request));
     }
+  }
+
+  /** @internal One attempt of a call. `simulate` replaces this, to delay a request on its way. */
+  protected attempt<Q extends Request>(
+    channel: Channel,
+    request: Q,
+    options: CallOptions,
+  ): Promise<Response<ResultOf<Q>>> {
+    return channel.call(request, options);
   }
 
   #recordFailure(request: Request, ms: number, attempts: number, error: unknown): void {

@@ -1,6 +1,7 @@
 import { NOT_READY, SECOND_CLUSTER } from "../autopilot/autopilot.ts";
 import { closeReplica, followReplica, handOver, type LocalReplica } from "../autopilot/local-replica.ts";
 import { RECOVER_OPTIONS } from "../autopilot/options.ts";
+import { simulatedNodes } from "../autopilot/simulated.ts";
 import type { NodeStatus, RecoverOptions, Recovery, Role } from "../autopilot/status.ts";
 import { onceAborted } from "../base/abort.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
@@ -9,7 +10,6 @@ import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import type { Router } from "../client/router.ts";
-import { simulation } from "../client/simulated.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -116,10 +116,11 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
-      if (simulation.connector?.() !== undefined)
-        throw badConfig(
-          "Node.open() cannot run in simulate(): give the machine the option `member`, and use its `client`",
-        );
+      const simulated = simulatedNodes.open?.(options, fixedReplica);
+      if (simulated !== undefined) {
+        const { replica, router } = await simulated;
+        return new Node(replica, router, Boolean(options.autopilot));
+      }
       const {
         log: logger = warningsOnly(options.name ?? "default"),
         signal,

@@ -110,6 +110,7 @@ export class SimulatedCluster {
   #generations = 1;
   readonly #servers = new Map<string, Server>();
   readonly #partitions: (readonly [from: string, to: string])[] = [];
+  readonly #clientHosts = new Map<string, ProcessWorld>();
   readonly #ids = new Map<string, string>();
   readonly #memberIds = new Map<string, MemberId>();
 
@@ -139,11 +140,13 @@ export class SimulatedCluster {
 
   /**
    * Opens a client of all members, on a simulated host with this name. `pause`, `kill` and `partition` accept that name.
+   * A host may have several clients, at once or one after the other.
    */
-  client(name: string): Promise<Client> {
-    // Simulated time stands still while a test awaits `close()`.
-    const options = () => ({ awaitsCleanups: false });
-    return simulatedClient(this.world, name, this.names.map(SimulatedCluster.clientUrl), options);
+  async client(name: string): Promise<Client> {
+    if (this.#names.includes(name)) throw badConfig(`"${name}" is a member: give the client another name`);
+    const host = this.world.host(name);
+    if (!host.up) this.#clientHosts.set(name, host.boot());
+    return clientIn(this.#clientHosts.get(name)!, name, this.names.map(SimulatedCluster.clientUrl), () => ({}));
   }
 
   /** The names of the members. A member that replaces n2 has a name such as n2-2. */

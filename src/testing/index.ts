@@ -1,6 +1,6 @@
 /// <reference types="node" preserve="true" />
 /**
- * Deterministic simulation with fault injection. Start with {@link simulate}, which tests your unmodified application.
+ * Deterministic simulation with fault injection. Start with {@link simulate}, which tests your application.
  * quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in Node's types.
  *
  * @module quorate/testing
@@ -8,6 +8,7 @@
 
 // --- Testing your application: docs/guide/testing.md ---
 
+export type { Coverage } from "./simulate/coverage.ts";
 export {
   type FastCheck,
   type Fault,
@@ -15,7 +16,7 @@ export {
   faultSchedules,
   type Moment,
 } from "./simulate/faults.ts";
-export type { Machine, MachineOptions, Program, Simulation } from "./simulate/scenario.ts";
+export type { EntryFile, Machine, MachineOptions, Program, Simulation } from "./simulate/scenario.ts";
 export {
   type Checks,
   type RunSummary,

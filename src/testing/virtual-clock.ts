@@ -14,6 +14,8 @@ const before = (a: Event, b: Event): boolean => a.time < b.time || (a.time === b
 const WALL_ORIGIN = 1_700_000_000_000;
 
 export class VirtualClock implements Clock {
+  /** The Unix time at which `now()` is 0, in milliseconds. */
+  wallOrigin: number = WALL_ORIGIN;
   readonly #heap: Event[] = [];
   #now = 0;
   #sequence = 0;
@@ -24,7 +26,7 @@ export class VirtualClock implements Clock {
   }
 
   wallNow(): number {
-    return WALL_ORIGIN + this.#now;
+    return this.wallOrigin + this.#now;
   }
 
   /** The number of events run so far. */

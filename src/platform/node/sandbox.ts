@@ -5,30 +5,38 @@
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
 import crypto from "node:crypto";
 import { EventEmitter } from "node:events";
+import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
+import os from "node:os";
 import { performance as nodePerformance } from "node:perf_hooks";
 import timers from "node:timers";
-import { format } from "node:util";
+import { format, stripVTControlCharacters } from "node:util";
 import { runInThisContext } from "node:vm";
 import { badConfig } from "../../base/errors.ts";
 import type { Timer } from "../clock.ts";
 import type { Random } from "../random.ts";
 import { MAX_TIMER_MS } from "./clock.ts";
-import { clearTimeout } from "./real-time.ts";
+import { clearTimeout, nextTick } from "./real-time.ts";
+import { NETWORK_PATCHES, type NetworkHost } from "./sandbox-http.ts";
 
 /** What a simulated machine provides to the code that runs on it. */
-export interface SandboxHost {
+export interface SandboxHost extends NetworkHost {
+  readonly identity: { readonly name: string; readonly pid: number; readonly hasEntryFile: boolean };
   now(): number;
   wallNow(): number;
   readonly random: Random;
   /** Starts a timer of the application. `isActive` is false while the timer is cleared or unreferenced. */
   after(ms: number, callback: () => void, isActive: () => boolean): Timer;
+  /** The application is starting a timer, other than an immediate. */
+  onTimer(ms: number, isCleared: () => boolean): void;
   /** Returns true if the line should also be printed. */
   log(line: string): boolean;
   /** An exception or a rejection that the application has not handled. */
-  onUncaught(error: unknown): void;
+  onUncaught(error: unknown, isRejection?: boolean): void;
+  /** The application has sent itself a signal. */
+  kill(signal: string): void;
   /** The application has called `process.exit`. Throws, because the call must not return. */
-  exit(code: number): never;
+  exit(code?: number): never;
   /** The application has started real I/O, such as "a file operation". */
   onRealIo(what: string): void;
 }
@@ -57,7 +65,7 @@ const IMMEDIATE_MS = 0.25;
 /** By the types of Node's async resources. */
 const REAL_IO: readonly (readonly [RegExp, string])[] = [
   [/^(FSREQ|FILEHANDLE)/, "a file operation"],
-  [/^(TCP|PIPECONNECT|GETADDRINFO|QUERYWRAP|HTTP|UDP|TLS)/, "a network request"],
+  [/^(TCP|PIPECONNECT|GETADDRINFO|QUERYWRAP|UDP|TLS)/, "a network request"],
   [/^(PROCESSWRAP|WORKER|MESSAGEPORT)/, "a process or thread"],
   [/^ZLIB|REQUEST$/, "work in Node's thread pool"],
 ];
@@ -118,6 +126,7 @@ export class Sandbox {
     timeout._idleTimeout = MAX_TIMER_MS;
     timeout.refresh = () => {
       timer?.cancel();
+      this.host.onTimer(ms, () => timeout._destroyed);
       timer = this.host.after(ms, fire, () => !timeout._destroyed && timeout.hasRef());
       return timeout;
     };
@@ -160,7 +169,7 @@ const callbacks = {
 };
 const hook = createHook(callbacks);
 
-type Simulated = (host: SandboxHost, args: unknown[], real: () => unknown) => unknown;
+type Simulated = (host: SandboxHost, args: unknown[], real: () => unknown, self: never) => unknown;
 
 /** Makes `owner[name]` call `simulated` on a machine. Returns a function that undoes this. */
 function patch(owner: object, name: string, simulated: Simulated): () => void {
@@ -168,7 +177,7 @@ function patch(owner: object, name: string, simulated: Simulated): () => void {
     apply(real, self, args) {
       const host = current.getStore()?.host;
       if (host === undefined) return Reflect.apply(real, self, args);
-      return simulated(host, args, () => current.run(undefined, () => Reflect.apply(real, self, args)));
+      return simulated(host, args, () => current.run(undefined, () => Reflect.apply(real, self, args)), self as never);
     },
   });
   return replace(owner, name, proxy);
@@ -216,6 +225,7 @@ function patchTime(): (() => void)[] {
       const elapsed = nanoseconds(host) - seconds * 1e9 - rest;
       return [Math.floor(elapsed / 1e9), elapsed % 1e9];
     }),
+    patch(process, "uptime", (host) => host.now() / 1_000),
     patch(globalThis, "clearImmediate", clear),
     patch(timers, "clearImmediate", clear),
   ];
@@ -255,12 +265,13 @@ function patchRandomness(): (() => void)[] {
 const END_OF_PROCESS = /^(SIG[A-Z0-9]+|exit|beforeExit|uncaughtException|unhandledRejection)$/;
 
 function patchListeners(owner: object): (() => void)[] {
-  return (["on", "addListener", "prependListener", "off", "removeListener"] as const).map((name) =>
+  const names = ["on", "addListener", "prependListener", "off", "removeListener", "removeAllListeners"] as const;
+  return [...names, "listeners" as const, "listenerCount" as const].map((name) =>
     patch(owner, name, (_, args, real) => {
       if (!END_OF_PROCESS.test(String(args[0]))) return real();
       const { events } = current.getStore()!;
-      Reflect.apply(events[name], events, args);
-      return owner;
+      const result: unknown = Reflect.apply(events[name], events, args);
+      return result === events ? owner : result;
     }),
   );
 }
@@ -273,6 +284,31 @@ function patchMicrotasks(): () => void {
   });
 }
 
+/** Loggers write to standard output without `console`. */
+function patchOutput(): (() => void)[] {
+  /** Returns the number of bytes, or undefined if they should be printed. */
+  const log = (host: SandboxHost, data: unknown, callback: unknown): number | undefined => {
+    const bytes = Buffer.from(data as string);
+    if (host.log(stripVTControlCharacters(bytes.toString()).trimEnd())) return undefined;
+    if (typeof callback === "function") nextTick(callback, null, bytes.length);
+    return bytes.length;
+  };
+  const toDescriptor: Simulated = (host, args, real) =>
+    (args[0] === 1 || args[0] === 2 ? log(host, args[1], args.at(-1)) : undefined) ?? real();
+  // All machines, and all runs, would share the file.
+  const toFile: Simulated = (host, [path], real) =>
+    !host.identity.hasEntryFile || host.allows(`writes the file ${path}`) ? real() : undefined;
+  return [
+    ...[process.stdout, process.stderr].map((stream) =>
+      patch(stream, "write", (host, args, real) => log(host, args[0], args.at(-1)) !== undefined || real()),
+    ),
+    patch(fs, "writeSync", toDescriptor),
+    patch(fs, "write", toDescriptor),
+    patch(fs, "writeFileSync", toFile),
+    patch(fs, "appendFileSync", toFile),
+  ];
+}
+
 function patchProcess(): (() => void)[] {
   // Jest gives tests a copy of `process`, which gets no events.
   const realProcess: object = runInThisContext("process");
@@ -283,13 +319,21 @@ function patchProcess(): (() => void)[] {
     ),
     patch(realProcess, "emit", (host, [event, reason], real) => {
       if (event !== "unhandledRejection") return real();
-      host.onUncaught(reason);
+      host.onUncaught(reason, true);
       return true;
     }),
     ...[...new Set([process, realProcess])].flatMap((each) => [
       ...patchListeners(each),
-      patch(each, "exit", (host, [code]) => host.exit(Number(code ?? 0))),
+      patch(each, "exit", (host, [code]) => host.exit(code === undefined ? code : Number(code))),
+      // NestJS, for one, ends its shutdown like this. The signal must not reach a real process.
+      patch(each, "kill", (host, [pid, signal = "SIGTERM"]) => {
+        if (pid !== process.pid && pid !== host.identity.pid)
+          throw Object.assign(new Error("kill ESRCH"), { code: "ESRCH" });
+        if (signal !== 0) host.kill(String(signal));
+        return true;
+      }),
     ]),
+    patch(os, "hostname", (host) => host.identity.name),
     patchMicrotasks(),
   ];
 }
@@ -303,7 +347,8 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
     throw badConfig("simulate() has its own timers: turn off fake timers first, for example with useRealTimers()");
   if (current.getStore() !== undefined) throw badConfig("simulate() cannot run inside a simulation");
   if (users++ === 0) {
-    undo = [...patchTime(), ...patchRandomness(), ...patchProcess()];
+    undo = [...patchTime(), ...patchRandomness(), ...patchProcess(), ...patchOutput()];
+    for (const [owner, name, simulated] of NETWORK_PATCHES) if (name in owner) undo.push(patch(owner, name, simulated));
     syncBuiltinESMExports();
     hook.enable();
   }

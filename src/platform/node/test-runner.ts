@@ -13,6 +13,11 @@ export function seedToReplay(): number | undefined {
   return Number(seed);
 }
 
+/** In milliseconds. NaN if the value is no time. */
+export function unixTimeOf(time: unknown): number {
+  return time === null || typeof time === "boolean" ? Number.NaN : new Date(time as string).getTime();
+}
+
 interface RunnerGlobals {
   readonly __vitest_worker__?: { readonly filepath?: string };
   /** Jest's. */

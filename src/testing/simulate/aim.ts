@@ -4,8 +4,8 @@
  * about the same number of faults, however often the programs pass it.
  */
 import { type RandomSource, randomInt } from "../../base/prng.ts";
-import type { Fault, Moment } from "./faults.ts";
-import { folderOf } from "./journal.ts";
+import { canStrike, type Fault, isInstant, type Moment, type Trigger } from "./faults.ts";
+import { folderOf, withoutIds } from "./journal.ts";
 
 export interface AimOptions {
   readonly seed: number;
@@ -20,10 +20,17 @@ export interface Opportunity {
   readonly machine: string;
   /** The same for all machines that run the same program. */
   readonly group: string;
-  readonly moment: Moment;
+  readonly moment: Trigger;
   readonly key: string;
   readonly holdsLock: boolean;
   readonly atMs: number;
+  /** Whether a clock jump or a compaction could matter to the program. */
+  readonly readsClock: boolean;
+  readonly watches: boolean;
+  /** Whether the machine embeds a member, and a fault is holding up another member. */
+  readonly risksQuorum: boolean;
+  /** The timeout of the call, if the moment belongs to a call of the store. */
+  readonly timeoutMs: number | undefined;
 }
 
 const FAULTS_MAX = 16;
@@ -43,18 +50,37 @@ const FOCUSES: readonly (readonly [Fault["kind"], Moment])[] = [
   ["partition", "after read"],
   ["crash", "timer"],
   ["partition", "before write"],
+  ["slow", "before write"],
+  ["slow", "after read"],
   ["crash", "watch event"],
   ["pause", "after write"],
   ["pause", "lock acquired"],
   ["pause", "watch event"],
+  ["slow", "after write"],
+  ["reset", "after write"],
+  ["slow", "before write"],
+  ["slow", "watch event"],
 ];
+/** For a focus, these moments count as those of the store that are like them. */
+const ALIKE: Partial<Record<Trigger, readonly Moment[]>> = {
+  point: ["before write", "after write", "after read"],
+  "before request": ["before write"],
+  request: ["watch event"],
+  "before response": ["after write"],
+  "after response": ["after read", "after write"],
+};
+/** These kinds matter only to some programs. They take turns too, beside the focus, so they cost the others no seed. */
+const SIDE_FOCUSES: readonly (Fault["kind"] | undefined)[] = [undefined, "stale", "clock", "compaction"];
+const SIDE_FOCUSED_MAX = 2;
+/** A write with a longer timeout is not delayed beyond it, because that would make the run long. */
+const TIMEOUT_MAX_MS = 30_000;
 const FOCUSED_MAX = 3;
 const FOCUSED_VISITS = 4;
 /**
  * Further faults can hide a bug, as a crash repairs a stale cache. So this many of each 20 seeds are *quiet*: once
  * their focus has struck, the programs get no other faults.
  */
-const QUIET_SEEDS = 10;
+const QUIET_SEEDS = 12;
 /** In a quiet run, other faults wait this long for the focus. */
 const FOCUS_FIRST_MS = 3_000;
 
@@ -65,9 +91,11 @@ export class Aim {
   /** The expected number of aimed faults in the whole run, and at the first visits of sites. */
   readonly #steady: number;
   readonly #early: number;
-  readonly #sites = new Map<string, { visits: number; lastMs: number; wasFocused?: true }>();
+  readonly #sites = new Map<string, { visits: number; lastMs: number; chances: number }>();
   readonly #focus: (typeof FOCUSES)[number] | undefined;
   readonly #isQuiet: boolean;
+  readonly #allKinds: readonly Fault["kind"][];
+  readonly #side: { readonly kind: Fault["kind"] | undefined; fromMs: number; left: number };
   #focused = 0;
   #faults = 0;
 
@@ -82,13 +110,19 @@ export class Aim {
     this.#kinds = some.length > 0 ? some : kinds;
     this.#steady = this.#pick([3, 6, 10]);
     this.#early = this.#pick([0, 2, 4]);
+    this.#allKinds = kinds;
+    // With few kinds, each seed has a side focus.
+    const sides = SIDE_FOCUSES.filter((kind) => (kind === undefined ? focuses.length > 0 : kinds.includes(kind)));
+    const fromMs = this.#pick([0, 0.25, 0.5]) * random() * untilMs;
+    this.#side = { kind: sides.at((seed - 1) % sides.length), fromMs, left: SIDE_FOCUSED_MAX };
   }
 
   /** Faults at fixed times. They also reach members, and programs that wait and pass no site. */
   timed(programs: readonly string[], members: readonly string[], ttlMs: number): Fault[] {
-    const kinds = this.#kinds.filter((kind) => kind !== "unknown");
+    const kinds = this.#kinds.filter((kind) => canStrike(kind) && !SIDE_FOCUSES.includes(kind));
     if (kinds.length === 0) return [];
-    return [...(this.#isQuiet ? [] : [programs, programs]), members, members]
+    const standalone = members.filter((name) => !programs.includes(name));
+    return (this.#isQuiet ? [standalone, standalone] : [programs, programs, members, members])
       .filter((names) => names.length > 0 && this.#random() < 0.5)
       .map((names) => ({
         kind: this.#pick(kinds),
@@ -99,12 +133,11 @@ export class Aim {
   }
 
   /** `ttlMs` is the longest TTL that the programs have used so far. */
-  at({ machine, group, moment, key, holdsLock, atMs }: Opportunity, ttlMs: number): Fault | undefined {
+  at(opportunity: Opportunity, ttlMs: number): Fault | undefined {
+    const { group, moment, key, holdsLock, atMs } = opportunity;
     if (atMs > this.#untilMs || this.#faults >= FAULTS_MAX) return undefined;
-    // Ids in keys would make each visit a new site.
-    const folder = folderOf(key);
-    const name = `${group} ${moment} ${folder.replace(/[\w-]*\d[\w-]*/g, "#")} ${holdsLock}`;
-    const site = this.#sites.get(name) ?? { visits: 0, lastMs: atMs };
+    const name = `${group} ${moment} ${withoutIds(folderOf(key))} ${holdsLock}`;
+    const site = this.#sites.get(name) ?? { visits: 0, lastMs: atMs, chances: FOCUSED_VISITS };
     this.#sites.set(name, site);
     site.visits += 1;
     const steady = (this.#steady * (atMs - site.lastMs)) / this.#untilMs;
@@ -112,30 +145,62 @@ export class Aim {
     // Code that runs only at the start, or only after an error, has few visits.
     const early = this.#early / (site.visits * Math.sqrt(site.visits));
     const chance = Math.min(0.5, (steady + early) / Math.max(4, this.#sites.size));
-    const faultOf = (kind: Fault["kind"], isLong: boolean): Fault => {
-      this.#faults += 1;
-      const fault = {
-        kind,
-        machines: [machine],
-        atMs: Math.floor(atMs),
-        on: moment,
-        ...(folder !== "" && { key: folder }),
-      };
-      if (kind === "unknown") return fault;
-      return { ...fault, durationMs: kind === "crash" && this.#random() < 0.6 ? 1_000 : this.#duration(ttlMs, isLong) };
-    };
-    const isDue = this.#focused < FOCUSED_MAX && site.visits <= FOCUSED_VISITS && site.wasFocused !== true;
-    if (moment === this.#focus?.[1] && isDue && this.#random() < 0.7) {
-      site.wasFocused = true;
+    const fits = (kind: Fault["kind"]): boolean =>
+      canStrike(kind, moment) &&
+      (kind !== "clock" || opportunity.readsClock) &&
+      (kind !== "compaction" || opportunity.watches);
+    // Without a quorum, no lease expires and no other machine gets ahead. So the focus waits.
+    const isDue = this.#focused < FOCUSED_MAX && !opportunity.risksQuorum && site.chances-- > 0;
+    const focus = isDue ? this.#focusAt(moment) : undefined;
+    if (focus !== undefined && this.#random() < 0.7) {
+      site.chances = 0;
       this.#focused += 1;
-      return faultOf(this.#focus[0], true);
+      return this.#faultOf(focus, true, opportunity, ttlMs);
+    }
+    const side = this.#side;
+    if (side.kind !== undefined && side.left > 0 && atMs >= side.fromMs && fits(side.kind) && this.#random() < 0.5) {
+      side.left -= 1;
+      side.fromMs = atMs + (this.#random() * (this.#untilMs - atMs)) / 2;
+      return this.#faultOf(side.kind, true, opportunity, ttlMs);
     }
     if (this.#random() >= chance || (this.#isQuiet && (this.#focused > 0 || atMs < FOCUS_FIRST_MS))) return undefined;
-    // "unknown" can strike only here, so it gets a larger share.
-    const kinds = this.#kinds.flatMap((kind) =>
-      kind !== "unknown" ? kind : moment === "after write" ? [kind, kind] : [],
-    );
-    return kinds.length === 0 ? undefined : faultOf(this.#pick(kinds), false);
+    // Instant faults can strike at few moments, so they get a larger share there.
+    const kinds = this.#kinds.filter(fits).flatMap((kind) => (isInstant(kind) ? [kind, kind] : kind));
+    return kinds.length === 0 ? undefined : this.#faultOf(this.#pick(kinds), false, opportunity, ttlMs);
+  }
+
+  #focusAt(moment: Trigger): Fault["kind"] | undefined {
+    if (this.#focus === undefined) return undefined;
+    const [focus, on] = this.#focus;
+    if (moment !== on && !ALIKE[moment]?.includes(on)) return undefined;
+    // In HTTP, a reset is what makes an outcome unknown.
+    const kind = focus === "unknown" && moment !== on ? "reset" : focus;
+    return canStrike(kind, moment) && this.#allKinds.includes(kind) ? kind : undefined;
+  }
+
+  #faultOf(kind: Fault["kind"], isLong: boolean, opportunity: Opportunity, ttlMs: number): Fault {
+    const { machine, moment, key, atMs, timeoutMs = Infinity } = opportunity;
+    const random = this.#random;
+    this.#faults += 1;
+    const folder = folderOf(key);
+    const fault = {
+      kind,
+      machines: [machine],
+      atMs: Math.floor(atMs),
+      ...(moment !== "serializable read" && { on: moment }),
+      ...(folder !== "" && { key: folder }),
+    };
+    if (isInstant(kind)) return fault;
+    if (kind === "crash" && random() < 0.6) return { ...fault, durationMs: 1_000 };
+    if (kind === "slow" && timeoutMs <= TIMEOUT_MAX_MS) {
+      // A write arrives soon after its call has failed. A response arrives in time, or it would only be an error.
+      const isLate = moment === "before write" && (isLong || random() < 0.5);
+      const ms = isLate ? timeoutMs + 100 * randomInt(random, 1, 20) : timeoutMs * (0.2 + 0.7 * random());
+      return { ...fault, durationMs: Math.ceil(ms) };
+    }
+    const durationMs = this.#duration(ttlMs, isLong);
+    if (kind !== "clock") return { ...fault, durationMs };
+    return { ...fault, durationMs, offsetMs: this.#pick([1, -1]) * this.#pick([3_000, ttlMs + 5_000, 90_000]) };
   }
 
   /** Most faults outlast the TTL, and leave another machine the time to take over. */

@@ -2,14 +2,14 @@
 import { decodeUtf8, fromByteString } from "../../base/bytes.ts";
 import type { LeaseId } from "../../base/ids.ts";
 import type { Span } from "../../protocol/range.ts";
-import type { Fault } from "./faults.ts";
+import type { Fault, Trigger } from "./faults.ts";
 
 /** Something that happened on a machine. */
 export interface Entry {
   /** Milliseconds after the programs have started. */
   readonly atMs: number;
   readonly machine: string;
-  readonly type: "process" | "fault" | "lock" | "lease" | "read" | "write" | "watch" | "log";
+  readonly type: "process" | "fault" | "lock" | "lease" | "read" | "write" | "watch" | "request" | "log";
   /** Completes a sentence that starts with the machine's name. */
   readonly text: string;
   readonly access?: Access | undefined;
@@ -19,13 +19,15 @@ export interface Entry {
 export interface Access {
   readonly reads: readonly Span[];
   readonly writes: readonly Span[];
-  /** Whether any of the writes is a put. */
-  readonly hasPut: boolean;
+  /** The value of each write. Undefined for a delete. */
+  readonly values: readonly (Uint8Array | undefined)[];
   /** False for a transaction with a condition. */
   readonly isBlind: boolean;
   readonly revision: number;
   /** The exclusive locks that the machine had acquired, and not released, when it issued the request. */
   readonly under: readonly Tenure[];
+  /** The tenure whose code has issued the request. */
+  readonly cause: Tenure | undefined;
 }
 
 /** The time from acquiring a lock or a leadership until the application releases it, or its process ends. */
@@ -36,6 +38,8 @@ export interface Tenure {
   /** The holder's key in the queue. */
   readonly key: Uint8Array;
   readonly lease: LeaseId;
+  /** True for semaphores and read locks. These exclude no other writer, so they guard no key. */
+  readonly isShared: boolean;
   readonly acquired: Entry;
   endedAtMs?: number;
   /** When the key was deleted, and in which revision. */
@@ -48,6 +52,8 @@ export interface Tenure {
   isFencing?: boolean;
   /** When code that the tenure had started ran after the signal had aborted. */
   readonly lateSteps: number[];
+  /** The requests of code that a leader had started, after the leadership was released. */
+  readonly leftovers: { readonly atMs: number; readonly site: string }[];
 }
 
 /** A fault that has struck. */
@@ -55,6 +61,7 @@ export interface Strike {
   /** The fault of the schedule. */
   readonly fault: Fault;
   readonly machines: readonly string[];
+  readonly moment: Trigger | undefined;
   readonly began: Entry;
   readonly endsAtMs: number;
   ended?: Entry;
@@ -62,7 +69,9 @@ export interface Strike {
 
 /** Why a run has failed. */
 export interface Problem {
-  readonly check: "unfencedWrite" | "twoLeaders" | "idle" | "determinism" | "program" | "setup" | "finally" | "member";
+  readonly check:
+    | ("unfencedWrite" | "twoLeaders" | "idle" | "crashLoop" | "determinism" | "schedule" | "sometimes")
+    | ("program" | "setup" | "finally" | "member");
   readonly summary: string;
   /** What to change. */
   readonly advice?: string | undefined;
@@ -71,11 +80,32 @@ export interface Problem {
   readonly entries?: readonly Entry[];
 }
 
+/** A timer that is long enough to outlast the run. */
+export interface LongTimer {
+  /** The program, and the place in its code. */
+  readonly site: string;
+  readonly ms: number;
+  readonly dueAtMs: number;
+  /** When it is due by the machine's wall clock. */
+  readonly dueAtWall: number;
+  isCleared(): boolean;
+}
+
 export class Journal {
   readonly entries: Entry[] = [];
   readonly tenures: Tenure[] = [];
   readonly strikes: Strike[] = [];
   readonly problems: Problem[] = [];
+  /** When programs have exited with an error, or have thrown one. */
+  readonly exits: Entry[] = [];
+  readonly timers: LongTimer[] = [];
+  /** For each kind of request of a program: true while only leaders have sent it. */
+  readonly isLeadersWork: Map<string, boolean> = new Map();
+  /** For each HTTP server, such as "web:80": how many responses had which status code. */
+  readonly servers: Record<string, Record<string, number>> = {};
+  readonly sometimes: Map<string, boolean> = new Map();
+  /** How the run differs from a deployment. */
+  readonly notSimulated: Set<string> = new Set();
   /** The requests of the application that have succeeded, and the locks that it has acquired. */
   operations = 0;
   /** The last real I/O that a machine has started. */
@@ -102,6 +132,9 @@ export const nameOf = ({ kind, name }: Pick<Tenure, "kind" | "name">): string =>
 
 /** The key up to its last slash. A key without a slash counts up to its first digit. */
 export const folderOf = (key: string): string => /^.*\/|^\D*/s.exec(key)![0];
+
+/** Ids would make each key a kind of its own. */
+export const withoutIds = (key: string): string => key.replace(/[\w-]*\d[\w-]*/g, "*");
 
 export const overlap = (a: Span, b: Span): boolean =>
   a.low === b.low || (a.low < b.low ? !a.single && b.low < a.high : !b.single && a.low < b.high);

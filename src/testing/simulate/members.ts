@@ -1,13 +1,17 @@
 /** The cluster of a run: fixed members, or replicas with the autopilot. */
 import { Autopilot } from "../../autopilot/autopilot.ts";
-import { followReplica } from "../../autopilot/local-replica.ts";
+import { followReplica, type LocalReplica } from "../../autopilot/local-replica.ts";
 import type { AutopilotSettings } from "../../autopilot/options.ts";
+import type { FixedReplica, SimulatedNode } from "../../autopilot/simulated.ts";
+import { deferred } from "../../base/deferred.ts";
 import { messageOf } from "../../base/errors.ts";
+import type { Client } from "../../client/client.ts";
 import { Router } from "../../client/router.ts";
 import type { Server } from "../../server/server.ts";
 import { peerClientDialer } from "../../transport/peer-client.ts";
 import { SimulatedCluster } from "../cluster.ts";
 import type { ProcessWorld, SimulatedWorld } from "../world.ts";
+import type { Process } from "./process.ts";
 
 export interface Members {
   /** The errors with which members have stopped by themselves. */
@@ -20,23 +24,70 @@ export interface Members {
   ready(): Promise<boolean>;
 }
 
-/** Called when `Node.open` would resolve on this machine. `router` creates what `node.client()` returns. */
-type OnOpen = (name: string, booted: ProcessWorld, router: () => Router) => void;
+/** A member in the process of a program. */
+export interface Embedded {
+  readonly booted: ProcessWorld;
+  readonly member: Server | Autopilot;
+}
+
+/** Called when `Node.open` would resolve on this machine. */
+type OnOpen = (name: string, embedded: Embedded) => void;
 
 /** Heartbeats are most of the events of a run, so there are half as many as by default. */
 const SERVER = { heartbeatIntervalMs: 200 };
 const READY_MS = 60_000;
 
-const routerOf = (name: string, booted: ProcessWorld, outlivesMember: boolean): Router =>
-  new Router({ ...booted, dial: peerClientDialer({ ...booted, secret: undefined }), outlivesMember, holder: name });
+const routerOf = ({ name }: Process, { booted, member }: Embedded): Router =>
+  new Router({
+    ...booted,
+    dial: peerClientDialer({ ...booted, secret: undefined }),
+    outlivesMember: member instanceof Autopilot,
+    holder: name,
+  });
+
+/** What `node.client()` returns. */
+export function embeddedClient(process: Process, embedded: Embedded): Client {
+  const router = routerOf(process, embedded);
+  const { member } = embedded;
+  if (member instanceof Autopilot) followReplica(router, member);
+  else router.setMember(member);
+  return process.attach(router.client());
+}
+
+/**
+ * What the application's own `Node.open` gets. To close it ends its clients and sessions. But the member runs on until
+ * the machine is killed, because `sim.finally` needs the cluster.
+ */
+export function embeddedNode(process: Process, embedded: Embedded, fixed: FixedReplica): SimulatedNode {
+  const { member } = embedded;
+  const inner = member instanceof Autopilot ? member : fixed(member);
+  const closed = deferred<undefined>();
+  const release = process.keepAlive();
+  const router = routerOf(process, embedded);
+  const client = router.client.bind(router);
+  router.client = (options) => process.attach(client(options));
+  const replica: LocalReplica = {
+    get state() {
+      return { ...inner.state, isHandedOver: true };
+    },
+    get server() {
+      return inner.server;
+    },
+    stopped: closed.promise,
+    // The member has started before the program, so its own work runs on no machine.
+    onChange: (listener) => inner.onChange(() => process.run(listener)),
+    async bootstrap() {},
+    handover() {},
+    async close() {
+      release();
+      closed.resolve(undefined);
+    },
+  };
+  return { replica, router };
+}
 
 export function fixedMembers(world: SimulatedWorld, names: readonly string[], onOpen: OnOpen): Members {
-  const onStart = (name: string, server: Server, booted: ProcessWorld): void =>
-    onOpen(name, booted, () => {
-      const router = routerOf(name, booted, false);
-      router.setMember(server);
-      return router;
-    });
+  const onStart = (name: string, member: Server, booted: ProcessWorld): void => onOpen(name, { booted, member });
   return new SimulatedCluster(world, { nodes: names.length, names, server: SERVER, onStart });
 }
 
@@ -55,11 +106,7 @@ export function autopilotMembers(
     const addresses = { listenPeerUrl: peerUrlOf(name), listenClientUrl: SimulatedCluster.clientUrl(name) };
     const autopilot = await Autopilot.start(booted, { ...SERVER, ...addresses, name, peers, autopilot: settings });
     running.set(name, autopilot);
-    onOpen(name, booted, () => {
-      const router = routerOf(name, booted, true);
-      followReplica(router, autopilot);
-      return router;
-    });
+    onOpen(name, { booted, member: autopilot });
     const error = await autopilot.stopped;
     if (error !== undefined && running.get(name) === autopilot) throw error;
   };

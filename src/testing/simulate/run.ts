@@ -1,24 +1,54 @@
 /** One run of a scenario: one seed, and one fault schedule. */
+import {
+  type FixedReplica,
+  type SimulatedNode,
+  type SimulatedNodeOptions,
+  simulatedNodes,
+} from "../../autopilot/simulated.ts";
 import { fromByteString } from "../../base/bytes.ts";
 import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
+import { revision as toRevision } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
-import type { Router } from "../../client/router.ts";
 import { simulation } from "../../client/simulated.ts";
+import { withOwnFiles } from "../../platform/node/call-site.ts";
+import type { EntryFiles, Start } from "../../platform/node/entry-file.ts";
 import { currentHost, outsideSandbox } from "../../platform/node/sandbox.ts";
+import type { HttpHost } from "../../platform/node/sandbox-http.ts";
+import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Server } from "../../server/server.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
 import { Aim } from "./aim.ts";
 import { NOT_SIMULATED } from "./checks.ts";
-import { checkTargets, type Fault, type Moment, momentOf } from "./faults.ts";
+import { canStrike, checkTargets, type Fault, momentOf, type Trigger } from "./faults.ts";
+import { HttpNetwork, type HttpOwner } from "./http.ts";
 import { Injector } from "./injector.ts";
-import { Journal, keyText, nameOf, type Problem, seconds, type Tenure } from "./journal.ts";
-import { autopilotMembers, fixedMembers, type Members } from "./members.ts";
+import { Journal, keyText, type LongTimer, nameOf, type Problem, seconds, type Tenure } from "./journal.ts";
+import {
+  autopilotMembers,
+  type Embedded,
+  embeddedClient,
+  embeddedNode,
+  fixedMembers,
+  type Members,
+} from "./members.ts";
 import { Process, type ProcessOwner } from "./process.ts";
-import { Declarations, type Declared, type Simulation } from "./scenario.ts";
+import { Declarations, type Declared, type Membership, type Simulation } from "./scenario.ts";
+
+/** What only a run can find out about a scenario, but must know from its start. A run that adds to this is repeated. */
+export interface Learned {
+  /** The machines whose programs call `Node.open`. */
+  readonly members: Map<string, Membership>;
+  /** Whether `sim.finally` sends HTTP requests, so that the servers must still run. */
+  keepsServers: boolean;
+}
 
 export interface RunOptions {
+  readonly learned: Learned;
+  readonly entryFiles: EntryFiles;
+  /** The Unix time at which the programs start, in milliseconds. */
+  readonly startTime: number | undefined;
   readonly scenario: (simulation: Simulation) => unknown;
   readonly seed: number;
   readonly durationMs: number;
@@ -41,6 +71,8 @@ const RESTART_MS = 1_000;
 /** Random faults begin only in this first part of the run. */
 const FAULTY_SHARE = 2 / 3;
 const DEFAULT_TTL_MS = 10_000;
+/** If a fault strikes the leader of the members, leases last this much longer, because its successor renews them. */
+const FAILOVER_MS = 3_000;
 /** Faults outlast TTLs up to these, in seconds. A longer lease hardly detects failures, and would make runs slow. */
 const LEASE_TTL_MAX = 60;
 const LOCK_TTL_MAX = 600;
@@ -52,8 +84,11 @@ const SHUTDOWN_MS = 30_000;
 const DRAIN_MS = 500;
 const STEP_LIMIT_MS = 600_000;
 const POLL_MS = 100;
+/** With `startTime`, the cluster and `setup` get this long before it. */
+const BOOT_MS = 4_000;
+const FIRST_PID = 5_000_000;
 
-export class Run implements ProcessOwner {
+export class Run implements ProcessOwner, HttpOwner {
   readonly world: SimulatedWorld;
   readonly journal: Journal = new Journal(() => this.world.clock.now() - this.#startedAt);
   readonly queues: Set<string> = new Set();
@@ -65,10 +100,24 @@ export class Run implements ProcessOwner {
   endMs = 0;
   /** Whether all programs returned before the end of the run. */
   hasFinishedEarly = false;
+  /** When the programs were asked to stop. */
+  stopMs = 0;
+  /** For each place that starts a long timer: true if one has fired, or else one that was waiting at the end. */
+  readonly timers: Map<string, LongTimer | true> = new Map();
+  /** Whether the run has added to `Learned`, and has ended early. */
+  hasLearned = false;
+  /** Whether code of the test has needed history that was compacted. */
+  needsHistory = false;
+  readonly http: HttpNetwork;
+  readonly longTimerMs: number;
   readonly #options: RunOptions;
+  readonly #starts = new Map<string, Start>();
+  readonly #conditions: (() => void)[] = [];
+  /** The machines that were asked to stop. */
+  readonly #stopping = new Set<string>();
   readonly #processes = new Map<string, Process>();
   readonly #stops = new Map<Process, AbortController>();
-  readonly #embedded = new Map<string, { readonly booted: ProcessWorld; readonly router: () => Router }>();
+  readonly #embedded = new Map<string, Embedded>();
   /** The tenures whose keys exist, each with the revision up to which that is known. */
   readonly #live = new Map<Tenure, number>();
   readonly #replicas = new WeakMap<Server, ReturnType<Server["metricSources"]>["replica"]>();
@@ -82,10 +131,14 @@ export class Run implements ProcessOwner {
   #startedAt = 0;
   #phase: "setup" | "running" | "stopping" | "over" = "setup";
   #ttlMs = DEFAULT_TTL_MS;
+  #pid = FIRST_PID;
 
   private constructor(options: RunOptions) {
     this.#options = options;
     this.world = new SimulatedWorld({ seed: options.seed, latencyMs: LATENCY_MS });
+    if (options.startTime !== undefined) this.world.clock.wallOrigin = options.startTime - BOOT_MS;
+    this.http = new HttpNetwork(this, this.world.random("load balancer"));
+    this.longTimerMs = Math.max(options.durationMs / 2, DEFAULT_TTL_MS);
   }
 
   /** Rejects only if the scenario itself throws or is invalid. Failures are in `journal.problems`. */
@@ -93,6 +146,10 @@ export class Run implements ProcessOwner {
     simulation.connector ??= () => {
       const host = currentHost();
       return host instanceof Process ? host.connect : undefined;
+    };
+    simulatedNodes.open ??= (given, fixed) => {
+      const host = currentHost();
+      return host instanceof Process ? (host.owner as Run).#openNode(host, given, fixed) : undefined;
     };
     const run = new Run(options);
     try {
@@ -107,6 +164,10 @@ export class Run implements ProcessOwner {
     return this.#options.seed;
   }
 
+  get startTime(): number | undefined {
+    return this.#options.startTime;
+  }
+
   /** The faults that have struck. As a schedule, they reproduce this run. */
   get faults(): Fault[] {
     return this.journal.strikes.map(({ fault }) => fault);
@@ -115,8 +176,22 @@ export class Run implements ProcessOwner {
   async #run(): Promise<void> {
     const { world, declared, journal } = this;
     const test = this.#newProcess(TEST, world.host(TEST).boot());
-    await this.#step(test, "the scenario", () => this.#options.scenario(declared.simulation(this.seed)));
+    const sim = declared.simulation(this.seed, {
+      sometimes: (name, condition) => this.#sometimes(name, condition),
+      async point(name) {
+        const host = currentHost();
+        if (host instanceof Process && host !== test) await host.point(name);
+      },
+    });
+    await this.#step(test, "the scenario", () => this.#options.scenario(sim));
     declared.isClosed = true;
+    for (const { name, group, program, member, faults } of [...declared.machines]) {
+      const learned = this.#options.learned.members.get(name);
+      if (learned !== undefined && !member) declared.embed(name, learned);
+      if (typeof program !== "function") this.#starts.set(name, await this.#options.entryFiles.load(program));
+      else if (name === `${group}2` && faults !== false)
+        journal.notSimulated.add(`the machines of ${group} run a function, so they share its modules`);
+    }
     await this.#startCluster();
     const client = await this.#clientOf(test);
     const steps = async (check: "setup" | "finally"): Promise<void> => {
@@ -129,14 +204,28 @@ export class Run implements ProcessOwner {
     };
     await steps("setup");
     if (this.#hasFailed) return;
+    if (this.#options.startTime !== undefined) await world.runUntil(BOOT_MS);
     await this.#runPrograms();
     await steps("finally");
+    for (const evaluate of this.#conditions) evaluate();
+    for (const name of this.#options.entryFiles.newGlobals)
+      journal.notSimulated.add(`all machines share globalThis.${name}`);
     for (const failure of this.#cluster.failures)
       journal.problems.push({ check: "member", summary: `a member has failed, which is a bug in quorate: ${failure}` });
   }
 
   get #hasFailed(): boolean {
-    return this.journal.problems.length > 0;
+    return this.journal.problems.length > 0 || this.hasLearned;
+  }
+
+  #sometimes(name: string, condition: boolean | (() => unknown)): void {
+    const { sometimes } = this.journal;
+    sometimes.set(name, sometimes.get(name) === true || condition === true);
+    if (typeof condition !== "function") return;
+    const test = this.#processes.get(TEST)!;
+    this.#conditions.push(() =>
+      test.continuation()(() => sometimes.get(name) || sometimes.set(name, Boolean(condition()))),
+    );
   }
 
   async #step(test: Process, what: string, step: () => unknown): Promise<void> {
@@ -167,9 +256,9 @@ export class Run implements ProcessOwner {
     if (this.members.length === 0) throw badConfig("the cluster has no member");
     const programs = machines.map(({ name }) => name);
     checkTargets(this.#options.faults ?? [], programs, this.members);
-    const onOpen = (name: string, booted: ProcessWorld, router: () => Router): void => {
+    const onOpen = (name: string, embedded: Embedded): void => {
       if (!embedding.includes(name)) return;
-      this.#embedded.set(name, { booted, router });
+      this.#embedded.set(name, embedded);
       if (this.#phase === "running" || this.#phase === "stopping") this.#startProgram(name);
     };
     const { autopilot } = this.declared;
@@ -183,6 +272,7 @@ export class Run implements ProcessOwner {
         world.host(name).up && (this.members.includes(name) || !this.#processes.get(name)?.hasExited),
       kill: (name) => this.#kill(name),
       start: (name) => this.#start(name),
+      prepareCompaction: () => this.#prepareCompaction(),
     });
     for (const name of this.members) this.#cluster.start(name);
     if (!(await this.#cluster.ready()))
@@ -200,31 +290,50 @@ export class Run implements ProcessOwner {
     this.#phase = "running";
     for (const { name } of machines) this.#startProgram(name);
     this.#schedule();
-    const all = (is: (process: Process) => boolean): boolean =>
-      machines
-        .map(({ name }) => this.#processes.get(name)!)
+    const all = (names: readonly string[], is: (process: Process) => boolean): boolean =>
+      names
+        .map((name) => this.#processes.get(name)!)
         .every((process) => process.hasQuit || (is(process) && !process.isStopped));
+    const names = machines.map(({ name }) => name);
     const areFaultsOver = (): boolean => journal.now() > this.#injector.endsAtMs;
     const recoveryMs = (): number => this.#ttlMs + RECOVERY_MARGIN_MS;
     const lastAtMs = Math.max(0, ...(this.#options.faults ?? []).map(({ atMs }) => atMs));
     await this.#until(() => {
-      this.hasFinishedEarly = all(({ hasExited }) => hasExited);
+      this.hasFinishedEarly = all(names, ({ hasExited }) => hasExited);
       if (this.hasFinishedEarly) return areFaultsOver();
       return journal.now() > Math.max(durationMs, lastAtMs, this.#injector.endsAtMs + recoveryMs());
     });
     this.#phase = "stopping";
-    const deadline = journal.now() + SHUTDOWN_MS;
-    for (const [process, stop] of this.#stops)
-      process.run(() => {
-        stop.abort();
-        process.terminate();
-      });
-    await this.#until(() => journal.now() > deadline || all(({ hasReturned }) => hasReturned));
+    this.stopMs = journal.now();
+    for (const timer of journal.timers.filter((each) => !each.isCleared())) {
+      if (timer.dueAtMs <= this.stopMs) this.timers.set(timer.site, true);
+      else if (!this.timers.has(timer.site)) this.timers.set(timer.site, timer);
+    }
+    // Callers stop before their servers. The test's own servers, such as a fake API, come last.
+    const turnOf = ({ name, faults }: Declared): number =>
+      this.http.hasListened(name) ? (faults === false ? 2 : 1) : 0;
+    const turns = [0, 1, 2].map((turn) => machines.filter((each) => turnOf(each) === turn).map(({ name }) => name));
+    for (const turn of turns.slice(0, this.#options.learned.keepsServers ? 1 : 3).filter(({ length }) => length > 0)) {
+      const deadline = journal.now() + SHUTDOWN_MS;
+      for (const name of turn) this.#terminate(this.#processes.get(name)!);
+      const isDone = (process: Process): boolean =>
+        process.identity.hasEntryFile ? process.hasExited : process.hasReturned;
+      await this.#until(() => journal.now() > deadline || all(turn, isDone));
+    }
     if (!this.#hasFailed) await world.runFor(DRAIN_MS);
     this.#phase = "over";
     this.endMs = journal.now();
-    for (const { name } of machines) this.#processes.get(name)!.stop();
+    for (const name of this.#stopping) this.#processes.get(name)!.stop();
     if (!this.#hasFailed) await world.runFor(DRAIN_MS);
+  }
+
+  #terminate(process: Process): void {
+    this.#stopping.add(process.name);
+    process.run(() => {
+      this.#stops.get(process)!.abort();
+      // Without a listener, SIGTERM ends a real process at once.
+      if (!process.signal("SIGTERM") && process.identity.hasEntryFile) this.onExit(process, 0);
+    });
   }
 
   async #until(holds: () => boolean): Promise<void> {
@@ -232,9 +341,13 @@ export class Run implements ProcessOwner {
     const poll = this.world.clock.every(POLL_MS, () => {
       this.onResponse();
       this.#noteExpiredKeys();
-      isOver = holds();
+      for (const evaluate of this.#conditions) evaluate();
+      for (const process of this.#processes.values())
+        if (process.exitCode && !process.isStopped && process.hasExited) this.onExit(process, process.exitCode);
+      isOver = this.hasLearned || holds();
     });
-    await this.world.until(() => isOver || this.#hasFailed, Infinity);
+    // The other machines get the time to call `Node.open` too, so that one repetition is enough.
+    await this.world.until(() => isOver || this.journal.problems.length > 0, Infinity);
     poll.cancel();
   }
 
@@ -258,7 +371,7 @@ export class Run implements ProcessOwner {
         this.#ttlMs,
       );
     }
-    this.#armed = faults.filter((fault) => momentOf(fault) !== undefined);
+    this.#armed = faults.filter((fault) => momentOf(fault) !== undefined && canStrike(fault.kind, momentOf(fault)));
     for (const fault of faults) {
       if (momentOf(fault) !== undefined) continue;
       world.clock.after(fault.atMs, () => {
@@ -267,10 +380,11 @@ export class Run implements ProcessOwner {
     }
   }
 
-  reach({ name, tenures }: Process, moment: Moment, key: string): boolean {
-    if (this.#phase !== "running" || name === TEST) return false;
+  reach(process: Process, moment: Trigger, key: string, timeoutMs?: number): Fault | undefined {
+    const { name, tenures, readsClock, watches } = process;
+    if (this.#phase !== "running" || name === TEST) return undefined;
     const host = this.world.host(name);
-    if (!host.up || host.paused) return false;
+    if (!host.up || host.paused) return undefined;
     const atMs = this.journal.now();
     const index = this.#armed.findIndex(
       (fault) =>
@@ -285,13 +399,64 @@ export class Run implements ProcessOwner {
       // A schedule has whole milliseconds. So it can name only the first such moment in a millisecond.
       const isFirst = this.#lastReached.get(`${name} ${moment}`) !== Math.floor(atMs);
       this.#lastReached.set(`${name} ${moment}`, Math.floor(atMs));
-      const holdsLock = tenures.length > 0;
-      if (faults && isFirst) fault = this.#aim.at({ machine: name, group, moment, key, holdsLock, atMs }, this.#ttlMs);
+      const risksQuorum = this.#embedded.has(name) && this.#injector.holdsUp(this.members);
+      const ttlMs = this.#ttlMs + (this.#embedded.has(name) ? FAILOVER_MS : 0);
+      const at = { machine: name, group, moment, key, holdsLock: tenures.length > 0, atMs };
+      if (faults && isFirst) fault = this.#aim.at({ ...at, readsClock, watches, risksQuorum, timeoutMs }, ttlMs);
     }
-    if (fault === undefined) return false;
     const struck = fault;
-    outsideSandbox(() => this.#injector.strike(struck, [name], { moment, key }));
-    return fault.kind === "unknown";
+    return struck && outsideSandbox(() => this.#injector.strike(struck, [name], { moment, key })) ? struck : undefined;
+  }
+
+  #prepareCompaction(): () => void {
+    const revision = toRevision(this.#newestState()?.revision ?? 1);
+    return () => {
+      this.onResponse();
+      // A stale leader may run beside the real one. Without a quorum, nothing is compacted.
+      for (const server of this.#cluster.servers.values()) {
+        if (server.status().role !== "leader") continue;
+        server.handle({ kind: "compact", revision }, { timeoutMs: RESTART_MS }, SYSTEM_USER).catch(() => {});
+      }
+    };
+  }
+
+  onCompacted({ identity }: Process): void {
+    this.needsHistory ||= identity.isSpared && this.faults.some(({ kind }) => kind === "compaction");
+  }
+
+  httpOf(process: Process): HttpHost {
+    return this.http.hostOf(process);
+  }
+
+  onRequest({ name }: Process, targets: readonly string[]): void {
+    if (name !== TEST) return;
+    if (this.#phase === "setup")
+      throw badConfig("no machine runs yet: send this request from a machine with { faults: false }");
+    const { learned } = this.#options;
+    if (learned.keepsServers || !targets.some((target) => this.http.hasListened(target))) return;
+    learned.keepsServers = true;
+    this.hasLearned = true;
+  }
+
+  async #openNode(process: Process, options: SimulatedNodeOptions, fixed: FixedReplica): Promise<SimulatedNode> {
+    const { name } = process;
+    if (name === TEST) throw badConfig("Node.open() must run on a machine. Use the `client` that the step gets");
+    const { notSimulated } = this.journal;
+    if (options.dir === undefined)
+      notSimulated.add("Node.open() has no `dir`, but the simulated members keep their data");
+    if ("backup" in options && options.backup) notSimulated.add("the option `backup` writes and restores nothing");
+    const embedded = this.#embedded.get(name);
+    if (embedded !== undefined) {
+      if (Boolean(options.autopilot) === (this.declared.autopilot !== undefined))
+        return embeddedNode(process, embedded, fixed);
+      throw badConfig(`the option \`member\` of ${name} and its call of Node.open() must agree about the autopilot`);
+    }
+    const { voters, standbys, swapAfterMs, stabilizationMs } =
+      typeof options.autopilot === "object" ? options.autopilot : {};
+    const autopilot = { voters, standbys, swapAfterMs, stabilizationMs };
+    this.#options.learned.members.set(name, options.autopilot ? { autopilot } : true);
+    this.hasLearned = true;
+    return new Promise(() => {});
   }
 
   #declaredAs(name: string): Declared {
@@ -300,24 +465,34 @@ export class Run implements ProcessOwner {
 
   #newProcess(name: string, booted: ProcessWorld): Process {
     const random = randomOf(this.world.random(`program ${name} ${this.world.host(name).boots}`));
-    const process = new Process(this, name, booted, random);
+    const { group, faults } = name === TEST ? { group: name, faults: false } : this.#declaredAs(name);
+    const identity = {
+      name,
+      group,
+      pid: ++this.#pid,
+      hasEntryFile: this.#starts.has(name),
+      isSpared: faults === false,
+    };
+    const process = new Process(this, identity, booted, random);
     this.#processes.set(name, process);
     return process;
   }
 
   /** The client that a program gets. */
   async #clientOf(process: Process): Promise<Client> {
-    const router = this.#embedded.get(process.name)?.router();
-    return router === undefined ? this.connect(process, {}) : process.attach(router.client());
+    const embedded = this.#embedded.get(process.name);
+    return embedded === undefined ? this.connect(process, {}) : embeddedClient(process, embedded);
   }
 
   async connect(process: Process, options: ConnectionOptions): Promise<Client> {
     if (this.members.length === 0)
       throw badConfig("the cluster has not started yet: call connect() in a program or a step");
-    const { timeoutMs, dialTimeoutMs, exactlyOnce, preferLeader } = options;
+    // The test's own code must not fail, and start again from the top, only because members are down.
+    const patience = process.identity.isSpared && process.name !== TEST ? STEP_LIMIT_MS : undefined;
+    const { timeoutMs = patience, dialTimeoutMs, exactlyOnce, preferLeader } = options;
     const endpoints = this.members.map(SimulatedCluster.clientUrl);
     const own = { timeoutMs, dialTimeoutMs, exactlyOnce, preferLeader };
-    return process.attach(await clientIn(process.booted, process.name, endpoints, () => own));
+    return process.attach(await clientIn(process.booted, process.name, endpoints, () => own), own);
   }
 
   #startProgram(name: string): void {
@@ -327,10 +502,18 @@ export class Run implements ProcessOwner {
     const stop = new AbortController();
     this.#stops.set(process, stop);
     const main = async (): Promise<void> => {
-      if (this.#phase !== "running") stop.abort();
-      const client = await this.#clientOf(process);
-      this.journal.add(name, "process", "starts");
-      await this.#declaredAs(name).program({ name, client, signal: stop.signal });
+      const { program, env, args } = this.#declaredAs(name);
+      if (this.#stopping.has(name)) stop.abort();
+      if (typeof program === "function") {
+        const client = await this.#clientOf(process);
+        this.journal.add(name, "process", "starts");
+        await program({ name, client, signal: stop.signal });
+      } else if (!stop.signal.aborted) {
+        this.journal.add(name, "process", "starts");
+        const onShared = (module: string): unknown =>
+          this.journal.notSimulated.add(`all machines share the module ${module}`);
+        await this.#starts.get(name)!(process, { env, args, onShared });
+      }
       process.hasReturned = true;
       if (!process.isStopped) this.journal.add(name, "process", "returns");
     };
@@ -352,23 +535,29 @@ export class Run implements ProcessOwner {
 
   onUncaught(process: Process, error: unknown): void {
     const { name } = process;
-    const entry = this.journal.add(name, "process", `throws: ${messageOf(error).split("\n", 1)[0]}`);
-    if (name === TEST || !isCausedByFault(error)) {
+    const isFatal = name === TEST || !isCausedByFault(error);
+    const then = isFatal || this.#phase !== "running" ? "" : ", and starts again from the top";
+    const entry = this.journal.add(name, "process", `throws: ${messageOf(error).split("\n", 1)[0]}${then}`);
+    if (isFatal) {
       const advice =
-        "If the program throws this on purpose, so that its process restarts, give the error the `StoreError` as its `cause`.";
+        "If the program throws this on purpose, so that its process restarts, give the error the `StoreError` or the network error as its `cause`.";
       const isOwn = isError(error) && error.name === "Error";
       const summary = `${name} throws: ${messageOf(error)}`;
       this.#fail({ check: "program", summary, cause: error, entries: [entry], advice: isOwn ? advice : undefined });
-    } else if (this.#phase !== "running") process.hasReturned = true;
-    // As in Node.js, the process exits.
-    else this.#restart(name);
+    } else if (this.#phase === "running") {
+      // As in Node.js, the process exits.
+      this.journal.exits.push(entry);
+      this.#restart(name);
+    } else if (process.identity.hasEntryFile) this.onExit(process, 1);
+    else process.hasReturned = true;
   }
 
   onExit(process: Process, code: number): void {
     const { name } = process;
     if (name === TEST) return;
-    this.journal.add(name, "process", `exits with code ${code}`);
+    const entry = this.journal.add(name, "process", `exits with code ${code}`);
     process.hasQuit = code === 0 || this.#phase !== "running";
+    if (!process.hasQuit) this.journal.exits.push(entry);
     // An embedded member restarts even if its program has quit, because `sim.finally` needs the cluster.
     if (this.#phase === "running") this.#restart(name);
     else process.stop();
@@ -385,7 +574,7 @@ export class Run implements ProcessOwner {
       summary: `${name} uses a client from an earlier run`,
       advice:
         "A variable outside the program, such as in a module, keeps the client. All machines and runs share that variable.\n" +
-        "Pass the program's `client` to your code, or call connect() each time that the program starts.",
+        "Give the machine an entry file, which gets fresh modules at each start. Or pass the program's `client` to your code.",
     });
   }
 
@@ -396,12 +585,19 @@ export class Run implements ProcessOwner {
     this.#fail({ check: "determinism", summary, advice: NOT_SIMULATED });
   }
 
+  allows({ name }: Process, what: string): boolean {
+    if (!this.#options.forbidsRealIo) return true;
+    this.#fail({ check: "determinism", summary: `this is not simulated: ${name} ${what}`, advice: NOT_SIMULATED });
+    return false;
+  }
+
   #fail(problem: Problem): void {
     if (!this.#hasFailed) this.journal.problems.push(problem);
   }
 
-  onLog({ name }: Process, line: string): boolean {
+  onLog({ name }: Process, text: string): boolean {
     if (name === TEST) return this.#options.prints;
+    const line = withOwnFiles(text);
     const { atMs } = this.journal.add(name, "log", `logs: ${line}`);
     if (this.#options.prints) outsideSandbox(() => console.log(`${(atMs / 1_000).toFixed(3)} s ${name}: ${line}`));
     return false;
@@ -456,11 +652,14 @@ export class Run implements ProcessOwner {
 /** These errors mean that the program's request is wrong, whatever the faults. */
 const MISTAKES: readonly string[] = ["INVALID_ARGUMENT", "PERMISSION_DENIED", "UNAUTHENTICATED"];
 
+const NETWORK_ERRORS: readonly unknown[] = ["ECONNRESET", "ECONNREFUSED", "ECONNABORTED", "ETIMEDOUT", "EPIPE"];
+
 /** Whether a correct program may get this error under faults, or when it is asked to stop. */
 function isCausedByFault(error: unknown, depth = 0): boolean {
   if (StoreError.is(error)) return error.code === "KEY_NOT_FOUND" || !MISTAKES.includes(error.status);
   if (!isError(error) || depth > 8) return false;
   if (error.name === "AbortError" || error.name === "TimeoutError") return true;
+  if ("code" in error && NETWORK_ERRORS.includes(error.code)) return true;
   // An `AggregateError`, or the `SuppressedError` of `await using`.
   const { errors, suppressed } = error as { readonly errors?: unknown; readonly suppressed?: unknown };
   const causes = Array.isArray(errors) ? errors : [suppressed ?? error.cause];

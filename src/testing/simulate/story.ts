@@ -2,8 +2,9 @@
 import { type Entry, type Journal, overlap, type Problem } from "./journal.ts";
 
 const LINES_MAX = 24;
+const EXITS_MAX = 3;
 
-const isRequest = ({ type }: Entry): boolean => type === "read" || type === "write" || type === "watch";
+const isRequest = ({ type }: Entry): boolean => ["read", "write", "watch", "request"].includes(type);
 
 /** The entries of the story, in order. */
 export function storyOf(journal: Journal, problem: Problem): Entry[] {
@@ -58,6 +59,8 @@ export function storyOf(journal: Journal, problem: Problem): Entry[] {
         .add(lost && successor?.acquired);
     }
   }
+  // A restart from the top explains a lot, also on a machine that no fault has struck.
+  for (const exit of journal.exits.slice(0, EXITS_MAX)) chosen.add(exit);
   const last = problem.entries?.at(-1);
   if (last !== undefined) for (const entry of before(last, [last.machine]).slice(-1)) chosen.add(entry);
   if (strikes.length === 0)

@@ -21,8 +21,8 @@ h1{font-size:1.25rem;white-space:pre-wrap}h2,summary{font-size:1.05rem;font-weig
 .track{flex:1;position:relative;margin-right:1.5rem}.track>*{position:absolute;box-sizing:border-box;white-space:nowrap;font-size:12px}
 .axis{border:0;height:1.5rem}.axis span{transform:translateX(-50%);color:#555}
 .bar{height:18px;min-width:2px;overflow:hidden;text-indent:3px;border-radius:3px}
-.held{background:#a9dfb8;box-shadow:inset -1px 0 #fff}.stale{background:#c62828;color:#fff}
-.pause{background:#ffd877}.partition{background:#c9b8f5}.crash{background:#555;color:#fff}.unknown{background:#e8590c;min-width:6px}
+.held{background:#a9dfb8;box-shadow:inset -1px 0 #fff}.lost{background:#c62828;color:#fff}
+.pause{background:#ffd877}.partition,.compaction{background:#c9b8f5}.crash{background:#555;color:#fff}.unknown,.reset,.stale{background:#e8590c;min-width:6px}.slow,.clock{background:#a5d8ff}
 .tick{width:1px;height:7px;background:#9ab}.tick.write{height:12px;background:#1565c0}
 .mark{width:18px;height:18px;margin-left:-9px;border-radius:9px;background:#1c2024;color:#fff;text-align:center;text-decoration:none}
 .legend span{padding:2px 8px;margin-right:6px;border-radius:3px;font-size:13px}
@@ -59,11 +59,11 @@ export function timelineOf({ title, advice, machines, journal, story, endMs }: T
       const { acquired, lost, name, endedAtMs = endMs } = tenure;
       const lane = laneOf(acquired.atMs, endedAtMs);
       parts.push(bar("held", lane, acquired.atMs, lost?.atMs ?? endedAtMs, name, `holds ${nameOf(tenure)}`));
-      if (lost) parts.push(bar("stale", lane, lost.atMs, endedAtMs, "lost", `has lost ${nameOf(tenure)}`));
+      if (lost) parts.push(bar("lost", lane, lost.atMs, endedAtMs, "lost", `has lost ${nameOf(tenure)}`));
     }
     const ticks = new Map<string, Entry>();
     for (const entry of journal.entries) {
-      if (entry.machine === machine && ["read", "write", "watch"].includes(entry.type))
+      if (entry.machine === machine && ["read", "write", "watch", "request"].includes(entry.type))
         ticks.set(`${entry.type} ${Math.floor((entry.atMs / endMs) * TICKS_MAX)}`, entry);
     }
     for (const { type, atMs, text } of ticks.values())
@@ -102,7 +102,7 @@ export function timelineOf({ title, advice, machines, journal, story, endMs }: T
 <h1>${escaped(title)}</h1>${advice === undefined ? "" : `<p>${escaped(advice)}</p>`}
 <div class="row axis"><b></b><div class="track">${axis.join("")}</div></div>
 ${machines.map(row).join("\n")}
-<p class="legend"><span class="held">holds a lock</span><span class="stale">has lost it, but not released it</span><span class="pause">pause</span><span class="partition">partition</span><span class="crash">crash</span><span class="unknown">unknown outcome</span> Long ticks are writes, short ones are reads. Point at anything for details.</p>
+<p class="legend"><span class="held">holds a lock</span><span class="lost">has lost it, but not released it</span><span class="pause">pause</span><span class="partition">partition</span><span class="crash">crash</span><span class="unknown">unknown outcome, reset or stale read</span><span class="slow">delay or clock jump</span> Long ticks are writes, short ones are reads. Point at anything for details.</p>
 <h2>The story</h2>${table(story, true)}
 <details><summary>${events.length} of ${journal.entries.length} events</summary>${table(events, false)}</details>
 </html>

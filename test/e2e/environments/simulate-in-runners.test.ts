@@ -23,6 +23,7 @@ const record = (name) => async () => {
       await sleep(9000, undefined, { signal: AbortSignal.timeout(300) }).catch(() => {});
       seen.push(Date.now(), new Date().toISOString(), performance.now(), crypto.randomUUID());
       console.log("not printed");
+      seen[0] += await (await fetch("http://web")).text();
     });
     if (seen.length === 4) void client.get("a", { signal: AbortSignal.abort() }); // an unhandled rejection
     else await client.put("seen", seen.join());
@@ -30,12 +31,17 @@ const record = (name) => async () => {
   const scenario = (sim) => {
     seen = [];
     sim.machines("app", 2, program);
+    sim.machine("web", "./server.js");
   };
   const faults = [{ kind: "pause", machines: ["app1", "app2"], atMs: 0, on: "lock acquired", durationMs: 3000 }];
   const runs = await simulate(scenario, { seeds: [2], members: 1, faults, checks: { determinism: false } });
   writeFileSync(name, JSON.stringify({ seen, runs }));
 };
 `;
+const SERVER = `import { createServer } from "node:http";
+import { connect } from "quorate";
+const client = await connect();
+createServer(async (_, response) => response.end(Date.now() + " " + (await client.put("web", "")).revision)).listen(80);`;
 const IMPORTS = `import { writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, withLock } from "quorate";
@@ -48,6 +54,7 @@ function project(file: string, code: string): string {
   withPackages(dir, "quorate", "vitest");
   writeFileSync(join(dir, "package.json"), '{ "type": "module" }');
   writeFileSync(join(dir, file), code);
+  writeFileSync(join(dir, "server.js"), SERVER);
   return dir;
 }
 
@@ -123,5 +130,5 @@ test("the first example of the guide fails as the guide says, and its fix surviv
     .replace(/await client\.put.*/, () => fix!)
     .replace("{ members", `{ ...${options}, members`);
   writeFileSync(join(dir, "wallet.test.js"), fixed);
-  expect(await run(dir, process.execPath, "wallet.test.js")).toBe("");
+  expect(await run(dir, process.execPath, "wallet.test.js")).toMatch(/^simulate: 1 seed passed, with 1 fault /);
 });

@@ -1,9 +1,9 @@
-/** Six realistic bugs, each in a short program with ordinary timers, and each with its correction. */
+/** Realistic bugs, each in a short program with ordinary timers, and each with its correction. */
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import pRetry from "p-retry";
-import { type Client, compare, op, withLeadership, withLock } from "../../../src/index.ts";
+import { type Client, compare, op, StoreError, withLeadership, withLock } from "../../../src/index.ts";
 import type { Simulation, SimulationFailure } from "../../../src/testing/index.ts";
 
 export interface Bug {
@@ -145,6 +145,50 @@ export const BUGS: readonly Bug[] = [
       sim.finally(async (client) => {
         const { count } = await client.get("jobs/", { prefix: true, countOnly: true });
         assert.ok(done.size + count >= 30, "a job is lost");
+      });
+    },
+  },
+  {
+    name: "a watch that starts again after a compaction, without a new read",
+    check: "finally",
+    scenario(sim, isFixed) {
+      let known = new Set<string>();
+      const addNodes = async ({ client }: { readonly client: Client }): Promise<void> => {
+        for (let i = 0; i < 15; i++) await sleep(1_000).then(() => client.put(`nodes/${i}`, "up"));
+      };
+      sim.machine("admin", addNodes, { faults: false });
+      sim.machine("agent", async ({ client, signal }) => {
+        known = new Set();
+        for (let isFirst = true; !signal.aborted; isFirst = false) {
+          const { kvs, watch } = await client.getAndWatch("nodes/", { prefix: true, signal });
+          if (isFirst || isFixed) for (const kv of kvs) known.add(kv.keyText());
+          try {
+            for await (const { events } of watch) for (const { kv } of events) known.add(kv.keyText());
+          } catch (error) {
+            if (!StoreError.is(error, "COMPACTED")) throw error;
+          }
+        }
+      });
+      sim.finally(() => assert.equal(known.size, 15));
+    },
+  },
+  {
+    name: "a lock that expires by the wall clock",
+    check: "program",
+    scenario(sim, isFixed) {
+      let lastAt = -Infinity;
+      sim.machines("web", 2, async ({ client, signal }) => {
+        for (; !signal.aborted; await sleep(1_000)) {
+          const askedAt = performance.now();
+          const [row] = (await client.get("lock")).kvs;
+          if (isFixed ? row !== undefined : Number(row?.text() ?? 0) >= Date.now()) continue;
+          const put = isFixed ? op.put("lock", "", { ttl: 5 }) : op.put("lock", `${Date.now() + 5_000}`);
+          const isUnchanged = compare.modRevision("lock", "=", row?.modRevision ?? 0);
+          const { succeeded } = await client.txn().if(isUnchanged).then(put).commit();
+          if (!succeeded || performance.now() - askedAt > 1_000) continue;
+          assert.ok(performance.now() - lastAt >= 4_900, "the lock was taken before it had expired");
+          lastAt = askedAt;
+        }
       });
     },
   },

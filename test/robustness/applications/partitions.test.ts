@@ -73,6 +73,7 @@ test.each([
         faults,
         seeds: [seed],
         durationMs: 5_000,
+        quiet: true,
         checks: { determinism: false },
       });
       expect(run!.faults).toHaveLength(faults.length);

@@ -8,6 +8,7 @@ import {
   acquireLock,
   compare,
   Election,
+  initializeOnce,
   Mutex,
   op,
   Session,
@@ -29,17 +30,17 @@ withOwnSeeds();
 
 /** The first holder is paused for longer than the TTL. */
 const PAUSE: Fault = { kind: "pause", machines: ["app1", "app2"], atMs: 0, on: "lock acquired", durationMs: 14_000 };
-const ONCE: SimulateOptions = { seeds: 1, members: 1, durationMs: 0, checks: { determinism: false } };
+const ONCE: SimulateOptions = { seeds: 1, members: 1, durationMs: 0, quiet: true, checks: { determinism: false } };
 const paused = (program: Program, options: SimulateOptions = {}) =>
   simulate((sim) => sim.machines("app", 2, program), { ...ONCE, faults: [PAUSE], ...options });
 
 describe("an unfenced write", () => {
-  const underMutex: Program = async ({ client }) => {
+  const underMutex: Program = async ({ client, name }) => {
     const app = client.namespace("app/");
     await using session = await Session.open(app, { ttl: 10 });
     const mutex = new Mutex(session, "lock");
     await mutex.lock();
-    await app.put("report", "<b>");
+    await app.put("report", `<b>${name}`);
   };
 
   test.each<[string, Program]>([
@@ -54,7 +55,7 @@ describe("an unfenced write", () => {
     ],
     [
       "in a transaction without a condition",
-      ({ client }) => withLock(client, "lock", () => client.txn().then(op.put("a", "")).commit()),
+      ({ client, name }) => withLock(client, "lock", () => client.txn().then(op.put("a", name)).commit()),
     ],
   ])("is reported %s", async (_, program) => {
     expect(await failureOf(paused(program))).toMatchObject({
@@ -75,6 +76,10 @@ describe("an unfenced write", () => {
             .commit(),
         ),
     ],
+    [
+      "a job that writes a constant",
+      ({ client }) => initializeOnce(client, "setup", async () => void (await client.put("limit", "9"))),
+    ],
     ["a write under a semaphore", ({ client }) => withSemaphore(client, "slots", 2, () => client.put("cache", ""))],
     [
       "a key that only this machine uses",
@@ -93,6 +98,24 @@ describe("an unfenced write", () => {
     ],
   ])("is not reported for %s", async (_, program) => {
     expect((await paused(program))[0]?.faults).toEqual([PAUSE]);
+  });
+
+  test("a lost update is reported although the key is also written without the lock, and any other write is named", async () => {
+    const program =
+      (reads: boolean): Program =>
+      async ({ client, name }) => {
+        await client.put("count", "");
+        await withLock(client, "lock", async () => {
+          await sleep(1_000, reads && (await client.get("count")));
+          await client.put("count", name);
+        });
+      };
+    const faults: Fault[] = [{ ...PAUSE, on: "timer" }];
+    expect(await failureOf(paused(program(true), { faults, durationMs: 2_000 }))).toMatchObject({
+      check: "unfencedWrite",
+    });
+    const [run] = await paused(program(false), { faults, durationMs: 2_000 });
+    expect(run!.coverage.unfencedWrite).toEqual({ count: expect.stringContaining("also written without the lock") });
   });
 
   test("a late delete is reported only if another holder has written the key since", async () => {
@@ -135,15 +158,15 @@ describe("an unfenced write", () => {
       "> M pauses for 14 s, right after it has acquired it",
       ' M loses the lock "app/lock"',
       ' M acquires the lock "app/lock"',
-      ' M puts app/report = "<b>"',
+      ' M puts app/report = "<b>M"',
       " M resumes",
-      ' M puts app/report = "<b>"',
+      ' M puts app/report = "<b>M"',
     ]);
     expect(message).toContain("QUORATE_SEED=1 npx vitest run test/unit/testing/simulate-checks.test.ts");
     expect(dirname(timeline!)).toBe(timelineDir);
     const html = readFileSync(timeline!, "utf8");
-    for (const bar of ["pause", "held", "stale"]) expect(html).toContain(`class="bar ${bar}"`);
-    expect(html).toContain("app/report = &#34;&#60;b&#62;&#34;");
+    for (const bar of ["pause", "held", "lost"]) expect(html).toContain(`class="bar ${bar}"`);
+    expect(html).toContain("app/report = &#34;&#60;b&#62;app");
   });
 });
 
@@ -152,7 +175,23 @@ describe("two leaders", () => {
     while (!signal.aborted) await sleep(1_000).then(step);
   };
 
+  /** A leader whose function returns when it is deposed, and leaves `start`'s work behind. */
+  const leaving =
+    (start: (step: () => unknown, lost: AbortSignal) => unknown): Program =>
+    ({ client, signal }) =>
+      withLeadership(
+        client,
+        "boss",
+        async ({ signal: lost }) => {
+          start(() => client.get("spec"), lost);
+          await new Promise((resolve) => (lost.aborted ? resolve(0) : lost.addEventListener("abort", resolve)));
+        },
+        { signal },
+      );
+
   test.each<[string, Program]>([
+    ["an interval that is left behind", leaving((step) => setInterval(step, 1_000))],
+    ["a loop that is left behind", leaving((step) => everySecond(new AbortController().signal, step))],
     [
       "an Election",
       async ({ client, signal }) => {
@@ -178,6 +217,18 @@ describe("two leaders", () => {
   });
 
   test.each<[string, Program]>([
+    ["an interval that looks at the signal", leaving((step, lost) => setInterval(() => lost.aborted || step(), 1_000))],
+    [
+      "a former leader that reads the same key as a follower",
+      async ({ client, signal }) => {
+        const read = () => client.get("spec");
+        const session = await Session.open(client, { ttl: 10 });
+        await new Election(session, "boss").campaign("");
+        await everySecond(AbortSignal.any([signal, session.signal]), read);
+        await session.close();
+        await everySecond(signal, read);
+      },
+    ],
     [
       "a leader that sleeps long, beside another task",
       ({ client, signal }) =>
@@ -208,7 +259,7 @@ describe("a run that does next to nothing", () => {
   test.each<[string, Program]>([
     ["The programs return at once", () => {}],
     ["a promise that never settles", ({ client }) => client.get("a").then(() => new Promise(() => {}))],
-    ["app throws", ({ client }) => client.put("a", "", { signal: AbortSignal.abort() })],
+    ["app throws", ({ client }) => sleep(1_500).then(() => client.put("a", "", { signal: AbortSignal.abort() }))],
   ])("is reported: %s", async (advice, program) => {
     const failure = await failureOf(
       simulate((sim) => sim.machine("app", program), { ...ONCE, durationMs: 2_000, faults: [] }),
@@ -221,6 +272,76 @@ describe("a run that does next to nothing", () => {
       sim.machine("app", ({ client }) => client.put("a", "1"));
       sim.finally(async (client) => expect(await client.getText("a")).toBe("1"));
     }, ONCE);
+  });
+});
+
+describe("a pass that would have tested nothing", () => {
+  const busy: Program = ({ client, signal }) => everyHalfSecond(signal, () => client.put("a", ""));
+  async function everyHalfSecond(signal: AbortSignal, step: () => unknown): Promise<void> {
+    while (!signal.aborted) await sleep(500).then(step);
+  }
+  const options = { ...ONCE, durationMs: 5_000, faults: [] };
+
+  test("a crash loop fails, but a program that comes up after some attempts passes", async () => {
+    const failing = (times: number) =>
+      simulate((sim) => {
+        let starts = 0;
+        sim.machine("app", async (machine) => {
+          await machine.client.get("config");
+          console.error("no config");
+          return ++starts > times ? busy(machine) : process.exit(1);
+        });
+      }, options);
+    expect(await failureOf(failing(Infinity))).toMatchObject({
+      check: "crashLoop",
+      message: expect.stringContaining("no config"),
+    });
+    expect((await failing(3))[0]!.coverage.restarts).toEqual({ app: 3 });
+  });
+
+  test("a schedule fails if no fault strikes, and warns if only some do", async () => {
+    const dead: Fault = { kind: "unknown", machines: ["app"], atMs: 0, key: "renamed/" };
+    const under = (...faults: Fault[]) => simulate((sim) => sim.machine("app", busy), { ...options, faults });
+    expect(await failureOf(under(dead))).toMatchObject({
+      check: "schedule",
+      message: expect.stringContaining("renamed/"),
+    });
+    using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+    await under({ ...dead, optional: true });
+    await under(dead, { ...dead, key: "a" });
+    expect(warn.mock.calls).toEqual([[expect.stringContaining("renamed/")]]);
+  });
+
+  test("sometimes() fails only if no seed reaches the state", async () => {
+    const scenario = (sim: Simulation): void => {
+      sim.machine("app", busy);
+      sim.sometimes("the second seed", () => sim.seed === 2);
+      sim.finally(() => sim.sometimes("the end", true));
+    };
+    expect(await failureOf(simulate(scenario, options))).toMatchObject({
+      check: "sometimes",
+      message: expect.stringContaining('no seed reaches "the second seed"\n'),
+    });
+    await simulate(scenario, { ...options, seeds: 2 });
+  });
+
+  test("a timer for a time of day is reached, and the summary names a timer that never fires", async () => {
+    const DAY = 86_400_000;
+    const fired: string[] = [];
+    const program: Program = (machine) => {
+      setTimeout(() => fired.push(new Date().toISOString().slice(0, 16)), DAY - ((Date.now() - 3 * 3_600_000) % DAY));
+      setInterval(() => {}, 3_600_000);
+      return busy(machine);
+    };
+    using log = vi.spyOn(console, "log").mockImplementation(() => {});
+    const run = (more: SimulateOptions) =>
+      simulate((sim) => sim.machine("app", program), { ...ONCE, durationMs: 8_000, ...more });
+    await run({ kinds: [], seeds: 2, quiet: false });
+    expect(log.mock.calls).toEqual([
+      [expect.stringMatching(/never fired: +the timer of app at test\S+checks.test.ts:\d+ \(waits 1.0 h\)$/)],
+    ]);
+    await run({ faults: [], startTime: "2030-01-01T02:59:59Z" });
+    expect(fired).toEqual(["2023-11-15T03:00", "2023-11-15T03:00", "2030-01-01T03:00"]);
   });
 });
 

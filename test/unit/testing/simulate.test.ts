@@ -7,7 +7,13 @@ import { setInterval as every, setImmediate as immediate, scheduler, setTimeout 
 import { promisify } from "node:util";
 import { describe, expect, test, vi } from "vitest";
 import { compare, connect, Node, op, putEphemeral, Session, StoreError, withLock } from "../../../src/index.ts";
-import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
+import {
+  type Fault,
+  type Program,
+  SimulatedCluster,
+  type SimulateOptions,
+  simulate,
+} from "../../../src/testing/index.ts";
 import { failureOf, withOwnSeeds } from "../../support/simulation.ts";
 
 withOwnSeeds();
@@ -17,6 +23,7 @@ const QUIET: SimulateOptions = {
   members: 1,
   faults: [],
   durationMs: 0,
+  quiet: true,
   checks: { idle: false, determinism: false },
 };
 const runOne = (program: Program, options: SimulateOptions = {}) =>
@@ -111,13 +118,12 @@ describe("on a machine", () => {
     expect(first[1]).toMatch(/^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
   });
 
-  test("connect() reaches the simulated cluster, and Node.open() says what to use instead", async () => {
+  test("connect() reaches the simulated cluster", async () => {
     let value: string | undefined;
     await runOne(async ({ client }) => {
       await using own = await connect({ endpoints: "production:7400" });
       await own.put("a", "1");
       value = await client.getText("a");
-      await expect(Node.open()).rejects.toThrow("the option `member`");
     });
     expect(value).toBe("1");
   });
@@ -218,6 +224,98 @@ describe("faults", () => {
     expect(results).toEqual(["ok", "unknown", "ok", 2]);
   });
 
+  test.each([
+    ["is applied after its call has failed", true, "get", "late"],
+    ["is rejected if the client's next write has overtaken it", true, "delete", undefined],
+    ["overtakes the next write without exactlyOnce", false, "delete", "late"],
+  ] as const)("a slow write %s", async (_, exactlyOnce, next, expected) => {
+    const seen: unknown[] = [];
+    await runOne(
+      async () => {
+        const client = await connect({ exactlyOnce });
+        await client.put("a", "late", { timeoutMs: 1_000 }).catch((error) => seen.push(error.outcome));
+        await client[next]("a");
+        seen.push(await client.getText("a"), await sleep(1_000).then(() => client.getText("a")));
+      },
+      { faults: [{ kind: "slow", machines: ["app"], atMs: 0, durationMs: 1_500 }] },
+    );
+    expect(seen).toEqual(["unknown", undefined, expected]);
+  });
+
+  test.each(["after read", "point"] as const)("while one call is slow %s, the next one overtakes it", async (on) => {
+    const order: string[] = [];
+    await simulate(
+      (sim) =>
+        sim.machine("app", ({ client }) =>
+          Promise.all(["a", "b"].map((key) => client.get(key).then(() => sim.point(key).then(() => order.push(key))))),
+        ),
+      { ...QUIET, faults: [{ kind: "slow", machines: ["app"], atMs: 0, on, key: "a", durationMs: 500 }] },
+    );
+    expect(order).toEqual(["b", "a"]);
+  });
+
+  test("a clock jump changes only the wall clock, and is corrected", async () => {
+    const skews: number[] = [];
+    const program: Program = async () => {
+      const origin = Date.now() - performance.now();
+      for (let i = 0; i < 2; i++)
+        skews.push(
+          await sleep(2_000).then(() => Math.abs(Math.round((Date.now() - performance.now() - origin) / 1_000))),
+        );
+    };
+    await runOne(program, {
+      faults: [{ kind: "clock", machines: ["app"], atMs: 1_000, durationMs: 2_000, offsetMs: -60_000 }],
+    });
+    expect(skews).toEqual([60, 0]);
+  });
+
+  test("a stale read lacks the last write, unless the member is embedded", async () => {
+    const seen: unknown[] = [];
+    const program: Program = async ({ client }) => {
+      for (const value of ["old", "new"]) await client.put("a", value);
+      seen.push(await client.getText("a"), await client.getText("a", { serializable: true }));
+    };
+    const faults: Fault[] = [{ kind: "stale", machines: ["app"], atMs: 0, optional: true }];
+    for (const member of [false, true])
+      await simulate((sim) => sim.machine("app", program, { member }), { ...QUIET, members: 2, faults });
+    expect(seen).toEqual(["new", "old", "new", "new"]);
+  });
+
+  test("random compactions break a watch, but spare the history that the test reads", async () => {
+    const run = (readsHistory: boolean) =>
+      simulate(
+        (sim) => {
+          sim.machine(
+            "source",
+            async ({ client }) => {
+              for (let i = 0; i < 15; i++) await sleep(1_000).then(() => client.put("a", ""));
+            },
+            { faults: false },
+          );
+          sim.machine("app", async ({ client, signal }) => {
+            for await (const _ of client.watch("a", { signal }));
+          });
+          if (readsHistory) sim.finally((client) => client.get("a", { revision: 2 }));
+        },
+        { ...QUIET, faults: undefined, kinds: ["compaction"], durationMs: 15_000 },
+      );
+    expect((await run(false))[0]!.coverage.restarts).toEqual({ app: 1 });
+    expect((await run(true))[0]).toMatchObject({
+      faults: [],
+      coverage: { notSimulated: [expect.stringContaining("compactions")] },
+    });
+  });
+
+  test("a spared machine waits out the faults of the members", async () => {
+    let starts = 0;
+    const program: Program = ({ client }) => sleep(++starts * 100).then(() => client.put("a", ""));
+    await simulate((sim) => sim.machine("source", program, { faults: false }), {
+      ...QUIET,
+      faults: [{ kind: "crash", machines: ["n1"], atMs: 0, durationMs: 8_000 }],
+    });
+    expect(starts).toBe(1);
+  });
+
   test("the listeners of a lock's signal run on the machine", async () => {
     let year = 0;
     const holder: Program = ({ client }) =>
@@ -236,7 +334,7 @@ describe("faults", () => {
       while (!signal.aborted)
         await withLock(client, "lock", () => client.get("a").then(() => sleep(2_000 * Math.random())));
     };
-    const options = { seeds: [13], members: 1, durationMs: 20_000, checks: { determinism: false } };
+    const options = { seeds: [15], members: 1, quiet: true, durationMs: 20_000, checks: { determinism: false } };
     const [random] = await simulate((sim) => sim.machines("app", 2, program), options);
     expect(random!.faults.length).toBeGreaterThan(2);
     const faults = JSON.parse(JSON.stringify(random!.faults));
@@ -252,7 +350,7 @@ describe("faults", () => {
         sim.machine("app", program);
         sim.machine("load", program, { faults: false });
       },
-      { seeds: 2, members: 1, durationMs: 10_000, kinds: ["unknown"] },
+      { seeds: 2, members: 1, durationMs: 10_000, kinds: ["unknown"], quiet: true },
     );
     const struck = runs.flatMap(({ faults }) => faults.map(({ kind, machines }) => `${kind} ${machines}`));
     expect(new Set(struck)).toEqual(new Set(["unknown app"]));
@@ -329,6 +427,29 @@ describe("embedded members", () => {
     expect({ members, errors }).toEqual({ members: [3, 3, 3, 3, 3], errors: ["StoreError"] });
   });
 
+  test.each([false, true])(
+    "Node.open({ autopilot: %s }) makes the machines the cluster, which outlives close()",
+    async (autopilot) => {
+      const names: string[] = [];
+      await simulate(
+        (sim) => {
+          sim.setup((client) => client.put("a", "1"));
+          sim.machines("app", 3, async () => {
+            await using node = await Node.open({ dir: "never-created", thread: true, autopilot });
+            await node.ready();
+            await node.client().put(`seen/${node.name}`, (await node.client().getText("a"))!);
+          });
+          sim.finally(async (client) => {
+            names.push(...(await client.members.list()).members.map(({ name }) => name).sort());
+            expect((await client.get("seen/", { prefix: true })).count).toBe(3);
+          });
+        },
+        { ...QUIET, members: undefined, durationMs: 10_000 },
+      );
+      expect(names).toEqual(["app1", "app2", "app3"]);
+    },
+  );
+
   test("with the autopilot, a spare replaces a crashed voter", async () => {
     const voters = new Set<string>();
     const program: Program = async ({ client, signal }) => {
@@ -399,6 +520,16 @@ describe("`process` on a machine", () => {
 });
 
 describe("errors of a program", () => {
+  test("the program's own listener handles an uncaught error, but not a failed assertion", async () => {
+    const throwing = (error: Error) =>
+      runOne(() => {
+        process.on("unhandledRejection", () => {});
+        void Promise.reject(error);
+      });
+    await throwing(new TypeError("logged"));
+    expect(await failureOf(throwing(new assert.AssertionError({ message: "" })))).toMatchObject({ check: "program" });
+  });
+
   test("an error that a fault can cause restarts the program", async () => {
     let starts = 0;
     await runOne(
@@ -455,7 +586,21 @@ describe("errors of a program", () => {
   });
 });
 
+test("a SimulatedCluster opens a closed client again under its name", async () => {
+  const cluster = await SimulatedCluster.open({ seed: 1, nodes: 1 });
+  for (const value of ["1", "2"]) {
+    const client = await cluster.client("app");
+    await cluster.world.settle(client.put("a", value).then(() => client.close()));
+  }
+});
+
 test.each<[string, () => Promise<unknown>]>([
+  ["there is no entry file", () => simulate((sim) => sim.machine("app", "./missing.js"))],
+  ["need an entry file", () => simulate((sim) => sim.machine("app", () => {}, { env: {} }))],
+  [
+    '"reset" strikes only on',
+    () => runOne(() => {}, { faults: [{ kind: "reset", machines: ["app"], atMs: 0, on: "timer" }] }),
+  ],
   [
     'there is no machine "ap". The machines are app, n1',
     () => runOne(() => {}, { faults: [{ kind: "pause", machines: ["ap"], atMs: 0 }] }),

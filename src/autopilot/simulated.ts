@@ -1,0 +1,26 @@
+import type { Router } from "../client/router.ts";
+import type { Server } from "../server/server.ts";
+import type { LocalReplica } from "./local-replica.ts";
+import type { AutopilotOptions } from "./options.ts";
+
+/** The parts of a `Node`. */
+export interface SimulatedNode {
+  readonly replica: LocalReplica;
+  readonly router: Router;
+}
+
+export type FixedReplica = (member: Server) => LocalReplica;
+
+/** The options of `Node.open` that the simulation looks at. */
+export interface SimulatedNodeOptions {
+  readonly dir?: string | undefined;
+  readonly autopilot?: boolean | AutopilotOptions | undefined;
+}
+
+/**
+ * The seam through which `simulate` takes over `Node.open`, before any option touches a disk, a port or a thread. `open`
+ * returns a promise only if the calling code runs on a simulated machine.
+ */
+export const simulatedNodes: {
+  open?: (options: SimulatedNodeOptions, fixed: FixedReplica) => Promise<SimulatedNode> | undefined;
+} = {};
