@@ -12,12 +12,12 @@ import { addSourceMap, framesOf } from "./call-site.ts";
 import { outsideSandbox } from "./sandbox.ts";
 
 /** The process that runs the entry file. */
-export interface EntryHost {
+interface EntryHost {
   readonly identity: { readonly name: string; readonly pid: number };
   exitCode: number | undefined;
 }
 
-export interface StartOptions {
+interface StartOptions {
   readonly env?: Readonly<Record<string, string>> | undefined;
   readonly args?: readonly string[] | undefined;
   /** The application has loaded a module that all machines share. */

@@ -37,7 +37,7 @@ import { Process, type ProcessOwner } from "./process.ts";
 import { Declarations, type Declared, type Membership, type Simulation } from "./scenario.ts";
 
 /** What only a run can find out about a scenario, but must know from its start. A run that adds to this is repeated. */
-export interface Learned {
+interface Learned {
   /** The machines whose programs call `Node.open`. */
   readonly members: Map<string, Membership>;
   /** Whether `sim.finally` sends HTTP requests, so that the servers must still run. */

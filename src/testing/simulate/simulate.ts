@@ -42,10 +42,10 @@ export interface SimulateOptions {
    */
   readonly durationMs?: number | undefined;
   /**
-   * The time at which the programs start: a date, a text such as "2030-01-01T02:59:50Z", or a Unix time in milliseconds.
+   * The time at which the programs start: a text such as "2030-01-01T02:59:50Z", or a Unix time in milliseconds.
    * Default: 14 November 2023, or with random faults shortly before a timer that waits for a time of day.
    */
-  readonly startTime?: Date | string | number | undefined;
+  readonly startTime?: string | number | undefined;
   /**
    * A fault schedule to use instead of random faults. It is not shrunk. `[]` runs without faults. If none of its faults
    * strikes, the test fails. If only some do, `process` emits a warning.
@@ -115,7 +115,7 @@ const OPTIONS: Schema<SimulateOptions> = object({
   members: count,
   checks: object<Checks>({ unfencedWrite: flag, twoLeaders: flag, idle: flag, crashLoop: flag, determinism: flag }),
   timelineDir: text,
-  startTime: schema("a date, a text with a date, or a Unix time", (time) => Number.isFinite(unixTimeOf(time))),
+  startTime: schema("a text with a date, or a Unix time", (time) => Number.isFinite(unixTimeOf(time))),
   quiet: flag,
 });
 
