@@ -14,6 +14,8 @@ export type FixedReplica = (member: Server) => LocalReplica;
 /** The options of `Node.open` that the simulation looks at. */
 export interface SimulatedNodeOptions {
   readonly dir?: string | undefined;
+  readonly peers?: unknown;
+  readonly join?: unknown;
   readonly autopilot?: boolean | AutopilotOptions | undefined;
 }
 

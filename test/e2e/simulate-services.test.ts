@@ -40,6 +40,14 @@ test("the example web service runs as it is, and a planted bug is found", async 
   await check(dir, readFileSync(join(ROOT, "examples/web-service/server.js"), "utf8"));
 });
 
+test("a module that cannot be bundled does not reach a real cluster", async () => {
+  const dir = temporaryDir();
+  withPackages(dir, "quorate");
+  writeFileSync(join(dir, "store.cjs"), 'exports.client = require("quorate").connect({ endpoints: "127.0.0.1:1" });');
+  const server = 'await import([".", "store.cjs"].join("/"));';
+  expect(await outputFor(dir, server, "seeds: 1")).toMatch(/web\d throws: .*store.cjs opens a client or a node/);
+});
+
 const DEPOSIT = `import { connect, op, withLock } from "quorate";
 const client = await connect();
 const deposit = (user) => withLock(client, "locks/" + user, async ({ isOwner }) => {

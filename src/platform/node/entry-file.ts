@@ -6,6 +6,7 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { createRequire, isBuiltin } from "node:module";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { parseEnv } from "node:util";
 import type * as Esbuild from "esbuild";
 import { badConfig, messageOf } from "../../base/errors.ts";
 import { addSourceMap, framesOf } from "./call-site.ts";
@@ -29,7 +30,9 @@ export type Start = (host: EntryHost, options: StartOptions) => Promise<void>;
 
 /** It changes the global `Reflect`, and each further copy would make every later lookup slower. */
 const LOADED_ONCE = /^reflect-metadata(\/|$)/;
-const PARAMETERS = "require, process, __quorateMetaOf, __quorateMain";
+/** In a bundle, no file has the `module` that Node.js would give it. */
+const IS_MAIN = /\brequire\.main *[!=]==? *module\b(?!\.)|(?<![.\w])module *[!=]==? *require\.main\b(?!\.)/g;
+const PARAMETERS = "require, process, __quorateMetaOf";
 /** The functions of the bundle come from the application's files, so their code is the application's own. */
 // biome-ignore lint/security/noGlobalEval: in Jest, only this evaluates code beside the globals that are simulated
 const evaluate: (code: string) => (...args: unknown[]) => Promise<void> = globalThis.eval;
@@ -39,18 +42,10 @@ export class EntryFiles implements Disposable {
   readonly #directories: readonly string[];
   readonly #starts = new Map<string, Start>();
   readonly #frees: (() => void)[] = [];
-  readonly #globals = new Set(Object.keys(globalThis));
 
   /** Relative paths start at the first file in the stack trace of the test. */
   constructor(stack: string) {
     this.#directories = [dirname(framesOf(stack)[0]?.file ?? "."), "."];
-  }
-
-  /** The global variables that have appeared since `simulate` was called. Functions, such as tslib's, hold no state. */
-  get newGlobals(): string[] {
-    if (this.#starts.size === 0) return [];
-    const names = Object.keys(globalThis).filter((name) => !this.#globals.has(name));
-    return names.filter((name) => typeof Reflect.get(globalThis, name) !== "function");
   }
 
   /** Throws `BAD_CONFIG` if the file or esbuild is missing, or if the file cannot be bundled. */
@@ -72,7 +67,8 @@ export class EntryFiles implements Disposable {
         ...{ filename, dirname: dirname(filename), url: pathToFileURL(filename).href, main: filename === file },
         resolve: (name: string) => pathToFileURL(createRequire(filename).resolve(name)).href,
       });
-      return main(requireOf(file, own, options), own, metaOf);
+      const require = Object.assign(requireOf(file, own, options), { main: { filename: file, path: dirname(file) } });
+      return main(require, own, metaOf);
     };
     this.#starts.set(name, start);
     return start;
@@ -85,23 +81,48 @@ export class EntryFiles implements Disposable {
 
 function processOf(file: string, host: EntryHost, { env, args = [] }: StartOptions): object {
   const field = (value: unknown): PropertyDescriptor => ({ value, writable: true, enumerable: true });
+  const variables: NodeJS.ProcessEnv = { ...process.env, HOSTNAME: host.identity.name, ...env };
   return Object.create(process, {
-    env: field({ ...process.env, HOSTNAME: host.identity.name, ...env }),
+    env: field(variables),
+    loadEnvFile: field((path = ".env") => {
+      for (const [name, value] of Object.entries(parseEnv(readFileSync(path, "utf8")))) variables[name] ??= value;
+    }),
+    title: field(process.title),
     argv: field([process.execPath, file, ...args]),
     pid: field(host.identity.pid),
     exitCode: { get: () => host.exitCode, set: (code) => (host.exitCode = code) },
   });
 }
 
+/** Set while a shared module loads. Its code runs on no machine, so its client or node would be a real one. */
+export const sharedLoad: { current?: { opensStore: boolean } | undefined } = {};
+
+function loadShared(name: string, real: NodeJS.Require): unknown {
+  const load = { opensStore: false };
+  sharedLoad.current = load;
+  try {
+    // The first load must not draw from the machine's randomness, or the first run would differ from the others.
+    const loaded = outsideSandbox(() => real(name));
+    if (!load.opensStore) return loaded;
+  } finally {
+    sharedLoad.current = undefined;
+  }
+  delete real.cache[real.resolve(name)];
+  const why = "All machines share this module, because it is not in the bundle";
+  throw badConfig(
+    `${name} opens a client or a node while it loads. ${why}: import it by a literal path, or as \`./routes/\${name}.js\``,
+  );
+}
+
 /** Loads what is not in the bundle. */
 function requireOf(file: string | URL, own: object, options: StartOptions): NodeJS.Require {
   const real = createRequire(file);
-  const load = (name: string): unknown => {
+  const load = (given: string): unknown => {
+    const name = String(given).startsWith("file:") ? fileURLToPath(given) : given;
     if (/^(node:)?process$/.test(name)) return own;
-    // The first load must not draw from the machine's randomness, or the first run would differ from the others.
-    const loaded = outsideSandbox(() => real(name));
+    const loaded = loadShared(name, real);
     if (/^(node:)?module$/.test(name))
-      return Object.assign(Object.create(loaded), loaded, {
+      return Object.assign(Object.create(loaded as object), loaded, {
         createRequire: (from: string) => requireOf(from, own, options),
       });
     if (!isBuiltin(name) && !/reflect-metadata|\.json$/.test(name) && ownEntryOf(real.resolve(name)) === undefined)
@@ -149,7 +170,6 @@ async function bundle(file: string): Promise<readonly [string, string]> {
         "import.meta": "__quorateMeta",
         __dirname: "__quorateMeta.dirname",
         __filename: "__quorateMeta.filename",
-        "require.main": "__quorateMain",
       },
       plugins: [{ name: "quorate", setup: (build) => setUp(build, file) }],
       logLevel: "silent",
@@ -183,8 +203,10 @@ function setUp(build: Esbuild.PluginBuild, entry: string): void {
   build.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {
     const code = readFileSync(path, "utf8");
     if (!/import\.meta|__dirname|__filename|require\.main/.test(code)) return undefined;
-    const main = path === entry && code.includes("require.main") ? "var __quorateMain = module;" : "";
     const meta = `var __quorateMeta = __quorateMetaOf(${JSON.stringify(path)});`;
-    return { contents: `${meta}${main}${code.replace(/^#!/, "//")}`, loader: "default" };
+    // A directive counts only before all statements.
+    const strict = /^(["'])use strict\1/m.test(code) ? '"use strict";' : "";
+    const answer = (check: string): string => `${(path === entry) !== check.includes("!")}`.padEnd(check.length);
+    return { contents: `${strict}${meta}${code.replace(/^#!/, "//").replace(IS_MAIN, answer)}`, loader: "default" };
   });
 }

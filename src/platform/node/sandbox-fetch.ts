@@ -43,6 +43,7 @@ function exchange(
     const length = body && { "content-length": body.length };
     const request = (url.startsWith("https:") ? https : http).request(url, {
       method,
+      timeout: 0,
       headers: { ...headers, ...length },
     });
     const reasonFor = (error: unknown, message?: string): unknown =>

@@ -144,8 +144,13 @@ function close(_: NetworkHost, [callback]: unknown[], real: () => unknown, serve
 }
 
 /** Every request passes an agent, however the application has imported `http.request`. */
-function addRequest(host: NetworkHost, args: unknown[], real: () => unknown): unknown {
-  const [request, { port, timeout }] = args as [http.ClientRequest, http.RequestOptions];
+function addRequest(
+  host: NetworkHost,
+  args: unknown[],
+  real: () => unknown,
+  agent: { readonly options?: http.AgentOptions },
+): unknown {
+  const [request, { port, timeout = agent.options?.timeout }] = args as [http.ClientRequest, http.RequestOptions];
   const socket = new Socket(request.host);
   const url = `${request.protocol}//${request.host}`;
   if (request.protocol === "http:") socket.out = host.http.dial(request.host, Number(port), socket.in);
@@ -165,10 +170,12 @@ function connect(host: NetworkHost, args: unknown[], real: () => unknown, socket
 }
 
 /** Fastify, for one, looks up the address that it listens on. */
-function lookup(_: NetworkHost, args: unknown[], real: () => unknown): unknown {
+function lookup(host: NetworkHost, args: unknown[], real: () => unknown): unknown {
   const [name, options] = args as [string, dns.LookupOptions | undefined];
-  if (name !== "localhost") return real();
-  const result = options?.all === true ? [[{ address: LOOPBACK, family: 4 }]] : [LOOPBACK, 4];
+  const address = name === "localhost" ? LOOPBACK : name;
+  const family = net.isIP(address);
+  if (family === 0) return host.allows(`looks up the host name ${name}`) ? real() : undefined;
+  const result = options?.all === true ? [[{ address, family }]] : [address, family];
   return setImmediate(args.at(-1) as () => void, ...([null, ...result] as unknown as []));
 }
 

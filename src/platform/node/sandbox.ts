@@ -3,6 +3,7 @@
  * `AsyncLocalStorage` says which machine is calling. Code that runs on no machine gets the real functions.
  */
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
+import { ChildProcess } from "node:child_process";
 import crypto from "node:crypto";
 import { EventEmitter } from "node:events";
 import fs from "node:fs";
@@ -16,14 +17,19 @@ import { badConfig } from "../../base/errors.ts";
 import type { Timer } from "../clock.ts";
 import type { Random } from "../random.ts";
 import { MAX_TIMER_MS } from "./clock.ts";
+import { Globals } from "./globals.ts";
 import { clearTimeout, nextTick } from "./real-time.ts";
 import { NETWORK_PATCHES, type NetworkHost } from "./sandbox-http.ts";
 
 /** What a simulated machine provides to the code that runs on it. */
 export interface SandboxHost extends NetworkHost {
   readonly identity: { readonly name: string; readonly pid: number; readonly hasEntryFile: boolean };
+  /** True if the check `determinism` is off. */
+  readonly allowsRealIo: boolean;
   now(): number;
   wallNow(): number;
+  /** The Unix time at which `now()` was 0, in milliseconds. */
+  readonly timeOrigin: number;
   readonly random: Random;
   /** Starts a timer of the application. `isActive` is false while the timer is cleared or unreferenced. */
   after(ms: number, callback: () => void, isActive: () => boolean): Timer;
@@ -66,8 +72,9 @@ const IMMEDIATE_MS = 0.25;
 const REAL_IO: readonly (readonly [RegExp, string])[] = [
   [/^(FSREQ|FILEHANDLE)/, "a file operation"],
   [/^(TCP|PIPECONNECT|GETADDRINFO|QUERYWRAP|UDP|TLS)/, "a network request"],
+  [/^WORKER$/, "a worker thread"],
   [/^(PROCESSWRAP|WORKER|MESSAGEPORT)/, "a process or thread"],
-  [/^ZLIB|REQUEST$/, "work in Node's thread pool"],
+  [/^ZLIB|(?<!HTTPCLIENT)REQUEST$/, "work in Node's thread pool"],
 ];
 
 const current = new AsyncLocalStorage<Sandbox | undefined>();
@@ -76,7 +83,7 @@ const clearedImmediates = new WeakSet<object>();
 /** The code of one simulated process. */
 export class Sandbox {
   readonly host: SandboxHost;
-  /** The application's listeners for the events of `process` that concern its end. */
+  /** The application's listeners for signals and other events of `process`. */
   readonly events: EventEmitter = new EventEmitter();
   /** The real timers that stand for simulated ones. */
   readonly #timeouts: NodeTimeout[] = [];
@@ -171,13 +178,18 @@ const hook = createHook(callbacks);
 
 type Simulated = (host: SandboxHost, args: unknown[], real: () => unknown, self: never) => unknown;
 
+/** A simulated function returns this to let the call through, and keep its callbacks on the machine. */
+const UNCHANGED = Symbol("unchanged");
+
 /** Makes `owner[name]` call `simulated` on a machine. Returns a function that undoes this. */
 function patch(owner: object, name: string, simulated: Simulated): () => void {
   const proxy = new Proxy(Reflect.get(owner, name), {
     apply(real, self, args) {
       const host = current.getStore()?.host;
       if (host === undefined) return Reflect.apply(real, self, args);
-      return simulated(host, args, () => current.run(undefined, () => Reflect.apply(real, self, args)), self as never);
+      const call = (): unknown => Reflect.apply(real, self, args);
+      const result = simulated(host, args, () => current.run(undefined, call), self as never);
+      return result === UNCHANGED ? call() : result;
     },
   });
   return replace(owner, name, proxy);
@@ -197,6 +209,13 @@ function replace(owner: object, name: string, value: unknown): () => void {
     if (before === undefined) Reflect.deleteProperty(owner, name);
     else Object.defineProperty(owner, name, before);
   };
+}
+
+function patchTimeOrigin(owner: { readonly timeOrigin: number }): () => void {
+  const { timeOrigin } = owner;
+  const get = (): number => current.getStore()?.host.timeOrigin ?? timeOrigin;
+  Object.defineProperty(owner, "timeOrigin", { get, configurable: true });
+  return () => void Reflect.deleteProperty(owner, "timeOrigin");
 }
 
 function patchTime(): (() => void)[] {
@@ -219,6 +238,7 @@ function patchTime(): (() => void)[] {
     replace(globalThis, "Date", SimulatedDate),
     replace(RealDate.prototype, "constructor", SimulatedDate),
     ...[...new Set([performance, nodePerformance])].map((each) => patch(each, "now", (host) => host.now())),
+    ...[...new Set([performance, nodePerformance])].map(patchTimeOrigin),
     patch(process.hrtime, "bigint", (host) => BigInt(nanoseconds(host))),
     patch(process, "hrtime", (host, [since]) => {
       const [seconds = 0, rest = 0] = (since ?? []) as number[];
@@ -245,6 +265,15 @@ function patchRandomness(): (() => void)[] {
       new Uint8Array(view.buffer, view.byteOffset, view.byteLength).set(random.bytes(view.byteLength));
     return view;
   };
+  const fill: Simulated = ({ random }, args, real) => {
+    const [target, offset = 0, size] = args as [NodeJS.TypedArray | ArrayBuffer, number?, number?];
+    real();
+    const view = ArrayBuffer.isView(target) ? target : new Uint8Array(target);
+    const unit = view.BYTES_PER_ELEMENT ?? 1;
+    const length = size === undefined ? view.byteLength - offset * unit : size * unit;
+    new Uint8Array(view.buffer, view.byteOffset + offset * unit, length).set(random.bytes(length));
+    return target;
+  };
   const randomInt: Simulated = ({ random }, args, real) => {
     const result = real();
     if (result === undefined) return result;
@@ -257,18 +286,20 @@ function patchRandomness(): (() => void)[] {
     ...[crypto, ...webCryptos].map((each) => patch(each, "randomUUID", uuid)),
     ...webCryptos.map((each) => patch(each, "getRandomValues", refill)),
     patch(crypto, "randomBytes", refill),
+    patch(crypto, "randomFillSync", fill),
     patch(crypto, "randomInt", randomInt),
   ];
 }
 
 /** Listeners for these events would pile up in the test's process, and change how it ends. */
-const END_OF_PROCESS = /^(SIG[A-Z0-9]+|exit|beforeExit|uncaughtException|unhandledRejection)$/;
+const OWN_EVENTS =
+  /^(SIG[A-Z0-9]+|exit|beforeExit|uncaughtException(Monitor)?|unhandledRejection|rejectionHandled|warning|message|disconnect)$/;
 
 function patchListeners(owner: object): (() => void)[] {
   const names = ["on", "addListener", "prependListener", "off", "removeListener", "removeAllListeners"] as const;
   return [...names, "listeners" as const, "listenerCount" as const].map((name) =>
     patch(owner, name, (_, args, real) => {
-      if (!END_OF_PROCESS.test(String(args[0]))) return real();
+      if (!OWN_EVENTS.test(String(args[0]))) return real();
       const { events } = current.getStore()!;
       const result: unknown = Reflect.apply(events[name], events, args);
       return result === events ? owner : result;
@@ -295,17 +326,75 @@ function patchOutput(): (() => void)[] {
   };
   const toDescriptor: Simulated = (host, args, real) =>
     (args[0] === 1 || args[0] === 2 ? log(host, args[1], args.at(-1)) : undefined) ?? real();
-  // All machines, and all runs, would share the file.
-  const toFile: Simulated = (host, [path], real) =>
-    !host.identity.hasEntryFile || host.allows(`writes the file ${path}`) ? real() : undefined;
   return [
     ...[process.stdout, process.stderr].map((stream) =>
       patch(stream, "write", (host, args, real) => log(host, args[0], args.at(-1)) !== undefined || real()),
     ),
     patch(fs, "writeSync", toDescriptor),
     patch(fs, "write", toDescriptor),
-    patch(fs, "writeFileSync", toFile),
-    patch(fs, "appendFileSync", toFile),
+  ];
+}
+
+const FILE_WRITES = "writeFile appendFile truncate rename copyFile cp link symlink unlink rm rmdir mkdtemp".split(" ");
+
+/** An entry file must not change the test's computer. All machines, and all runs, would share the change. */
+function patchSideEffects(): (() => void)[] {
+  const forbid =
+    (describe: (...args: never[]) => string | false): Simulated =>
+    (host, args) => {
+      const what = host.identity.hasEntryFile && describe(...(args as never[]));
+      if (what === false || host.allows(what)) return UNCHANGED;
+      throw new Error(`this is not simulated: ${host.identity.name} ${what}`);
+    };
+  const write = (path: unknown): string | false => typeof path !== "number" && `writes the file ${path}`;
+  const open = (path: unknown, flags: unknown): string | false =>
+    (typeof flags === "number"
+      ? (flags & (fs.constants.O_WRONLY | fs.constants.O_RDWR)) !== 0
+      : typeof flags === "string" && /[wa+]/.test(flags)) && write(path);
+  /** Services create the `dir` of their node. Nothing can be written into it, so it need not exist. */
+  const skip =
+    (finish: (callback: never) => unknown): Simulated =>
+    (host, args) =>
+      host.identity.hasEntryFile && !host.allowsRealIo ? finish(args.at(-1) as never) : UNCHANGED;
+  const inAllForms = (name: string, simulated: Simulated): (() => void)[] => [
+    patch(fs, name, simulated),
+    patch(fs, `${name}Sync`, simulated),
+    patch(fs.promises, name, simulated),
+  ];
+  return [
+    ...FILE_WRITES.flatMap((name) => inAllForms(name, forbid(write))),
+    ...inAllForms("open", forbid(open)),
+    patch(
+      fs,
+      "createWriteStream",
+      forbid((path) => path !== null && write(path)),
+    ),
+    patch(
+      fs,
+      "mkdir",
+      skip((callback) => nextTick(callback, null)),
+    ),
+    patch(
+      fs,
+      "mkdirSync",
+      skip(() => undefined),
+    ),
+    patch(
+      fs.promises,
+      "mkdir",
+      skip(async () => undefined),
+    ),
+    patch(
+      process,
+      "chdir",
+      forbid((path) => `changes its directory to ${path}`),
+    ),
+    // `node:cluster` would start the test's file again.
+    patch(
+      ChildProcess.prototype,
+      "spawn",
+      forbid(({ file }: { file: string }) => `starts the process ${file}`),
+    ),
   ];
 }
 
@@ -340,6 +429,21 @@ function patchProcess(): (() => void)[] {
 
 let users = 0;
 let undo: (() => void)[] = [];
+let globals: Globals | undefined;
+
+/**
+ * Call this before a run starts an entry file, and call the result after the run. It restores the global functions
+ * that the entry files have replaced, and returns the names of all globals that they have shared.
+ */
+export function watchGlobals(): () => string[] {
+  const watched = (globals ??= new Globals());
+  return () => {
+    const { shared } = watched;
+    // A concurrent test may be in the middle of a run.
+    if (users === 1) watched.restore();
+    return shared;
+  };
+}
 
 /** Sandboxes work only while `work` runs. Calls may overlap. Throws `BAD_CONFIG` if fake timers are installed. */
 export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
@@ -347,7 +451,7 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
     throw badConfig("simulate() has its own timers: turn off fake timers first, for example with useRealTimers()");
   if (current.getStore() !== undefined) throw badConfig("simulate() cannot run inside a simulation");
   if (users++ === 0) {
-    undo = [...patchTime(), ...patchRandomness(), ...patchProcess(), ...patchOutput()];
+    undo = [...patchTime(), ...patchRandomness(), ...patchProcess(), ...patchOutput(), ...patchSideEffects()];
     for (const [owner, name, simulated] of NETWORK_PATCHES) if (name in owner) undo.push(patch(owner, name, simulated));
     syncBuiltinESMExports();
     hook.enable();
@@ -358,6 +462,8 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
     if (--users === 0) {
       hook.disable();
       current.disable();
+      globals?.restore();
+      globals = undefined;
       for (const restore of undo.reverse()) restore();
       syncBuiltinESMExports();
     }

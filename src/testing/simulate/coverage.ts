@@ -83,6 +83,31 @@ export function coverageOf({ journal, groupOf, checks, timers }: CoverageOptions
   };
 }
 
+/** Timers with random delays would each be a kind of their own. */
+const KINDS_PER_SITE = 8;
+
+/**
+ * For each kind of timer: true if one has fired by `endMs`, or else one that still waits. A scheduler starts all its jobs
+ * from one line. So timers that outlast a run are of one kind only if they also have the same delay or the same due time.
+ */
+export function timersOf(all: readonly LongTimer[], endMs: number, durationMs: number): Map<string, LongTimer | true> {
+  const timers = new Map<string, LongTimer | true>();
+  const kinds = new Map<string, LongTimer[]>();
+  const areAlike = (a: LongTimer, b: LongTimer): boolean =>
+    Math.max(a.ms, b.ms) < durationMs || Math.abs(a.ms - b.ms) < 1_000 || Math.abs(a.dueAtWall - b.dueAtWall) < 1_000;
+  for (const timer of all) {
+    const known = kinds.get(timer.site) ?? [];
+    kinds.set(timer.site, known);
+    let kind = known.findIndex((each) => areAlike(each, timer));
+    if (kind < 0) kind = (known.length < KINDS_PER_SITE ? known.push(timer) : known.length) - 1;
+    if (timer.isCleared()) continue;
+    const name = kind === 0 ? timer.site : `${timer.site} #${kind + 1}`;
+    if (timer.dueAtMs <= endMs) timers.set(name, true);
+    else if (!timers.has(name)) timers.set(name, timer);
+  }
+  return timers;
+}
+
 const durationText = (ms: number): string => (ms < 3_600_000 ? seconds(ms) : `${(ms / 3_600_000).toFixed(1)} h`);
 
 /** For each key that was written under a lock: true, or which evidence the check `unfencedWrite` lacks. */

@@ -36,6 +36,8 @@ export class HttpNetwork {
   readonly #servers: Server[] = [];
   /** For each group, a request to a port on which it did not listen. */
   readonly #refused = new Map<string, string>();
+  /** The groups that have got a request. */
+  readonly #called = new Set<string>();
 
   constructor(owner: HttpOwner, random: RandomSource) {
     this.#owner = owner;
@@ -59,9 +61,12 @@ export class HttpNetwork {
       const own = Object.entries(this.#owner.journal.servers).filter(([name]) => name.startsWith(`${group}:`));
       const statuses = own.flatMap(([, counts]) => Object.keys(counts));
       const ports = own.map(([name]) => name).join(" and ");
-      if (statuses.length === 0 && own.length > 0 && this.#refused.has(group))
-        return `${this.#refused.get(group)}, but the server listens on ${ports}`;
-      if (faults !== false && statuses.length > 0 && statuses.every((status) => /^(404|5)/.test(status)))
+      if (statuses.length === 0 && this.#refused.has(group) && !this.#called.has(group))
+        return `${this.#refused.get(group)}, but ${own.length > 0 ? `the server listens on ${ports}` : `${group} never listens`}`;
+      // The test's own server may stand for a broken API.
+      if (faults === false || !this.#called.has(group)) continue;
+      if (statuses.length === 0) return `${group} never responds`;
+      if (statuses.every((status) => /^[45]/.test(status)))
         return `each response of ${group} has the status ${statuses.join(" or ")}`;
     }
     return undefined;
@@ -96,6 +101,7 @@ export class HttpNetwork {
       const end = new End(process, {
         onFirstIn: (bytes) => {
           key = requestOf(bytes);
+          this.#called.add(process.identity.group);
           journal.add(process.name, "request", `gets ${key} from ${connection.remote}`);
           return this.#reach(process, "request", key);
         },

@@ -48,6 +48,7 @@ export interface ProcessOwner {
   reach(process: Process, moment: Trigger, key: string, timeoutMs?: number): Fault | undefined;
   /** Timers of at least this many milliseconds may outlast the run. */
   readonly longTimerMs: number;
+  readonly allowsRealIo: boolean;
   /** The names of the members. */
   readonly members: readonly string[];
   /** A call of the process has failed with `COMPACTED`. */
@@ -96,6 +97,7 @@ export class Process implements SandboxHost {
   readonly identity: Identity;
   readonly http: HttpHost;
   readonly random: Random;
+  readonly timeOrigin: number;
   /** The machine's network, clock and disk. */
   readonly booted: ProcessWorld;
   /** The locks that the application has acquired, and has not released. It may have lost them. */
@@ -135,12 +137,17 @@ export class Process implements SandboxHost {
     this.identity = identity;
     this.#clock = clock;
     this.random = random;
+    this.timeOrigin = Math.round(clock.wallNow() - clock.now());
     this.http = owner.httpOf(this);
     // The client calls the application too, for example the listeners of a lock's signal.
     clock.enter = (callback) => {
       this.#cause = undefined;
       this.#sandbox.run(callback);
     };
+  }
+
+  get allowsRealIo(): boolean {
+    return this.owner.allowsRealIo;
   }
 
   /** True if Node.js would have exited by now. */
@@ -241,7 +248,9 @@ export class Process implements SandboxHost {
   }
 
   onRealIo(what: string): void {
-    this.owner.journal.realIo = `${this.name} has started ${what}`;
+    const { journal } = this.owner;
+    journal.realIo = `${this.name} has started ${what}`;
+    if (what === "a worker thread") journal.notSimulated.add(`the worker threads of ${this.identity.group} are real`);
   }
 
   after(ms: number, callback: () => void, isActive: () => boolean): Timer {

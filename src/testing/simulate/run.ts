@@ -12,8 +12,8 @@ import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
 import { simulation } from "../../client/simulated.ts";
 import { withOwnFiles } from "../../platform/node/call-site.ts";
-import type { EntryFiles, Start } from "../../platform/node/entry-file.ts";
-import { currentHost, outsideSandbox } from "../../platform/node/sandbox.ts";
+import { type EntryFiles, type Start, sharedLoad } from "../../platform/node/entry-file.ts";
+import { currentHost, outsideSandbox, watchGlobals } from "../../platform/node/sandbox.ts";
 import type { HttpHost } from "../../platform/node/sandbox-http.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Server } from "../../server/server.ts";
@@ -21,6 +21,7 @@ import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
 import { Aim } from "./aim.ts";
 import { NOT_SIMULATED } from "./checks.ts";
+import { timersOf } from "./coverage.ts";
 import { canStrike, checkTargets, type Fault, momentOf, type Trigger } from "./faults.ts";
 import { HttpNetwork, type HttpOwner } from "./http.ts";
 import { Injector } from "./injector.ts";
@@ -102,8 +103,8 @@ export class Run implements ProcessOwner, HttpOwner {
   hasFinishedEarly = false;
   /** When the programs were asked to stop. */
   stopMs = 0;
-  /** For each place that starts a long timer: true if one has fired, or else one that was waiting at the end. */
-  readonly timers: Map<string, LongTimer | true> = new Map();
+  /** For each kind of long timer: true if one has fired, or else one that was waiting at the end. */
+  timers: Map<string, LongTimer | true> = new Map();
   /** Whether the run has added to `Learned`, and has ended early. */
   hasLearned = false;
   /** Whether code of the test has needed history that was compacted. */
@@ -126,6 +127,7 @@ export class Run implements ProcessOwner, HttpOwner {
   #cluster!: Members;
   #injector!: Injector;
   #aim: Aim | undefined;
+  #restoreGlobals: (() => string[]) | undefined;
   /** The faults that wait for a moment. */
   #armed: Fault[] = [];
   #startedAt = 0;
@@ -145,23 +147,30 @@ export class Run implements ProcessOwner, HttpOwner {
   static async of(options: RunOptions): Promise<Run> {
     simulation.connector ??= () => {
       const host = currentHost();
-      return host instanceof Process ? host.connect : undefined;
+      if (host instanceof Process) return host.connect;
+      const never = forSharedModule();
+      return never && (() => never);
     };
     simulatedNodes.open ??= (given, fixed) => {
       const host = currentHost();
-      return host instanceof Process ? (host.owner as Run).#openNode(host, given, fixed) : undefined;
+      return host instanceof Process ? (host.owner as Run).#openNode(host, given, fixed) : forSharedModule();
     };
     const run = new Run(options);
     try {
       await run.#run();
     } finally {
       for (const process of run.#processes.values()) process.stop();
+      for (const name of run.#restoreGlobals?.() ?? []) run.journal.notSimulated.add(`all machines share ${name}`);
     }
     return run;
   }
 
   get seed(): number {
     return this.#options.seed;
+  }
+
+  get allowsRealIo(): boolean {
+    return !this.#options.forbidsRealIo;
   }
 
   get startTime(): number | undefined {
@@ -192,6 +201,7 @@ export class Run implements ProcessOwner, HttpOwner {
       else if (name === `${group}2` && faults !== false)
         journal.notSimulated.add(`the machines of ${group} run a function, so they share its modules`);
     }
+    if (this.#starts.size > 0) this.#restoreGlobals = watchGlobals();
     await this.#startCluster();
     const client = await this.#clientOf(test);
     const steps = async (check: "setup" | "finally"): Promise<void> => {
@@ -208,8 +218,8 @@ export class Run implements ProcessOwner, HttpOwner {
     await this.#runPrograms();
     await steps("finally");
     for (const evaluate of this.#conditions) evaluate();
-    for (const name of this.#options.entryFiles.newGlobals)
-      journal.notSimulated.add(`all machines share globalThis.${name}`);
+    // An asynchronous condition settles after this event.
+    if (this.#conditions.length > 0) await world.runFor(0);
     for (const failure of this.#cluster.failures)
       journal.problems.push({ check: "member", summary: `a member has failed, which is a bug in quorate: ${failure}` });
   }
@@ -223,9 +233,8 @@ export class Run implements ProcessOwner, HttpOwner {
     sometimes.set(name, sometimes.get(name) === true || condition === true);
     if (typeof condition !== "function") return;
     const test = this.#processes.get(TEST)!;
-    this.#conditions.push(() =>
-      test.continuation()(() => sometimes.get(name) || sometimes.set(name, Boolean(condition()))),
-    );
+    const evaluate = async (): Promise<unknown> => (await condition()) && sometimes.set(name, true);
+    this.#conditions.push(() => sometimes.get(name) || test.continuation()(evaluate));
   }
 
   async #step(test: Process, what: string, step: () => unknown): Promise<void> {
@@ -305,10 +314,7 @@ export class Run implements ProcessOwner, HttpOwner {
     });
     this.#phase = "stopping";
     this.stopMs = journal.now();
-    for (const timer of journal.timers.filter((each) => !each.isCleared())) {
-      if (timer.dueAtMs <= this.stopMs) this.timers.set(timer.site, true);
-      else if (!this.timers.has(timer.site)) this.timers.set(timer.site, timer);
-    }
+    this.timers = timersOf(journal.timers, this.stopMs, durationMs);
     // Callers stop before their servers. The test's own servers, such as a fake API, come last.
     const turnOf = ({ name, faults }: Declared): number =>
       this.http.hasListened(name) ? (faults === false ? 2 : 1) : 0;
@@ -445,6 +451,8 @@ export class Run implements ProcessOwner, HttpOwner {
     if (options.dir === undefined)
       notSimulated.add("Node.open() has no `dir`, but the simulated members keep their data");
     if ("backup" in options && options.backup) notSimulated.add("the option `backup` writes and restores nothing");
+    if (!(options.autopilot || options.peers || options.join) && this.#options.learned.members.size > 1)
+      notSimulated.add("without `autopilot`, `peers` or `join`, each Node.open() would be a cluster of its own");
     const embedded = this.#embedded.get(name);
     if (embedded !== undefined) {
       if (Boolean(options.autopilot) === (this.declared.autopilot !== undefined))
@@ -573,20 +581,20 @@ export class Run implements ProcessOwner, HttpOwner {
       check: "determinism",
       summary: `${name} uses a client from an earlier run`,
       advice:
-        "A variable outside the program, such as in a module, keeps the client. All machines and runs share that variable.\n" +
+        "A variable outside the program, in a module or in `globalThis`, keeps the client. All machines and runs share that variable.\n" +
         "Give the machine an entry file, which gets fresh modules at each start. Or pass the program's `client` to your code.",
     });
   }
 
   onRealEvent({ name }: Process): void {
-    if (!this.#options.forbidsRealIo) return;
+    if (this.allowsRealIo) return;
     const io = this.journal.realIo === undefined ? "" : ` (${this.journal.realIo})`;
     const summary = `the run is not deterministic: ${name} has waited for something outside the simulation${io}`;
     this.#fail({ check: "determinism", summary, advice: NOT_SIMULATED });
   }
 
   allows({ name }: Process, what: string): boolean {
-    if (!this.#options.forbidsRealIo) return true;
+    if (this.allowsRealIo) return true;
     this.#fail({ check: "determinism", summary: `this is not simulated: ${name} ${what}`, advice: NOT_SIMULATED });
     return false;
   }
@@ -647,6 +655,13 @@ export class Run implements ProcessOwner, HttpOwner {
     }
     return newest;
   }
+}
+
+/** While a shared module loads, `connect` and `Node.open` return this promise, which never settles. The load then fails. */
+function forSharedModule(): Promise<never> | undefined {
+  if (sharedLoad.current === undefined) return undefined;
+  sharedLoad.current.opensStore = true;
+  return new Promise(() => {});
 }
 
 /** These errors mean that the program's request is wrong, whatever the faults. */

@@ -241,6 +241,8 @@ class Search {
       const known = again.journal.problems.find(({ check }) => check === "determinism");
       const differs = known ?? divergence(run.journal, again.journal);
       if (differs !== undefined) this.#fail(run, differs, struck);
+      if (run.world.trace.hash !== again.world.trace.hash)
+        run.journal.notSimulated.add("a source of keys or values: two runs of one seed send different bytes");
     }
     if (problem !== undefined && faults === undefined) run = await this.#shrink(run, problem);
     if (this.#replayed !== undefined)
@@ -298,7 +300,8 @@ class Search {
       const isFixed = ({ site, ms }: LongTimer): boolean =>
         run.journal.timers.some((each) => each.site === site && Math.abs(each.ms - ms) < 1_000);
       const reached = timers.filter((timer) => startFor(timer) === startTime && !isFixed(timer));
-      for (const { site } of reached) first.timers.set(site, true);
+      for (const [name, timer] of first.timers)
+        if (reached.some((each) => each === timer)) first.timers.set(name, true);
       run.timers.clear();
       if (reached.length > 0) moved.push(run);
     }

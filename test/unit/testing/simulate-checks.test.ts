@@ -315,7 +315,7 @@ describe("a pass that would have tested nothing", () => {
   test("sometimes() fails only if no seed reaches the state", async () => {
     const scenario = (sim: Simulation): void => {
       sim.machine("app", busy);
-      sim.sometimes("the second seed", () => sim.seed === 2);
+      sim.sometimes("the second seed", async () => sim.seed === 2);
       sim.finally(() => sim.sometimes("the end", true));
     };
     expect(await failureOf(simulate(scenario, options))).toMatchObject({
@@ -343,6 +343,17 @@ describe("a pass that would have tested nothing", () => {
     await run({ faults: [], startTime: "2030-01-01T02:59:59Z" });
     expect(fired).toEqual(["2023-11-15T03:00", "2023-11-15T03:00", "2030-01-01T03:00"]);
   });
+
+  test("so is each job that a scheduler starts from one line", async () => {
+    const fired = new Set<number>();
+    const program: Program = (machine) => {
+      for (const ms of [10_000, 3_600_000, 86_400_000])
+        setTimeout(() => fired.add(ms), ms === 10_000 ? ms : ms - (Date.now() % ms));
+      return busy(machine);
+    };
+    await simulate((sim) => sim.machine("app", program), { ...ONCE, durationMs: 12_000, kinds: [] });
+    expect(fired.size).toBe(3);
+  });
 });
 
 describe("a run that is not deterministic", () => {
@@ -360,6 +371,13 @@ describe("a run that is not deterministic", () => {
       check: "determinism",
       message: expect.stringContaining("app has started a file operation"),
     });
+  });
+
+  test("passes with a note if only its values differ", async () => {
+    let id = 0;
+    const program: Program = ({ client }) => client.put("a", `${id++}`);
+    const [run] = await simulate((sim) => sim.machine("app", program), { ...options, checks: { idle: false } });
+    expect(run!.coverage.notSimulated).toEqual([expect.stringContaining("two runs of one seed send different bytes")]);
   });
 
   test("is reported if state survives from one run to the next", async () => {

@@ -1,12 +1,14 @@
 /** Services in `simulate`: HTTP between machines, and entry files. test/e2e/simulate-services.test.ts runs real ones. */
-import { existsSync, writeFileSync } from "node:fs";
-import { createServer, get, type RequestListener } from "node:http";
+import { lookup } from "node:dns";
+import { once } from "node:events";
+import { readdirSync, writeFileSync } from "node:fs";
+import { Agent, createServer, get, type RequestListener } from "node:http";
 import { connect as connectTcp } from "node:net";
 import { hostname } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { failureOf, withOwnSeeds } from "../../support/simulation.ts";
@@ -76,14 +78,40 @@ describe("HTTP", () => {
     expect(seen).toEqual(expected);
   });
 
+  test("the timeout of an agent counts", async () => {
+    let event: unknown;
+    const user = async (): Promise<void> => {
+      const request = get("http://web", { agent: new Agent({ timeout: 500 }) });
+      event = await Promise.race(["timeout", "response"].map((name) => once(request, name).then(() => name)));
+    };
+    await call((_, response) => setTimeout(() => response.end(), 1_500), user);
+    expect(event).toBe("timeout");
+  });
+
+  test("the advice for an idle run does not take a request for real I/O", async () => {
+    const program = () => createServer().listen(80) && fetch("http://app");
+    const failure = await failureOf(
+      simulate((sim) => sim.machine("app", program, { faults: false }), { ...QUIET, checks: {} }),
+    );
+    expect(failure.message).toMatch(/next to nothing(?!.*thread pool)/s);
+  });
+
   test.each<[string, Program]>([
     ["user calls https://web, which needs TLS", () => fetch("https://web")],
     ["user calls http://bank, but no machine has this name", () => fetch("http://bank")],
     ["user opens a TCP connection to localhost:5432", () => connectTcp({ port: 5432 })],
     ["user calls web:8080, but the server listens on web:80", () => fetch("http://web:8080").catch(() => {})],
-    ["each response of web has the status 404", () => textOf("http://web")],
+    ["user looks up the host name bank", () => lookup("bank", () => {})],
+    ["user calls user:80, but user never listens", () => fetch("http://user").catch(() => {})],
+    [
+      "each response of web has the status 401 or 404",
+      () => textOf("http://web/401").then(() => textOf("http://web/404")),
+    ],
+    ["web never responds", () => fetch("http://web", { signal: AbortSignal.timeout(900) }).catch(() => {})],
   ])("the test fails if %s", async (message, user) => {
-    const failure = await failureOf(call((_, response) => response.writeHead(404).end(), user, { checks: {} }));
+    const listener: RequestListener = ({ url }, response) =>
+      url === "/" || response.writeHead(Number(url!.slice(1))).end();
+    const failure = await failureOf(call(listener, user, { checks: {} }));
     expect(failure.message).toContain(message);
   });
 });
@@ -127,12 +155,59 @@ describe("an entry file", () => {
     expect((await failureOf(result)).cause).toMatchObject({ stack: expect.stringContaining("main.cjs:2:") });
   });
 
-  test("fails the test if it writes a file, or keeps ending with an exit code", async () => {
-    const { dir, result } = run("require('node:fs').writeFileSync(__dirname + '/state', '');");
-    expect((await failureOf(result)).message).toContain("app writes the file");
-    expect(existsSync(join(dir, "state"))).toBe(false);
+  test.each([
+    ["fs.writeFileSync(file, '')", "app writes the file"],
+    ["fs.openSync(file, 'a')", "app writes the file"],
+    ["fs.createWriteStream(file)", "app writes the file"],
+    ["require('node:fs/promises').writeFile(file, '')", "app writes the file"],
+    ["fs.rmSync(__filename)", "app writes the file"],
+    ["require('node:child_process').execFile(process.execPath, ['--version'])", "app starts the process"],
+    ["process.chdir('.')", "app changes its directory"],
+  ])("fails the test at %s, and leaves the disk as it is", async (code, message) => {
+    const start = "const fs = require('node:fs'), file = __dirname + '/state'; fs.mkdirSync(__dirname + '/data');";
+    const { dir, result } = run(`${start} fs.closeSync(fs.openSync(__filename)); ${code}`);
+    expect((await failureOf(result)).message).toContain(message);
+    expect(readdirSync(dir).sort()).toEqual(["main.cjs", "plugin.cjs"]);
+  });
+
+  test("leaves the test's process as it was, and each pass names the globals that machines share", async () => {
+    const state = () => [
+      Error.stackTraceLimit,
+      console.info,
+      Response,
+      process.listenerCount("warning"),
+      process.title,
+      process.env.WORD,
+    ];
+    const before = state();
+    const code = `Error.stackTraceLimit += 1; console.info = () => {}; globalThis.Response = class extends Response {};
+      globalThis.appCache ??= {}; process.on("warning", () => {}); process.title = "app";
+      process.loadEnvFile(${JSON.stringify(join(project({ env: "WORD=hi" }), "env"))}); require("node:assert").equal(process.env.WORD, "hi");`;
+    onTestFinished(() => void Reflect.deleteProperty(globalThis, "appCache"));
+    for (let i = 0; i < 2; i++)
+      expect((await run(code).result)[0]!.coverage.notSimulated).toEqual(
+        ["globalThis.Response", "console.info", "globalThis.appCache"].map((name) => `all machines share ${name}`),
+      );
+    expect(state()).toEqual(before);
+  });
+
+  test.each([
+    ["main.cjs", '"use strict"; assert.equal((function () { return this; })(), undefined, __filename);'],
+    ["main.ts", "export const app = 1; assert.ok(require.main === module && require.main.filename === __filename);"],
+    ["main.mjs", 'assert.equal((await import(new URL("plugin.cjs", import.meta.url).href)).default.n, 1);'],
+  ])("runs as Node.js would run %s: %s", async (name, code) => {
+    const dir = project({ [name]: code.replace("assert", 'require("node:assert")'), "plugin.cjs": "exports.n = 1;" });
+    await simulate((sim) => sim.machine("app", join(dir, name)), QUIET);
+  });
+
+  test("fails the test if it keeps ending with an exit code", async () => {
     const exiting = run("process.stdout.write('no config\\n'); process.exitCode = 2;", { durationMs: 5_000 });
     expect((await failureOf(exiting.result)).message).toMatch(/exits with code 2[\s\S]*no config/);
+  });
+
+  test("a pass names a worker thread", async () => {
+    const [summary] = await run("new (require('node:worker_threads').Worker)('', { eval: true });").result;
+    expect(summary!.coverage.notSimulated).toEqual(["the worker threads of app are real"]);
   });
 
   test("says which modules are shared, and sends no real signal", async () => {

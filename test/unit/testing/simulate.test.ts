@@ -1,7 +1,7 @@
 /** What `simulate` does to the code on a machine: its time, its randomness, and each kind of fault. */
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
-import { randomBytes, randomInt, randomUUID } from "node:crypto";
+import { randomBytes, randomFillSync, randomInt, randomUUID } from "node:crypto";
 import { setTimeout as timersSetTimeout } from "node:timers";
 import { setInterval as every, setImmediate as immediate, scheduler, setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -107,6 +107,7 @@ describe("on a machine", () => {
           crypto.randomUUID(),
           randomBytes(9).toString("hex"),
           `${randomInt(5, 2 ** 40)}`,
+          randomFillSync(Buffer.alloc(9), 1, 7).toString("hex"),
         );
       await simulate((sim) => sim.machines("app", 2, program), { ...QUIET, seeds: [seed] });
       return values;
@@ -114,7 +115,8 @@ describe("on a machine", () => {
     // At the same time, as concurrent tests do.
     const [first, again, other] = await Promise.all([draw(1), draw(1), draw(2)]);
     expect(again).toEqual(first);
-    expect(new Set([...first, ...other]).size).toBe(20);
+    expect(new Set([...first, ...other]).size).toBe(24);
+    expect(first[5]).toMatch(/^00.{14}00$/);
     expect(first[1]).toMatch(/^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
   });
 
@@ -257,7 +259,7 @@ describe("faults", () => {
   test("a clock jump changes only the wall clock, and is corrected", async () => {
     const skews: number[] = [];
     const program: Program = async () => {
-      const origin = Date.now() - performance.now();
+      const origin = performance.timeOrigin;
       for (let i = 0; i < 2; i++)
         skews.push(
           await sleep(2_000).then(() => Math.abs(Math.round((Date.now() - performance.now() - origin) / 1_000))),
@@ -449,6 +451,12 @@ describe("embedded members", () => {
       expect(names).toEqual(["app1", "app2", "app3"]);
     },
   );
+
+  test("a pass says so if each Node.open would really be a cluster of its own", async () => {
+    const program: Program = () => Node.open({ dir: "never-created" }).then((node) => node.close());
+    const [run] = await simulate((sim) => sim.machines("app", 2, program), { ...QUIET, members: undefined });
+    expect(run!.coverage.notSimulated).toContainEqual(expect.stringContaining("a cluster of its own"));
+  });
 
   test("with the autopilot, a spare replaces a crashed voter", async () => {
     const voters = new Set<string>();
