@@ -2,8 +2,6 @@
 
 const OWNERS: Readonly<Record<string, object>> = { globalThis, console, Error };
 const STACK_SETTINGS = ["stackTraceLimit", "prepareStackTrace"];
-/** The variables that entry files have added. They stay, because the test or a shared module may need them. */
-const added = new Set<string>();
 
 interface Property {
   readonly owner: string;
@@ -24,9 +22,8 @@ export class Globals {
   /** The replaced functions and the new variables, such as "console.log". New functions, such as tslib's, hold no state. */
   get shared(): string[] {
     const variables = Object.keys(globalThis).filter(
-      (name) => (added.has(name) || !this.#variables.has(name)) && typeof Reflect.get(globalThis, name) !== "function",
+      (name) => !this.#variables.has(name) && typeof Reflect.get(globalThis, name) !== "function",
     );
-    for (const name of variables) added.add(name);
     const functions = this.#replaced.filter(({ owner }) => owner !== "Error");
     return [
       ...functions.map(({ owner, name }) => `${owner}.${name}`),
@@ -34,6 +31,7 @@ export class Globals {
     ];
   }
 
+  /** New variables stay, because the test or a shared module may need them. */
   restore(): void {
     for (const { owner, name, before } of this.#replaced) {
       if (before === undefined) Reflect.deleteProperty(OWNERS[owner]!, name);

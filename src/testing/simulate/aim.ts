@@ -72,6 +72,11 @@ const ALIKE: Partial<Record<Trigger, readonly Moment[]>> = {
 /** These kinds matter only to some programs. They take turns too, beside the focus, so they cost the others no seed. */
 const SIDE_FOCUSES: readonly (Fault["kind"] | undefined)[] = [undefined, "stale", "clock", "compaction"];
 const SIDE_FOCUSED_MAX = 2;
+/** A slow message must hit a short window, so it needs many tries. It gets them in the seeds of the rarest side focuses. */
+const SLOW_BESIDE: Partial<Record<Fault["kind"], readonly Trigger[]>> = {
+  stale: ["after read", "after response"],
+  compaction: ["before write", "before request"],
+};
 /** A write with a longer timeout is not delayed beyond it, because that would make the run long. */
 const TIMEOUT_MAX_MS = 30_000;
 const FOCUSED_MAX = 3;
@@ -95,7 +100,8 @@ export class Aim {
   readonly #focus: (typeof FOCUSES)[number] | undefined;
   readonly #isQuiet: boolean;
   readonly #allKinds: readonly Fault["kind"][];
-  readonly #side: { readonly kind: Fault["kind"] | undefined; fromMs: number; left: number };
+  readonly #sides: readonly { readonly kind: Fault["kind"]; fromMs: number; left: number }[];
+  readonly #slowAt: readonly Trigger[];
   #focused = 0;
   #faults = 0;
 
@@ -114,7 +120,11 @@ export class Aim {
     // With few kinds, each seed has a side focus.
     const sides = SIDE_FOCUSES.filter((kind) => (kind === undefined ? focuses.length > 0 : kinds.includes(kind)));
     const fromMs = this.#pick([0, 0.25, 0.5]) * random() * untilMs;
-    this.#side = { kind: sides.at((seed - 1) % sides.length), fromMs, left: SIDE_FOCUSED_MAX };
+    const side = sides.at((seed - 1) % sides.length);
+    this.#slowAt = (side && SLOW_BESIDE[side]) ?? [];
+    this.#sides = kinds
+      .filter((kind) => kind === side || kind === "slow")
+      .map((kind) => ({ kind, fromMs, left: SIDE_FOCUSED_MAX }));
   }
 
   /** Faults at fixed times. They also reach members, and programs that wait and pass no site. */
@@ -157,8 +167,11 @@ export class Aim {
       this.#focused += 1;
       return this.#faultOf(focus, true, opportunity, ttlMs);
     }
-    const side = this.#side;
-    if (side.kind !== undefined && side.left > 0 && atMs >= side.fromMs && fits(side.kind) && this.#random() < 0.5) {
+    const side = this.#sides.find(
+      ({ kind, left, fromMs }) =>
+        left > 0 && atMs >= fromMs && (kind === "slow" ? this.#slowAt.includes(moment) : fits(kind)),
+    );
+    if (side !== undefined && this.#random() < 0.5) {
       side.left -= 1;
       side.fromMs = atMs + (this.#random() * (this.#untilMs - atMs)) / 2;
       return this.#faultOf(side.kind, true, opportunity, ttlMs);
@@ -193,9 +206,12 @@ export class Aim {
     if (isInstant(kind)) return fault;
     if (kind === "crash" && random() < 0.6) return { ...fault, durationMs: 1_000 };
     if (kind === "slow" && timeoutMs <= TIMEOUT_MAX_MS) {
-      // A write arrives soon after its call has failed. A response arrives in time, or it would only be an error.
+      // A write arrives soon after its call has failed, or the client's next write would overtake it. A response arrives
+      // in time, or it would only be an error.
       const isLate = moment === "before write" && (isLong || random() < 0.5);
-      const ms = isLate ? timeoutMs + 100 * randomInt(random, 1, 20) : timeoutMs * (0.2 + 0.7 * random());
+      const ms = isLate
+        ? timeoutMs + this.#pick([50, 150, 500, 2_000])
+        : timeoutMs * (isLong ? 0.9 : 0.2 + 0.7 * random());
       return { ...fault, durationMs: Math.ceil(ms) };
     }
     const durationMs = this.#duration(ttlMs, isLong);

@@ -173,6 +173,53 @@ export const BUGS: readonly Bug[] = [
     },
   },
   {
+    name: "a read that decides whether a failed write has happened",
+    check: "finally",
+    scenario(sim, isFixed) {
+      const refunded: string[] = [];
+      sim.machine("shop", async ({ client, signal }) => {
+        for (; !signal.aborted; await sleep(300)) {
+          const key = `orders/${randomUUID()}`;
+          await client.put(key, "paid", { timeoutMs: 2_000 }).catch(async () => {
+            if (isFixed) await client.delete(key);
+            if ((await client.getText(key)) === undefined) refunded.push(key);
+          });
+        }
+      });
+      sim.finally(async (client) => {
+        for (const key of refunded) assert.equal(await client.getText(key), undefined);
+      });
+    },
+  },
+  {
+    name: "a cache that is filled by a response which its invalidation has overtaken",
+    check: "finally",
+    scenario(sim, isFixed) {
+      const cache = new Map<string, string | undefined>();
+      const update = async ({ client }: { readonly client: Client }): Promise<void> => {
+        for (let i = 0; i < 5; i++) await sleep(4_000).then(() => client.put(`config/${i}`, "new"));
+      };
+      sim.machine("admin", update, { faults: false });
+      sim.machine("web", async ({ client }) => {
+        cache.clear();
+        const changed = new Set<string>();
+        const watch = client.watch("config/", { prefix: true });
+        await watch.opened();
+        void (async () => {
+          for await (const { events } of watch) {
+            for (const { kv } of events) changed.add(kv.keyText());
+            for (const { kv } of events) cache.delete(kv.keyText());
+          }
+        })();
+        for (let i = 0; i < 5; i++, await sleep(4_000)) {
+          const value = await client.getText(`config/${i}`);
+          if (!isFixed || !changed.has(`config/${i}`)) cache.set(`config/${i}`, value);
+        }
+      });
+      sim.finally(() => assert.ok([...cache.values()].every((value) => value === "new")));
+    },
+  },
+  {
     name: "a lock that expires by the wall clock",
     check: "program",
     scenario(sim, isFixed) {
