@@ -25,20 +25,29 @@ function outputFor(dir: string, server: string, options: string): Promise<string
   return run(dir, process.execPath, "test.js");
 }
 
-/** The server passes, its first run is like its second, and without its fence it fails. */
-async function check(dir: string, server: string): Promise<void> {
-  withPackages(dir, "quorate");
+/** The server passes, and its first run is like its second. */
+async function expectPass(dir: string, server: string): Promise<void> {
   const passed = await outputFor(dir, server, "seeds: [4, 4], durationMs: 5000, checks: { determinism: false }");
   expect(passed).toMatch(/^simulate: 2 seeds passed[\s\S]*web:80 responded \d+ times with 20\d[\s\S]*\n(\w+),\1\n$/);
+}
+
+async function expectFailureWithoutFence(dir: string, server: string): Promise<void> {
   const failed = await outputFor(dir, server.replace(FENCE, ".then(write)"), "durationMs: 40000");
   expect(failed).toMatch(/^seed \d+: unfenced write: web\d writes balances\/ada/);
 }
 
-test("the example web service runs as it is, and a planted bug is found", async () => {
+const EXAMPLE = readFileSync(join(ROOT, "examples/web-service/server.js"), "utf8");
+
+function exampleDir(): string {
   const dir = temporaryDir();
+  withPackages(dir, "quorate");
   cpSync(join(ROOT, "examples/web-service/bootstrap.js"), join(dir, "bootstrap.js"));
-  await check(dir, readFileSync(join(ROOT, "examples/web-service/server.js"), "utf8"));
-});
+  return dir;
+}
+
+test("the example web service runs as it is", () => expectPass(exampleDir(), EXAMPLE));
+
+test("a planted bug in it is found", { tags: ["nightly"] }, () => expectFailureWithoutFence(exampleDir(), EXAMPLE));
 
 test("a module that cannot be bundled does not reach a real cluster", async () => {
   const dir = temporaryDir();
@@ -86,10 +95,13 @@ const FRAMEWORKS = [
   },
 ];
 
-test.for(FRAMEWORKS)("so does a service with $name", { tags: ["nightly"] }, async ({ packages, code }, { skip }) => {
+test.for(FRAMEWORKS)("both hold for a service with $name", { tags: ["nightly"] }, async ({ packages, code }, { skip }) => {
   const tools = await installed(...packages);
   if (tools === undefined) return skip("needs the framework from npm's registry");
   const outer = temporaryDir();
   symlinkSync(join(tools, "node_modules"), join(outer, "node_modules"));
-  await check(join(outer, "service"), DEPOSIT + code);
+  const dir = join(outer, "service");
+  withPackages(dir, "quorate");
+  await expectPass(dir, DEPOSIT + code);
+  await expectFailureWithoutFence(dir, DEPOSIT + code);
 });
