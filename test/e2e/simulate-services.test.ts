@@ -95,7 +95,7 @@ const FRAMEWORKS = [
   },
 ];
 
-test.for(FRAMEWORKS)("both hold for a service with $name", { tags: ["nightly"] }, async ({ packages, code }, { skip }) => {
+test.for(FRAMEWORKS)("both hold with $name", { tags: ["nightly"] }, async ({ packages, code }, { skip }) => {
   const tools = await installed(...packages);
   if (tools === undefined) return skip("needs the framework from npm's registry");
   const outer = temporaryDir();
