@@ -4,6 +4,7 @@
  *
  * @module-tag slow
  */
+import { tracingChannel } from "node:diagnostics_channel";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, resolve } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -29,9 +30,8 @@ const RUNNING = "127.0.0.1:7400";
 function codeBlocksOf(page: string): string[] {
   const pieces = [...readFileSync(page, "utf8").matchAll(/^```ts\n([\s\S]*?)^```$/gm)].map(([, code]) => code!);
   // Other tests run whole programs (test/e2e/examples.test.ts), and changes to the sources (test/repo/contributing.test.ts).
-  return pieces.filter(
-    (code) => !code.includes("process.exit(") && !code.startsWith("// test/") && !code.startsWith("// src/"),
-  );
+  // test/integration/events.test.ts runs the example of tracing, and unsubscribes afterwards.
+  return pieces.filter((code) => !/process\.exit\(|tracingChannel\(|^\/\/ (test|src)\//.test(code));
 }
 
 function saidBy(code: string): string[] {
@@ -81,6 +81,8 @@ describe.each(PAGES)("%s", (page) => {
       process.chdir(dir);
       await run(node);
       expect(said.sort()).toEqual(saidBy(code).sort());
+      // A subscriber would trace the requests of all later tests in this process, and lengthen their stack traces.
+      expect(tracingChannel("quorate:request").hasSubscribers).toBe(false);
     },
   );
 });
