@@ -61,13 +61,15 @@ export interface Cluster {
   leader(): Promise<Member>;
   /** Replaces this member with a new one without data. Resolves once the new one has been started. */
   replace(member: Member): Promise<void>;
+  /** Adds a learner, and starts it. It is never `ready`. Disposing of it removes it and its data. */
+  addLearner(): Promise<{ readonly member: Member } & AsyncDisposable>;
 }
 
 const POLL_MS = 10;
 const CHANGE_MS = 30_000;
 const RETRY_MS = 200;
-/** A member with a million keys takes a while. */
-const READY_MS = 120_000;
+/** A member with millions of keys takes a while. */
+const READY_MS = 300_000;
 
 /** One member, across its restarts. */
 export class Member {
@@ -176,11 +178,10 @@ export async function stopAll(cluster: Cluster): Promise<void> {
 }
 
 /** Retries a membership change, which is rejected until the members have been connected for a few seconds. */
-export async function accepted(change: () => Promise<unknown>): Promise<void> {
+export async function accepted<T>(change: () => Promise<T>): Promise<T> {
   for (const limit = performance.now() + CHANGE_MS; ; await delay(RETRY_MS)) {
     try {
-      await change();
-      return;
+      return await change();
     } catch (error) {
       if (performance.now() > limit) throw error;
     }

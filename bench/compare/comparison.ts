@@ -17,6 +17,8 @@ export interface Sizes {
   readonly warmup: number;
   /** The store sizes of the growth benchmark. */
   readonly keys: readonly number[];
+  /** The store sizes of the benchmark `large-store`. */
+  readonly largeKeys: readonly number[];
   /** The cluster sizes. */
   readonly nodes: readonly number[];
   readonly watchers: readonly [one: number, many: number];

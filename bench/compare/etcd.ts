@@ -84,28 +84,28 @@ async function start(
   nodes: number,
   route: PeerRoute = async (port) => port,
 ): Promise<Cluster> {
-  const base = await freeBlock(2 * nodes);
-  const names = Array.from({ length: nodes }, (_, i) => `e${i + 1}`);
+  const base = await freeBlock(2 * nodes + 2);
+  // The last name is for a learner.
+  const names = Array.from({ length: nodes + 1 }, (_, i) => `e${i + 1}`);
   const clientUrl = (i: number): string => `http://127.0.0.1:${base + 2 * i}`;
-  const routes = await Promise.all(names.map((_, i) => route(base + 2 * i + 1)));
+  const routes = await Promise.all(names.map((_, i) => (i < nodes ? route(base + 2 * i + 1) : base + 2 * i + 1)));
   const peerUrl = (i: number): string => `http://127.0.0.1:${routes[i]}`;
-  const initial = names.map((own, i) => `${own}=${peerUrl(i)}`).join(",");
+  const peers = names.map((own, i) => `${own}=${peerUrl(i)}`);
   const dirOf = (i: number): string => join(scratch.dir, name, names[i]!);
   const command = (i: number, state: "new" | "existing"): string[] => [
     ...[binary, "--name", names[i]!, "--data-dir", dirOf(i), "--quota-backend-bytes", String(QUOTA_BYTES)],
     ...["--listen-client-urls", clientUrl(i), "--advertise-client-urls", clientUrl(i)],
     ...["--listen-peer-urls", `http://127.0.0.1:${base + 2 * i + 1}`, "--initial-advertise-peer-urls", peerUrl(i)],
-    ...["--initial-cluster", initial, "--initial-cluster-state", state],
+    ...["--initial-cluster", peers.slice(0, Math.max(nodes, i + 1)).join(","), "--initial-cluster-state", state],
   ];
-  const members = names.map(
-    (own, i) =>
-      new Member(scratch, own, {
-        endpoint: `127.0.0.1:${base + 2 * i}`,
-        isReady: () => isHealthy(clientUrl(i)),
-        logFile: logFile(scratch, `${name}-${own}`),
-        command: command(i, "new"),
-      }),
-  );
+  const memberAt = (i: number, state: "new" | "existing"): Member =>
+    new Member(scratch, names[i]!, {
+      endpoint: `127.0.0.1:${base + 2 * i}`,
+      isReady: () => isHealthy(clientUrl(i)),
+      logFile: logFile(scratch, `${name}-${names[i]}`),
+      command: command(i, state),
+    });
+  const members = Array.from({ length: nodes }, (_, i) => memberAt(i, "new"));
   await startAll(members);
   // Its JSON gateway gives 64-bit numbers as text.
   const statusOf = (i: number) => post<EtcdStatus>(`${clientUrl(i)}/v3/maintenance/status`, {});
@@ -126,6 +126,19 @@ async function start(
       rmSync(dirOf(i), { recursive: true, force: true });
       await accepted(() => post(`${other}/v3/cluster/member/add`, { peerURLs: [peerUrl(i)] }));
       member.start(command(i, "existing"));
+    },
+    addLearner: async () => {
+      const change = <T>(call: string, body: object) =>
+        accepted(() => post<T>(`${clientUrl(0)}/v3/cluster/member/${call}`, body));
+      const added = await change<{ member: { ID: string } }>("add", { peerURLs: [peerUrl(nodes)], isLearner: true });
+      const member = memberAt(nodes, "existing");
+      member.start();
+      const remove = async (): Promise<void> => {
+        await member.stop("SIGKILL");
+        await change("remove", { ID: added.member.ID });
+        rmSync(dirOf(nodes), { recursive: true, force: true });
+      };
+      return { member, [Symbol.asyncDispose]: remove };
     },
   };
 }

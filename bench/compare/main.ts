@@ -29,6 +29,7 @@ import { growth } from "./growth.ts";
 import { keyMemory } from "./key-memory.ts";
 import { kubernetes } from "./kubernetes.ts";
 import { largeRange } from "./large-range.ts";
+import { largeStore } from "./large-store.ts";
 import { loadBenchmarks } from "./loads.ts";
 import { lockBenchmarks } from "./locks.ts";
 import { memory } from "./memory.ts";
@@ -51,6 +52,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   nodes,
   growth,
   largeRange,
+  largeStore,
 ];
 
 const { values } = flags({
@@ -64,6 +66,7 @@ const { values } = flags({
     seconds: { type: "string", default: "5" },
     warmup: { type: "string", default: "1" },
     keys: { type: "string", default: "10000,100000,1000000" },
+    "large-keys": { type: "string", default: "100000,1000000,5000000" },
     nodes: { type: "string", default: "3,5,7" },
     watchers: { type: "string", default: "1000,10000" },
     leases: { type: "string", default: "10000" },
@@ -89,6 +92,7 @@ const sizes: Sizes = {
   seconds: Number(values.seconds),
   warmup: Number(values.warmup),
   keys: numbers(values.keys),
+  largeKeys: numbers(values["large-keys"]),
   nodes: numbers(values.nodes),
   watchers: [watchOne, watchMany],
   leases: Number(values.leases),

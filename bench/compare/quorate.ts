@@ -85,7 +85,7 @@ async function start(
   const main = mainOf(root);
   // A load of a few seconds writes more data than applications keep.
   const server = [process.execPath, ...engineOptions(nodes), main, "server", "--quota-backend-bytes", "-1"];
-  const base = await freeBlock(2 * nodes);
+  const base = await freeBlock(2 * nodes + 2);
   const dir = join(scratch.dir, name);
   const config = join(scratch.dir, `${name}.json`);
   const scheme = certs === undefined ? "ws" : "wss";
@@ -120,6 +120,11 @@ async function start(
     await using client = await connect({ endpoints: members.map(({ endpoint }) => endpoint), tls });
     return await Promise.all(members.map(async (member) => ({ member, status: await client.status(member.endpoint) })));
   };
+  const joining = (own: string, port: number, endpoints: readonly string[]): string[] => [
+    ...server,
+    ...["--name", own, "--dir", join(dir, own), "--join", endpoints.join(",")],
+    ...["--listen-client-urls", `ws://127.0.0.1:${port}`, "--listen-peer-urls", `ws://127.0.0.1:${port + 1}`],
+  ];
   return {
     members,
     leader: async () => {
@@ -137,11 +142,27 @@ async function start(
       await member.stop("SIGKILL");
       rmSync(join(dir, member.name), { recursive: true, force: true });
       await accepted(() => client.members.add([`ws://127.0.0.1:${port + 1}`]));
-      member.start([
-        ...server,
-        ...["--name", member.name, "--dir", join(dir, member.name), "--join", others.join(",")],
-        ...["--listen-client-urls", `ws://127.0.0.1:${port}`, "--listen-peer-urls", `ws://127.0.0.1:${port + 1}`],
-      ]);
+      member.start(joining(member.name, port, others));
+    },
+    addLearner: async () => {
+      const port = base + 2 * nodes;
+      const endpoints = members.map(({ endpoint }) => endpoint);
+      const client = await connect({ endpoints });
+      const added = await accepted(() => client.members.add([`ws://127.0.0.1:${port + 1}`], { isLearner: true }));
+      const member = new Member(scratch, "learner", {
+        endpoint: `127.0.0.1:${port}`,
+        isReady: async () => false,
+        logFile: logFile(scratch, `${name}-learner`),
+        env: memberEnvironment(cleanEnvironment()),
+        command: joining("learner", port, endpoints),
+      });
+      member.start();
+      const remove = async (): Promise<void> => {
+        await member.stop("SIGKILL");
+        await accepted(() => client.members.remove(added.member.id)).finally(() => client.close());
+        rmSync(join(dir, member.name), { recursive: true, force: true });
+      };
+      return { member, [Symbol.asyncDispose]: remove };
     },
   };
 }

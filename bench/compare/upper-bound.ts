@@ -39,10 +39,12 @@ const upperBound = (title: string, note: string, flags: readonly string[]): Cont
         }),
     );
     await startAll(members);
+    const unsupported = () => Promise.reject(new Error("the upper bound does not support membership changes"));
     return {
       members,
       leader: async () => members[0]!,
-      replace: () => Promise.reject(new Error("the upper bound does not support membership changes")),
+      replace: unsupported,
+      addLearner: unsupported,
     };
   },
 });

@@ -14,9 +14,12 @@
  */
 import { compareBytes, concatBytes, EMPTY } from "../base/bytes.ts";
 import type { KeyRecords } from "./key-records.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
 
 /** A node splits when it has this many names. */
 const NODE_CAPACITY = 256;
+/** How full `load` makes a node. The rest is for new keys, so that not each of the first ones splits a leaf. */
+const LOADED_NODE_SIZE = 224;
 /**
  * Up to this many new keys are inserted one by one into a sorted leaf, because sorting would compare all its keys
  * again.
@@ -33,6 +36,8 @@ const LONG_NAME = 1_000;
  */
 const DIGITS = 5;
 const BASE = 257;
+/** Scratch space for the bytes of a mark. */
+const MARKED = new Uint8Array(DIGITS);
 /** A leaf with at most this many live keys is sparse. A range picks them out, and does not sort the leaf. */
 const SPARSE_LIVE_MAX = 4;
 /** Bounds the work of one page in sparse leaves, because the caller's budget counts only the keys of the page. */
@@ -157,6 +162,35 @@ export class BTree {
     this.#records = records;
   }
 
+  /** The number of keys whose newest record is not a tombstone. */
+  get live(): number {
+    return this.#root.live;
+  }
+
+  /** Bulk loading: fills an empty tree with the keys 1 to `count`, whose names must be ascending. */
+  *load(count: number, budget: Budget): Slices<void> {
+    const records = this.#records;
+    let level: Split[] = [];
+    for (let first = 1; first <= count; first += LOADED_NODE_SIZE) {
+      const leaf = new Leaf(EMPTY);
+      for (let key = first; key <= count && leaf.count < LOADED_NODE_SIZE; key++) {
+        leaf.keys[leaf.count++] = key;
+        const newest = records.countOf(key) - 1;
+        const create = records.createOf(key, newest);
+        if (create === 0) leaf.changeLive(0, records.mainOf(key, newest));
+        else leaf.changeLive(1, create);
+      }
+      leaf.ordered = leaf.count;
+      const bound = records.nameOf(first);
+      this.#mark(leaf, sharedBytes(bound, records.nameOf(first + leaf.count - 1)));
+      level.push({ bound, node: leaf });
+      budget.left -= leaf.count;
+      if (budget.left <= 0) yield;
+    }
+    while (level.length > 1) level = parentsOf(level);
+    this.#root = level[0]?.node ?? this.#root;
+  }
+
   /** The key must have its first record, whose revision is `main`. */
   insert(key: number, name: Uint8Array, main: number): void {
     const upper = this.#insert(this.#root, key, name, this.#records.isLive(key) ? 1 : 0, main);
@@ -265,7 +299,7 @@ export class BTree {
     leaf.shared =
       leaf.shared.length < common ? this.#records.nameOf(leaf.keys[0]!, 0, common) : leaf.shared.slice(0, common);
     for (let i = 0; i < leaf.count; i++) {
-      leaf.marks[i] = markOf(this.#records.nameOf(leaf.keys[i]!, common, common + DIGITS), 0);
+      leaf.marks[i] = markOf(MARKED, 0, this.#records.readName(leaf.keys[i]!, common, MARKED));
     }
   }
 
@@ -353,6 +387,23 @@ export class BTree {
   }
 }
 
+/** Groups the nodes of a level evenly, so that each parent has at least two children. */
+function parentsOf(level: readonly Split[]): Split[] {
+  const count = Math.ceil(level.length / LOADED_NODE_SIZE);
+  const startOf = (parent: number): number => Math.floor((parent * level.length) / count);
+  return Array.from({ length: count }, (_, parent) => {
+    const children = level.slice(startOf(parent), startOf(parent + 1));
+    const bounds = children.map(({ bound }) => bound);
+    return {
+      bound: bounds.shift()!,
+      node: new InnerNode(
+        bounds,
+        children.map(({ node }) => node),
+      ),
+    };
+  });
+}
+
 /** Splits at the shortest bound of the middle half, so that names with a long common prefix stay together. */
 function splitInner(inner: InnerNode): Split {
   const { bounds, children } = inner;
@@ -430,8 +481,8 @@ function sharedBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 /** The mark of a name from byte `at` on. A higher name never has a lower mark. */
-function markOf(name: Uint8Array, at: number): number {
+function markOf(name: Uint8Array, at: number, length: number = name.length): number {
   let mark = 0;
-  for (let i = at; i < at + DIGITS; i++) mark = mark * BASE + (i < name.length ? name[i]! + 1 : 0);
+  for (let i = at; i < at + DIGITS; i++) mark = mark * BASE + (i < length ? name[i]! + 1 : 0);
   return mark;
 }

@@ -69,6 +69,13 @@ export class Compactor {
     return false;
   }
 
+  /** If a step has stopped within a key, the index still lists the records that it has removed. This updates the index. */
+  settle(): void {
+    const { keys } = this.#store;
+    if (this.#removedRecords > 0) keys.dropBefore(keys.find(this.#next), this.#removedRecords);
+    this.#removedRecords = 0;
+  }
+
   /**
    * Removes the records of one key, and returns the remaining budget. To finish the key, it may exceed the budget by up
    * to `PAGE` records. If even more are left, it stops midway, and `#removedRecords` stays above 0.

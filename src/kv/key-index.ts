@@ -12,7 +12,7 @@ import { EMPTY } from "../base/bytes.ts";
 import { HalfSipHash } from "../base/half-sip-hash.ts";
 import { following } from "../protocol/range.ts";
 import { BTree } from "./btree.ts";
-import { Column, KeyRecords } from "./key-records.ts";
+import { Column, KeyRecords, SLAB } from "./key-records.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
 /** `find` returns this if no key has the name. */
@@ -20,8 +20,12 @@ export const NO_KEY = 0;
 
 /** More than a leaf holds. A count that resumes within a leaf then gets past it, to subtrees that it need not visit. */
 const COUNT_PAGE = 512;
+/** `save` copies this many keys in a few hundred microseconds. */
+const SAVE_PAGE = 256;
 
 export class KeyIndex extends KeyRecords {
+  /** 8 random bytes. They affect only which bucket a key is in. */
+  readonly seed: Uint8Array;
   readonly #hash: HalfSipHash;
   readonly #tree: BTree = new BTree(this);
   /** The first key of each bucket. */
@@ -37,9 +41,9 @@ export class KeyIndex extends KeyRecords {
   #added = NO_KEY;
   #addedName: Uint8Array = EMPTY;
 
-  /** `seed` is 8 random bytes. It affects only which bucket a key is in. */
   constructor(seed: Uint8Array) {
     super();
+    this.seed = seed;
     this.#hash = new HalfSipHash(seed);
     this.#first.set(0, NO_KEY);
   }
@@ -47,6 +51,63 @@ export class KeyIndex extends KeyRecords {
   /** An estimate: the slabs of entries, plus 32 bytes per key for the columns and the B+ tree. */
   get memoryBytes(): number {
     return this.bytes + 32 * this.#numbers;
+  }
+
+  /** The number of keys whose newest record is not a tombstone. */
+  get live(): number {
+    return this.#tree.live;
+  }
+
+  /**
+   * Copies the keys with their records up to revision `upTo`, in the order of their names. Yields slabs for `load`, each
+   * valid until the next step, and `undefined` where the caller may pause. Records may be appended meanwhile, but none
+   * may be removed. `copied` gets each key, and the number of its records in the copy.
+   */
+  *save(upTo: number, copied: (key: number, records: number) => void): Generator<Uint32Array | undefined, void> {
+    let slab = new Uint32Array(SLAB);
+    let used = 0;
+    for (let page = this.page(EMPTY, undefined, SAVE_PAGE); page.length > 0; ) {
+      for (const key of page) {
+        const count = this.findRecord(key, upTo) + 1;
+        if (count === 0) continue;
+        const size = this.sizeWith(key, count);
+        if (used > 0 && used + size > SLAB) {
+          yield slab.subarray(0, used);
+          used = 0;
+        }
+        if (size > slab.length) slab = new Uint32Array(size);
+        this.copyEntry(key, count, this.#hashes.get(key), slab, used);
+        used += size;
+        copied(key, count);
+      }
+      yield;
+      page = this.page(following(this.nameOf(page.at(-1)!)), undefined, SAVE_PAGE);
+    }
+    if (used > 0) yield slab.subarray(0, used);
+  }
+
+  /**
+   * Takes the next slab from `save`, and keeps it. This index must be new, and have the same seed. The keys get the
+   * numbers from 1 on. Run `finishLoading` before any other call.
+   */
+  load(slab: Uint32Array): void {
+    this.adopt(slab, (hash) => {
+      const key = ++this.#numbers;
+      this.#hashes.set(key, hash);
+      this.#first.set(key, NO_KEY);
+      return key;
+    });
+    this.size = this.#numbers;
+  }
+
+  /** Builds the hash table and the B+ tree of the loaded keys. */
+  *finishLoading(budget: Budget): Slices<void> {
+    for (let from = 1; from <= this.#numbers; from += SAVE_PAGE) {
+      this.#linkAll(from, Math.min(from + SAVE_PAGE - 1, this.#numbers));
+      budget.left -= SAVE_PAGE;
+      if (budget.left <= 0) yield;
+    }
+    yield* this.#tree.load(this.#numbers, budget);
   }
 
   find(name: Uint8Array): number {
@@ -175,6 +236,10 @@ export class KeyIndex extends KeyRecords {
   #link(key: number, bucket: number): void {
     this.#next.set(key, this.#first.get(bucket));
     this.#first.set(bucket, key);
+  }
+
+  #linkAll(first: number, last: number): void {
+    for (let key = first; key <= last; key++) this.#link(key, this.#bucketOf(this.#hashes.get(key)));
   }
 
   #addBucket(): void {

@@ -23,7 +23,8 @@ const BYTES = 7;
 const LEASED = 0x8000_0000;
 
 const SLAB_BITS = 14;
-const SLAB: number = 1 << SLAB_BITS;
+/** In words. */
+export const SLAB: number = 1 << SLAB_BITS;
 /** The low bits of an address: the word within the slab. */
 const WORD: number = SLAB - 1;
 /** A larger entry has a slab of its own. */
@@ -69,7 +70,7 @@ export class KeyRecords {
   /** The numbers of freed slabs, for reuse. */
   readonly #freeSlabs: number[] = [];
   /** New entries go to this slab. */
-  #open: number = this.#newSlab(SLAB, 0);
+  #open: number = this.#newSlab(new Uint32Array(SLAB), 0);
 
   /** The size of all slabs. */
   get bytes(): number {
@@ -86,6 +87,16 @@ export class KeyRecords {
     const name = new Uint8Array(length);
     for (let i = 0; i < length; i++) name[i] = bytes[from + i]!;
     return name;
+  }
+
+  /** Copies the bytes of the name from `start` on into `target`, as far as they fit. Returns their number. */
+  readName(key: number, start: number, target: Uint8Array): number {
+    const address = this.#addresses.get(key);
+    const { words, bytes } = this.#slabs[address >>> SLAB_BITS]!;
+    const at = address & WORD;
+    const length = Math.max(0, Math.min(words[at + 1]! - start, target.length));
+    for (let i = 0, from = 4 * (at + HEAD) + start; i < length; i++) target[i] = bytes[from + i]!;
+    return length;
   }
 
   /** Below 0 if the key's name comes before `name`, 0 if they are equal. */
@@ -194,6 +205,34 @@ export class KeyRecords {
     this.#addresses.set(key, address);
   }
 
+  /** The words of the key's entry, if it had only `count` records. */
+  protected sizeWith(key: number, count: number): number {
+    const address = this.#addresses.get(key);
+    return sizeOf(this.#slabs[address >>> SLAB_BITS]!.words[(address & WORD) + 1]!, count);
+  }
+
+  /** Copies the key's entry with its first `count` records. `tag` replaces the key's number. */
+  protected copyEntry(key: number, count: number, tag: number, to: Uint32Array, toAt: number): void {
+    const address = this.#addresses.get(key);
+    const { words } = this.#slabs[address >>> SLAB_BITS]!;
+    const at = address & WORD;
+    copyWords(words, at, to, toAt, recordsAt(words, at) - at + RECORD * count);
+    to[toAt] = tag;
+    to[toAt + 2] = count;
+  }
+
+  /**
+   * Takes entries from `copyEntry` as a slab, without a copy. They have at most `SLAB` words, or are one entry. `number`
+   * gets the tag of each entry, and returns the next unused key number.
+   */
+  protected adopt(words: Uint32Array, number: (tag: number) => number): void {
+    const slab = this.#newSlab(words, words.length);
+    for (let at = 0; at < words.length; at += sizeAt(words, at)) {
+      words[at] = number(words[at]!);
+      this.#addresses.set(words[at]!, slab * SLAB + at);
+    }
+  }
+
   protected close(key: number): void {
     const address = this.#addresses.get(key);
     this.#addresses.set(key, NOWHERE);
@@ -237,9 +276,9 @@ export class KeyRecords {
 
   /** Allocates `size` words for a new entry, and returns the address. */
   #allocate(size: number): number {
-    if (size > LARGE) return this.#newSlab(size, size) * SLAB;
+    if (size > LARGE) return this.#newSlab(new Uint32Array(size), size) * SLAB;
     const full = this.#open;
-    if (this.#slabs[full]!.used + size > SLAB) this.#open = this.#newSlab(SLAB, 0);
+    if (this.#slabs[full]!.used + size > SLAB) this.#open = this.#newSlab(new Uint32Array(SLAB), 0);
     const slab = this.#slabs[this.#open]!;
     const address = this.#open * SLAB + slab.used;
     slab.used += size;
@@ -250,11 +289,15 @@ export class KeyRecords {
     return address;
   }
 
-  #newSlab(size: number, used: number): number {
-    const words = new Uint32Array(size);
+  #newSlab(words: Uint32Array, used: number): number {
     const number = this.#freeSlabs.pop() ?? this.#slabs.length;
     if (number * SLAB > NOWHERE - SLAB) fail("kv-index", "the key index is full");
-    this.#slabs[number] = { words, bytes: new Uint8Array(words.buffer), used, live: used };
+    this.#slabs[number] = {
+      words,
+      bytes: new Uint8Array(words.buffer, words.byteOffset, words.byteLength),
+      used,
+      live: used,
+    };
     return number;
   }
 

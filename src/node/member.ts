@@ -80,6 +80,7 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
     ...base,
     readJwt,
     disk: dir === undefined ? await memoryDisk(base) : base.disk,
+    checkpointRevisions: dir === undefined ? undefined : base.checkpointRevisions,
     network: reroute(new WebSocketNetwork({ tls: secured?.tls, log }), instead ?? {}),
   };
   const newMetrics = (): NodeMetrics => new NodeMetrics({ expiresAt: secured?.expiresAt, dir });

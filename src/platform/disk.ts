@@ -54,6 +54,11 @@ export interface Database {
    * all databases of the process. Readers see no change.
    */
   compact(gte: Uint8Array, lt: Uint8Array): Promise<void>;
+  /**
+   * Verifies the checksums of all files, as `openDatabase` does. Rejects with `DISK_FAILED` (`details.reason` is
+   * "corrupt"). Reports its progress in bytes to `pace`, and awaits the result.
+   */
+  verify(pace?: (bytes: number) => Promise<void> | undefined): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -70,9 +75,21 @@ export interface DatabaseLog {
   closeFile(): void;
 }
 
-/** A small file that is written in place. */
+export interface OpenDatabaseOptions {
+  readonly create: boolean;
+  readonly writeBufferBytes?: number;
+  /** This process has just written all files, so they are not verified. */
+  readonly isNew?: boolean;
+  /** The parts of the files that hold only records of this range are not verified. The caller verifies what it reads. */
+  readonly unverified?: KeyRange | undefined;
+}
+
+export type KeyRange = Required<Pick<RangeOptions, "gte" | "lt">>;
+
+/** A file that is written in place. */
 export interface DiskFile {
-  read(): Promise<Uint8Array>;
+  /** The whole file, or a part of it, in a new buffer. It is shorter than `length` if the file ends before. */
+  read(part?: { readonly position: number; readonly length: number }): Promise<Uint8Array>;
   write(position: number, bytes: Uint8Array): Promise<void>;
   sync(): Promise<void>;
   close(): Promise<void>;
@@ -94,13 +111,9 @@ export interface Disk {
    * writes that an earlier process left unsynced.
    *
    * Rejects with `DATA_DIR_IN_USE` if another process has the database open. Without `create`, rejects with
-   * `DISK_FAILED` (`details.reason` is "missing") if it does not exist. With `isNew`, this process has just written all
-   * files, so they are not verified.
+   * `DISK_FAILED` (`details.reason` is "missing") if it does not exist.
    */
-  openDatabase(
-    path: string,
-    options: { readonly create: boolean; readonly writeBufferBytes?: number; readonly isNew?: boolean },
-  ): Promise<Database>;
+  openDatabase(path: string, options: OpenDatabaseOptions): Promise<Database>;
   /**
    * Reads a database without opening it, because opening rewrites all records as tables. `undefined` if it already has
    * tables: then open it.

@@ -737,6 +737,11 @@ class MemoryDatabase extends OpenItem<DatabaseItem> implements Database {
     return this.runRead(() => {});
   }
 
+  /** Only records have checksums here. */
+  verify(): Promise<void> {
+    return this.runRead(() => {});
+  }
+
   override close(): Promise<void> {
     return this.runRead(() => {
       if (!this.isClosed && this.item.openIn === this.processEpoch) this.item.openIn = undefined;
@@ -784,10 +789,10 @@ function* select(tree: Tree, { gte, lt, reverse }: RangeOptions): Generator<[str
 }
 
 class MemoryFile extends OpenItem<FileItem> implements DiskFile {
-  read(): Promise<Uint8Array> {
+  read({ position, length } = { position: 0, length: Infinity }): Promise<Uint8Array> {
     return this.runRead(() => {
       if (this.isClosed) throw this.closedError();
-      return this.item.live.slice();
+      return this.item.live.slice(position, position + length);
     });
   }
 

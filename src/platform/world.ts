@@ -26,6 +26,11 @@ export interface World {
    */
   readonly hashSeed?: () => Uint8Array;
   readonly disk: Disk;
+  /**
+   * A state with at least this many revisions gets checkpoints of its key index, so that the next start is fast.
+   * Default: none does, as on a disk in memory.
+   */
+  readonly checkpointRevisions?: number | undefined;
   readonly checksum: Checksum;
   /** HMAC-SHA-256. */
   readonly hmac: (key: Uint8Array, data: Uint8Array) => Uint8Array;

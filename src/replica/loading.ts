@@ -1,6 +1,6 @@
 /** Loads a member's state machine and Raft configuration from its state database. */
 import { StoreError } from "../base/errors.ts";
-import { type Budget, runSlice } from "../kv/time-slicing.ts";
+import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
 import { decodeConfState } from "../raft/codec.ts";
@@ -30,17 +30,21 @@ export async function loadStateMachine(
 }
 
 /** The rest of `loadStateMachine`, once `loader` has got all records of the state. */
-export async function finishStateMachine(
+export function finishStateMachine(
   loader: StateMachineLoader,
   state: StateBackend,
   clock: Clock,
 ): Promise<StateMachine> {
-  const budget: Budget = { left: 0 };
   const applied = { index: state.appliedIndex, term: state.appliedTerm };
-  const work = loader.finishInSlices({ store: state, applied }, budget);
+  return loadInSlices(clock, (budget) => loader.finishInSlices({ store: state, applied }, budget));
+}
+
+export async function loadInSlices<T>(clock: Clock, start: (budget: Budget) => Slices<T>): Promise<T> {
+  const budget: Budget = { left: 0 };
+  const work = start(budget);
   for (;;) {
-    const machine = runSlice(work, budget, LOAD_STEPS_PER_SLICE);
-    if (machine !== undefined) return machine;
+    const result = runSlice(work, budget, LOAD_STEPS_PER_SLICE);
+    if (result !== undefined) return result;
     await new Promise<void>((resolve) => clock.defer(resolve));
   }
 }

@@ -19,7 +19,8 @@ import {
   withRecoveryHint,
 } from "./bootstrap.ts";
 import { checkBootstrap } from "./bootstrap-check.ts";
-import { CONF_KEY, loadStateMachine } from "./loading.ts";
+import { type LoadedCheckpoint, loadWithCheckpoint } from "./checkpoint.ts";
+import { CONF_KEY } from "./loading.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
 import { readOwnUrls } from "./own-address.ts";
 
@@ -31,6 +32,8 @@ export interface OwnedWorld extends ReplicaWorld {
 export interface OpenedMember {
   readonly dir: DataDir;
   readonly machine: StateMachine;
+  /** The checkpoint from which the key index was loaded, if any. */
+  readonly checkpoint: LoadedCheckpoint | undefined;
   /** The members that the options list. Only their addresses are used, beside those that the cluster has recorded. */
   readonly listed: readonly Member[];
   /** The peer URLs that this member has published for itself in earlier runs. Only a handshake with a secret needs them. */
@@ -83,17 +86,20 @@ export async function openMember(
     await lock.close();
     throw error;
   }
-  const dir = await openDataDir(disk, { lock, checksum, log, clock, segmentBytes }).catch((error: unknown) => {
-    throw withRecoveryHint(error, name, listed);
-  });
+  const usesCheckpoint = world.checkpointRevisions !== undefined;
+  const dir = await openDataDir(disk, { lock, checksum, log, clock, segmentBytes, usesCheckpoint }).catch(
+    (error: unknown) => {
+      throw withRecoveryHint(error, name, listed);
+    },
+  );
   try {
-    const machine = await loadStateMachine(dir.state, world);
+    const { machine, checkpoint } = await loadWithCheckpoint(dir, world);
     const applied = machine.applied.index;
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };
     // A joining member has no records to check until it has got its first snapshot.
     if (applied > 0) requireOwnDataDir(world, options, dir.identity, recorded);
     const publishedUrls = options.secret === undefined ? undefined : await readOwnUrls(disk);
-    return { dir, machine, listed, publishedUrls: publishedUrls ?? [] };
+    return { dir, machine, checkpoint, listed, publishedUrls: publishedUrls ?? [] };
   } catch (error) {
     await dir.close().catch(() => {});
     throw withRecoveryHint(error, name, listed);

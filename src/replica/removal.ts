@@ -43,7 +43,7 @@ export interface RemovalOptions {
 
 export class Removal {
   readonly #o: RemovalOptions;
-  #isRemoved = false;
+  isRemoved: boolean = false;
   readonly #reporters = new Set<MemberId>();
   /** Reject all callers: this member is removed, and runs only because the others need it, or shuts down soon. */
   rejectsCallers: boolean = false;
@@ -61,8 +61,8 @@ export class Removal {
 
   /** Call this when this member has applied its removal. */
   removed(): void {
-    if (!this.#isRemoved) this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#maybeStop());
-    this.#isRemoved = true;
+    if (!this.isRemoved) this.#o.clock.after(this.#o.electionTimeoutMs, () => this.#maybeStop());
+    this.isRemoved = true;
   }
 
   /** Call this when another member reports that it has persisted the removal of this one. */
@@ -70,7 +70,7 @@ export class Removal {
     this.#reporters.add(by);
     // The leader sends a removed member no more entries. So this member never gets the entry of its removal, and its
     // data may be weeks old.
-    if (!this.#isRemoved) this.#rejectCallers();
+    if (!this.isRemoved) this.#rejectCallers();
     this.removed();
   }
 

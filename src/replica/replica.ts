@@ -41,6 +41,8 @@ import { Applier, type ApplierHost } from "./applier.ts";
 import { DIVERGED_MARKER, divergedError, randomId, withRecoveryHint } from "./bootstrap.ts";
 import { serveMemberList } from "./bootstrap-check.ts";
 import { CatchUp } from "./catch-up.ts";
+import type { LoadedCheckpoint } from "./checkpoint.ts";
+import { Checkpointer } from "./checkpointer.ts";
 import { CompactionRunner } from "./compaction-runner.ts";
 import { bestTransferee, Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
@@ -115,6 +117,7 @@ export class Replica {
   readonly #removal: Removal;
   readonly #compaction: CompactionRunner;
   readonly #space: SpaceReclaimer;
+  #checkpointer: Checkpointer;
   readonly #secondCluster: SecondClusterGuard;
   /** Memory for commands that are proposed and not applied yet. */
   readonly #slab = new Slab();
@@ -144,7 +147,7 @@ export class Replica {
     world: OwnedWorld,
     options: CheckedReplicaOptions,
     timings: Timings,
-    { dir, machine, listed, publishedUrls }: OpenedMember,
+    { dir, machine, checkpoint, listed, publishedUrls }: OpenedMember,
   ) {
     const { memberId, clusterId, incarnation } = dir.identity;
     const { tickMs, electionTimeoutMs, listenPeerUrl } = options;
@@ -209,6 +212,7 @@ export class Replica {
     this.#calls = this.#makeCalls();
     this.#compaction = new CompactionRunner({ ...core, flusher: this.#flusher });
     this.#space = new SpaceReclaimer(() => this.#state, world.log);
+    this.#checkpointer = this.#makeCheckpointer(checkpoint);
     this.#secondCluster = new SecondClusterGuard({ ...common, replica: this });
     this.#removal = new Removal({
       ...common,
@@ -481,6 +485,8 @@ export class Replica {
       // A paused flusher returns at once. The loop would never yield, and the installation could never finish.
       if (this.#flusher.isPaused) throw installingSnapshot();
     } while (this.#state.wantsFlush);
+    // No space is freed while the scrub reads the state.
+    await this.#checkpointer.scrubbed;
     await this.#space.reclaim();
     if (!this.isRunning) throw new StoreError("STOPPED");
   }
@@ -502,6 +508,7 @@ export class Replica {
     this.#observers = observers;
     this.#applyObservers = observers.filter((observer) => "onApplied" in observer);
     this.#serve = serve;
+    this.#checkpointer.start();
     if (this.#mesh !== undefined) {
       const listening = await this.#mesh.listen();
       this.peerUrl = this.#options.advertisePeerUrl ?? listening;
@@ -549,7 +556,7 @@ export class Replica {
     await this.#flusher.flush().catch((error) => this.#world.log.warn({ error: String(error) }, "last flush failed"));
     if (this.isStopped) return;
     this.#halt();
-    await this.#closeResources();
+    await this.#closeResources(() => this.#checkpointer.writeLast());
     if (this.isStopped) return;
     this.#phase = "ended";
     this.#resolveStopped(undefined);
@@ -587,7 +594,11 @@ export class Replica {
     this.#halt();
     this.#proposals.failAll(error.code, error);
     this.#reads.failAll(error);
-    void this.#closeResources().then(() => this.#resolveStopped(error));
+    // Without the checkpoint, the next start verifies every record, and trusts nothing that was in this member's memory.
+    const isSuspect = error.code === "STATE_CORRUPT" || error.code === "INTERNAL";
+    void this.#closeResources(() => (isSuspect ? this.#checkpointer.remove() : undefined)).then(() =>
+      this.#resolveStopped(error),
+    );
   }
 
   #halt(): void {
@@ -596,18 +607,23 @@ export class Replica {
     this.#calls.failAll();
     this.#flusher.stop();
     this.#space.stop();
+    void this.#checkpointer.stop();
     this.#applier.stop();
     void this.#catchUp.close();
   }
 
-  /** Continues even if closing one component fails. */
-  async #closeResources(): Promise<void> {
+  /**
+   * Continues even if closing one component fails. `last` runs when the connections are closed, so that no client or
+   * peer waits for it, and while the state is still open.
+   */
+  async #closeResources(last: () => Promise<void> | undefined): Promise<void> {
     // `#dir` closes the state that it was opened with. If a snapshot has replaced that state, the new one must be
     // closed here.
     const states = [this.#state, this.#catchUp.incoming?.state].filter((state) => state !== this.#dir.state);
     const observers = this.#observers.map((observer) => observer.close?.());
     const results = [
       ...(await Promise.allSettled([...observers, this.#mesh?.close(), this.#catchUp.close()])),
+      ...(await Promise.allSettled([this.#checkpointer.stop().then(last)])),
       ...(await Promise.allSettled(states.map((state) => state?.close()))),
       // Releases the lock on the data directory, so it comes last.
       ...(await Promise.allSettled([this.#dir.close()])),
@@ -660,9 +676,11 @@ export class Replica {
     // The member that sent the state may have been in the middle of a compaction.
     if (machine.compactionPending) void this.#compaction.run();
     log.info({ index }, "installed a snapshot");
-    old
-      .close()
-      .then(() => disk.remove(`state-${old.generation}`))
+    const stopped = this.#checkpointer.stop();
+    this.#checkpointer = this.#makeCheckpointer();
+    this.#checkpointer.start();
+    Promise.all([old.close(), stopped])
+      .then(() => disk.remove(old.path))
       .catch((error) => log.warn({ error: String(error) }, "could not remove the old state"));
   }
 
@@ -801,6 +819,17 @@ export class Replica {
     });
   }
 
+  #makeCheckpointer(loaded?: LoadedCheckpoint): Checkpointer {
+    return new Checkpointer({
+      world: this.#world,
+      state: this.#state,
+      machine: this.machine,
+      loaded,
+      isRemoved: () => this.#removal.isRemoved,
+      onFailure: (error) => this.fail(error),
+    });
+  }
+
   #makeFlusher(): Flusher {
     return new Flusher(this.#state, {
       ...this.#options,
@@ -812,7 +841,10 @@ export class Replica {
       snapshotRetainBytes: 256 << 20,
       snapshotIndex: () => this.#catchUp.lowestIndex,
       observe: this.#timings.stateFlush,
-      flushed: () => this.#space.flushed(),
+      flushed: () => {
+        this.#space.flushed();
+        this.#checkpointer.check();
+      },
       writeRecord: () => void this.#driver.written().catch(() => {}), // The member stops.
       onFailure: (error) => this.fail(error),
     });

@@ -45,6 +45,7 @@ import {
 } from "./client-sessions.ts";
 import type { Envelope } from "./command.ts";
 import { decodeEntry } from "./entry-codec.ts";
+import { type IndexPart, loadLeases, saveIndex } from "./index-checkpoint.ts";
 import { MemberStore } from "./members.ts";
 import { CommandLeases } from "./put-leases.ts";
 import {
@@ -159,10 +160,12 @@ export function memberRecords(members: readonly Member[]): (readonly [key: Uint8
   return members.map((member) => [memberKey(member.id), encodeMember({ kind: "member", member })]);
 }
 
-/** Rebuilds the state machine from the persisted records, which must come in key order. */
+/**
+ * Rebuilds the state machine from the persisted records, which must come in key order. A checkpoint of the key index
+ * may replace the first revisions.
+ */
 export class StateMachineLoader {
   readonly #keys: KeyIndex;
-  #liveKeys = 0;
   readonly #members: MemberRecord[] = [];
   readonly #alarms: Alarm[] = [];
   readonly #leases = new LessorLoader();
@@ -179,6 +182,18 @@ export class StateMachineLoader {
     this.#keys = new KeyIndex(seed);
   }
 
+  /** Loads the next part from `StateMachine.saveIndex`, and may keep its bytes. The seed must be that of the index. */
+  loadIndex({ kind, bytes }: IndexPart): void {
+    if (kind === "leases") loadLeases(bytes, this.#leases);
+    else this.#keys.load(new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.length / 4));
+  }
+
+  /** Run this after the last `loadIndex`, and before the first `record`. */
+  *finishIndex(budget: Budget): Slices<true> {
+    yield* this.#keys.finishLoading(budget);
+    return true;
+  }
+
   /**
    * Loads one record, and copies what it needs. Ignores records of other parts of the state. Throws `STATE_CORRUPT` or
    * `FORMAT_TOO_NEW`.
@@ -190,9 +205,7 @@ export class StateMachineLoader {
         const keys = this.#keys;
         let number = keys.find(name);
         if (number === NO_KEY) number = keys.add(name);
-        else if (keys.isLive(number)) this.#liveKeys -= 1;
         keys.append(number, main, sub, create, version, HEADROOM + value.length, lease !== NO_LEASE);
-        if (version !== 0) this.#liveKeys += 1;
         if (main > this.#highestRevision) this.#highestRevision = main;
         this.#leases.key(number, lease);
         break;
@@ -236,7 +249,6 @@ export class StateMachineLoader {
     }
     return new StateMachine(options, {
       keys: this.#keys,
-      liveKeys: this.#liveKeys,
       leases,
       meta: this.#meta,
       compacted: this.#compacted,
@@ -263,7 +275,6 @@ export class StateMachineLoader {
 /** The content of the state when it was opened. */
 interface LoadedState {
   readonly keys: KeyIndex;
-  readonly liveKeys: number;
   readonly leases: LoadedLeases;
   readonly meta: StateMachineMeta;
   readonly compacted: number;
@@ -350,7 +361,7 @@ export class StateMachine {
       this.#records,
       {
         keys: loaded.keys,
-        liveKeys: loaded.liveKeys,
+        liveKeys: loaded.keys.live,
         revision: meta.revision,
         compactRevision: meta.compactRevision,
       },
@@ -620,6 +631,15 @@ export class StateMachine {
     this.clientSessions.save();
     const { revision, compactRevision } = this.store;
     this.#backend.write(META_KEY, encodeMeta({ revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB }));
+  }
+
+  /**
+   * Copies the key index as of revision `upTo`, in parts. `undefined` is a place to pause. Entries may be applied
+   * meanwhile, but no compaction may remove a record. Returns the number of records in the copy.
+   */
+  saveIndex(upTo: number): Generator<IndexPart | undefined, number> {
+    this.#compactor.settle();
+    return saveIndex(this.store, upTo);
   }
 
   /** There are compacted records to remove. */

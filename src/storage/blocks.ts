@@ -13,7 +13,8 @@
  * its *note*, a deletion bitmap. When at least half of the stored revisions are dropped, the block is rewritten without
  * them.
  */
-import { get32, put32, toByteString } from "../base/bytes.ts";
+import type { ByteReader, ByteWriter } from "../base/binary.ts";
+import { EMPTY, get32, put32, toByteString } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import { tooNew } from "./corruption.ts";
 import { BLOCK_KEY_BYTES, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
@@ -80,6 +81,35 @@ export class Block {
     this.hasPointers = hasPointers;
     this.count = count;
     this.live = count;
+  }
+
+  /** Reads what `write` has written. */
+  static read(reader: ByteReader): Block {
+    const block = new Block(reader.counter(), reader.u32(), reader.u8() as Step, reader.u16(), reader.flag());
+    block.crc = reader.u32();
+    const dropped = reader.bytes();
+    if (dropped.length === 0) return block;
+    block.#dropped = dropped.slice();
+    [block.live, block.dead, block.deadBytes] = [reader.u16(), reader.u16(), reader.u32()];
+    if (reader.flag()) block.noteCrc = reader.u32();
+    return block;
+  }
+
+  /** For a checkpoint. */
+  write(writer: ByteWriter): void {
+    writer.counter(this.main);
+    writer.u32(this.sub);
+    writer.u8(this.#step);
+    writer.u16(this.count);
+    writer.flag(this.hasPointers);
+    writer.u32(this.crc);
+    writer.bytes(this.#dropped ?? EMPTY);
+    if (this.#dropped === undefined) return;
+    writer.u16(this.live);
+    writer.u16(this.dead);
+    writer.u32(this.deadBytes);
+    writer.flag(this.noteCrc !== undefined);
+    if (this.noteCrc !== undefined) writer.u32(this.noteCrc);
   }
 
   get key(): Uint8Array {
@@ -311,10 +341,10 @@ export class Packer {
 
 /** The blocks of a database, in the order of their revisions. */
 export class Blocks {
-  #all: Block[];
+  #all: Block[] = [];
 
-  constructor(all: Block[] = []) {
-    this.#all = all;
+  get all(): readonly Block[] {
+    return this.#all;
   }
 
   /** The block that has this revision, dropped or not. */
@@ -338,8 +368,8 @@ export class Blocks {
   }
 
   /** The revisions in `added` are higher than all others. */
-  change(added: readonly Block[], gone: ReadonlySet<Block>): void {
-    if (gone.size > 0) this.#all = this.#all.filter((block) => !gone.has(block));
+  change(added: readonly Block[], gone?: ReadonlySet<Block>): void {
+    if (gone !== undefined && gone.size > 0) this.#all = this.#all.filter((block) => !gone.has(block));
     for (const block of added) this.#all.push(block);
   }
 }

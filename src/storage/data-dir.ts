@@ -10,6 +10,7 @@ import type { Disk, DiskLock } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import type { Entry } from "../raft/entry.ts";
 import type { ConfState } from "../raft/membership-types.ts";
+import { checkpointPath } from "./checkpoint-file.ts";
 import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
 import { VALUES, ValueLog } from "./value-log.ts";
@@ -43,6 +44,8 @@ export interface DataDir {
   /** The state at opening. A snapshot that is installed later replaces it. */
   readonly state: StateBackend;
   readonly recovered: Recovered;
+  /** `state` has a checkpoint, and LevelDB's tables of its revisions are not verified yet. */
+  readonly hasCheckpoint: boolean;
   /** Closes the WAL and `state`, and releases the lock. Idempotent. */
   close(): Promise<void>;
 }
@@ -74,6 +77,8 @@ export interface OpenOptions {
   readonly clock?: Clock;
   /** The size at which a WAL segment is full. Default `SEGMENT_BYTES`. */
   readonly segmentBytes?: number | undefined;
+  /** Whether to look for a checkpoint. Default false. */
+  readonly usesCheckpoint?: boolean;
 }
 
 /**
@@ -153,7 +158,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
 /**
  * Opens and verifies the data directory of a member, and persists its new incarnation. Throws `WAL_CORRUPT`,
  * `STATE_CORRUPT`, `DATA_DIR_IN_USE` or `FORMAT_TOO_NEW`, and then leaves the member's data unchanged. The records of
- * the state are verified later, by the `scan` that every start runs.
+ * the state are verified later, by the `scan` that every start runs, or by a `scrub`.
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
   const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES } = options;
@@ -171,10 +176,12 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const { state: walState, recovered, records } = await recoverWal(databases, mark, checksum);
     const values = await ValueLog.open({ disk, checksum, segmentBytes, log }, segments, records);
     opened.push(values);
-    const state = await StateBackend.open({ disk, generation: walState.generation, checksum, values });
+    const { generation } = walState;
+    const hasCheckpoint = options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(generation))));
+    const state = await StateBackend.open({ disk, generation, checksum, values, hasCheckpoint });
     opened.push(state);
     checkState(state, recovered);
-    await removeLeftovers(disk, walState.generation, log);
+    await removeLeftovers(disk, generation, log);
     await clearLeftovers(walOptions, segments);
     const wal = new Wal(new Segments({ ...walOptions, values }, segments), tail, values, walState, checksum, clock);
     // The WAL closes its segments and `tail` itself. Close `values` last: until then, a flush may write values, and the
@@ -187,6 +194,7 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
       wal,
       state,
       recovered,
+      hasCheckpoint,
       close() {
         closed ??= close();
         return closed;

@@ -35,6 +35,11 @@ export class KeyspaceChecksum {
     this.#change(spaceOf(key), contributionOf(key, stored), -1);
   }
 
+  /** Like `add`, for a record of which only the checksum is known. Not for single revisions. */
+  addSealed(key: Uint8Array, crc: number): void {
+    this.#change(spaceOf(key), crc, 1);
+  }
+
   /** Like `subtract`, for a record of which only the checksum is known. Not for single revisions. */
   subtractSealed(key: Uint8Array, crc: number): void {
     this.#change(spaceOf(key), crc, -1);
@@ -53,6 +58,13 @@ export class KeyspaceChecksum {
     copy.highestMain = this.highestMain;
     copy.highestSub = this.highestSub;
     for (const [space, { count, sum }] of this.#spaces) copy.#spaces.set(space, { count, sum });
+    return copy;
+  }
+
+  /** A copy that counts only the revisions outside of blocks. */
+  ofSingleRevisions(): KeyspaceChecksum {
+    const copy = this.clone();
+    for (const space of this.#spaces.keys()) if (space !== REVISION_SPACE) copy.#spaces.delete(space);
     return copy;
   }
 

@@ -4,6 +4,7 @@
  * old range by itself. This file counts the live bytes in each range, compares them with LevelDB's files, and triggers
  * a manual compaction of the wasteful ranges.
  */
+import type { ByteReader, ByteWriter } from "../base/binary.ts";
 import type { Database } from "../platform/disk.ts";
 import { revisionKey } from "./revision-list.ts";
 
@@ -29,6 +30,24 @@ export class SpaceTracker {
   readonly #from: number[] = [0];
   /** For each range, the bytes of its live revisions. */
   readonly #bytes: number[] = [0];
+
+  /** Reads what `write` has written. */
+  static read(reader: ByteReader): SpaceTracker {
+    const space = new SpaceTracker();
+    for (let i = 0, count = reader.u32(); i < count; i++) {
+      [space.#from[i], space.#bytes[i]] = [reader.counter(), reader.integer()];
+    }
+    return space;
+  }
+
+  /** For a checkpoint. */
+  write(writer: ByteWriter): void {
+    writer.u32(this.#from.length);
+    for (const [i, from] of this.#from.entries()) {
+      writer.counter(from);
+      writer.integer(this.#bytes[i]!);
+    }
+  }
 
   /** Counts a new revision. Revisions must come in ascending order. */
   add(main: number, bytes: number): void {

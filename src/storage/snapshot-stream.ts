@@ -8,13 +8,13 @@ import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
-import { Blocks, Packer, Unpacker } from "./blocks.ts";
+import { Packer, Unpacker } from "./blocks.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
-import { SpaceTracker } from "./reclaim.ts";
 import { putRevisionKey } from "./revision-list.ts";
 import { badStream } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
 import { generationsInUse, StateBackend, statePath } from "./state-backend.ts";
+import { Inventory } from "./state-inventory.ts";
 import { encodeMeta, META_KEY } from "./state-meta.ts";
 import { RECORD_CRC_BYTES } from "./state-record.ts";
 
@@ -44,9 +44,7 @@ export class SnapshotReceiver {
   #writerBytes = 0;
   /** The first key of each write. */
   readonly #firstKeys: Uint8Array[] = [];
-  /** The bytes of all records received so far. */
-  #bytes = 0;
-  readonly #space = new SpaceTracker();
+  readonly #inventory = new Inventory();
   readonly #packer: Packer;
   /** Counts and checksums of the records as the database holds them. */
   readonly #tally = new KeyspaceChecksum();
@@ -72,19 +70,20 @@ export class SnapshotReceiver {
         const isBlock = unpacker.take(key, stored, (main, sub, record) => {
           putRevisionKey(name, main, sub);
           options.onRecord?.(name, record.subarray(RECORD_CRC_BYTES));
-          this.#bytes += REVISION_KEY_BYTES + record.length;
-          this.#space.add(main, REVISION_KEY_BYTES + record.length);
+          this.#inventory.addRevision(main, REVISION_KEY_BYTES + record.length);
         });
         if (isBlock) {
           this.#packer.addBlock(unpacker.blocks.pop()!, key, stored);
           return;
         }
         options.onRecord?.(key, value);
-        this.#bytes += key.length + stored.length;
         if (key[0] === REVISION_SPACE) {
-          this.#space.add(mainOf(key), key.length + stored.length);
+          this.#inventory.addRevision(mainOf(key), key.length + stored.length);
           this.#packer.add(mainOf(key), get32(key, 9), stored);
-        } else this.#put(key, stored);
+        } else {
+          this.#inventory.namedBytes += key.length + stored.length;
+          this.#put(key, stored);
+        }
       },
     });
   }
@@ -125,6 +124,7 @@ export class SnapshotReceiver {
       throw badStream(`it ends at entry ${index} of term ${term} instead of ${this.#at.index} of ${this.#at.term}`);
     }
     this.#packer.end();
+    this.#inventory.blocks.change(this.#packer.blocks);
     this.#tally.highestMain = tally.highestMain;
     this.#tally.highestSub = tally.highestSub;
     // Write this record last: without it, the database does not open.
@@ -141,9 +141,7 @@ export class SnapshotReceiver {
         disk: this.#disk,
         generation: this.#generation,
         checksum: this.#checksum,
-        recordBytes: this.#bytes,
-        space: this.#space,
-        blocks: new Blocks(this.#packer.blocks),
+        inventory: this.#inventory,
       });
       this.#requireAllWrites(state, path);
       return state;

@@ -14,99 +14,45 @@
  * A read checks the buffer, the flush in flight, the cache and the database, in this order. So it sees entry 9 at once.
  * Records from the database are verified by their checksums. Revisions have methods of their own: they are never
  * overwritten, so they can be stored more cheaply.
+ *
+ * state-flush.ts builds the batch of a flush, and state-inventory.ts scans the database at a start.
  */
 import { fail } from "../base/assert.ts";
-import { equalBytes, get32, LARGE_VALUE, toByteString } from "../base/bytes.ts";
+import { equalBytes, get32, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { bytesOf, LargeRecord, type RevisionRecord, releaseEntries } from "../base/large-record.ts";
 import { Slab } from "../base/slab.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { Database, DatabaseSnapshot, DatabaseWriter, Disk } from "../platform/disk.ts";
-import { type Block, Blocks, forEachSlot, isInValueLog, LARGE_RECORD, Packer, recordIn, Unpacker } from "./blocks.ts";
+import type { Database, DatabaseSnapshot, Disk } from "../platform/disk.ts";
+import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
-import { firstPair, readAhead } from "./read-ahead.ts";
-import { SpaceTracker } from "./reclaim.ts";
-import {
-  nameOfRevision,
-  putRevisionKey,
-  type RecordName,
-  RevisionList,
-  revisionKey,
-  revisionName,
-} from "./revision-list.ts";
+import { firstPair } from "./read-ahead.ts";
+import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
+import { BufferedWrites, Flush } from "./state-flush.ts";
+import { encodeInventory, Inventory, type RecordVisitor, StateScan } from "./state-inventory.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
-import { openRecord, RECORD_CRC_BYTES, sealInPlace, sealRecord, withHeadroom } from "./state-record.ts";
+import { StateReader } from "./state-reader.ts";
+import { openRecord, RECORD_CRC_BYTES, sealRecord, withHeadroom } from "./state-record.ts";
 import { ABSENT, ValueCache } from "./value-cache.ts";
-import {
-  POINTER_BYTES,
-  pointerIn,
-  putPointer,
-  type ValueLog,
-  type ValuePointer,
-  type ValueSegment,
-} from "./value-log.ts";
+import { POINTER_BYTES, type ValueLog } from "./value-log.ts";
+import type { Pace } from "./value-upkeep.ts";
 
 /** Memory for values that may be read again. */
 const CACHE_BYTES = 16 << 20;
-/**
- * How many bytes a flush handles before it yields to the event loop: a few hundred microseconds. A record that is not
- * in a block counts `RECORD_COST_BYTES` more.
- */
-const SLICE_BYTES = 256 << 10;
-const RECORD_COST_BYTES: number = SLICE_BYTES / 100;
 /** The size of a write batch when a state is created. */
 const CREATE_BATCH_BYTES = 1 << 20;
 /** How many records `readAhead` reads at once. The iterator itself limits their bytes. */
 const READ_AHEAD_RECORDS = 1_000;
 /** The memory that a buffered write needs besides its key and value. */
 const WRITE_OVERHEAD_BYTES = 64;
+/** The keys of all revisions. */
+const REVISIONS = { gte: Uint8Array.of(REVISION_SPACE), lt: Uint8Array.of(REVISION_SPACE + 1) } as const;
 
 /** Key and payload, without the checksum. */
 export type StateRecord = readonly [key: Uint8Array, payload: Uint8Array];
-
-/** The writes of a flush. Records have headroom for their checksums. `ABSENT` means "delete". */
-interface WriteBatch {
-  /** New revisions. `ABSENT` replaces one that was dropped before this flush. */
-  readonly block: RevisionList;
-  /** All other records, by the byte strings of their keys. */
-  readonly named: Map<string, Uint8Array>;
-  /** For some of `named`: the record that earlier flushes have left, so that this flush need not read it. Not sealed. */
-  readonly replaced: Map<string, Uint8Array>;
-  /** Revisions that an earlier flush wrote, and that are removed now. */
-  readonly drops: Drops;
-}
-
-interface Drops {
-  readonly mains: number[];
-  readonly subs: number[];
-  /** The bytes of each record, with its key. */
-  readonly sizes: number[];
-}
-
-function emptyBatch(): WriteBatch {
-  return {
-    block: new RevisionList(),
-    named: new Map(),
-    replaced: new Map(),
-    drops: { mains: [], subs: [], sizes: [] },
-  };
-}
-
-/** The changes that a flush makes in memory once it is durable. */
-interface FlushEffects {
-  /** By how many bytes the records grow. */
-  grown: number;
-  /** Bytes of dropped revisions that the database no longer holds. */
-  freed: number;
-  readonly added: readonly Block[];
-  readonly gone: ReadonlySet<Block>;
-}
-
-/** The bytes that the database holds of a record, if `valueLogBytes` bytes of its value are in the value log. */
-const storedLength = (length: number, valueLogBytes: number): number => length - valueLogBytes + POINTER_BYTES;
 
 /** A point-in-time view of the last flushed state. Close it, because LevelDB frees no space until then. */
 export interface StateSnapshot {
@@ -141,20 +87,19 @@ export interface OpenStateOptions {
   readonly checksum: Checksum;
   /** The value log, for large values. Without it, they stay in the database. */
   readonly values?: ValueLog;
-  /** The size of all records. Absent: `StateBackend.scan` finds it. */
-  readonly recordBytes?: number;
-  /** The sizes of the records by range. Absent: `StateBackend.scan` finds them. */
-  readonly space?: SpaceTracker;
-  /** The blocks of the records, if they were just written. Absent: `StateBackend.scan` finds them. */
-  readonly blocks?: Blocks;
+  /** The inventory of the records, if they were just written. Absent: `StateBackend.scan` takes it. */
+  readonly inventory?: Inventory;
+  /** A checkpoint has the revisions, so LevelDB's tables are not verified there before `verifyTables`. */
+  readonly hasCheckpoint?: boolean;
 }
 
 export class StateBackend {
   readonly generation: number;
+  readonly path: string;
   readonly #disk: Disk;
   readonly #database: Database;
   readonly #checksum: Checksum;
-  #values: ValueLog | undefined;
+  readonly #reader: StateReader;
   readonly #cache = new ValueCache(CACHE_BYTES);
   /**
    * Records prefetched by `readAhead`. Each is removed when it is read. In the cache, they would evict more useful
@@ -163,7 +108,7 @@ export class StateBackend {
   #prefetched = new Map<RecordName, RevisionRecord>();
   readonly #slab = new Slab();
   #meta: StateMeta;
-  #buffer: WriteBatch = emptyBatch();
+  #buffer = new BufferedWrites();
   /** Bytes written to the buffer since the last flush began. */
   bufferedBytes: number = 0;
   /** Bytes that the flush in flight writes. 0 if there is none. */
@@ -171,24 +116,19 @@ export class StateBackend {
   /** The highest revision ever written. */
   #lastMain: number;
   #lastSub: number;
-  #flushing: WriteBatch | undefined;
-  /** The bytes of the records on disk. */
-  #recordBytes = 0;
+  #flushing: BufferedWrites | undefined;
   /** The bytes of the records in the buffer. */
   #newBytes = 0;
   /** The bytes of the records in the flush in flight. */
   #flushingBytes = 0;
-  /** The sizes of all revisions by range. Includes buffered revisions, and dropped revisions that blocks still hold. */
-  #space: SpaceTracker;
-  /** `undefined` until the first scan, unless `open` got them. */
-  #blocks: Blocks | undefined;
-  /** The block that was read last: neighbours are often read together. */
-  #opened: { readonly block: Block; readonly stored: Uint8Array } | undefined;
-  /** Bytes of dropped revisions that blocks still hold. */
-  #deadBytes = 0;
+  #inventory: Inventory;
+  /** False until the first scan, unless `open` got the inventory. */
+  #hasInventory: boolean;
+  /** Grows whenever a revision is dropped or large values are relocated. Each time, a checkpoint becomes stale. */
+  rewrites: number = 0;
   /** Bytes of the records that were removed since the last `reclaim`. */
   droppedBytes: number = 0;
-  /** The number of open snapshots. */
+  /** The number of open snapshots and scrubs. */
   #readers = 0;
   /** The last flushed state, while the next flush is in flight. */
   #pinned: Pin | undefined;
@@ -198,7 +138,7 @@ export class StateBackend {
   #isReplaced = false;
 
   private constructor(
-    { disk, generation, checksum, values, recordBytes = 0, space = new SpaceTracker(), blocks }: OpenStateOptions,
+    { disk, generation, checksum, values, inventory }: OpenStateOptions,
     database: Database,
     meta: StateMeta,
   ) {
@@ -206,11 +146,11 @@ export class StateBackend {
     this.#disk = disk;
     this.#database = database;
     this.#checksum = checksum;
-    this.#values = values;
+    this.path = statePath(generation);
+    this.#reader = new StateReader(database, this.path, checksum, values);
     this.#meta = meta;
-    this.#recordBytes = recordBytes;
-    this.#space = space;
-    this.#blocks = blocks;
+    this.#inventory = inventory ?? new Inventory();
+    this.#hasInventory = inventory !== undefined;
     this.#lastMain = meta.tally.highestMain;
     this.#lastSub = meta.tally.highestSub;
     let used = openGenerations.get(disk);
@@ -220,13 +160,17 @@ export class StateBackend {
 
   /**
    * Opens `state-<generation>`. A record is verified when it is read, and `scan` verifies all records. Without
-   * `blocks`, call `scan` before you read or drop revisions.
+   * `inventory`, call `scan` before you read or drop revisions.
    */
   static async open(options: OpenStateOptions): Promise<StateBackend> {
     const path = statePath(options.generation);
     let database: Database;
     try {
-      database = await options.disk.openDatabase(path, { create: false, isNew: options.blocks !== undefined });
+      database = await options.disk.openDatabase(path, {
+        create: false,
+        isNew: options.inventory !== undefined,
+        unverified: options.hasCheckpoint === true ? REVISIONS : undefined,
+      });
     } catch (error) {
       throw asCorruption(error, stateCorrupt, path);
     }
@@ -262,19 +206,29 @@ export class StateBackend {
    * this is never too low. It is not the size of LevelDB on disk.
    */
   get recordBytes(): number {
-    return this.#recordBytes + this.#newBytes + this.#flushingBytes;
+    return this.#inventory.revisionBytes + this.#inventory.namedBytes + this.#newBytes + this.#flushingBytes;
   }
 
   /** `recordBytes` plus the dropped revisions that blocks and value log segments still hold. */
   get keptBytes(): number {
     const { bytes = 0, liveBytes = 0 } = this.#values ?? {};
-    return this.recordBytes + this.#deadBytes + bytes - liveBytes;
+    return this.recordBytes + this.#inventory.deadBytes + bytes - liveBytes;
+  }
+
+  /** The number and the bytes of the flushed revisions, and the highest one that was ever flushed. */
+  get flushed(): { readonly revisions: number; readonly revisionBytes: number; readonly highest: number } {
+    const { revisions, revisionBytes } = this.#inventory;
+    return { revisions, revisionBytes, highest: this.#meta.tally.highestMain };
+  }
+
+  get #values(): ValueLog | undefined {
+    return this.#reader.values;
   }
 
   /** This state, which came as a snapshot, replaces `old`. It has its large values in its own database. */
   replaces(old: StateBackend): void {
     old.#isReplaced = true;
-    this.#values = old.#values;
+    this.#reader.values = old.#values;
     this.#values?.resetLiveCounts();
   }
 
@@ -282,7 +236,7 @@ export class StateBackend {
     const name = toByteString(key);
     let record = this.#buffer.named.get(name) ?? this.#flushing?.named.get(name) ?? this.#cache.get(name);
     if (record === undefined) {
-      record = this.#stored(key) ?? ABSENT;
+      record = this.#reader.stored(key) ?? ABSENT;
       this.#cache.set(name, record);
     }
     // Return a copy, because the caller may change it.
@@ -315,7 +269,7 @@ export class StateBackend {
     this.#requireOpen();
     const block = this.#blockOf(main, sub);
     if (block?.hasPointers === true) {
-      const record = this.#recordIn(block, main, sub);
+      const record = this.#reader.recordIn(block, block.slotOf(main, sub));
       return record?.slice(0, isInValueLog(record) ? -POINTER_BYTES : record.length);
     }
     const record = this.readRevision(main, sub);
@@ -330,7 +284,7 @@ export class StateBackend {
     const ahead = new Map<RecordName, RevisionRecord>();
     if (this.#closed !== undefined) return 0;
     const gte = this.#blockOf(main, sub)?.key ?? revisionKey(main, sub);
-    const iterator = this.#database.iterate({ gte, lt: Uint8Array.of(REVISION_SPACE + 1) });
+    const iterator = this.#database.iterate({ ...REVISIONS, gte });
     const unpacker = new Unpacker();
     try {
       for (const [at, stored] of await iterator.next(READ_AHEAD_RECORDS)) {
@@ -398,17 +352,12 @@ export class StateBackend {
    */
   writeRevision(main: number, sub: number, record: RevisionRecord): void {
     const bytes = REVISION_KEY_BYTES + record.length;
-    let stored = bytes;
-    let kept = record;
-    if (record instanceof LargeRecord) {
-      const inValueLog = this.#values !== undefined && record.head.length + POINTER_BYTES <= LARGE_RECORD;
-      if (inValueLog) stored = storedLength(bytes, record.value.length);
-      else kept = bytesOf(record);
-    }
-    this.#buffer.block.push(main, sub, kept);
+    const isInline =
+      record instanceof LargeRecord &&
+      (this.#values === undefined || record.head.length + POINTER_BYTES > LARGE_RECORD);
+    this.#buffer.revisions.push(main, sub, isInline ? bytesOf(record) : record);
     this.#lastMain = main;
     this.#lastSub = sub;
-    this.#space.add(main, stored);
     this.#newBytes += bytes;
     this.bufferedBytes += bytes + WRITE_OVERHEAD_BYTES;
   }
@@ -420,15 +369,15 @@ export class StateBackend {
    */
   dropRevision(main: number, sub: number, bytes: number): void {
     const size = REVISION_KEY_BYTES + bytes;
-    const { block, drops } = this.#buffer;
-    const slot = block.find(main, sub);
+    const { revisions, drops } = this.#buffer;
+    const slot = revisions.find(main, sub);
+    this.rewrites += 1;
     if (slot >= 0) {
-      const record = block.records[slot]!;
-      this.#space.drop(main, record instanceof LargeRecord ? storedLength(size, record.value.length) : size);
-      if (record !== ABSENT) this.#newBytes -= size;
-      block.records[slot] = ABSENT;
+      if (revisions.records[slot] !== ABSENT) this.#newBytes -= size;
+      revisions.records[slot] = ABSENT;
       return;
     }
+    this.#requireInventory(main, sub);
     drops.mains.push(main);
     drops.subs.push(sub);
     drops.sizes.push(size);
@@ -444,9 +393,10 @@ export class StateBackend {
     if (this.#closed !== undefined) return Promise.reject(new StoreError("STOPPED"));
     if (this.#flushing !== undefined) fail("B45", "a flush began before the one before it ended");
     if (at.index < this.#meta.index) fail("V3", `flushed ${at.index} after ${this.#meta.index}`);
-    if (this.#isClean && at.index === this.#meta.index && !this.wantsFlush) return Promise.resolve();
+    if (this.#buffer.isEmpty && at.index === this.#meta.index && !this.wantsFlush) return Promise.resolve();
     const writes = this.#buffer;
-    this.#buffer = emptyBatch();
+    this.#buffer = new BufferedWrites();
+    if (this.wantsFlush) this.rewrites += 1;
     this.#flushingBufferBytes = this.bufferedBytes;
     this.bufferedBytes = 0;
     this.#flushingBytes = this.#newBytes;
@@ -455,7 +405,7 @@ export class StateBackend {
     this.#pinned = new Pin(this.#database.snapshot(), this.#meta);
     const flushed = this.#flush(writes, { index: at.index, term: at.term }).catch((error) => {
       // It is unknown what has reached the disk, so later flushes fail too. Reads still work.
-      this.#failure = asCorruption(error, stateCorrupt, statePath(this.generation));
+      this.#failure = asCorruption(error, stateCorrupt, this.path);
       throw this.#failure;
     });
     this.#flushed = flushed.catch(() => {});
@@ -463,74 +413,60 @@ export class StateBackend {
   }
 
   /**
-   * Passes every record of the flushed state to `visit`, in key order. Verifies each record, and the count and checksum
-   * of each key space. Throws `STATE_CORRUPT` if anything differs. The visitor may keep the bytes.
+   * Passes the records of the flushed state to `visit`, in key order, and takes the inventory. If `scan` has loaded a
+   * checkpoint, it skips the revisions in it. Throws `STATE_CORRUPT`: see `StateScan.run`.
    */
-  async scan(visit: (key: Uint8Array, value: Uint8Array) => void): Promise<void> {
+  async scan(visit: RecordVisitor, scan: StateScan = new StateScan()): Promise<void> {
     const pin = this.#pin();
-    const path = statePath(this.generation);
-    const found = new KeyspaceChecksum();
-    const space = new SpaceTracker();
-    const unpacker = new Unpacker();
-    let bytes = 0;
-    let deadBytes = 0;
-    const pointers: (readonly [ValuePointer, number])[] = [];
-    const count = (main: number, size: number, isDropped: boolean): void => {
-      space.add(main, size);
-      if (isDropped) deadBytes += size;
-      else bytes += size;
-    };
     try {
-      let metaSeen = false;
-      for await (const pairs of readAhead(pin.snapshot.iterate({}), 1000)) {
-        for (const [key, stored] of pairs) {
-          const value = openRecord(key, stored, this.#checksum);
-          if (value === undefined || key.length === 0) throw corruptRecord(path, key);
-          if (key[0] === META_KEY[0]) {
-            if (key.length !== META_KEY.length) throw corruptRecord(path, key);
-            metaSeen = true;
-            continue;
-          }
-          found.add(key, stored);
-          const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
-            count(main, REVISION_KEY_BYTES + record.length, isDropped);
-            if (isDropped) return;
-            const whole = this.#withValue(record);
-            if (whole === undefined) throw corruptRecord(path, revisionKey(main, sub));
-            bytes += whole.length - record.length;
-            if (whole instanceof LargeRecord) pointers.push([pointerIn(record), main]);
-            visit(revisionKey(main, sub), bytesOf(whole).subarray(RECORD_CRC_BYTES));
-          });
-          if (isPacked) continue;
-          if (key[0] === REVISION_SPACE) count(mainOf(key), key.length + stored.length, false);
-          else bytes += key.length + stored.length;
-          visit(key, value);
-        }
-      }
-      const difference = metaSeen ? pin.meta.tally.describeMismatch(found) : "its metadata record is missing";
-      if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
-      if (pin.meta !== this.#meta) return;
-      this.#recordBytes = bytes;
-      this.#deadBytes = deadBytes;
-      // A flush in flight changes the known blocks, so keep those.
-      if (this.#flushing === undefined) {
-        this.#blocks = new Blocks(unpacker.blocks);
-        this.#values?.resetLiveCounts();
-        for (const [pointer, main] of pointers) this.#values?.retain(pointer, main);
-      }
-      if (this.#isClean) this.#space = space;
-    } catch (error) {
-      throw asCorruption(error, stateCorrupt, path);
+      await scan.run(pin.snapshot, pin.meta.tally, this.#reader, visit);
+      // A flush changes the known inventory, so keep that.
+      if (pin.meta !== this.#meta || this.#flushing !== undefined) return;
+      this.#inventory = scan.inventory;
+      this.#hasInventory = true;
+      this.#values?.resetLiveCounts(scan.usage);
     } finally {
       await pin.drop();
     }
   }
 
+  /**
+   * Verifies the state as it is flushed now, like `open` and `scan` without a checkpoint, while the member runs. No
+   * segment of the value log is removed meanwhile. If `pace` rejects, the scrub ends with that error.
+   */
+  async scrub(visit: RecordVisitor, pace: Pace): Promise<StateScan> {
+    const pin = this.#pin();
+    const scan = new StateScan();
+    this.#readers += 1;
+    try {
+      await scan.run(pin.snapshot, pin.meta.tally, this.#reader, visit, pace);
+      await this.verifyTables(pace);
+      return scan;
+    } finally {
+      await pin.drop().finally(() => (this.#readers -= 1));
+    }
+  }
+
+  /** Verifies all of LevelDB's tables. Throws `STATE_CORRUPT`. */
+  async verifyTables(pace?: Pace): Promise<void> {
+    await this.#database.verify(pace).catch((error: unknown) => {
+      throw asCorruption(error, stateCorrupt, this.path);
+    });
+  }
+
+  /**
+   * The parts of a checkpoint that `StateScan.load` takes. They are valid only as long as `rewrites` stays the same.
+   * `undefined` while a flush is in flight, or dropped revisions wait for one.
+   */
+  encodeInventory(): Iterable<Uint8Array> | undefined {
+    if (this.#flushing !== undefined || this.#buffer.drops.mains.length > 0) return undefined;
+    return encodeInventory(this.#inventory, this.#meta.tally, this.#values?.usage ?? new Map());
+  }
+
   snapshot(): StateSnapshot {
     const pin = this.#pin();
     this.#readers += 1;
-    const path = statePath(this.generation);
-    const checksum = this.#checksum;
+    const { path, checksum } = this.#reader;
     const whole = (record: Uint8Array): Uint8Array | undefined => {
       const found = this.#withValue(record);
       return found && bytesOf(found);
@@ -571,7 +507,7 @@ export class StateBackend {
     this.droppedBytes = 0;
     await this.sweep();
     try {
-      return await this.#space.reclaim(this.#database, this.#meta.tally.highestMain + 1, shouldContinue);
+      return await this.#inventory.space.reclaim(this.#database, this.#meta.tally.highestMain + 1, shouldContinue);
     } catch (error) {
       if (this.#closed === undefined) throw error;
       return false;
@@ -596,8 +532,12 @@ export class StateBackend {
   }
 
   #blockOf(main: number, sub: number): Block | undefined {
-    if (this.#blocks === undefined) fail("state", `revision ${main}.${sub} was read or dropped before a scan`);
-    return this.#blocks.find(main, sub);
+    this.#requireInventory(main, sub);
+    return this.#inventory.blocks.find(main, sub);
+  }
+
+  #requireInventory(main: number, sub: number): void {
+    if (!this.#hasInventory) fail("state", `revision ${main}.${sub} was read or dropped before a scan`);
   }
 
   /**
@@ -630,65 +570,26 @@ export class StateBackend {
   #storedRevision(main: number, sub: number): RevisionRecord | undefined {
     this.#requireOpen();
     const block = this.#blockOf(main, sub);
-    if (block === undefined) return this.#stored(revisionKey(main, sub));
-    const record = this.#recordIn(block, main, sub);
+    if (block === undefined) return this.#reader.stored(revisionKey(main, sub));
+    const record = this.#reader.recordIn(block, block.slotOf(main, sub));
     if (record === undefined) return undefined;
-    const whole = this.#withValue(record);
-    if (whole === undefined) throw corruptRecord(statePath(this.generation), revisionKey(main, sub));
+    const whole = this.#reader.withValue(record);
+    if (whole === undefined) throw this.#reader.corruptRevision(main, sub);
     // Return a copy. A view would keep the whole block in memory.
     return whole === record ? record.slice() : whole;
   }
 
-  /** A view of the block. */
-  #recordIn(block: Block, main: number, sub: number): Uint8Array | undefined {
-    const slot = block.slotOf(main, sub);
-    if (block.isDropped(slot)) return undefined;
-    const opened = this.#open(block);
-    return opened && recordIn(opened, slot);
-  }
-
-  #open(block: Block): Uint8Array | undefined {
-    if (this.#opened?.block !== block) {
-      const stored = this.#stored(block.key);
-      if (stored === undefined) return undefined;
-      this.#opened = { block, stored };
-    }
-    return this.#opened.stored;
-  }
-
-  /** Returns a record of a block together with its value. `undefined` if the value is corrupt or missing. */
   #withValue(record: Uint8Array): RevisionRecord | undefined {
     this.#requireOpen();
-    if (!isInValueLog(record)) return record;
-    const pointer = pointerIn(record);
-    const value = this.#values?.read(pointer);
-    return value && new LargeRecord(record.slice(0, -POINTER_BYTES), value, pointer.crc);
+    return this.#reader.withValue(record);
   }
 
   /** Removes value log segments that nothing points to, neither the database nor a snapshot of it. */
   async sweep(): Promise<void> {
     // During a flush, values are counted for the new state, which is not on disk yet.
-    if (this.#closed !== undefined || this.#blocks === undefined) return;
+    if (this.#closed !== undefined || !this.#hasInventory) return;
     if (this.#flushing !== undefined || this.#readers > 0) return;
     await this.#values?.sweep();
-  }
-
-  #stored(key: Uint8Array): Uint8Array | undefined {
-    const path = statePath(this.generation);
-    let stored: Uint8Array | undefined;
-    try {
-      stored = this.#database.getSync(key);
-    } catch (error) {
-      throw asCorruption(error, stateCorrupt, path);
-    }
-    if (stored === undefined) return undefined;
-    if (openRecord(key, stored, this.#checksum) === undefined) throw corruptRecord(path, key);
-    return stored;
-  }
-
-  get #isClean(): boolean {
-    const { block, named, drops } = this.#buffer;
-    return block.length + named.size + drops.mains.length === 0;
   }
 
   /** Pins the last flushed state, also while the next flush is in flight. */
@@ -697,13 +598,13 @@ export class StateBackend {
     return new Pin(this.#database.snapshot(), this.#meta);
   }
 
-  async #flush(writes: WriteBatch, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
-    const { block, named, replaced } = writes;
+  async #flush(writes: BufferedWrites, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
+    const { revisions, named, replaced } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
     const writer = this.#database.writer();
-    let effects: FlushEffects;
+    const flush = new Flush(this.#reader, this.#inventory, meta.tally, writer);
     try {
-      effects = await this.#buildBatch(writes, meta.tally, writer);
+      await flush.build(writes, this.#slab);
       writer.put(META_KEY, encodeMeta(meta, this.#checksum));
     } catch (error) {
       await writer.abandon();
@@ -711,14 +612,13 @@ export class StateBackend {
     }
     await writer.write({ sync: true });
     this.#meta = meta;
-    this.#recordBytes += effects.grown;
-    this.droppedBytes += effects.freed;
-    this.#blocks?.change(effects.added, effects.gone);
+    flush.commit();
+    this.droppedBytes += flush.freedBytes;
     this.#flushingBytes = 0;
     this.#flushingBufferBytes = 0;
     this.#flushing = undefined;
     // The log may be compacted from now on, but the cache and the history keep these records.
-    releaseEntries(block.records);
+    releaseEntries(revisions.records);
     // Update the cache only now: LevelDB must have the new records before the cache may evict them.
     // The caller of `replace` knows its records, so only those that are cached already need an update.
     const cached = new Map<string, Uint8Array>();
@@ -726,234 +626,17 @@ export class StateBackend {
       if (!replaced.has(name)) cached.set(name, record);
       else if (this.#cache.get(name) !== undefined) cached.set(name, record === ABSENT ? ABSENT : record.slice());
     }
-    this.#cache.addFlushed(cached, block);
-    this.#opened = undefined;
+    this.#cache.addFlushed(cached, revisions);
     const pinned = this.#pinned;
     this.#pinned = undefined;
     await pinned?.drop();
     await this.sweep();
   }
-
-  /** Builds the write batch of a flush, without the metadata record. */
-  async #buildBatch(
-    { block, named, replaced, drops }: WriteBatch,
-    tally: KeyspaceChecksum,
-    writer: DatabaseWriter,
-  ): Promise<FlushEffects> {
-    let grown = 0;
-    let freed = 0;
-    let bytes = 0;
-    const endsSlice = (cost: number): boolean => {
-      bytes += cost;
-      if (bytes < SLICE_BYTES) return false;
-      bytes = 0;
-      return true;
-    };
-    const put = (key: Uint8Array, stored: Uint8Array): void => {
-      tally.add(key, stored);
-      writer.put(key, stored);
-    };
-    const packer = new Packer(this.#checksum, put);
-    const due = this.#values?.nextToCollect();
-    let writesValues = due !== undefined;
-    if (writesValues) await this.#values?.begin();
-    for (let slot = 0; slot < block.length; slot++) {
-      const record = block.records[slot]!;
-      if (record === ABSENT) continue;
-      const main = block.mainAt(slot);
-      const sub = block.subAt(slot);
-      if (!tally.advanceHighest(main, sub)) {
-        fail("state", `revision ${main}.${sub} is not above all that were written`);
-      }
-      if (record instanceof LargeRecord) {
-        const logged = this.#values!.find(record.value);
-        if (logged === undefined && !writesValues) {
-          writesValues = true;
-          await this.#values!.begin();
-        }
-        packer.add(main, sub, this.#storeInValueLog(main, record, logged), true);
-      } else packer.add(main, sub, record);
-      grown += REVISION_KEY_BYTES + record.length;
-      if (endsSlice(record.length)) await writer.yieldToEventLoop();
-    }
-    packer.end();
-    const shrunk = new Set<Block>();
-    const key = new Uint8Array(REVISION_KEY_BYTES);
-    for (let i = 0; i < drops.mains.length; i++) {
-      const [main, sub] = [drops.mains[i]!, drops.subs[i]!];
-      let size = drops.sizes[i]!;
-      grown -= size;
-      const holder = this.#blockOf(main, sub);
-      if (holder === undefined) {
-        putRevisionKey(key, main, sub);
-        tally.subtract(key, ABSENT);
-        writer.del(key);
-        this.#space.drop(main, size);
-        freed += size;
-      } else {
-        const slot = holder.slotOf(main, sub);
-        if (size >= LARGE_VALUE) size = this.#dropFromValueLog(holder, slot, size);
-        holder.drop(slot, size);
-        this.#deadBytes += size;
-        shrunk.add(holder);
-      }
-      if (endsSlice(RECORD_COST_BYTES)) await writer.yieldToEventLoop();
-    }
-    const moved = due === undefined ? new Map<Block, Uint8Array>() : await this.#relocateValues(due, writer, endsSlice);
-    if (writesValues) await this.#values?.write();
-    for (const [moving, record] of moved) {
-      if (shrunk.has(moving)) continue;
-      tally.subtractSealed(moving.key, moving.crc);
-      moving.crc = this.#add(moving.key, record, tally, writer);
-    }
-    const gone = new Set<Block>();
-    for (const shrunkBlock of shrunk) {
-      if (shrunkBlock.live === 0) gone.add(shrunkBlock);
-      if (shrunkBlock.live <= shrunkBlock.dead) {
-        this.#space.drop(shrunkBlock.main, shrunkBlock.deadBytes);
-        this.#deadBytes -= shrunkBlock.deadBytes;
-        freed += shrunkBlock.deadBytes;
-      }
-      this.#persistDrops(shrunkBlock, moved.get(shrunkBlock), tally, writer);
-      if (endsSlice(RECORD_COST_BYTES)) await writer.yieldToEventLoop();
-    }
-    for (const [name, record] of named) {
-      const key = this.#slab.allocate(name.length);
-      for (let i = 0; i < name.length; i++) key[i] = name.charCodeAt(i);
-      grown += this.#replace(key, replaced.get(name), record, tally, writer);
-      if (endsSlice(RECORD_COST_BYTES + record.length)) await writer.yieldToEventLoop();
-    }
-    return { grown, freed, added: packer.blocks, gone };
-  }
-
-  /**
-   * Stores the value of a record in the value log, unless the WAL already has it at `logged`. Returns the record with a
-   * pointer instead of the value.
-   */
-  #storeInValueLog(main: number, { head, value, crc }: LargeRecord, logged: ReturnType<ValueLog["find"]>): Uint8Array {
-    const pointer = logged === undefined ? this.#values!.put(value, crc) : { ...logged, crc };
-    this.#values!.retain(pointer, main);
-    const short = new Uint8Array(head.length + POINTER_BYTES);
-    short.set(head);
-    putPointer(short, head.length, pointer);
-    return short;
-  }
-
-  /**
-   * Releases the value of a dropped revision, if it is in the value log. Returns how many bytes the database itself
-   * holds of the revision.
-   */
-  #dropFromValueLog(block: Block, slot: number, size: number): number {
-    const stored = this.#open(block);
-    const record = stored === undefined ? undefined : recordIn(stored, slot);
-    if (record === undefined || !isInValueLog(record)) return size;
-    const value = pointerIn(record);
-    this.#values?.drop(value);
-    return storedLength(size, value.length);
-  }
-
-  /**
-   * Value log garbage collection: copies the live values out of a segment. Returns the blocks that point to them, with
-   * the new pointers.
-   */
-  async #relocateValues(
-    from: ValueSegment,
-    writer: DatabaseWriter,
-    endsSlice: (cost: number) => boolean,
-  ): Promise<Map<Block, Uint8Array>> {
-    const moved = new Map<Block, Uint8Array>();
-    for (const block of this.#blocks!.between(from.first, from.last)) {
-      const stored = block.hasPointers && block.live > 0 ? this.#stored(block.key)?.slice() : undefined;
-      if (stored === undefined) continue;
-      if (endsSlice(stored.length)) await writer.yieldToEventLoop();
-      const moving: (readonly [place: number, record: Uint8Array])[] = [];
-      forEachSlot(stored, (slot, at, end) => {
-        const record = stored.subarray(at, end);
-        if (record.length <= RECORD_CRC_BYTES || !isInValueLog(record) || block.isDropped(slot)) return;
-        if (pointerIn(record).segment === from.name) moving.push([slot, record]);
-      });
-      for (const [slot, record] of moving) {
-        const old = pointerIn(record);
-        const value = this.#values!.read(old);
-        const main = block.mainAt(slot);
-        if (value === undefined) throw corruptRecord(statePath(this.generation), revisionKey(main, block.subAt(slot)));
-        const next = this.#values!.put(value, old.crc);
-        this.#values!.drop(old);
-        this.#values!.retain(next, main);
-        putPointer(record, record.length - POINTER_BYTES, next);
-        moved.set(block, stored);
-        if (endsSlice(value.length)) await writer.yieldToEventLoop();
-      }
-    }
-    return moved;
-  }
-
-  /**
-   * Persists that revisions of a block were dropped: removes the block, rewrites it, or writes its note. `moved` is the
-   * block with the new pointers to its values, if some were relocated.
-   */
-  #persistDrops(block: Block, moved: Uint8Array | undefined, tally: KeyspaceChecksum, writer: DatabaseWriter): void {
-    const { key, noteKey } = block;
-    const isNoted = block.live > block.dead;
-    if (!isNoted || moved !== undefined) {
-      let record = moved;
-      if (!isNoted && block.live > 0) {
-        const stored = moved ?? this.#stored(key);
-        if (stored === undefined) {
-          throw stateCorrupt(`${statePath(this.generation)}: record ${key.join(".")} is missing`);
-        }
-        record = block.rewritten(stored);
-      }
-      tally.subtractSealed(key, block.crc);
-      if (record === undefined) writer.del(key);
-      else block.crc = this.#add(key, record, tally, writer);
-    }
-    if (block.noteCrc !== undefined) tally.subtractSealed(noteKey, block.noteCrc);
-    if (isNoted) block.noteCrc = this.#add(noteKey, block.note, tally, writer);
-    else if (block.noteCrc !== undefined) {
-      writer.del(noteKey);
-      block.noteCrc = undefined;
-    }
-  }
-
-  /** Writes or deletes a record, and updates the key space checksums. Returns by how many bytes the records grow. */
-  #replace(
-    key: Uint8Array,
-    known: Uint8Array | undefined,
-    record: Uint8Array,
-    tally: KeyspaceChecksum,
-    writer: DatabaseWriter,
-  ): number {
-    const old = known ?? this.#database.getSync(key);
-    let grown = 0;
-    if (old !== undefined && old !== ABSENT) {
-      if (old === known) sealInPlace(key, old, this.#checksum);
-      else if (openRecord(key, old, this.#checksum) === undefined) throw corruptRecord(statePath(this.generation), key);
-      tally.subtract(key, old);
-      grown -= key.length + old.length;
-    }
-    if (record !== ABSENT) {
-      this.#add(key, record, tally, writer);
-      return grown + key.length + record.length;
-    }
-    // Delete the key even if no record was found. If LevelDB has lost the record, the key space checksums still count
-    // it, and the next start detects the loss.
-    writer.del(key);
-    return grown;
-  }
-
-  /** Writes a record and returns its checksum. */
-  #add(key: Uint8Array, record: Uint8Array, tally: KeyspaceChecksum, writer: DatabaseWriter): number {
-    sealInPlace(key, record, this.#checksum);
-    tally.add(key, record);
-    writer.put(key, record);
-    return get32(record, 0);
-  }
 }
 
-function bufferedRevision({ block }: WriteBatch, main: number, sub: number): RevisionRecord | undefined {
-  const slot = block.find(main, sub);
-  return slot < 0 ? undefined : block.records[slot];
+function bufferedRevision({ revisions }: BufferedWrites, main: number, sub: number): RevisionRecord | undefined {
+  const slot = revisions.find(main, sub);
+  return slot < 0 ? undefined : revisions.records[slot];
 }
 
 /** The size of a record with its key. 0 for a delete. */

@@ -82,7 +82,15 @@ interface EntryLocation extends Pick<ValuePointer, "segment" | "record" | "at"> 
 
 type Source = Pick<DatabaseLog, "getSync" | "closeFile">;
 
-export interface ValueSegment {
+export interface SegmentUsage {
+  /** The bytes of the live values: those that the state points to. */
+  liveBytes: number;
+  /** All these values belong to revisions from `first` to `last`. */
+  first: number;
+  last: number;
+}
+
+export interface ValueSegment extends SegmentUsage {
   readonly name: number;
   /** `undefined` if the segment is corrupt. Then no value of it may be live. */
   source: Source | undefined;
@@ -95,11 +103,6 @@ export interface ValueSegment {
   /** The WAL has written a large value to this segment. */
   hasValues: boolean;
   bytes: number;
-  /** The bytes of the live values: those that the state points to. */
-  liveBytes: number;
-  /** All these values belong to revisions from `first` to `last`. */
-  first: number;
-  last: number;
 }
 
 interface CurrentSegment {
@@ -361,13 +364,20 @@ export class ValueLog implements SegmentObserver {
     return best;
   }
 
-  /**
-   * Sets all live counts to zero. Call this before the state is scanned again, or when a state without pointers
-   * replaces it.
-   */
-  resetLiveCounts(): void {
+  /** The segments that have live values, by their names. */
+  get usage(): ReadonlyMap<number, SegmentUsage> {
+    return new Map([...this.#segments].filter(([, { liveBytes }]) => liveBytes > 0));
+  }
+
+  /** Replaces all live counts: with those of a scan, or with none when a state without pointers replaces the old one. */
+  resetLiveCounts(usage?: ReadonlyMap<number, SegmentUsage>): void {
     this.#isCounted = true;
-    for (const segment of this.#segments.values()) segment.liveBytes = 0;
+    for (const segment of this.#segments.values()) {
+      const { liveBytes = 0, first = Infinity, last = -1 } = usage?.get(segment.name) ?? {};
+      segment.liveBytes = liveBytes;
+      segment.first = Math.min(segment.first, first);
+      segment.last = Math.max(segment.last, last);
+    }
   }
 
   /** Removes the segments without live values. Call this only if no reader has an older state open. */

@@ -53,6 +53,11 @@ export interface ClusterOptions {
    */
   readonly names?: readonly string[];
   /**
+   * See `World.checkpointRevisions`.
+   * @internal
+   */
+  readonly checkpointRevisions?: number | undefined;
+  /**
    * Called when a member is running. An application that embeds the member shares its process.
    * @internal
    */
@@ -68,6 +73,7 @@ const OPTIONS: Schema<ClusterOptions> = object(
     applyMs: func(),
     random: func(),
     names: listOf(text),
+    checkpointRevisions: positive,
     onStart: func(),
   },
   "nodes",
@@ -165,9 +171,9 @@ export class SimulatedCluster {
     if (host.up || !this.#names.includes(name)) return;
     const booted = host.boot(this.#options.log);
     const boot = host.boots;
-    const { applyMs } = this.#options;
+    const { applyMs, checkpointRevisions } = this.#options;
     const applierPacing = applyMs === undefined ? undefined : { steps: APPLY_STEPS, pauseMs: () => applyMs(name) };
-    const world = { ...booted, segmentBytes: SEGMENT_BYTES, applierPacing };
+    const world = { ...booted, segmentBytes: SEGMENT_BYTES, applierPacing, checkpointRevisions };
     const isCurrentBoot = (): boolean => host.up && host.boots === boot;
     this.#note("boot", name, `${boot}`);
     const members = this.#initialMembers.map((each) => ({

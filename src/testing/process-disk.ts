@@ -51,6 +51,7 @@ export function guardDisk(disk: Disk, clock: HostClock, life: Gate): Disk {
       snapshot: () => snapshot(inner.snapshot()),
       sizeBytes: () => run(() => inner.sizeBytes()),
       storedBytes: (gte, lt) => run(() => inner.storedBytes(gte, lt)),
+      verify: (pace) => run(() => inner.verify(pace)),
       compact: (gte, lt) => run(() => inner.compact(gte, lt)),
       close: () => run(() => inner.close()),
     };
@@ -58,7 +59,7 @@ export function guardDisk(disk: Disk, clock: HostClock, life: Gate): Disk {
 
   function file(inner: DiskFile): DiskFile {
     return {
-      read: () => run(() => inner.read()),
+      read: (part) => run(() => inner.read(part)),
       write: (position, bytes) => run(() => inner.write(position, bytes)),
       sync: () => run(() => inner.sync()),
       close: () => run(() => inner.close()),

@@ -683,12 +683,48 @@ export const MUTANTS: readonly Mutant[] = [
     what: "the state's checksums omit the note of a run, and the next start reports corruption",
     edits: [
       {
-        in: "StateBackend.#persistDrops",
+        in: "Flush.#persistDrops",
         find: "if (block.noteCrc !== undefined) tally.subtractSealed(noteKey, block.noteCrc);",
         replace: "",
       },
     ],
     probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "a state drops the revisions of a run" },
+  },
+  {
+    id: "s-checkpoint-has-later-records",
+    what: "a checkpoint has records that are not flushed yet",
+    edits: [{ in: "KeyIndex.save", find: "this.findRecord(key, upTo) + 1", replace: "this.countOf(key)" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "saves the lease that a key had" },
+  },
+  {
+    id: "s-checkpoint-has-later-lease",
+    what: "a checkpoint has the lease that a key got after the last flush",
+    edits: [{ in: "saveIndex", find: "store.leaseOf(key, count - 1)", replace: "store.records.currentLease(key)" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "saves the lease that a key had" },
+  },
+  {
+    id: "s-checkpoint-outlives-a-drop",
+    what: "a checkpoint is completed although a compaction has dropped revisions meanwhile",
+    edits: [{ in: "StateBackend.dropRevision", find: "this.rewrites += 1;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "gives up if a compaction begins" },
+  },
+  {
+    id: "s-checkpoint-within-a-key",
+    what: "a checkpoint has records that a compaction has dropped from the state",
+    edits: [{ in: "StateMachine.saveIndex", find: "this.#compactor.settle();", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "has stopped within a key" },
+  },
+  {
+    id: "s-stale-checkpoint-loads",
+    what: "a start trusts a checkpoint from before a compaction",
+    edits: [
+      {
+        in: "StateScan.run",
+        find: "difference !== undefined",
+        replace: "difference !== undefined && this.#upTo === undefined",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "from before a compaction" },
   },
   {
     id: "s-values-go-uncounted",
@@ -715,19 +751,19 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-dead-value-moves",
     what: "values that were dropped move with the others, and their space never comes back",
-    edits: [{ in: "StateBackend.#relocateValues", find: "|| block.isDropped(slot)", replace: "" }],
+    edits: [{ in: "ValueUpkeep.#relocate", find: "|| block.isDropped(slot)", replace: "" }],
     probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "dead ones take no more space" },
   },
   {
     id: "s-value-moves-twice",
     what: "a value that has moved moves again with its neighbours, and is written over and over",
-    edits: [{ in: "StateBackend.#relocateValues", find: "pointerIn(record).segment === from.name", replace: "true" }],
+    edits: [{ in: "ValueUpkeep.#relocate", find: "pointerIn(record).segment === from.name", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "a quarter as often" },
   },
   {
     id: "s-moved-value-keeps-its-place",
     what: "a value that moves while its neighbours are dropped is looked for at its old place",
-    edits: [{ in: "StateBackend.#buildBatch", find: "moved.get(shrunkBlock)", replace: "undefined" }],
+    edits: [{ in: "Flush.build", find: "moved.get(block)", replace: "undefined" }],
     probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "survive a crash" },
   },
   {

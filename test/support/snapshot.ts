@@ -2,6 +2,7 @@
 import { createHmac } from "node:crypto";
 import { sha256 } from "@noble/hashes/sha2.js";
 import { MemoryDisk } from "../../src/platform/memory-disk.ts";
+import type { StateMachine } from "../../src/state-machine/state-machine.ts";
 import { snapshotPieces } from "../../src/storage/snapshot-file.ts";
 import { createState, StateBackend } from "../../src/storage/state-backend.ts";
 import { FastClock } from "./clock.ts";
@@ -28,14 +29,19 @@ export async function stateOf(fill: (member: Member) => void): Promise<{ state: 
 /** The whole file, as a client saves it. */
 export async function snapshotFileOf(fill: (member: Member) => void): Promise<Uint8Array> {
   const { state, member } = await stateOf(fill);
+  return snapshotFileFrom(state, member.machine).finally(() => state.close());
+}
+
+/** The same for a state that is flushed. */
+export async function snapshotFileFrom(state: StateBackend, machine: StateMachine): Promise<Uint8Array> {
   const snapshot = state.snapshot();
   const head = {
     peerClusterId: identity.clusterId,
     memberId: identity.memberId,
     index: snapshot.index,
     term: snapshot.term,
-    revision: member.machine.revision,
-    compactRevision: member.machine.compactRevision,
+    revision: machine.revision,
+    compactRevision: machine.compactRevision,
     serverVersion: "0.0.1",
   };
   const digest = sha256.create();
@@ -45,6 +51,5 @@ export async function snapshotFileOf(fill: (member: Member) => void): Promise<Ui
     digest.update(piece);
   }
   await snapshot.close();
-  await state.close();
   return new Uint8Array(Buffer.concat([...pieces, digest.digest()]));
 }

@@ -23,13 +23,14 @@ import type {
   Disk,
   DiskFile,
   DiskLock,
+  OpenDatabaseOptions,
   RangeOptions,
 } from "../disk.ts";
 import { type Logger, silent } from "../log.ts";
 import { borrowLock, type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
-import { findTableCorruption } from "./leveldb-tables.ts";
+import { findTableCorruption, type VerifyOptions } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { setImmediate } from "./real-time.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
@@ -233,6 +234,15 @@ async function requireReadableLogs(directory: string): Promise<void> {
   }
 }
 
+async function requireIntactTables(path: string, directory: string, options: VerifyOptions): Promise<void> {
+  const corruption = await findTableCorruption(directory, options);
+  if (corruption === undefined) return;
+  throw new StoreError("DISK_FAILED", {
+    message: `quorate: ${path} is corrupt: ${corruption}`,
+    details: { path, reason: "corrupt" },
+  });
+}
+
 /** Throws if the path is inaccessible, because it may exist. */
 const exists = (path: string): Promise<boolean> =>
   access(path).then(
@@ -420,6 +430,10 @@ class NodeDatabase implements Database {
     });
   }
 
+  verify(pace?: VerifyOptions["pace"]): Promise<void> {
+    return withDiskErrors("reading", this.#path, () => requireIntactTables(this.#path, this.#directory, { pace }));
+  }
+
   close(): Promise<void> {
     return withDiskErrors("closing", this.#path, async () => {
       await this.#store.close();
@@ -438,28 +452,27 @@ class NodeFile implements DiskFile {
     this.#path = path;
   }
 
-  read(): Promise<Uint8Array> {
+  async read(part?: { readonly position: number; readonly length: number }): Promise<Uint8Array> {
+    const { position, length } = part ?? { position: 0, length: await this.#size() };
     return this.#run("reading", (done) => {
-      fstat(this.#fd, (failed, stats) => {
-        if (failed) {
-          done(failed);
+      const bytes = new Uint8Array(length);
+      const more = (at: number): void => {
+        if (at === length) {
+          done(null, bytes);
           return;
         }
-        const bytes = new Uint8Array(stats.size);
-        const more = (at: number): void => {
-          if (at === bytes.length) {
-            done(null, bytes);
-            return;
-          }
-          read(this.#fd, bytes, at, bytes.length - at, at, (error, count) => {
-            if (error) done(error);
-            else if (count === 0) done(null, bytes.subarray(0, at));
-            else more(at + count);
-          });
-        };
-        more(0);
-      });
+        read(this.#fd, bytes, at, length - at, position + at, (error, count) => {
+          if (error) done(error);
+          else if (count === 0) done(null, bytes.subarray(0, at));
+          else more(at + count);
+        });
+      };
+      more(0);
     });
+  }
+
+  #size(): Promise<number> {
+    return this.#run("reading", (done) => fstat(this.#fd, (error, stats) => done(error, stats?.size)));
   }
 
   write(position: number, bytes: Uint8Array): Promise<void> {
@@ -479,7 +492,7 @@ class NodeFile implements DiskFile {
   }
 
   sync(): Promise<void> {
-    // The size of the file does not change, so fdatasync is enough.
+    // fdatasync also persists a new size of the file.
     return this.#run("syncing", (done) => fdatasync(this.#fd, done));
   }
 
@@ -551,10 +564,7 @@ export class NodeDisk implements Disk {
     });
   }
 
-  openDatabase(
-    path: string,
-    options: { readonly create: boolean; readonly writeBufferBytes?: number; readonly isNew?: boolean },
-  ): Promise<Database> {
+  openDatabase(path: string, options: OpenDatabaseOptions): Promise<Database> {
     return withDiskErrors("opening", path, async () => {
       const directory = this.#fullPath(path);
       if (options.create) await this.#createDatabase(path, directory);
@@ -565,15 +575,7 @@ export class NodeDisk implements Disk {
           details: { path, reason: "missing" },
         });
       }
-      if (!options.create && options.isNew !== true) {
-        const corruption = await findTableCorruption(directory);
-        if (corruption !== undefined) {
-          throw new StoreError("DISK_FAILED", {
-            message: `quorate: ${path} is corrupt: ${corruption}`,
-            details: { path, reason: "corrupt" },
-          });
-        }
-      }
+      if (!options.create && options.isNew !== true) await requireIntactTables(path, directory, options);
       if (!options.create) await requireReadableLogs(directory);
       const { writeBufferBytes } = options;
       const store = await openStore(directory, { createIfMissing: false, writeBufferBytes });

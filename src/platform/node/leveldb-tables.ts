@@ -4,10 +4,11 @@
  *
  * LevelDB verifies its logs itself. The formats are in its doc/log_format.md and doc/table_format.md.
  */
-import { readFile } from "node:fs/promises";
+import { type FileHandle, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
+import { compareBytes } from "../../base/bytes.ts";
 import { crc32c } from "../../base/crc32c.ts";
-import { setImmediate } from "./real-time.ts";
+import type { KeyRange } from "../disk.ts";
 
 const LOG_BLOCK_BYTES = 32_768;
 const LOG_HEADER_BYTES = 7;
@@ -15,23 +16,35 @@ const FRAGMENT = { whole: 1, first: 2, middle: 3, last: 4 } as const;
 const FOOTER_BYTES = 48;
 const MAGIC = 0xdb4775248b80fb57n;
 const MASK = 0xa282ead8;
-/** How many bytes to verify per event loop iteration. That takes about a millisecond. */
-const SLICE_BYTES = 1 << 20;
+/** The compression and the checksum that follow each block. */
+const TRAILER_BYTES = 5;
+/** The sequence number and the type that follow each key. */
+const KEY_SUFFIX_BYTES = 8;
+/** How many bytes to read and verify at a time. That takes less than a millisecond. */
+const SLICE_BYTES = 256 << 10;
 
-const yieldToEventLoop = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+export interface VerifyOptions {
+  /** Skips the blocks that hold only keys of this range. */
+  readonly unverified?: KeyRange | undefined;
+  /** Gets the bytes of each slice. The next slice waits for the result. */
+  readonly pace?: ((bytes: number) => Promise<void> | undefined) | undefined;
+}
 
 /** The size of each table, by its number. */
 type Tables = ReadonlyMap<number, number>;
 
-/** Describes the first corruption found, if any. */
-export async function findTableCorruption(directory: string): Promise<string | undefined> {
+/** Describes the first corruption found, if any. The database may be open. */
+export async function findTableCorruption(directory: string, options: VerifyOptions): Promise<string | undefined> {
   const manifest = await readManifest(directory);
   if (manifest === undefined) return undefined;
-  const corruption = await corruptionOf(directory, tablesOf(manifest));
-  if (corruption === undefined) return undefined;
-  // If the manifest has changed, another process uses the database and may have deleted the table.
-  const again = await readManifest(directory);
-  return again?.equals(manifest) ? corruption : undefined;
+  for (const [number, size] of tablesOf(manifest)) {
+    const corruption = await corruptionOf(directory, number, size, options);
+    if (corruption === undefined) continue;
+    // If the database is open, LevelDB may have deleted the table meanwhile.
+    const again = await readManifest(directory);
+    if (again !== undefined && tablesOf(again).has(number)) return corruption;
+  }
+  return undefined;
 }
 
 async function readManifest(directory: string): Promise<Buffer | undefined> {
@@ -111,40 +124,60 @@ function applyEdit(edit: Uint8Array, tables: Map<number, number>): void {
   }
 }
 
-async function corruptionOf(directory: string, tables: Tables): Promise<string | undefined> {
-  for (const [number, size] of tables) {
-    const name = `${String(number).padStart(6, "0")}.ldb`;
-    const bytes = await readFile(join(directory, name)).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === "ENOENT") return undefined;
-      throw error;
-    });
-    if (bytes === undefined) return `its table ${name} is missing`;
-    if (bytes.length !== size) return `its table ${name} has ${bytes.length} bytes instead of ${size}`;
-    const corruptAt = await firstCorruptBlock(bytes);
-    if (corruptAt !== undefined) return `its table ${name} is corrupt at byte ${corruptAt}`;
+async function corruptionOf(
+  directory: string,
+  number: number,
+  size: number,
+  options: VerifyOptions,
+): Promise<string | undefined> {
+  const name = `${String(number).padStart(6, "0")}.ldb`;
+  const file = await open(join(directory, name)).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === "ENOENT") return undefined;
+    throw error;
+  });
+  if (file === undefined) return `its table ${name} is missing`;
+  try {
+    const found = (await file.stat()).size;
+    if (found !== size) return `its table ${name} has ${found} bytes instead of ${size}`;
+    const corruptAt = await firstCorruptBlock(file, size, options);
+    return corruptAt === undefined ? undefined : `its table ${name} is corrupt at byte ${corruptAt}`;
+  } finally {
+    await file.close();
   }
-  return undefined;
 }
 
 /** The offset of the first block whose checksum does not match. */
-async function firstCorruptBlock(table: Uint8Array): Promise<number | undefined> {
-  const footer = table.length - FOOTER_BYTES;
+async function firstCorruptBlock(
+  file: FileHandle,
+  size: number,
+  { unverified, pace }: VerifyOptions,
+): Promise<number | undefined> {
+  const footer = size - FOOTER_BYTES;
   if (footer < 0) return 0;
-  const view = new DataView(table.buffer, table.byteOffset, table.byteLength);
-  if (view.getBigUint64(table.length - 8, true) !== MAGIC) return table.length - 8;
+  /** Reads neighbouring blocks at once. */
+  const read = async (from: number, to: number): Promise<TablePart> => {
+    if (from > to || to > size) throw new RangeError("outside of the table");
+    const bytes = Buffer.alloc(to - from);
+    await file.read(bytes, 0, bytes.length, from);
+    return { from, bytes };
+  };
+  const { bytes: last } = await read(footer, size);
+  if (last.readBigUInt64LE(FOOTER_BYTES - 8) !== MAGIC) return size - 8;
   try {
-    const reader = new SliceReader(table.subarray(footer));
+    const reader = new SliceReader(last);
     const metaIndex = reader.handle();
     const index = reader.handle();
-    if (!isIntact(table, view, index)) return index.offset;
-    if (!isIntact(table, view, metaIndex)) return metaIndex.offset;
-    let slice = 0;
-    for (const block of [metaIndex, index].flatMap((one) => handlesIn(table, view, one))) {
-      if (!isIntact(table, view, block)) return block.offset;
-      slice += block.size;
-      if (slice < SLICE_BYTES) continue;
-      slice = 0;
-      await yieldToEventLoop();
+    const indexes = await read(metaIndex.offset, footer);
+    if (!isIntact(indexes, index)) return index.offset;
+    if (!isIntact(indexes, metaIndex)) return metaIndex.offset;
+    const blocks = [...handlesIn(indexes, index, unverified), ...handlesIn(indexes, metaIndex, undefined)];
+    for (let first = 0, end = 1; first < blocks.length; first = end++) {
+      const { offset } = blocks[first]!;
+      while (blocks[end]?.offset === endOf(blocks[end - 1]!) && blocks[end]!.offset - offset < SLICE_BYTES) end += 1;
+      const part = await read(offset, endOf(blocks[end - 1]!));
+      const corrupt = blocks.slice(first, end).find((block) => !isIntact(part, block));
+      if (corrupt !== undefined) return corrupt.offset;
+      await pace?.(part.bytes.length);
     }
     return undefined;
   } catch (error) {
@@ -153,27 +186,43 @@ async function firstCorruptBlock(table: Uint8Array): Promise<number | undefined>
   }
 }
 
+/** The bytes of a table from the offset `from` on. */
+interface TablePart {
+  readonly from: number;
+  readonly bytes: Buffer;
+}
+
 interface BlockHandle {
   readonly offset: number;
   readonly size: number;
 }
 
-function isIntact(table: Uint8Array, view: DataView, { offset, size }: BlockHandle): boolean {
-  const end = offset + size + 1;
-  if (end + 4 > table.length) return false;
-  return matches(table.subarray(offset, end), view.getUint32(end, true));
+const endOf = ({ offset, size }: BlockHandle): number => offset + size + TRAILER_BYTES;
+
+function isIntact({ from, bytes }: TablePart, block: BlockHandle): boolean {
+  const end = endOf(block) - from;
+  if (block.offset < from || end > bytes.length) return false;
+  return matches(bytes.subarray(block.offset - from, end - 4), bytes.readUInt32LE(end - 4));
 }
 
-function handlesIn(table: Uint8Array, view: DataView, { offset, size }: BlockHandle): BlockHandle[] {
-  const restarts = view.getUint32(offset + size - 4, true);
-  const reader = new SliceReader(table.subarray(offset, offset + size - 4 - 4 * restarts));
+/** The blocks that an index names. It has a whole key for each, which is between that block and the next one. */
+function handlesIn(
+  { from, bytes }: TablePart,
+  { offset, size }: BlockHandle,
+  skip: KeyRange | undefined,
+): BlockHandle[] {
+  const end = offset - from + size - 4;
+  const reader = new SliceReader(bytes.subarray(offset - from, end - 4 * bytes.readUInt32LE(end)));
   const found: BlockHandle[] = [];
-  while (!reader.ended) {
+  for (let beginsWithin = false; !reader.ended; ) {
     reader.number();
     const keyBytes = reader.number();
     reader.number();
-    reader.skip(keyBytes);
-    found.push(reader.handle());
+    const key = reader.take(keyBytes).subarray(0, -KEY_SUFFIX_BYTES);
+    const endsWithin = skip !== undefined && compareBytes(key, skip.gte) >= 0 && compareBytes(key, skip.lt) < 0;
+    const handle = reader.handle();
+    if (!beginsWithin || !endsWithin) found.push(handle);
+    beginsWithin = endsWithin;
   }
   return found;
 }
@@ -211,6 +260,11 @@ class SliceReader {
 
   handle(): BlockHandle {
     return { offset: this.number(), size: this.number() };
+  }
+
+  take(count: number): Uint8Array {
+    this.skip(count);
+    return this.#bytes.subarray(this.#at - count, this.#at);
   }
 
   skip(count: number): void {

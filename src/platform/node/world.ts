@@ -11,6 +11,9 @@ import { bcryptPasswords } from "./passwords.ts";
 import { NodeRandom } from "./random.ts";
 import { loadUi } from "./ui-assets.ts";
 
+/** With fewer, a start reads all records in a tenth of a second. */
+const CHECKPOINT_REVISIONS = 10_000;
+
 export interface NodeWorldOptions {
   /** The data directory. It is created with its first file. */
   readonly dir: string;
@@ -23,6 +26,7 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
     clock: new NodeClock(),
     random: new NodeRandom(),
     disk: new NodeDisk(dir, log),
+    checkpointRevisions: CHECKPOINT_REVISIONS,
     checksum: nodeChecksum,
     hmac: (key, data) => new Uint8Array(createHmac("sha256", key).update(data).digest()),
     passwords: bcryptPasswords(),

@@ -25,9 +25,12 @@ export const RARE_EVENTS: readonly RareEvent[] = [
 /** Each rare event must happen this often in the runs of all fixed seeds together. */
 export const RARE_AT_LEAST = 10;
 
-const LOGGED: ReadonlyMap<string, string> = new Map(
-  RARE_EVENTS.flatMap(({ name, logged }) => (logged === undefined ? [] : [[logged, name] as const])),
-);
+const LOGGED: ReadonlyMap<string, string> = new Map([
+  ...RARE_EVENTS.flatMap(({ name, logged }) => (logged === undefined ? [] : [[logged, name] as const])),
+  // Only with the option `checkpoints`.
+  ["loaded the key index from a checkpoint", "start from a checkpoint"],
+  ["could not write a checkpoint: the next start may be slower", "failed checkpoint"],
+]);
 
 /** Counts rare events. */
 export class Counters {

@@ -65,6 +65,8 @@ export interface SimOptions {
   readonly meanPauseMs?: number;
   /** Options for every member, as for `Node.open`. */
   readonly server?: Partial<ServerOptions>;
+  /** Whether members write checkpoints, as they do with a large store. Default false. */
+  readonly checkpoints?: boolean;
   /** Keeps a line for each event in `SimReport.trace`. Default false. */
   readonly keepTrace?: boolean;
   /** Whether to search for the smallest part of the history that shows a violation. Default true. */
@@ -160,6 +162,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     note: (note, member, detail) => history.note(world.clock.now(), note, member, detail),
     onRole: (member, role, term) => history.add({ type: "role", time: world.clock.now(), member, role, term }),
     random: world.random("cluster"),
+    checkpointRevisions: options.checkpoints === true ? 1 : undefined,
     ...(applyMs === 0 ? {} : { applyMs: () => applying() * applyMs }),
   });
   const urls = cluster.names.map((name) => {

@@ -239,6 +239,9 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await expect(file.write(0, bytes(1))).rejects.toMatchObject({ code: "DISK_FAILED" });
       const again = await disk.openFile("sub/f", { create: false });
       expect(await again.read()).toEqual(bytes(0, 0, 1, 2, 3, 0, 0, 0));
+      expect(await again.read({ position: 3, length: 2 })).toEqual(bytes(2, 3));
+      await again.write(8, bytes(4));
+      expect(await again.read({ position: 7, length: 5 })).toEqual(bytes(0, 4));
       await again.close();
       await expect(disk.openFile("sub/f", { create: true })).rejects.toMatchObject({ code: "DISK_FAILED" });
       await expect(disk.openFile("sub/g", { create: false })).rejects.toMatchObject({ details: { reason: "missing" } });

@@ -37,6 +37,22 @@ function allNames(keys: KeyIndex, page = 7): string[] {
   }
 }
 
+test.each([0, 1, 224, 225, 224 * 224 + 1])("a saved index of %i keys is loaded, and takes further changes", (count) => {
+  const nameOf = (i: number): Uint8Array => bytes(`${"p".repeat(i % 3)}${Math.imul(i, 0x9e37_79b1) >>> 0}`);
+  const add = (keys: KeyIndex, i: number): void => keys.append(keys.add(nameOf(i)), i + 1, 0, i + 1, 1, 20);
+  const [saved, loaded] = [new KeyIndex(ZEROS), new KeyIndex(ZEROS)];
+  for (let i = 0; i < count; i++) add(saved, i);
+  for (const slab of saved.save(count, () => {})) if (slab !== undefined) loaded.load(slab.slice());
+  loaded.finishLoading({ left: Infinity }).next();
+  for (const keys of [saved, loaded]) {
+    for (let i = count; i < count + 600; i++) add(keys, i);
+    for (let i = 0; i < count; i++) if (i % 4 > 0) keys.remove(keys.find(nameOf(i)));
+  }
+  expect(allNames(loaded, 500).join()).toBe(allNames(saved, 500).join());
+  expect([loaded.size, loaded.live]).toEqual([saved.size, saved.live]);
+  expect(loaded.bytes).toBeLessThan(2 * saved.bytes + 200_000);
+});
+
 describe("the records of a key", () => {
   test("are indexed by age", () => {
     const { keys, key } = example();

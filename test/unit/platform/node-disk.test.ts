@@ -86,6 +86,34 @@ describe("a table", () => {
     expect(await readdir(join(root, "d"))).toEqual(files);
   });
 
+  test("is verified outside of the unverified range when it opens, and everywhere by verify()", async () => {
+    await build(1);
+    const file = join(root, "d", (await tablesIn())[0]!);
+    const whole = await readFile(file);
+    const options = { create: false, unverified: { gte: key(100), lt: key(300) } };
+    const corrupt = { details: { reason: "corrupt" } };
+    const [filter, index] = [whole.indexOf("filter.leveldb") - 100, whole.length - 60];
+    for (const byte of [...[0, 99, 300, 399].map((n) => whole.indexOf(`value ${n} `)), filter, index]) {
+      await flip(file, byte);
+      await expect(disk.openDatabase("d", options), `byte ${byte}`).rejects.toMatchObject(corrupt);
+      await writeFile(file, whole);
+    }
+    await flip(file, whole.indexOf("value 200 "));
+    const database = await disk.openDatabase("d", options);
+    await expect(database.verify()).rejects.toMatchObject(corrupt);
+    await database.close();
+  });
+
+  test("that LevelDB deletes during verify() is not corrupt", async () => {
+    await build(3);
+    const before = await tablesIn();
+    const database = await disk.openDatabase("d", { create: false });
+    let compacting: Promise<void> | undefined;
+    await database.verify(() => (compacting ??= database.compact(key(0), key(10 * KEYS))));
+    expect((await tablesIn()).filter((name) => before.includes(name))).toEqual([]);
+    await database.close();
+  });
+
   test("that is missing, empty or truncated is corrupt", async () => {
     await build(2);
     const file = join(root, "d", (await tablesIn())[0]!);

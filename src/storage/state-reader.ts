@@ -1,0 +1,69 @@
+/** Reads single records from a state database and its value log, and verifies their checksums. */
+import type { StoreError } from "../base/errors.ts";
+import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
+import type { Checksum } from "../platform/checksum.ts";
+import type { Database } from "../platform/disk.ts";
+import { type Block, isInValueLog, recordIn } from "./blocks.ts";
+import { asCorruption, stateCorrupt } from "./corruption.ts";
+import { revisionKey } from "./revision-list.ts";
+import { corruptRecord } from "./state-meta.ts";
+import { openRecord } from "./state-record.ts";
+import { POINTER_BYTES, pointerIn, type ValueLog } from "./value-log.ts";
+
+export class StateReader {
+  readonly path: string;
+  readonly checksum: Checksum;
+  /** Without a value log, large values stay in the database. */
+  values: ValueLog | undefined;
+  readonly #database: Database;
+  /** The block that was read last: neighbours are often read together. */
+  #opened: { readonly block: Block; readonly stored: Uint8Array } | undefined;
+
+  constructor(database: Database, path: string, checksum: Checksum, values: ValueLog | undefined) {
+    this.#database = database;
+    this.path = path;
+    this.checksum = checksum;
+    this.values = values;
+  }
+
+  /** A record with its checksum. Throws `STATE_CORRUPT` if the checksum does not match. */
+  stored(key: Uint8Array): Uint8Array | undefined {
+    let stored: Uint8Array | undefined;
+    try {
+      stored = this.#database.getSync(key);
+    } catch (error) {
+      throw asCorruption(error, stateCorrupt, this.path);
+    }
+    if (stored === undefined) return undefined;
+    if (openRecord(key, stored, this.checksum) === undefined) throw corruptRecord(this.path, key);
+    return stored;
+  }
+
+  /** The record of a revision, as a view of its block. */
+  recordIn(block: Block, slot: number): Uint8Array | undefined {
+    if (block.isDropped(slot)) return undefined;
+    if (this.#opened?.block !== block) {
+      const stored = this.stored(block.key);
+      if (stored === undefined) return undefined;
+      this.#opened = { block, stored };
+    }
+    return recordIn(this.#opened.stored, slot);
+  }
+
+  /** Call this after each flush, because it may have rewritten blocks. */
+  forgetBlock(): void {
+    this.#opened = undefined;
+  }
+
+  /** Returns a record of a block together with its value. `undefined` if the value is corrupt or missing. */
+  withValue(record: Uint8Array): RevisionRecord | undefined {
+    if (!isInValueLog(record)) return record;
+    const pointer = pointerIn(record);
+    const value = this.values?.read(pointer);
+    return value && new LargeRecord(record.slice(0, -POINTER_BYTES), value, pointer.crc);
+  }
+
+  corruptRevision(main: number, sub: number): StoreError {
+    return corruptRecord(this.path, revisionKey(main, sub));
+  }
+}
