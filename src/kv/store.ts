@@ -22,8 +22,11 @@ import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
 export interface RecordStore {
   /** A deletion has version 0. Throws `STATE_CORRUPT` if there is no such record. */
   read(main: number, sub: number): Change;
-  /** Like `read`, but only for puts. The record is decoded only when its content is needed. */
-  pack(main: number, sub: number): PackedKeyValue;
+  /**
+   * Like `read`, but only for puts. The record is decoded only when its content is needed. With `fillCache` false, a
+   * record from the disk is not cached.
+   */
+  pack(main: number, sub: number, fillCache?: boolean): PackedKeyValue;
   /** Like `read`, but the caller may keep and change the bytes. */
   readOwn(main: number, sub: number, key: Uint8Array): Change;
   /** Like `read`, but only for puts, and the value is empty. The caller may keep and change the key. */
@@ -71,6 +74,8 @@ const RANKED_BYTES = 128;
 
 /** Keys read from the index at a time. */
 const PAGE = 256;
+/** A page of a list caches only its first values. A long list would evict all others, and nobody reads its values again. */
+const CACHED_PER_PAGE = 256;
 
 export class Store {
   readonly history: ChangeHistory;
@@ -385,7 +390,7 @@ export class Store {
       const main = keys.mainOf(key, record);
       const sub = keys.subOf(key, record);
       if (packed !== undefined) {
-        const one = this.records.pack(main, sub);
+        const one = this.records.pack(main, sub, pageBytes === undefined || kept <= CACHED_PER_PAGE);
         budget.left -= stepsFor(one.length);
         if (!resultLimit.take(one.length)) return false;
         packed.push(one);

@@ -256,12 +256,12 @@ export class StateRecords implements RecordStore {
     return this.#lessor.leaseOf(key);
   }
 
-  pack(main: number, sub: number): PackedKeyValue {
-    return new PackedPut(main, this.#record(main, sub));
+  pack(main: number, sub: number, fillCache?: boolean): PackedKeyValue {
+    return new PackedPut(main, this.#record(main, sub, fillCache));
   }
 
-  #record(main: number, sub: number): RevisionRecord {
-    const record = this.#store.readRevision(main, sub);
+  #record(main: number, sub: number, fillCache?: boolean): RevisionRecord {
+    const record = this.#store.readRevision(main, sub, fillCache);
     if (record === undefined) throw missing(main, sub);
     return record;
   }

@@ -20,8 +20,11 @@ export interface StateStore {
   replace(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void;
   // Most records are revisions, so these have methods of their own. The key of such a record consists of
   // `KEY_SPACE.revision`, `main` and `sub`.
-  /** Like `read`, but `HEADROOM` bytes come before the value. The bytes belong to the store: do not change them. */
-  readRevision(main: number, sub: number): RevisionRecord | undefined;
+  /**
+   * Like `read`, but `HEADROOM` bytes come before the value. The bytes belong to the store: do not change them. With
+   * `fillCache` false, a record from the disk is not cached.
+   */
+  readRevision(main: number, sub: number, fillCache?: boolean): RevisionRecord | undefined;
   /** Like `readRevision`, but the bytes may end before the value of a `LargeRecord`, which saves reading that value. */
   readRevisionHead(main: number, sub: number): Uint8Array | undefined;
   /**

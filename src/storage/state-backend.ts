@@ -244,7 +244,7 @@ export class StateBackend {
   }
 
   /** Returns a revision's record. Ignore its first `RECORD_CRC_BYTES`. It is not a copy: do not change it. */
-  readRevision(main: number, sub: number): RevisionRecord | undefined {
+  readRevision(main: number, sub: number, fillCache: boolean = true): RevisionRecord | undefined {
     // A revision that is not written yet must not be cached as missing.
     if (main > this.#lastMain || (main === this.#lastMain && sub > this.#lastSub)) return undefined;
     let record =
@@ -259,8 +259,8 @@ export class StateBackend {
     }
     record ??= this.#cache.getRevision(main, sub);
     if (record === undefined) {
-      record = this.#storedRevision(main, sub) ?? ABSENT;
-      this.#cache.setRevision(main, sub, record);
+      record = this.#storedRevision(main, sub, fillCache) ?? ABSENT;
+      if (fillCache) this.#cache.setRevision(main, sub, record);
     }
     return record === ABSENT ? undefined : record;
   }
@@ -567,7 +567,7 @@ export class StateBackend {
     this.#requireOpen();
   }
 
-  #storedRevision(main: number, sub: number): RevisionRecord | undefined {
+  #storedRevision(main: number, sub: number, isCached: boolean): RevisionRecord | undefined {
     this.#requireOpen();
     const block = this.#blockOf(main, sub);
     if (block === undefined) return this.#reader.stored(revisionKey(main, sub));
@@ -575,8 +575,9 @@ export class StateBackend {
     if (record === undefined) return undefined;
     const whole = this.#reader.withValue(record);
     if (whole === undefined) throw this.#reader.corruptRevision(main, sub);
-    // Return a copy. A view would keep the whole block in memory.
-    return whole === record ? record.slice() : whole;
+    if (whole !== record) return whole;
+    // Return a copy. A view would keep the whole block in memory, and a cached record would keep its slab.
+    return isCached ? record.slice() : this.#slab.keep(record);
   }
 
   #withValue(record: Uint8Array): RevisionRecord | undefined {
