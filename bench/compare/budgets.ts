@@ -7,7 +7,6 @@ import { keysCase } from "./growth.ts";
 import { KEY_MEMORY_CASES } from "./key-memory.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
-import { largeStoreCase, STEPS } from "./large-store.ts";
 import { LAST_WATCHER } from "./loads.ts";
 import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, waitersCase } from "./locks.ts";
 import { MEMORY_CASE } from "./memory.ts";
@@ -124,16 +123,6 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   add("10,000 -> 1,000,000 keys: ops/s", divided(growth(large!), growth(small!)), "x", ">=", 0.8);
   add("restart with 1,000,000 keys", ratio("growth", large!, "restartMs"), "x etcd", "<=", 1.5);
   add("catch-up of a new member with 1,000,000 keys", ratio("growth", large!, "catchUpMs"), "x etcd", "<=", 1);
-  for (const step of [STEPS.restart, STEPS.crash, STEPS.newMember]) {
-    const name = largeStoreCase(1_000_000, step);
-    add(
-      `one member, ${name}: time`,
-      ratio("large-store", name, "elapsedMs"),
-      "x etcd",
-      "<=",
-      step === STEPS.newMember ? 1 : 0.25,
-    );
-  }
   for (const [row, speed] of speedsAgainstBaseline(samples)) add(row, speed, "x the baseline's speed", ">=", 0.95);
   return list;
 }

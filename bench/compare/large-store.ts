@@ -24,16 +24,14 @@ const IDLE_SHARE = 0.05;
 /** Only for the estimate of the duration. */
 const KEYS_PER_SECOND = 40_000;
 
-export const STEPS = {
+const STEPS = {
   fill: "fill",
   stop: "clean stop",
   restart: "restart",
-  list: "list of 200,000 keys",
+  list: "list of up to 200,000 keys",
   crash: "restart after kill -9",
   newMember: "new member",
 } as const;
-
-export const largeStoreCase = (keys: number, step: string): string => `${keysCase(keys)}, ${step}`;
 
 export const largeStore: Benchmark = {
   name: "large-store",
@@ -167,7 +165,7 @@ class LargeStore {
 
   #add(step: string, metrics: { readonly elapsedMs: number } & Readonly<Record<string, number>>): void {
     const { name } = this.#running.contender;
-    const of = largeStoreCase(this.#keys, step);
+    const of = `${keysCase(this.#keys)}, ${step}`;
     this.#comparison.add("large-store", of, name, metrics);
     const share = step === STEPS.fill ? 1 : 1 / 5;
     this.#comparison.progress?.done(

@@ -23,7 +23,10 @@ const CHECK_INTERVAL_MS = 1_000;
  * about as long as writing all.
  */
 const DUE_FRACTION = 1 / 8;
-/** The least time between two checkpoints, for each revision. It limits them to a few percent of one CPU. */
+/**
+ * How long a checkpoint in the background waits after the last one or the start, for each revision. That limits
+ * checkpoints to about 2 % of one CPU, and keeps them out of a bulk load.
+ */
 const INTERVAL_MS_PER_REVISION = 0.06;
 /** Background work pauses this long after each slice, which takes less than a millisecond. */
 const PAUSE_MS = 1;
@@ -47,7 +50,8 @@ export class Checkpointer {
   #saved: { readonly weight: number; readonly rewrites: number } | undefined;
   #timer: Timer | undefined;
   #writing: Promise<void> | undefined;
-  #nextWriteAt = 0;
+  /** The interval before the next checkpoint begins at this time. */
+  #waitsSince = 0;
   #retryScrubAt = Infinity;
   #isStopped = false;
   /** Resolves when no scrub is running. */
@@ -63,6 +67,7 @@ export class Checkpointer {
   start(): void {
     const { world, loaded } = this.#o;
     if (world.checkpointRevisions === undefined || this.#isStopped) return;
+    this.#waitsSince = world.clock.now();
     this.#timer = world.clock.every(CHECK_INTERVAL_MS, () => this.check());
     if (loaded !== undefined) this.scrubbed = this.#scrub(loaded.totals);
   }
@@ -73,10 +78,11 @@ export class Checkpointer {
     if (this.#timer === undefined || this.#isStopped || this.#writing !== undefined) return;
     const now = world.clock.now();
     if (now >= this.#retryScrubAt) this.scrubbed = this.#scrub(undefined);
+    const hasWaited = now >= this.#waitsSince + INTERVAL_MS_PER_REVISION * state.flushed.revisions;
     let work: Promise<void> | undefined;
     // The next start would load a stale checkpoint in vain.
     if (this.#isStale) work = this.remove();
-    else if (now >= this.#nextWriteAt && !machine.compactionPending && !state.wantsFlush) work = this.#write(true);
+    else if (hasWaited && !machine.compactionPending && !state.wantsFlush) work = this.#write(true);
     this.#writing = work?.finally(() => {
       this.#writing = undefined;
     });
@@ -130,13 +136,13 @@ export class Checkpointer {
       const parts = isObsolete() ? undefined : checkpointOf(state, machine);
       if (parts === undefined) return;
       const startedAt = clock.now();
-      this.#nextWriteAt = startedAt + INTERVAL_MS_PER_REVISION * flushed.revisions;
+      this.#waitsSince = startedAt;
       await writeCheckpoint(disk, checkpointPath(state.path), checksum, paced(parts[Symbol.iterator]()));
       this.#saved = { weight, rewrites };
       log.debug({ revisions: flushed.revisions, ms: Math.round(clock.now() - startedAt) }, "wrote a checkpoint");
     } catch (error) {
       if (isObsolete()) return;
-      this.#nextWriteAt = Math.max(this.#nextWriteAt, clock.now() + RETRY_MS);
+      this.#waitsSince = clock.now() + RETRY_MS;
       log.warn({ error: messageOf(error) }, "could not write a checkpoint: the next start may be slower");
     }
   }

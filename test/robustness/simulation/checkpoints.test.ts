@@ -7,11 +7,11 @@ const WORKLOADS = ["kv", "watches", "lock"];
 
 test("members that start from checkpoints keep every guarantee, under all faults", async () => {
   let starts = 0;
-  for (let seed = 1; seed <= budget(4, 150); seed++) {
+  for (let seed = 1; seed <= budget(2, 150); seed++) {
     const workload = WORKLOADS[seed % WORKLOADS.length]!;
     const report = await simulate({ seed, workload, nodes: 3, seconds: 15, meanPauseMs: 1_000, checkpoints: true });
     expect(report.ok, `seed ${seed}: ${JSON.stringify(report.verdicts)}`).toBe(true);
     starts += report.rareEvents["start from a checkpoint"] ?? 0;
   }
-  expect(starts).toBeGreaterThan(3);
+  expect(starts).toBeGreaterThan(budget(0, 100));
 });

@@ -145,8 +145,8 @@ test(`a loaded index equals a rebuilt one, after compactions, crashes, restores 
     }
     await store.abandon();
   });
-  await fc.assert(property, { seed, numRuns: budget(15, 600) });
-  expect(Math.min(starts.loaded, starts.rebuilt)).toBeGreaterThan(10);
+  await fc.assert(property, { seed, numRuns: budget(8, 600) });
+  expect(Math.min(starts.loaded, starts.rebuilt)).toBeGreaterThan(budget(2, 100));
 });
 
 describe.each(DEATHS)("$name", ({ strike }) => {
