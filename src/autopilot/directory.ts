@@ -112,6 +112,7 @@ export function withoutLock(disk: Disk, directory?: string): Disk {
     openFile: (path, options) => disk.openFile(at(path), options),
     exists: (path) => disk.exists(at(path)),
     list: (path) => disk.list(at(path)),
+    freeBytes: () => disk.freeBytes(),
     makeDirectory: (path) => disk.makeDirectory(at(path)),
     remove: (path) => disk.remove(at(path)),
     rename: (from, to) => disk.rename(at(from), at(to)),

@@ -20,8 +20,12 @@ export const NO_KEY = 0;
 
 /** More than a leaf holds. A count that resumes within a leaf then gets past it, to subtrees that it need not visit. */
 const COUNT_PAGE = 512;
-/** `save` copies this many keys in a few hundred microseconds. */
-const SAVE_PAGE = 256;
+/** `save` copies this many keys in less than a tenth of a millisecond, which a put hardly notices. */
+const SAVE_PAGE = 64;
+
+const hashRow = (key: number): number => 2 * key;
+/** For a key: the next key in its bucket. For a free number: the next free number. */
+const nextRow = (key: number): number => 2 * key + 1;
 
 export class KeyIndex extends KeyRecords {
   /** 8 random bytes. They affect only which bucket a key is in. */
@@ -30,9 +34,8 @@ export class KeyIndex extends KeyRecords {
   readonly #tree: BTree = new BTree(this);
   /** The first key of each bucket. */
   readonly #first = new Column();
-  /** For a key: the next key in its bucket. For a free number: the next free number. */
-  readonly #next = new Column();
-  readonly #hashes = new Column();
+  /** Two rows for each number, `hashRow` and `nextRow`. A lookup reads both, and so has only one cache miss. */
+  readonly #chains = new Column();
   size: number = 0;
   /** The highest key number so far. Keys are numbered from 1, and buckets from 0 up to this number. */
   #numbers = 0;
@@ -76,7 +79,7 @@ export class KeyIndex extends KeyRecords {
           used = 0;
         }
         if (size > slab.length) slab = new Uint32Array(size);
-        this.copyEntry(key, count, this.#hashes.get(key), slab, used);
+        this.copyEntry(key, count, this.#chains.get(hashRow(key)), slab, used);
         used += size;
         copied(key, count);
       }
@@ -93,7 +96,7 @@ export class KeyIndex extends KeyRecords {
   load(slab: Uint32Array): void {
     this.adopt(slab, (hash) => {
       const key = ++this.#numbers;
-      this.#hashes.set(key, hash);
+      this.#chains.set(hashRow(key), hash);
       this.#first.set(key, NO_KEY);
       return key;
     });
@@ -113,8 +116,8 @@ export class KeyIndex extends KeyRecords {
   find(name: Uint8Array): number {
     const hash = this.#hash.of(name);
     let key = this.#first.get(this.#bucketOf(hash));
-    while (key !== NO_KEY && (this.#hashes.get(key) !== hash || this.compareTo(key, name) !== 0)) {
-      key = this.#next.get(key);
+    while (key !== NO_KEY && (this.#chains.get(hashRow(key)) !== hash || this.compareTo(key, name) !== 0)) {
+      key = this.#chains.get(nextRow(key));
     }
     return key;
   }
@@ -125,9 +128,9 @@ export class KeyIndex extends KeyRecords {
     if (key === NO_KEY) {
       key = this.#numbers + 1;
       this.#addBucket();
-    } else this.#free = this.#next.get(key);
+    } else this.#free = this.#chains.get(nextRow(key));
     const hash = this.#hash.of(name);
-    this.#hashes.set(key, hash);
+    this.#chains.set(hashRow(key), hash);
     this.#link(key, this.#bucketOf(hash));
     this.size += 1;
     this.open(key, name);
@@ -158,16 +161,16 @@ export class KeyIndex extends KeyRecords {
 
   remove(key: number): void {
     this.#tree.remove(key);
-    const bucket = this.#bucketOf(this.#hashes.get(key));
-    const next = this.#next.get(key);
+    const bucket = this.#bucketOf(this.#chains.get(hashRow(key)));
+    const next = this.#chains.get(nextRow(key));
     let before = this.#first.get(bucket);
     if (before === key) this.#first.set(bucket, next);
     else {
-      while (this.#next.get(before) !== key) before = this.#next.get(before);
-      this.#next.set(before, next);
+      while (this.#chains.get(nextRow(before)) !== key) before = this.#chains.get(nextRow(before));
+      this.#chains.set(nextRow(before), next);
     }
     this.close(key);
-    this.#next.set(key, this.#free);
+    this.#chains.set(nextRow(key), this.#free);
     this.#free = key;
     this.size -= 1;
   }
@@ -234,12 +237,12 @@ export class KeyIndex extends KeyRecords {
   }
 
   #link(key: number, bucket: number): void {
-    this.#next.set(key, this.#first.get(bucket));
+    this.#chains.set(nextRow(key), this.#first.get(bucket));
     this.#first.set(bucket, key);
   }
 
   #linkAll(first: number, last: number): void {
-    for (let key = first; key <= last; key++) this.#link(key, this.#bucketOf(this.#hashes.get(key)));
+    for (let key = first; key <= last; key++) this.#link(key, this.#bucketOf(this.#chains.get(hashRow(key))));
   }
 
   #addBucket(): void {
@@ -250,8 +253,8 @@ export class KeyIndex extends KeyRecords {
     let key = this.#first.get(from);
     this.#first.set(from, NO_KEY);
     while (key !== NO_KEY) {
-      const next = this.#next.get(key);
-      this.#link(key, this.#bucketOf(this.#hashes.get(key)));
+      const next = this.#chains.get(nextRow(key));
+      this.#link(key, this.#bucketOf(this.#chains.get(hashRow(key))));
       key = next;
     }
   }

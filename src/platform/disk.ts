@@ -124,6 +124,8 @@ export interface Disk {
   exists(path: string): Promise<boolean>;
   /** The names directly below `path`. Empty if it does not exist. */
   list(path: string): Promise<readonly string[]>;
+  /** How many more bytes this process may write. */
+  freeBytes(): Promise<number>;
   makeDirectory(path: string): Promise<void>;
   /** Removes the file, or the directory with everything in it. `path` need not exist. */
   remove(path: string): Promise<void>;

@@ -367,6 +367,10 @@ export class MemoryDisk implements Disk {
     return this.read(() => [...this.#names.keys()].some((name) => within(name, path)));
   }
 
+  freeBytes(): Promise<number> {
+    return this.read(() => this.#spaceLeft);
+  }
+
   list(path: string): Promise<readonly string[]> {
     return this.read(() => {
       const below = new Set<string>();

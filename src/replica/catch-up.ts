@@ -11,12 +11,13 @@ import { encodeConfState } from "../raft/codec.ts";
 import type { InstallSnapshot } from "../raft/message.ts";
 import type { Raft } from "../raft/raft.ts";
 import type { Ready } from "../raft/ready.ts";
-import type { StateMachine, StateMachineLoader } from "../state-machine/state-machine.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import type { Connection } from "../transport/network.ts";
 import type { PeerMesh } from "../transport/peers.ts";
+import type { LoadedMachine } from "./checkpoint.ts";
 import type { Driver } from "./driver.ts";
-import { CONF_KEY, confOf, decodeConf, finishStateMachine } from "./loading.ts";
+import { CONF_KEY, confOf, decodeConf } from "./loading.ts";
+import type { SnapshotLoader } from "./snapshot-loader.ts";
 import { SnapshotAcceptor, SnapshotSender } from "./snapshots.ts";
 
 export interface CatchUpOptions {
@@ -28,6 +29,8 @@ export interface CatchUpOptions {
   readonly raft: Raft;
   readonly driver: Driver;
   readonly state: () => StateBackend;
+  /** See `Checkpointer.stream`. */
+  readonly checkpoint: () => AsyncIterable<Uint8Array>;
   readonly applied: () => LogIndex;
   readonly isRunning: () => boolean;
   readonly isOver: () => boolean;
@@ -35,9 +38,8 @@ export interface CatchUpOptions {
 }
 
 /** A completely received state, and its state machine. */
-export interface ReceivedState {
+export interface ReceivedState extends LoadedMachine {
   readonly state: StateBackend;
-  readonly machine: StateMachine;
 }
 
 export class CatchUp {
@@ -62,6 +64,7 @@ export class CatchUp {
     this.#sender = new SnapshotSender(mesh, world.clock, world.log, stallTimeoutMs, {
       term: () => driver.soft.term,
       snapshot: () => state().snapshot(),
+      checkpoint: options.checkpoint,
       confOf: async (snapshot) => decodeConf(await snapshot.read(CONF_KEY)),
       done: (to, session, status) => {
         if (isOver()) return;
@@ -115,10 +118,10 @@ export class CatchUp {
     from: MemberId,
     message: InstallSnapshot,
     state: StateBackend,
-    loader: StateMachineLoader,
+    loader: SnapshotLoader,
   ): Promise<void> {
     const { world, raft, driver, isRunning, onFailure } = this.#o;
-    const machine = await finishStateMachine(loader, state, world.clock);
+    const loaded = await loader.finish(state);
     // A wrong configuration would change who votes, so the two copies must agree (N9).
     if (!equalBytes(encodeConfState(confOf(state)), encodeConfState(message.conf))) {
       throw new StoreError("INVALID_REQUEST", { message: "the snapshot and its header have different configurations" });
@@ -127,7 +130,7 @@ export class CatchUp {
       await state.close();
       return;
     }
-    this.incoming = { state, machine };
+    this.incoming = { state, ...loaded };
     try {
       raft.step(from, message);
     } catch (error) {

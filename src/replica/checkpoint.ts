@@ -4,10 +4,12 @@
  * revision in it is dropped or rewritten, and the key space checksums of the state prove that at each start.
  */
 import { fail } from "../base/assert.ts";
-import { concatBytes, encodeUtf8, equalBytes } from "../base/bytes.ts";
+import { concatBytes, EMPTY, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import { messageOf } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
+import type { Clock } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
+import { encodeCluster } from "../state-machine/records.ts";
 import { type StateMachine, StateMachineLoader } from "../state-machine/state-machine.ts";
 import {
   type CheckpointPart,
@@ -20,7 +22,7 @@ import type { StateBackend } from "../storage/state-backend.ts";
 import { type Inventory, StateScan } from "../storage/state-inventory.ts";
 import { finishStateMachine, loadInSlices, loadStateMachine } from "./loading.ts";
 
-const KIND = { start: 1, inventory: 2, keys: 3, leases: 4 } as const;
+const KIND = { start: 1, inventory: 2, keys: 3, leases: 4, cluster: 5 } as const;
 const FORMAT = 1;
 const SEED_BYTES = 8;
 /** The keys are saved as they are in memory. So only the same release, with the same byte order, may load them. */
@@ -34,10 +36,14 @@ export type CheckpointWorld = Pick<
 >;
 
 export interface LoadedCheckpoint {
-  /** See `weightOf`. */
+  /** See `weightOf`. 0 if the checkpoint came with a snapshot, and so is not on this member's disk. */
   readonly weight: number;
-  /** `StateScan.totals` of the whole state, as the start has found them. */
-  readonly totals: string;
+}
+
+export interface LoadedMachine {
+  readonly machine: StateMachine;
+  /** The checkpoint from which the key index was loaded, if any. */
+  readonly checkpoint?: LoadedCheckpoint | undefined;
 }
 
 /** The work of reading these revisions at a start, in revisions with short values. */
@@ -59,6 +65,7 @@ export function checkpointOf(
   const index = machine.saveIndex(highest);
   return (function* () {
     yield { kind: KIND.start, bytes: concatBytes([machine.store.keys.seed, WRITER]) };
+    yield { kind: KIND.cluster, bytes: encodeCluster(machine.clusterId) };
     for (const bytes of inventory) yield { kind: KIND.inventory, bytes };
     let step = index.next();
     for (; step.done !== true; step = index.next()) {
@@ -72,7 +79,7 @@ export function checkpointOf(
 export async function loadWithCheckpoint(
   { state, hasCheckpoint }: Pick<DataDir, "state" | "hasCheckpoint">,
   world: CheckpointWorld,
-): Promise<{ readonly machine: StateMachine; readonly checkpoint: LoadedCheckpoint | undefined }> {
+): Promise<LoadedMachine> {
   const { disk, log, checkpointRevisions = Infinity } = world;
   if (hasCheckpoint) {
     try {
@@ -91,28 +98,58 @@ export async function loadWithCheckpoint(
   if (!hasCheckpoint && weightOf(state.flushed) >= checkpointRevisions) {
     log.info({ revisions: state.flushed.revisions }, "there was no checkpoint: built the key index from all records");
   }
-  return { machine, checkpoint: undefined };
+  return { machine };
 }
 
-async function loadCheckpoint(
-  state: StateBackend,
-  { disk, clock, checksum, log }: CheckpointWorld,
-): Promise<{ readonly machine: StateMachine; readonly checkpoint: LoadedCheckpoint }> {
-  const scan = new StateScan();
-  let started: StateMachineLoader | undefined;
-  for await (const { kind, bytes } of readCheckpoint(disk, checkpointPath(state.path), checksum)) {
-    if (started === undefined) {
-      if (!equalBytes(bytes.subarray(SEED_BYTES), WRITER)) throw new Error("another release has written it");
-      started = new StateMachineLoader(bytes.slice(0, SEED_BYTES));
-    } else if (kind === KIND.inventory) scan.load(bytes);
-    else started.loadIndex({ kind: kind === KIND.keys ? "keys" : "leases", bytes });
-  }
-  const loader = started ?? fail("checkpoint", "it is empty");
+async function loadCheckpoint(state: StateBackend, world: CheckpointWorld): Promise<LoadedMachine> {
+  const checkpoint = new CheckpointLoader(world);
+  for await (const part of readCheckpoint(world.disk, checkpointPath(state.path), world.checksum))
+    checkpoint.take(part);
+  const { scan } = checkpoint;
   const { revisions } = scan.inventory;
   const weight = weightOf(scan.inventory);
-  await loadInSlices(clock, (budget) => loader.finishIndex(budget));
+  const loader = await checkpoint.finishIndex();
   await state.scan((key, value) => loader.record(key, value), scan);
-  const machine = await finishStateMachine(loader, state, clock);
-  log.info({ revisions, later: scan.inventory.revisions - revisions }, "loaded the key index from a checkpoint");
-  return { machine, checkpoint: { weight, totals: scan.totals } };
+  const machine = await checkpoint.finish(state);
+  world.log.info({ revisions, later: scan.inventory.revisions - revisions }, "loaded the key index from a checkpoint");
+  return { machine, checkpoint: { weight } };
+}
+
+/** Builds a state machine from the parts of a checkpoint and the later records. Each method throws if they do not fit. */
+export class CheckpointLoader {
+  readonly scan: StateScan = new StateScan();
+  readonly #clock: Clock;
+  #started: StateMachineLoader | undefined;
+  #cluster = EMPTY;
+
+  constructor({ clock }: CheckpointWorld) {
+    this.#clock = clock;
+  }
+
+  get #loader(): StateMachineLoader {
+    return this.#started ?? fail("checkpoint", "it has no start");
+  }
+
+  take({ kind, bytes }: CheckpointPart): void {
+    if (kind === KIND.start) {
+      if (!equalBytes(bytes.subarray(SEED_BYTES), WRITER)) throw new Error("another release has written it");
+      this.#started = new StateMachineLoader(bytes.slice(0, SEED_BYTES));
+    } else if (kind === KIND.cluster) this.#cluster = bytes;
+    else if (kind === KIND.inventory) this.scan.load(bytes);
+    else this.#loader.loadIndex({ kind: kind === KIND.keys ? "keys" : "leases", bytes });
+  }
+
+  /** Call this after the last part. Returns the loader for the records that the checkpoint lacks. */
+  async finishIndex(): Promise<StateMachineLoader> {
+    await loadInSlices(this.#clock, (budget) => this.#loader.finishIndex(budget));
+    return this.#loader;
+  }
+
+  /** Call this after the last record. */
+  async finish(state: StateBackend): Promise<StateMachine> {
+    const machine = await finishStateMachine(this.#loader, state, this.#clock);
+    // The key space checksums do not cover the content of revisions that are not in blocks.
+    if (!equalBytes(this.#cluster, encodeCluster(machine.clusterId))) throw new Error("it belongs to another cluster");
+    return machine;
+  }
 }

@@ -5,6 +5,7 @@
  */
 import { messageOf, StoreError } from "../base/errors.ts";
 import { sleep, type Timer } from "../platform/clock.ts";
+import type { DiskFile } from "../platform/disk.ts";
 import { compareWithIndex } from "../state-machine/index-checkpoint.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import { KEY_SPACE } from "../state-machine/state-store.ts";
@@ -14,24 +15,29 @@ import {
   checkpointPath,
   writeCheckpoint,
 } from "../storage/checkpoint-file.ts";
+import { CHUNK_BYTES } from "../storage/snapshot-format.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import { type CheckpointWorld, checkpointOf, type LoadedCheckpoint, weightOf } from "./checkpoint.ts";
 
 const CHECK_INTERVAL_MS = 1_000;
 /**
- * A new checkpoint is due when the old one lacks this fraction of the revisions. Reading them at a start then takes
- * about as long as writing all.
+ * A new checkpoint is due when the old one lacks this fraction of the revisions. The next start may wait for a stop. So
+ * a stop writes one only if that takes less time than it saves the start.
  */
-const DUE_FRACTION = 1 / 8;
+const DUE_FRACTION = { background: 1 / 8, stop: 1 / 3 } as const;
 /**
  * How long a checkpoint in the background waits after the last one or the start, for each revision. That limits
- * checkpoints to about 2 % of one CPU, and keeps them out of a bulk load.
+ * checkpoints to about 3 % of one CPU, and keeps them out of a bulk load.
  */
 const INTERVAL_MS_PER_REVISION = 0.06;
 /** Background work pauses this long after each slice, which takes less than a millisecond. */
 const PAUSE_MS = 1;
+/** A checkpoint in the background is fsynced in pieces of this size, because a larger fsync delays those of the WAL. */
+const SYNC_BYTES = 128 << 10;
 const SCRUB_SLICE_BYTES = 32 << 10;
 const RETRY_MS = 60_000;
+/** A checkpoint takes at most this fraction of the disk's free space. If it filled the disk, the member would stop. */
+const FREE_SPACE_FRACTION = 1 / 2;
 
 export interface CheckpointerOptions {
   readonly world: CheckpointWorld;
@@ -65,11 +71,11 @@ export class Checkpointer {
 
   /** Call this before the first flush, so that the scrub reads the state that the start has loaded. */
   start(): void {
-    const { world, loaded } = this.#o;
+    const { world, state, loaded } = this.#o;
     if (world.checkpointRevisions === undefined || this.#isStopped) return;
     this.#waitsSince = world.clock.now();
     this.#timer = world.clock.every(CHECK_INTERVAL_MS, () => this.check());
-    if (loaded !== undefined) this.scrubbed = this.#scrub(loaded.totals);
+    if (loaded !== undefined) this.scrubbed = this.#scrub(state.totals);
   }
 
   /** Starts the work that is due. Call this after each flush: under load, there is no other time between two flushes. */
@@ -105,6 +111,25 @@ export class Checkpointer {
     return this.#saved !== undefined && this.#saved.rewrites !== this.#o.state.rewrites;
   }
 
+  /** The file of the checkpoint, for a follower that gets a snapshot. It ends early if there is none or a read fails. */
+  async *stream(): AsyncGenerator<Uint8Array, void, undefined> {
+    const { world, state } = this.#o;
+    if (!this.#saved?.weight || this.#isStale) return;
+    let file: DiskFile | undefined;
+    try {
+      file = await world.disk.openFile(checkpointPath(state.path), { create: false });
+      for (let position = 0; ; position += CHUNK_BYTES) {
+        const bytes = await file.read({ position, length: CHUNK_BYTES });
+        if (bytes.length === 0) return;
+        yield bytes;
+      }
+    } catch (error) {
+      world.log.warn({ error: messageOf(error) }, "could not send the checkpoint");
+    } finally {
+      await file?.close();
+    }
+  }
+
   /** Never rejects. */
   async remove(): Promise<void> {
     const { world, state } = this.#o;
@@ -121,7 +146,8 @@ export class Checkpointer {
     const { disk, clock, checksum, log, checkpointRevisions = Infinity } = world;
     const { flushed, rewrites } = state;
     const weight = weightOf(flushed);
-    if (weight - (this.#saved?.weight ?? 0) < Math.max(checkpointRevisions, DUE_FRACTION * weight)) return;
+    const due = Math.max(checkpointRevisions, DUE_FRACTION[isBackground ? "background" : "stop"] * weight);
+    if (weight - (this.#saved?.weight ?? 0) < due) return;
     const isObsolete = (): boolean => state.rewrites !== rewrites || isRemoved() || (isBackground && this.#isStopped);
     async function* paced(steps: Iterator<CheckpointPart | undefined>): AsyncGenerator<CheckpointPart> {
       for (;;) {
@@ -137,7 +163,11 @@ export class Checkpointer {
       if (parts === undefined) return;
       const startedAt = clock.now();
       this.#waitsSince = startedAt;
-      await writeCheckpoint(disk, checkpointPath(state.path), checksum, paced(parts[Symbol.iterator]()));
+      if (machine.store.indexBytes > FREE_SPACE_FRACTION * (await disk.freeBytes())) {
+        throw new Error("the disk has too little free space");
+      }
+      const syncBytes = isBackground ? SYNC_BYTES : Infinity;
+      await writeCheckpoint(disk, checkpointPath(state.path), checksum, paced(parts[Symbol.iterator]()), syncBytes);
       this.#saved = { weight, rewrites };
       log.debug({ revisions: flushed.revisions, ms: Math.round(clock.now() - startedAt) }, "wrote a checkpoint");
     } catch (error) {
@@ -169,11 +199,11 @@ export class Checkpointer {
       if (this.#isStopped) throw new StoreError("CANCELLED");
     };
     try {
-      const scan = await state.scrub(visit, (bytes) =>
+      const found = await state.scrub(visit, (bytes) =>
         (sliceBytes += bytes) < SCRUB_SLICE_BYTES ? undefined : pause(),
       );
       if (this.#isStopped) return;
-      if (isDifferent || (totals !== undefined && scan.totals !== totals)) {
+      if (isDifferent || (totals !== undefined && found !== totals)) {
         const message = "quorate: the checkpoint does not match the state. The data is intact: start the member again";
         throw new StoreError("INTERNAL", { message });
       }

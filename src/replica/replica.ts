@@ -206,6 +206,7 @@ export class Replica {
       driver: this.#driver,
       stallTimeoutMs: 10 * electionTimeoutMs,
       state: () => this.#state,
+      checkpoint: () => this.#checkpointer.stream(),
       applied: () => this.machine.applied.index,
       isOver: () => this.isStopped,
     });
@@ -656,7 +657,7 @@ export class Replica {
 
   /** The WAL record of a received snapshot is durable. Switches to the snapshot's state at once. */
   #onSnapshotInstalled(index: LogIndex): void {
-    const { state, machine } = this.#catchUp.take();
+    const { state, machine, checkpoint } = this.#catchUp.take();
     const { disk, log } = this.#world;
     const old = this.#state;
     this.#state = state;
@@ -677,7 +678,7 @@ export class Replica {
     if (machine.compactionPending) void this.#compaction.run();
     log.info({ index }, "installed a snapshot");
     const stopped = this.#checkpointer.stop();
-    this.#checkpointer = this.#makeCheckpointer();
+    this.#checkpointer = this.#makeCheckpointer(checkpoint);
     this.#checkpointer.start();
     Promise.all([old.close(), stopped])
       .then(() => disk.remove(old.path))
@@ -819,7 +820,7 @@ export class Replica {
     });
   }
 
-  #makeCheckpointer(loaded?: LoadedCheckpoint): Checkpointer {
+  #makeCheckpointer(loaded: LoadedCheckpoint | undefined): Checkpointer {
     return new Checkpointer({
       world: this.#world,
       state: this.#state,

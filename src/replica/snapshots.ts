@@ -12,17 +12,16 @@ import type { World } from "../platform/world.ts";
 import { isMember } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import type { InstallSnapshot } from "../raft/message.ts";
-import type { StateMachineLoader } from "../state-machine/state-machine.ts";
 import { SnapshotReceiver } from "../storage/snapshot-stream.ts";
 import type { StateBackend, StateSnapshot } from "../storage/state-backend.ts";
 import type { Connection } from "../transport/network.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import { decodeSnapshotHeader, encodeSnapshotHeader } from "./hello.ts";
-import { stateMachineLoader } from "./loading.ts";
+import { SnapshotLoader } from "./snapshot-loader.ts";
 
 /** The maximum number of 64 KiB chunks in flight, so that the receiver has the next one while it writes. */
 const WINDOW = 32;
-const FRAME = { header: 0, chunk: 1, end: 2 } as const;
+const FRAME = { header: 0, chunk: 1, end: 2, checkpoint: 3 } as const;
 /** The receiver's acknowledgement of a frame. */
 const DONE = Uint8Array.of(0);
 /** The receiver's keep-alive while it still works on a frame. */
@@ -43,6 +42,8 @@ export interface SenderHost {
   readonly term: () => Term;
   /** The last flushed state. */
   readonly snapshot: () => StateSnapshot;
+  /** The file of that state's checkpoint, in chunks. It may be empty or incomplete. */
+  readonly checkpoint: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
   /** The configuration at the index of this state. It may be older than the current configuration (N1, B35). */
   readonly confOf: (state: StateSnapshot) => Promise<ConfState>;
   readonly done: (to: MemberId, session: number, status: "ok" | "failed" | "aborted") => void;
@@ -133,6 +134,11 @@ export class SnapshotSender {
     this.#host.done(to, session, status);
   }
 
+  async *#framesOf({ session, state }: OutgoingSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
+    for await (const bytes of this.#host.checkpoint()) yield framed(FRAME.checkpoint, bytes);
+    for await (const chunk of state.stream(session, true)) yield framed(FRAME.chunk, chunk);
+  }
+
   async #stream(to: MemberId, sending: OutgoingSnapshot): Promise<"ok" | "failed" | "aborted"> {
     const { session, state } = sending;
     const conf = await this.#host.confOf(state);
@@ -170,12 +176,12 @@ export class SnapshotSender {
       connection.send(framed(FRAME.header, encodeSnapshotHeader(header)));
       let sent = 1;
       while (acknowledged < sent && finished === undefined && !sending.isAborted) await progress();
-      for await (const chunk of state.stream(session, true)) {
+      for await (const frame of this.#framesOf(sending)) {
         while (sent - acknowledged >= WINDOW && finished === undefined && !sending.isAborted) await progress();
         if (sending.isAborted) return "aborted";
         if (finished !== undefined)
           throw new StoreError("CONNECTION_LOST", { message: `the receiver responded: ${finished}` });
-        connection.send(framed(FRAME.chunk, chunk));
+        connection.send(frame);
         sent += 1;
       }
       connection.send(framed(FRAME.end, new Uint8Array(0)));
@@ -205,7 +211,7 @@ export interface ReceiverHost {
     from: MemberId,
     message: InstallSnapshot,
     state: StateBackend,
-    loader: StateMachineLoader,
+    loader: SnapshotLoader,
   ) => Promise<void>;
 }
 
@@ -249,7 +255,7 @@ class IncomingSnapshot {
   readonly #from: MemberId;
   readonly #connection: Connection;
   readonly #onClosed: () => void;
-  readonly #loader: StateMachineLoader;
+  readonly #loader: SnapshotLoader;
   #message: InstallSnapshot | undefined;
   #receiver: SnapshotReceiver | undefined;
   /** Frames that have arrived and are not handled yet. */
@@ -268,13 +274,13 @@ class IncomingSnapshot {
     onClosed: () => void,
   ) {
     this.#world = world;
-    this.#loader = stateMachineLoader(world);
+    this.#loader = new SnapshotLoader(world);
     this.#stallTimeoutMs = stallTimeoutMs;
     this.#host = host;
     this.#from = from;
     this.#connection = connection;
     this.#onClosed = onClosed;
-    connection.onFrame = (frame) => this.#onFrame(frame[0] ?? -1, frame.slice(1));
+    connection.onFrame = (frame) => this.#onFrame(frame[0] ?? -1, frame.subarray(1));
     connection.onClose = (reason) => {
       this.#timer?.cancel();
       void this.#end(reason);
@@ -344,8 +350,8 @@ class IncomingSnapshot {
   async #handle(kind: number, bytes: Uint8Array): Promise<void> {
     if (this.#isCancelled) return;
     if (kind === FRAME.header && this.#message === undefined) await this.#begin(bytes);
-    else if (kind === FRAME.chunk && this.#receiver !== undefined) {
-      await this.#receiver.chunk(bytes);
+    else if ((kind === FRAME.chunk || kind === FRAME.checkpoint) && this.#receiver !== undefined) {
+      await (kind === FRAME.chunk ? this.#receiver.chunk(bytes) : this.#loader.checkpoint(bytes));
       // A chunk may hold a thousand records, and many chunks may be queued. So yield to the event loop between two
       // chunks.
       await new Promise<void>((resolve) => this.#world.clock.defer(resolve));

@@ -1,10 +1,11 @@
 /** The state machine's part of a checkpoint: the key index, and the leases of its keys (replica/checkpoint.ts). */
 import { ByteReader, type ByteWriter, encode } from "../base/binary.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
-import { NO_KEY } from "../kv/key-index.ts";
+import { type KeyIndex, NO_KEY } from "../kv/key-index.ts";
 import type { Store } from "../kv/store.ts";
+import type { Budget, Slices } from "../kv/time-slicing.ts";
 import type { LessorLoader } from "../lease/lessor.ts";
-import { decodeHead } from "./records.ts";
+import { decodeHead, type StateMachineMeta } from "./records.ts";
 import { HEADROOM } from "./state-store.ts";
 
 export interface IndexPart {
@@ -47,6 +48,32 @@ export function loadLeases(bytes: Uint8Array, loader: LessorLoader): void {
   const reader = new ByteReader(bytes);
   for (let left = reader.u32(); left > 0; left--) loader.key(reader.u32(), reader.lease());
   reader.end();
+}
+
+/**
+ * The highest sub revision of each revision after the last compaction, the newest first. A watch reads the records of a
+ * revision until it finds none. So before the scrub has verified the state, it would not notice that the last one is
+ * lost. No key may have been removed from `keys` yet.
+ */
+export function* lastSubsOf(keys: KeyIndex, meta: StateMachineMeta, budget: Budget): Slices<Uint32Array> {
+  const subs = new Uint32Array(meta.revision - meta.compactRevision);
+  for (let key = 1; key <= keys.size; ) {
+    for (; key <= keys.size && budget.left > 0; key++) budget.left -= addSubs(keys, key, meta.revision, subs);
+    if (key <= keys.size) yield;
+  }
+  return subs;
+}
+
+/** Returns the number of the key's records. */
+function addSubs(keys: KeyIndex, key: number, newest: number, subs: Uint32Array): number {
+  const count = keys.countOf(key);
+  for (let record = 0; record < count; record++) {
+    const sub = keys.subOf(key, record);
+    if (sub === 0) continue;
+    const age = newest - keys.mainOf(key, record);
+    if (age < subs.length && sub > subs[age]!) subs[age] = sub;
+  }
+  return count;
 }
 
 /** Compares the stored record of a revision with what the key index and the lessor have of it. */

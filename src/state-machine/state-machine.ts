@@ -45,7 +45,7 @@ import {
 } from "./client-sessions.ts";
 import type { Envelope } from "./command.ts";
 import { decodeEntry } from "./entry-codec.ts";
-import { type IndexPart, loadLeases, saveIndex } from "./index-checkpoint.ts";
+import { type IndexPart, lastSubsOf, loadLeases, saveIndex } from "./index-checkpoint.ts";
 import { MemberStore } from "./members.ts";
 import { CommandLeases } from "./put-leases.ts";
 import {
@@ -176,6 +176,7 @@ export class StateMachineLoader {
   #clusterId: ClusterId = NO_CLUSTER;
   #generation: Generation = FIRST_GENERATION;
   #highestRevision = 0;
+  #isFromCheckpoint = false;
 
   /** `seed`: 8 random bytes for the hash table of keys. */
   constructor(seed: Uint8Array) {
@@ -190,6 +191,7 @@ export class StateMachineLoader {
 
   /** Run this after the last `loadIndex`, and before the first `record`. */
   *finishIndex(budget: Budget): Slices<true> {
+    this.#isFromCheckpoint = true;
     yield* this.#keys.finishLoading(budget);
     return true;
   }
@@ -249,6 +251,7 @@ export class StateMachineLoader {
     }
     return new StateMachine(options, {
       keys: this.#keys,
+      lastSubs: this.#isFromCheckpoint ? yield* lastSubsOf(this.#keys, this.#meta, budget) : new Uint32Array(0),
       leases,
       meta: this.#meta,
       compacted: this.#compacted,
@@ -275,6 +278,8 @@ export class StateMachineLoader {
 /** The content of the state when it was opened. */
 interface LoadedState {
   readonly keys: KeyIndex;
+  /** See `lastSubsOf`. Empty if all records were verified. */
+  readonly lastSubs: Uint32Array;
   readonly leases: LoadedLeases;
   readonly meta: StateMachineMeta;
   readonly compacted: number;
@@ -306,6 +311,8 @@ export class StateMachine {
   clusterId: ClusterId;
   generation: Generation;
   readonly #compactor: Compactor;
+  /** The revision at which the state was opened, and `LoadedState.lastSubs`. */
+  readonly #opened: { readonly revision: number; readonly lastSubs: Uint32Array };
   readonly #hash: StateHash;
   readonly #context: ApplyContext;
   readonly #counts: OperationCounts = {
@@ -342,6 +349,7 @@ export class StateMachine {
     const { meta } = loaded;
     this.#backend = options.store;
     this.#applied = options.applied;
+    this.#opened = { revision: meta.revision, lastSubs: loaded.lastSubs };
     this.#hash = new StateHash(meta.hashA, meta.hashB);
     this.#hashA = meta.hashA;
     this.#hashB = meta.hashB;
@@ -407,9 +415,11 @@ export class StateMachine {
     return this.store.history;
   }
 
-  /** Undefined if the record is missing. Throws `STATE_CORRUPT` if it is corrupt. */
+  /** Undefined if there is no such record. Throws `STATE_CORRUPT` if it is corrupt, or known to be lost. */
   find(main: number, sub: number): Change | undefined {
-    return this.#records.find(main, sub);
+    const { revision, lastSubs } = this.#opened;
+    const mustExist = sub > 0 && sub <= (lastSubs[revision - main] ?? 0);
+    return mustExist ? this.#records.read(main, sub) : this.#records.find(main, sub);
   }
 
   /** Not sorted. Do not call this while an entry is applied. */

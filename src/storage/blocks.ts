@@ -27,6 +27,8 @@ const NOTE_SPACE = 0x00;
  * The maximum size of a block. To read one revision, the whole block is read, so larger blocks would slow reads down.
  */
 const BLOCK_BYTES = 8 << 10;
+/** Half of that size is enough for a block with this many revisions: they already share the cost of a record well. */
+const HALF_BLOCK_REVISIONS = 24;
 /** A revision with a larger record is stored by itself. */
 export const LARGE_RECORD: number = BLOCK_BYTES / 4;
 /**
@@ -113,7 +115,11 @@ export class Block {
   }
 
   get key(): Uint8Array {
-    const key = new Uint8Array(BLOCK_KEY_BYTES);
+    return this.putKey(new Uint8Array(BLOCK_KEY_BYTES));
+  }
+
+  /** Overwrites `key` with the block's key, and returns it. */
+  putKey(key: Uint8Array): Uint8Array {
     putRevisionKey(key, this.main, this.sub);
     key[REVISION_KEY_BYTES] = this.#step + (this.hasPointers ? HAS_POINTERS : 0);
     return key;
@@ -285,7 +291,8 @@ export class Packer {
       this.#writeSingle(main, sub, record);
       return;
     }
-    if (this.#length + record.length > BLOCK_BYTES || !this.#follows(main, sub)) {
+    const capacity = this.#count < HALF_BLOCK_REVISIONS ? BLOCK_BYTES : BLOCK_BYTES / 2;
+    if (this.#length + record.length > capacity || !this.#follows(main, sub)) {
       this.end();
       this.#main = main;
       this.#sub = sub;

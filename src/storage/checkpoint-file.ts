@@ -9,12 +9,10 @@
  */
 import { EMPTY, get32, put32 } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { Disk } from "../platform/disk.ts";
+import type { Disk, DiskFile } from "../platform/disk.ts";
 
 const HEADER_BYTES = 12;
 const END = 0;
-/** An fsync after this many bytes. One large fsync at the end would delay those of the WAL. */
-const SYNC_BYTES = 2 << 20;
 
 export interface CheckpointPart {
   /** Above 0. */
@@ -28,44 +26,86 @@ export const checkpointPath = (statePath: string): string => `${checkpointDirect
 
 /**
  * Replaces the checkpoint atomically. The bytes of a part may be reused for the next one. If `parts` throws or a write
- * fails, the old checkpoint stays.
+ * fails, the old checkpoint stays. The file is fsynced after every `syncBytes`, and at its end.
  */
 export async function writeCheckpoint(
   disk: Disk,
   path: string,
   checksum: Checksum,
   parts: AsyncIterable<CheckpointPart>,
+  syncBytes: number = Infinity,
 ): Promise<void> {
   const next = `${path}.new`;
   await disk.remove(next);
   try {
     const file = await disk.openFile(next, { create: true });
-    let [position, synced, crc] = [0, 0, 0];
-    const append = async ({ kind, bytes }: CheckpointPart): Promise<void> => {
-      const header = new Uint8Array(HEADER_BYTES);
-      put32(header, 0, kind);
-      put32(header, 4, bytes.length);
-      crc = checksum(header.subarray(0, 8), crc);
-      put32(header, 8, crc);
-      if (bytes.length > 0) crc = checksum(bytes, crc);
-      await file.write(position, header);
-      await file.write(position + HEADER_BYTES, bytes);
-      position += HEADER_BYTES + bytes.length;
-      if (kind !== END && position - synced < SYNC_BYTES) return;
-      synced = position;
-      await file.sync();
-    };
-    try {
-      for await (const part of parts) await append(part);
-      await append({ kind: END, bytes: EMPTY });
-    } finally {
-      await file.close();
-    }
+    await writeParts(file, checksum, parts, syncBytes).finally(() => file.close());
     await disk.rename(next, path);
   } catch (error) {
     // The disk may be full, and the WAL needs the space.
     await disk.remove(next).catch(() => {});
     throw error;
+  }
+}
+
+async function writeParts(
+  file: DiskFile,
+  checksum: Checksum,
+  parts: AsyncIterable<CheckpointPart>,
+  syncBytes: number,
+): Promise<void> {
+  let [position, synced, crc] = [0, 0, 0];
+  let buffer = EMPTY;
+  let writing: Promise<void> = Promise.resolve();
+  /** The disk writes this part while the caller makes the next one. */
+  const append = async ({ kind, bytes }: CheckpointPart): Promise<void> => {
+    await writing;
+    const length = HEADER_BYTES + bytes.length;
+    if (buffer.length < length) buffer = new Uint8Array(length);
+    put32(buffer, 0, kind);
+    put32(buffer, 4, bytes.length);
+    crc = checksum(buffer.subarray(0, 8), crc);
+    put32(buffer, 8, crc);
+    if (bytes.length > 0) crc = checksum(bytes, crc);
+    buffer.set(bytes, HEADER_BYTES);
+    writing = file.write(position, buffer.subarray(0, length));
+    position += length;
+    if (kind === END || position - synced >= syncBytes) {
+      synced = position;
+      writing = writing.then(() => file.sync());
+    }
+    // The next call gets the error.
+    writing.catch(() => {});
+  };
+  try {
+    for await (const part of parts) await append(part);
+    await append({ kind: END, bytes: EMPTY });
+  } finally {
+    await writing;
+  }
+}
+
+/** Verifies a checkpoint, and splits it into its parts. */
+export class CheckpointDecoder {
+  readonly #checksum: Checksum;
+  /** The length of the next piece: a part and the header after it. 0 at the end of the checkpoint. */
+  needed: number = HEADER_BYTES;
+  #kind = END;
+  #crc = 0;
+
+  constructor(checksum: Checksum) {
+    this.#checksum = checksum;
+  }
+
+  /** Returns the part at the start of the piece, as a view. The first piece has none. Throws if it is corrupt. */
+  take(piece: Uint8Array): CheckpointPart | undefined {
+    if (piece.length < this.needed) throw new Error("it is truncated");
+    const [kind, length] = [this.#kind, this.needed - HEADER_BYTES];
+    this.#crc = this.#checksum(piece.subarray(0, length + 8), this.#crc);
+    if (this.#crc !== get32(piece, length + 8)) throw new Error("a checksum does not match");
+    this.#kind = get32(piece, length);
+    this.needed = this.#kind === END ? 0 : get32(piece, length + 4) + HEADER_BYTES;
+    return kind === END ? undefined : { kind, bytes: piece.subarray(0, length) };
   }
 }
 
@@ -76,21 +116,16 @@ export async function* readCheckpoint(
   checksum: Checksum,
 ): AsyncGenerator<CheckpointPart, void, undefined> {
   const file = await disk.openFile(path, { create: false });
-  let reading = file.read({ position: 0, length: HEADER_BYTES });
+  const decoder = new CheckpointDecoder(checksum);
+  let reading = file.read({ position: 0, length: decoder.needed });
   try {
-    for (let [kind, position, length, crc] = [END, 0, 0, 0]; ; ) {
-      const read = await reading;
-      if (read.length < length + HEADER_BYTES) throw new Error("it is truncated");
-      crc = checksum(read.subarray(0, length + 8), crc);
-      if (crc !== get32(read, length + 8)) throw new Error(`the checksum after byte ${position} does not match`);
-      const part = { kind, bytes: read.subarray(0, length) };
-      position += read.length;
-      [kind, length] = [get32(read, length), get32(read, length + 4)];
+    for (let position = 0; decoder.needed > 0; ) {
+      position += decoder.needed;
+      const part = decoder.take(await reading);
       // The disk reads the next part while the caller handles this one.
-      if (kind !== END) reading = file.read({ position, length: length + HEADER_BYTES });
+      reading = file.read({ position, length: decoder.needed });
       reading.catch(() => {});
-      if (part.kind !== END) yield part;
-      if (kind === END) return;
+      if (part !== undefined) yield part;
     }
   } finally {
     await reading.catch(() => {});

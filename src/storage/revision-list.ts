@@ -73,14 +73,15 @@ export function putRevisionKey(key: Uint8Array, main: number, sub: number): void
   put32(key, 9, sub);
 }
 
-/**
- * The key of a revision in a `Map`: its main revision if its sub revision is 0, otherwise its record's key as a byte
- * string.
- */
+/** The key of a revision in a `Map`. It is a number whenever that is exact, because making a string is slow. */
 export type RecordName = string | number;
 
+const NAMED_SUBS = 1_024;
+
 export function revisionName(main: number, sub: number): RecordName {
-  return sub === 0 ? main : toByteString(revisionKey(main, sub));
+  if (sub === 0) return main;
+  const name = -(main * NAMED_SUBS + sub);
+  return sub < NAMED_SUBS && Number.isSafeInteger(name) ? name : toByteString(revisionKey(main, sub));
 }
 
 /** Reads the name from a revision's key. */

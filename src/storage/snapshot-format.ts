@@ -134,7 +134,7 @@ export async function* streamOf(
   acceptsBlocks: boolean = false,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const payloadBytes = CHUNK_BYTES - HEADER_BYTES;
-  let chunk = new Uint8Array(payloadBytes);
+  const chunk = new Uint8Array(payloadBytes);
   let filled = 0;
   let offset = 0;
   let crc = 0;
@@ -158,7 +158,6 @@ export async function* streamOf(
             yield encodeChunk(KIND.data, session, offset, chunk, checksum);
             offset += filled;
             filled = 0;
-            chunk = new Uint8Array(payloadBytes);
           }
         }
       }

@@ -32,7 +32,7 @@ import { firstPair } from "./read-ahead.ts";
 import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
 import { BufferedWrites, Flush } from "./state-flush.ts";
-import { encodeInventory, Inventory, type RecordVisitor, StateScan } from "./state-inventory.ts";
+import { encodeInventory, Inventory, type RecordVisitor, StateScan, totalsOf } from "./state-inventory.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { StateReader } from "./state-reader.ts";
 import { openRecord, RECORD_CRC_BYTES, sealRecord, withHeadroom } from "./state-record.ts";
@@ -219,6 +219,11 @@ export class StateBackend {
   get flushed(): { readonly revisions: number; readonly revisionBytes: number; readonly highest: number } {
     const { revisions, revisionBytes } = this.#inventory;
     return { revisions, revisionBytes, highest: this.#meta.tally.highestMain };
+  }
+
+  /** See `totalsOf`. Not valid while a flush is in flight. */
+  get totals(): string {
+    return totalsOf(this.#inventory, this.#values?.usage ?? new Map());
   }
 
   get #values(): ValueLog | undefined {
@@ -432,16 +437,17 @@ export class StateBackend {
 
   /**
    * Verifies the state as it is flushed now, like `open` and `scan` without a checkpoint, while the member runs. No
-   * segment of the value log is removed meanwhile. If `pace` rejects, the scrub ends with that error.
+   * segment of the value log is removed meanwhile. If `pace` rejects, the scrub ends with that error. Returns the
+   * `totals` that it has found.
    */
-  async scrub(visit: RecordVisitor, pace: Pace): Promise<StateScan> {
+  async scrub(visit: RecordVisitor, pace: Pace): Promise<string> {
     const pin = this.#pin();
     const scan = new StateScan();
     this.#readers += 1;
     try {
       await scan.run(pin.snapshot, pin.meta.tally, this.#reader, visit, pace);
       await this.verifyTables(pace);
-      return scan;
+      return totalsOf(scan.inventory, scan.usage);
     } finally {
       await pin.drop().finally(() => (this.#readers -= 1));
     }

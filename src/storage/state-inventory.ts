@@ -42,6 +42,14 @@ export class Inventory {
   }
 }
 
+/** Equal for two inventories of the same state, however they were taken. */
+export function totalsOf(inventory: Inventory, usage: ReadonlyMap<number, SegmentUsage>): string {
+  const { revisions, revisionBytes, namedBytes, deadBytes, blocks } = inventory;
+  const live = blocks.all.reduce((sum, block) => sum + block.live, 0);
+  const values = [...usage].map(([segment, { liveBytes }]) => `${segment}:${liveBytes}`).sort();
+  return [revisions, revisionBytes, namedBytes, deadBytes, live, ...values].join();
+}
+
 /** Gets the key and the payload of a record, and may keep them. */
 export type RecordVisitor = (key: Uint8Array, value: Uint8Array) => void;
 
@@ -52,15 +60,15 @@ export class StateScan {
   readonly usage: Map<number, SegmentUsage> = new Map();
   #found = new KeyspaceChecksum();
   /** The checkpoint has the revisions up to this one. `undefined` without a checkpoint. */
-  #upTo: number | undefined;
+  upTo: number | undefined;
 
   /** Takes the next part that `encodeInventory` has made. Throws a `RangeError` if it is malformed. */
   load(part: Uint8Array): void {
     const reader = new ByteReader(part);
     const { inventory } = this;
-    if (this.#upTo === undefined) {
+    if (this.upTo === undefined) {
       this.#found = KeyspaceChecksum.decode(reader.bytes(), 0);
-      this.#upTo = this.#found.highestMain;
+      this.upTo = this.#found.highestMain;
       inventory.revisions = reader.counter();
       inventory.revisionBytes = reader.counter();
       inventory.deadBytes = reader.counter();
@@ -94,7 +102,7 @@ export class StateScan {
     const { path, checksum } = reader;
     const { inventory } = this;
     const unpacker = new Unpacker();
-    const range = this.#upTo === undefined ? {} : { gte: revisionKey(this.#upTo + 1, 0) };
+    const range = this.upTo === undefined ? {} : { gte: revisionKey(this.upTo + 1, 0) };
     let metaSeen = false;
     try {
       for await (const pairs of readAhead(snapshot.iterate(range), 1000)) {
@@ -134,14 +142,6 @@ export class StateScan {
     inventory.blocks.change(unpacker.blocks);
     const difference = metaSeen ? expected.describeMismatch(this.#found) : "its metadata record is missing";
     if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
-  }
-
-  /** Equal for two scans of the same state, whether or not they began with a checkpoint. */
-  get totals(): string {
-    const { revisions, revisionBytes, namedBytes, deadBytes, blocks } = this.inventory;
-    const live = blocks.all.reduce((sum, block) => sum + block.live, 0);
-    const values = [...this.usage].map(([segment, { liveBytes }]) => `${segment}:${liveBytes}`).sort();
-    return [revisions, revisionBytes, namedBytes, deadBytes, live, ...values].join();
   }
 
   /** Counts a revision of a block. Returns its record with its value. */

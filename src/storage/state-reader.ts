@@ -5,6 +5,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import type { Database } from "../platform/disk.ts";
 import { type Block, isInValueLog, recordIn } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
+import { BLOCK_KEY_BYTES } from "./keyspace-checksum.ts";
 import { revisionKey } from "./revision-list.ts";
 import { corruptRecord } from "./state-meta.ts";
 import { openRecord } from "./state-record.ts";
@@ -16,6 +17,8 @@ export class StateReader {
   /** Without a value log, large values stay in the database. */
   values: ValueLog | undefined;
   readonly #database: Database;
+  /** Reused, because a small array of its own is slow to pass to LevelDB. */
+  readonly #blockKey = new Uint8Array(BLOCK_KEY_BYTES);
   /** The block that was read last: neighbours are often read together. */
   #opened: { readonly block: Block; readonly stored: Uint8Array } | undefined;
 
@@ -43,7 +46,7 @@ export class StateReader {
   recordIn(block: Block, slot: number): Uint8Array | undefined {
     if (block.isDropped(slot)) return undefined;
     if (this.#opened?.block !== block) {
-      const stored = this.stored(block.key);
+      const stored = this.stored(block.putKey(this.#blockKey));
       if (stored === undefined) return undefined;
       this.#opened = { block, stored };
     }

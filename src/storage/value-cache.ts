@@ -46,9 +46,10 @@ export class ValueCache {
 
   getRevision(main: number, sub: number): RevisionRecord | undefined {
     const newest = this.#segments.length - 1;
+    let name: RecordName | undefined;
     for (let i = newest; i >= 0; i--) {
       const { revisions, block } = this.#segments[i]!;
-      let value = revisions.size > 0 ? revisions.get(revisionName(main, sub)) : undefined;
+      let value = revisions.size > 0 ? revisions.get((name ??= revisionName(main, sub))) : undefined;
       if (value === undefined && block !== undefined) {
         const place = block.find(main, sub);
         if (place >= 0) value = block.records[place];

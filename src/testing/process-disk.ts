@@ -77,6 +77,7 @@ export function guardDisk(disk: Disk, clock: HostClock, life: Gate): Disk {
     openFile: (path, options) => run(async () => file(await disk.openFile(path, options))),
     exists: (path) => run(() => disk.exists(path)),
     list: (path) => run(() => disk.list(path)),
+    freeBytes: () => run(() => disk.freeBytes()),
     makeDirectory: (path) => run(() => disk.makeDirectory(path)),
     remove: (path) => run(() => disk.remove(path)),
     rename: (from, to) => run(() => disk.rename(from, to)),

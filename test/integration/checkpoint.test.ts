@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { Node, op } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const KEYS = 12_000;
 const CHECKPOINT = "state-1/index/checkpoint";
@@ -65,6 +66,22 @@ test("a start after a clean stop loads the checkpoint, serves all keys, and veri
       .sort()
       .join(),
   );
+  await logged("the scrub has verified all records");
+});
+
+test("a new member gets the checkpoint with its snapshot, and verifies it later", async () => {
+  const any = "ws://127.0.0.1:0";
+  const dir = await copyOfImage("leader");
+  await using first = await Node.open({ dir, listenClientUrl: any, listenPeerUrl: any, flushIntervalMs: 20 });
+  const listenPeerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;
+  await first.client().members.add([listenPeerUrl], { isLearner: true });
+  const { log, messages, logged } = recorder();
+  const joining = { name: "second", listenPeerUrl, join: { endpoints: [first.clientUrl!] } };
+  await using second = await Node.open({ ...joining, dir: join(root, "learner"), log });
+  await logged("installed a snapshot");
+  expect(messages).toContain("loaded the key index from the sender's checkpoint");
+  const { kvs } = await second.client().get(nameOf(7), { serializable: true });
+  expect(kvs[0]?.text()).toBe(`value of ${nameOf(7)}.`);
   await logged("the scrub has verified all records");
 });
 

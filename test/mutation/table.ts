@@ -721,10 +721,46 @@ export const MUTANTS: readonly Mutant[] = [
       {
         in: "StateScan.run",
         find: "difference !== undefined",
-        replace: "difference !== undefined && this.#upTo === undefined",
+        replace: "difference !== undefined && this.upTo === undefined",
       },
     ],
     probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "from before a compaction" },
+  },
+  {
+    id: "s-foreign-checkpoint-loads",
+    what: "a start trusts the checkpoint of another cluster",
+    edits: [
+      {
+        in: "CheckpointLoader.finish",
+        find: "!equalBytes(this.#cluster, encodeCluster(machine.clusterId))",
+        replace: "false",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "of another cluster" },
+  },
+  {
+    id: "s-lost-change-is-skipped",
+    what: "before the scrub, a watch skips the lost last change of a transaction",
+    edits: [{ in: "StateMachine.find", find: "sub > 0 &&", replace: "false &&" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "skip the end of a transaction" },
+  },
+  {
+    id: "s-checkpoint-fills-the-disk",
+    what: "a checkpoint takes the space that the WAL needs",
+    edits: [{ in: "Checkpointer.#write", find: "await disk.freeBytes()", replace: "Infinity" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "leaves the last free space" },
+  },
+  {
+    id: "s-stale-checkpoint-is-received",
+    what: "a follower trusts a checkpoint from before a compaction",
+    edits: [{ in: "SnapshotLoader.finish", find: "inventory.revisions !== this.#skipped", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "incomplete, corrupt or stale" },
+  },
+  {
+    id: "s-newer-checkpoint-is-received",
+    what: "a follower trusts a checkpoint that is newer than its snapshot",
+    edits: [{ in: "SnapshotLoader.finish", find: "upTo > state.flushed.highest", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "newer than the snapshot" },
   },
   {
     id: "s-values-go-uncounted",

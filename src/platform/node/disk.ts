@@ -670,6 +670,11 @@ export class NodeDisk implements Disk {
     }
   }
 
+  async freeBytes(): Promise<number> {
+    const { bavail, bsize } = await withDiskErrors("inspecting", "the data directory", () => statfs(this.#root));
+    return bavail * bsize;
+  }
+
   makeDirectory(path: string): Promise<void> {
     return withDiskErrors("creating", path, () => this.#makeDirectories(this.#fullPath(path)));
   }

@@ -30,6 +30,11 @@ export interface VerifyOptions {
   readonly pace?: ((bytes: number) => Promise<void> | undefined) | undefined;
 }
 
+interface Verifying extends VerifyOptions {
+  /** For all reads that fit into it. */
+  readonly buffer: Buffer;
+}
+
 /** The size of each table, by its number. */
 type Tables = ReadonlyMap<number, number>;
 
@@ -37,8 +42,10 @@ type Tables = ReadonlyMap<number, number>;
 export async function findTableCorruption(directory: string, options: VerifyOptions): Promise<string | undefined> {
   const manifest = await readManifest(directory);
   if (manifest === undefined) return undefined;
+  // V8 would let dozens of megabytes of used buffers pile up, because this work allocates hardly any objects.
+  const verifying = { ...options, buffer: Buffer.alloc(2 * SLICE_BYTES) };
   for (const [number, size] of tablesOf(manifest)) {
-    const corruption = await corruptionOf(directory, number, size, options);
+    const corruption = await corruptionOf(directory, number, size, verifying);
     if (corruption === undefined) continue;
     // If the database is open, LevelDB may have deleted the table meanwhile.
     const again = await readManifest(directory);
@@ -128,7 +135,7 @@ async function corruptionOf(
   directory: string,
   number: number,
   size: number,
-  options: VerifyOptions,
+  options: Verifying,
 ): Promise<string | undefined> {
   const name = `${String(number).padStart(6, "0")}.ldb`;
   const file = await open(join(directory, name)).catch((error: NodeJS.ErrnoException) => {
@@ -150,16 +157,16 @@ async function corruptionOf(
 async function firstCorruptBlock(
   file: FileHandle,
   size: number,
-  { unverified, pace }: VerifyOptions,
+  { unverified, pace, buffer }: Verifying,
 ): Promise<number | undefined> {
   const footer = size - FOOTER_BYTES;
   if (footer < 0) return 0;
-  /** Reads neighbouring blocks at once. */
+  /** Reads neighbouring blocks at once. The result is valid until the next read. */
   const read = async (from: number, to: number): Promise<TablePart> => {
     if (from > to || to > size) throw new RangeError("outside of the table");
-    const bytes = Buffer.alloc(to - from);
-    await file.read(bytes, 0, bytes.length, from);
-    return { from, bytes };
+    const bytes = to - from > buffer.length ? Buffer.alloc(to - from) : buffer;
+    const { bytesRead } = await file.read(bytes, 0, to - from, from);
+    return { from, bytes: bytes.subarray(0, bytesRead) };
   };
   const { bytes: last } = await read(footer, size);
   if (last.readBigUInt64LE(FOOTER_BYTES - 8) !== MAGIC) return size - 8;

@@ -29,6 +29,7 @@ const LOGGED: ReadonlyMap<string, string> = new Map([
   ...RARE_EVENTS.flatMap(({ name, logged }) => (logged === undefined ? [] : [[logged, name] as const])),
   // Only with the option `checkpoints`.
   ["loaded the key index from a checkpoint", "start from a checkpoint"],
+  ["loaded the key index from the sender's checkpoint", "snapshot with a checkpoint"],
   ["could not write a checkpoint: the next start may be slower", "failed checkpoint"],
 ]);
 

@@ -247,6 +247,11 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await expect(disk.openFile("sub/g", { create: false })).rejects.toMatchObject({ details: { reason: "missing" } });
     });
 
+    test("has free space", async () => {
+      await disk.makeDirectory("x");
+      expect(await disk.freeBytes()).toBeGreaterThan(1 << 20);
+    });
+
     test("names: list, exists, rename, remove", async () => {
       expect(await disk.list("")).toEqual([]);
       await disk.makeDirectory("x");

@@ -8,11 +8,15 @@ import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { following } from "../../../src/protocol/range.ts";
 import { type CheckpointWorld, loadWithCheckpoint } from "../../../src/replica/checkpoint.ts";
 import { Checkpointer } from "../../../src/replica/checkpointer.ts";
+import { loadStateMachine } from "../../../src/replica/loading.ts";
+import { SnapshotLoader } from "../../../src/replica/snapshot-loader.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import { encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import type { StateMachine } from "../../../src/state-machine/state-machine.ts";
 import { checkpointPath } from "../../../src/storage/checkpoint-file.ts";
 import { type DataDir, openDataDir } from "../../../src/storage/data-dir.ts";
+import { SnapshotReceiver } from "../../../src/storage/snapshot-stream.ts";
+import type { StateBackend } from "../../../src/storage/state-backend.ts";
 import { FastClock } from "../../support/clock.ts";
 import { seededRandom } from "../../support/random.ts";
 import { envelopeOf, finishRead, text } from "../../support/state.ts";
@@ -99,32 +103,34 @@ export class CheckpointedStore {
     await this.dir.close();
   }
 
-  /** Everything that a start has built in memory, without the numbers of keys. */
   describe(): string[] {
-    const { store, lessor } = this.machine;
-    const { keys, revision, liveKeys } = store;
-    const { recordBytes, keptBytes, wantsFlush, flushed } = this.dir.state;
-    const lines = [
-      JSON.stringify({ revision, liveKeys, size: keys.size, recordBytes, keptBytes, wantsFlush, flushed }),
-    ];
-    for (const key of keys.page(EMPTY, undefined, Infinity)) {
-      const name = keys.nameOf(key);
-      const records = Array.from({ length: keys.countOf(key) }, (_, i) => [
-        ...[keys.mainOf(key, i), keys.subOf(key, i), keys.createOf(key, i), keys.versionOf(key, i)],
-        ...[keys.bytesOf(key, i), keys.isLeased(key, i)],
-        checksum(store.records.read(keys.mainOf(key, i), keys.subOf(key, i)).value),
-      ]);
-      const isFound = keys.find(name) === key && keys.page(name, following(name), 2).join() === `${key}`;
-      lines.push(`${text(name)} ${isFound} ${lessor.leaseOf(key)} ${records.join(" ")}`);
-    }
-    for (const id of lessor.list()) lines.push(`${id}: ${this.machine.leaseKeys(id).map(text).sort()}`);
-    const oldest = Math.max(1, store.compactRevision);
-    for (const read of [oldest, Math.ceil((oldest + revision) / 2), revision]) {
-      const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), countOnly: true } as const;
-      lines.push(`${finishRead(this.machine.startRange({ ...all, revision: read })).count} at ${read}`);
-    }
-    return lines;
+    return describeLoaded(this.machine, this.dir.state);
   }
+}
+
+/** Everything that a start has built in memory, without the numbers of keys. */
+function describeLoaded(machine: StateMachine, state: StateBackend): string[] {
+  const { store, lessor } = machine;
+  const { keys, revision, liveKeys } = store;
+  const { recordBytes, keptBytes, wantsFlush, flushed } = state;
+  const lines = [JSON.stringify({ revision, liveKeys, size: keys.size, recordBytes, keptBytes, wantsFlush, flushed })];
+  for (const key of keys.page(EMPTY, undefined, Infinity)) {
+    const name = keys.nameOf(key);
+    const records = Array.from({ length: keys.countOf(key) }, (_, i) => [
+      ...[keys.mainOf(key, i), keys.subOf(key, i), keys.createOf(key, i), keys.versionOf(key, i)],
+      ...[keys.bytesOf(key, i), keys.isLeased(key, i)],
+      checksum(store.records.read(keys.mainOf(key, i), keys.subOf(key, i)).value),
+    ]);
+    const isFound = keys.find(name) === key && keys.page(name, following(name), 2).join() === `${key}`;
+    lines.push(`${text(name)} ${isFound} ${lessor.leaseOf(key)} ${records.join(" ")}`);
+  }
+  for (const id of lessor.list()) lines.push(`${id}: ${machine.leaseKeys(id).map(text).sort()}`);
+  const oldest = Math.max(1, store.compactRevision);
+  for (const read of [oldest, Math.ceil((oldest + revision) / 2), revision]) {
+    const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), countOnly: true } as const;
+    lines.push(`${finishRead(machine.startRange({ ...all, revision: read })).count} at ${read}`);
+  }
+  return lines;
 }
 
 /** Each pause ends in the next turn, each interval is over at once, and only the test calls `check`. */
@@ -151,4 +157,32 @@ export async function expectLoadedEqualsRebuilt(disk: Disk): Promise<boolean> {
   expect(found.join("\n")).toBe(rebuilt.describe().join("\n"));
   await rebuilt.abandon();
   return loaded.isFromCheckpoint;
+}
+
+/**
+ * Sends the flushed state to a follower, after `file` as the checkpoint. Expects that the follower builds the same as from
+ * all records, and that its scrub agrees. Returns whether it has used the checkpoint.
+ */
+export async function expectReceivedEqualsRebuilt(from: CheckpointedStore, file: Uint8Array): Promise<boolean> {
+  const disk = await newDisk();
+  const world = { disk, checksum, log: silent, clock: hurriedClock(), random: seededRandom(4), checkpointRevisions: 1 };
+  const loader = new SnapshotLoader(world);
+  const snapshot = from.dir.state.snapshot();
+  const onRecord = loader.record.bind(loader);
+  const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: snapshot, checksum, onRecord });
+  for (let sent = 0; sent < file.length; sent += 5_003) await loader.checkpoint(file.subarray(sent, sent + 5_003));
+  for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk);
+  await snapshot.close();
+  const state = await receiver.finish();
+  const { machine, checkpoint: loaded } = await loader.finish(state);
+  const failures: unknown[] = [];
+  const onFailure = (error: unknown) => void failures.push(error);
+  const checkpointer = new Checkpointer({ world, state, machine, loaded, isRemoved: () => false, onFailure });
+  checkpointer.start();
+  await checkpointer.scrubbed;
+  expect(failures).toEqual([]);
+  const found = describeLoaded(machine, state).join("\n");
+  expect(found).toBe(describeLoaded(await loadStateMachine(state, world), state).join("\n"));
+  await state.close();
+  return loaded !== undefined;
 }

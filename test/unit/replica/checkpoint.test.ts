@@ -5,7 +5,8 @@
  */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { leaseId } from "../../../src/base/ids.ts";
+import { concatBytes } from "../../../src/base/bytes.ts";
+import { clusterId, leaseId } from "../../../src/base/ids.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { restoreDataDir } from "../../../src/replica/restore.ts";
 import { readCheckpoint, writeCheckpoint } from "../../../src/storage/checkpoint-file.ts";
@@ -17,7 +18,13 @@ import { hmac, snapshotFileFrom } from "../../support/snapshot.ts";
 import { bytes, del, put, txn } from "../../support/state.ts";
 import { checksum, revisionKey } from "../../support/storage.ts";
 import { crashAt, DEATHS, forOneProcess } from "../../support/storage-member.ts";
-import { CHECKPOINT, CheckpointedStore, expectLoadedEqualsRebuilt, newDisk } from "./checkpoint-fixture.ts";
+import {
+  CHECKPOINT,
+  CheckpointedStore,
+  expectLoadedEqualsRebuilt,
+  expectReceivedEqualsRebuilt,
+  newDisk,
+} from "./checkpoint-fixture.ts";
 
 const seed = testSeed();
 const KEYS = 600;
@@ -50,6 +57,13 @@ async function untilLogged(store: CheckpointedStore, message: string): Promise<v
   while (!store.logged.some((line) => line.includes(message))) await turn();
 }
 
+/** The checkpoint that the member would send with a snapshot. */
+async function sentBy(store: CheckpointedStore): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = [];
+  for await (const chunk of store.checkpointer.stream()) chunks.push(chunk);
+  return concatBytes(chunks);
+}
+
 const run = { from: fc.nat(KEYS), length: fc.constantFrom(1, 3, 20, 300) };
 const kind = <K extends string>(name: K) => ({ kind: fc.constant(name) });
 const lease = fc.integer({ min: 1, max: 3 });
@@ -65,6 +79,7 @@ const step = fc.oneof(
   { weight: 2, arbitrary: fc.record({ ...kind("stop"), flips: fc.constantFrom(false, false, true) }) },
   { weight: 3, arbitrary: fc.record({ ...kind("crash"), death: fc.nat(DEATHS.length - 1) }) },
   fc.record(kind("restore")),
+  fc.record(kind("snapshot")),
 );
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
 
@@ -95,6 +110,9 @@ async function work(store: CheckpointedStore, step: Step): Promise<void> {
       return;
     case "flush":
       return store.flush();
+    case "snapshot":
+      await expectReceivedEqualsRebuilt(store, await sentBy(store));
+      return;
     case "background":
       store.checkpointer.check();
       for (let i = 0; i < step.turns; i++) await turn();
@@ -114,7 +132,7 @@ async function restored(from: CheckpointedStore): Promise<MemoryDisk> {
   return disk;
 }
 
-test(`a loaded index equals a rebuilt one, after compactions, crashes, restores and flipped bits (seed ${seed})`, async () => {
+test(`a loaded index equals a rebuilt one, after compactions, crashes, restores, snapshots and flipped bits (seed ${seed})`, async () => {
   const starts = { loaded: 0, rebuilt: 0 };
   const property = fc.asyncProperty(fc.array(step, { minLength: 10, maxLength: 30, size: "max" }), async (steps) => {
     let disk = await newDisk();
@@ -213,6 +231,38 @@ describe("a start", () => {
     expect((await CheckpointedStore.open(disk, 1)).logged[0]).toMatch(/another release has written it/);
   });
 
+  test("rejects the checkpoint of another cluster, although it has the same revisions", async () => {
+    const disks = [await newDisk(), await newDisk()] as const;
+    for (const [i, disk] of disks.entries()) {
+      const store = await CheckpointedStore.open(disk, 1);
+      store.apply({ kind: "clusterBootstrap", id: clusterId(BigInt(i + 1)), members: [] });
+      // The key space checksums have only the number of a revision that is not in a block.
+      store.apply(put(`key of cluster ${i}`));
+      await store.close();
+    }
+    await writeCheckpoint(disks[0], CHECKPOINT, checksum, readCheckpoint(disks[1], CHECKPOINT, checksum));
+    expect(await expectLoadedEqualsRebuilt(disks[0])).toBe(false);
+  });
+
+  test.each([
+    ["a single revision", 2],
+    ["a block", 300],
+  ])("does not let a watch skip the end of a transaction if %s is lost", async (_, changes) => {
+    const disk = await newDisk();
+    const first = await CheckpointedStore.open(disk, 1);
+    first.apply(txn(Array.from({ length: changes }, (_, i) => put(`k${i}`))));
+    const { revision } = first.machine;
+    await first.close();
+    const database = await disk.openDatabase("state-1", { create: false });
+    const [key] = (await database.iterate({ lt: revisionKey(revision + 1), reverse: true }).next(1))[0]!;
+    await database.batch([{ kind: "del", key }], { sync: true });
+    await database.close();
+    const { machine } = await CheckpointedStore.open(disk, 1);
+    // A watch reads the changes of a revision until it finds none.
+    expect([machine.find(revision, 0)?.version, machine.find(revision, changes)]).toEqual([1, undefined]);
+    expect(() => machine.find(revision, changes - 1)).toThrow(/the state database is corrupt/);
+  });
+
   test("rejects a checkpoint that is truncated anywhere", async () => {
     const disk = await checkpointed();
     const whole = await (await disk.openFile(CHECKPOINT, { create: false })).read();
@@ -236,6 +286,42 @@ async function changeCheckpoint(disk: MemoryDisk, changed: number, change: (part
   }
   await writeCheckpoint(disk, CHECKPOINT, checksum, parts());
 }
+
+describe("a follower that gets a snapshot", () => {
+  test("loads the sender's checkpoint, and adds the later revisions", async () => {
+    const store = await CheckpointedStore.open(await checkpointed(), 1);
+    store.apply({ kind: "leaseGrant", id: leaseId(1), ttl: 60 });
+    store.apply(txn([put(nameOf(1), "later", { lease: leaseId(1) }), del(nameOf(2)), put("new")]));
+    await store.flush();
+    expect(await expectReceivedEqualsRebuilt(store, await sentBy(store))).toBe(true);
+  });
+
+  test("builds the index itself if the checkpoint is incomplete, corrupt or stale", async () => {
+    const store = await CheckpointedStore.open(await checkpointed(), 1);
+    const file = await sentBy(store);
+    expect(await expectReceivedEqualsRebuilt(store, file.subarray(0, -1))).toBe(false);
+    const corrupt = file.map((byte, i) => (i === file.length >> 1 ? byte ^ 1 : byte));
+    expect(await expectReceivedEqualsRebuilt(store, corrupt)).toBe(false);
+    compact(store);
+    await store.flush();
+    expect((await sentBy(store)).length).toBe(0);
+    await expect(expectReceivedEqualsRebuilt(store, file)).resolves.toBe(false);
+  });
+
+  test("rejects a checkpoint that is newer than the snapshot, although it has as many revisions", async () => {
+    const [older, newer] = [
+      await CheckpointedStore.open(await newDisk()),
+      await CheckpointedStore.open(await newDisk(), 1),
+    ];
+    for (const store of [older, newer]) store.apply(put("a"));
+    newer.apply(put("a"));
+    compact(newer);
+    await Promise.all([older.flush(), newer.flush()]);
+    newer.checkpointer.check();
+    await untilLogged(newer, "wrote a checkpoint");
+    expect(await expectReceivedEqualsRebuilt(older, await sentBy(newer))).toBe(false);
+  });
+});
 
 describe("the scrub", () => {
   async function failuresOf(disk: MemoryDisk): Promise<unknown[]> {
@@ -331,6 +417,13 @@ describe("the checkpointer", () => {
     expect(await expectLoadedEqualsRebuilt(disk)).toBe(true);
   });
 
+  test("does not delay a stop for a few revisions, which the next start reads sooner", async () => {
+    const store = await CheckpointedStore.open(await checkpointed(), 1);
+    fill(store, 0, KEYS / 4);
+    await store.close();
+    expect(store.logged.filter((line) => line.startsWith("wrote"))).toEqual([]);
+  });
+
   test("of a removed member writes nothing", async () => {
     const disk = await newDisk();
     const store = await CheckpointedStore.open(disk, 1);
@@ -345,9 +438,23 @@ describe("the checkpointer", () => {
     const store = await CheckpointedStore.open(disk, 1);
     fill(store, 0, KEYS);
     await store.flush();
-    disk.fillUp(1_000);
+    disk.onStep = (what) => void (what === "end write" && disk.fillUp(1_000));
+    store.checkpointer.check();
+    await untilLogged(store, "the disk is full");
+    expect([store.failures, await disk.list("state-1/index")]).toEqual([[], []]);
+  });
+
+  test("leaves the last free space of the disk to the WAL and the state", async () => {
+    const disk = await newDisk();
+    const store = await CheckpointedStore.open(disk, 1);
+    fill(store, 0, KEYS);
+    await store.flush();
+    disk.fillUp(90_000);
     store.checkpointer.check();
     await untilLogged(store, "could not write a checkpoint");
-    expect([store.failures, await disk.list("state-1/index")]).toEqual([[], []]);
+    fill(store, KEYS + 1, KEYS + 10);
+    // The simulated disk never gets space back, so this fails if the checkpoint has taken all of it for a moment.
+    store.apply(put("large", "v".repeat(40_000)));
+    await expect(store.flush()).resolves.toBeUndefined();
   });
 });

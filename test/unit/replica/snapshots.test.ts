@@ -91,6 +91,7 @@ async function rig(
           },
         };
       },
+      checkpoint: () => [],
       confOf: async () => ({ ...conf, voters: [A, B] }),
       done: (_to, session, status) => ends.push(`${session} ${status}`),
     },
