@@ -30,7 +30,7 @@ export function etcd(scratch: Scratch): Contender {
   const binary = process.env.ETCD_BIN ?? "etcd";
   const path = binary.includes("/") ? binary : outputOf("which", [binary]).trim();
   // Go writes its build flags into the binary. The tests build their etcd like this, and it runs at half the speed.
-  if (readFileSync(path).includes("-gcflags=all=-N"))
+  if (readFileSync(path).includes('-gcflags="all=-N'))
     throw new Error(`${path} was built without optimizations, so a comparison with it would favour quorate`);
   const version = /etcd Version: (\S+)/.exec(outputOf(binary, ["--version"]))?.[1] ?? "of an unknown version";
   return {
