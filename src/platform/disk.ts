@@ -40,7 +40,7 @@ export interface DatabaseWriter {
 export interface Database {
   /** Writes `ops` atomically. With `sync`, resolves once they are on stable storage. */
   batch(ops: readonly DatabaseOp[], options: { readonly sync: boolean }): Promise<void>;
-  /** For a batch of many operations. */
+  /** For a batch that is built in slices. LevelDB frees its memory only after a garbage collection. */
   writer(): DatabaseWriter;
   getSync(key: Uint8Array): Uint8Array | undefined;
   iterate(range: RangeOptions): DatabaseIterator;

@@ -6,7 +6,7 @@
 import { get32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { Database, DatabaseWriter, Disk } from "../platform/disk.ts";
+import type { Database, DatabaseOp, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { Packer, Unpacker } from "./blocks.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
@@ -20,6 +20,8 @@ import { RECORD_CRC_BYTES } from "./state-record.ts";
 
 /** The size of one write batch. */
 const BATCH_BYTES = 1 << 20;
+/** A batch also ends after about this many records, because they are passed to LevelDB without a pause. */
+const BATCH_RECORDS = 1_000;
 
 export interface ReceiveOptions {
   readonly generation: number;
@@ -40,8 +42,8 @@ export class SnapshotReceiver {
   readonly #path: string;
   readonly #reader: SnapshotReader;
   #database: Database | undefined;
-  #writer: DatabaseWriter | undefined;
-  #writerBytes = 0;
+  #batch: DatabaseOp[] = [];
+  #batchBytes = 0;
   /** The first key of each write. */
   readonly #firstKeys: Uint8Array[] = [];
   readonly #inventory = new Inventory();
@@ -114,7 +116,7 @@ export class SnapshotReceiver {
    */
   async chunk(bytes: Uint8Array): Promise<void> {
     this.#reader.chunk(bytes);
-    if (this.#writerBytes >= BATCH_BYTES) await this.#write();
+    if (this.#batchBytes >= BATCH_BYTES || this.#batch.length >= BATCH_RECORDS) await this.#write();
   }
 
   /** Verifies the whole stream, makes the new state durable, and returns it. It is not live yet. */
@@ -128,8 +130,8 @@ export class SnapshotReceiver {
     this.#tally.highestMain = tally.highestMain;
     this.#tally.highestSub = tally.highestSub;
     // Write this record last: without it, the database does not open.
-    this.#writer ??= this.#database?.writer();
-    this.#writer?.put(META_KEY, encodeMeta({ index, term, tally: this.#tally }, this.#checksum));
+    const value = encodeMeta({ index, term, tally: this.#tally }, this.#checksum);
+    this.#batch.push({ kind: "put", key: META_KEY, value });
     await this.#write();
     await this.#writing;
     await this.#close();
@@ -179,22 +181,21 @@ export class SnapshotReceiver {
 
   #put(key: Uint8Array, stored: Uint8Array): void {
     if (this.#database === undefined) throw badStream("it was aborted");
-    this.#writer ??= this.#database.writer();
-    if (this.#writerBytes === 0) this.#firstKeys.push(key.slice());
+    if (this.#batchBytes === 0) this.#firstKeys.push(key.slice());
     this.#tally.add(key, stored);
-    this.#writer.put(key, stored);
-    this.#writerBytes += key.length + stored.length;
+    // The packer reuses its buffer.
+    this.#batch.push({ kind: "put", key: key.slice(), value: stored.slice() });
+    this.#batchBytes += key.length + stored.length;
   }
 
   /** Starts to write the buffered records once the previous write has completed. */
   async #write(): Promise<void> {
     await this.#writing;
-    const writer = this.#writer;
-    if (this.#database === undefined || writer === undefined) throw badStream("it was aborted");
-    this.#writing = writer.write({ sync: false });
+    if (this.#database === undefined) throw badStream("it was aborted");
+    this.#writing = this.#database.batch(this.#batch, { sync: false });
     // The next call that awaits this write gets its error.
     this.#writing.catch(() => {});
-    this.#writer = undefined;
-    this.#writerBytes = 0;
+    this.#batch = [];
+    this.#batchBytes = 0;
   }
 }

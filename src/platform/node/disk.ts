@@ -364,20 +364,17 @@ class NodeDatabase implements Database {
         await this.#store.put(first.key, first.value, sync ? PUT_SYNCED : PUT);
         return;
       }
+      this.#requireInPlace();
+      // Unlike a chained batch, this frees LevelDB's copy of the records at once, and not at the next major GC.
+      await this.#store.batch(
+        ops.map((op) =>
+          op.kind === "put" ? { type: "put", key: op.key, value: op.value } : { type: "del", key: op.key },
+        ),
+        { sync } as object,
+      );
     } catch (error) {
       throw diskError(error, "writing to", this.#path);
     }
-    const writer = this.writer();
-    try {
-      for (const op of ops) {
-        if (op.kind === "put") writer.put(op.key, op.value);
-        else writer.del(op.key);
-      }
-    } catch (error) {
-      await writer.abandon();
-      throw error;
-    }
-    await writer.write({ sync });
   }
 
   writer(): DatabaseWriter {
