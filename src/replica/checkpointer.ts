@@ -27,9 +27,11 @@ const CHECK_INTERVAL_MS = 1_000;
 const DUE_FRACTION = { background: 1 / 8, stop: 1 / 3 } as const;
 /**
  * How long a checkpoint in the background waits after the last one or the start, for each revision. That limits
- * checkpoints to about 3 % of one CPU, and keeps them out of a bulk load.
+ * checkpoints to about 1 % of one CPU, and keeps them out of a bulk load.
  */
-const INTERVAL_MS_PER_REVISION = 0.06;
+const INTERVAL_MS_PER_REVISION = 0.2;
+/** It waits at least as long as for this multiple of `World.checkpointRevisions`: a minute, for a real disk. */
+const INTERVAL_MIN_MULTIPLE = 30;
 /** Background work pauses this long after each slice, which takes less than a millisecond. */
 const PAUSE_MS = 1;
 /** A checkpoint in the background is fsynced in pieces of this size, because a larger fsync delays those of the WAL. */
@@ -84,7 +86,8 @@ export class Checkpointer {
     if (this.#timer === undefined || this.#isStopped || this.#writing !== undefined) return;
     const now = world.clock.now();
     if (now >= this.#retryScrubAt) this.scrubbed = this.#scrub(undefined);
-    const hasWaited = now >= this.#waitsSince + INTERVAL_MS_PER_REVISION * state.flushed.revisions;
+    const revisions = Math.max(state.flushed.revisions, INTERVAL_MIN_MULTIPLE * world.checkpointRevisions!);
+    const hasWaited = now >= this.#waitsSince + INTERVAL_MS_PER_REVISION * revisions;
     let work: Promise<void> | undefined;
     // The next start would load a stale checkpoint in vain.
     if (this.#isStale) work = this.remove();

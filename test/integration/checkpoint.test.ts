@@ -85,14 +85,15 @@ test("a new member gets the checkpoint with its snapshot, and verifies it later"
   await logged("the scrub has verified all records");
 });
 
-test("a corrupt checkpoint is reported, and replaced in the background", async () => {
+test("a corrupt checkpoint is reported, and replaced", async () => {
   const dir = await copyOfImage("replaced");
   await writeFile(join(dir, CHECKPOINT), "not a checkpoint");
-  const { log, messages, logged } = recorder();
-  await using node = await Node.open({ dir, log, flushIntervalMs: 20 });
+  const { log, messages } = recorder();
+  await using node = await Node.open({ dir, log });
   expect(messages).toContain("the checkpoint is stale or unusable: building the key index from all records");
   expect((await node.client().get("key ", { prefix: true, countOnly: true })).count).toBe(KEYS);
-  await logged("wrote a checkpoint");
+  await node.close();
+  expect(messages).toContain("wrote a checkpoint");
 });
 
 test("the scrub stops a member with a corrupt record that nobody reads, and it does not start again", async () => {
