@@ -77,6 +77,7 @@ export function embeddedNode(process: Process, embedded: Embedded, fixed: FixedR
     // The member has started before the program, so its own work runs on no machine.
     onChange: (listener) => inner.onChange(() => process.run(listener)),
     async bootstrap() {},
+    recover: (options) => inner.recover(options),
     handover() {},
     async close() {
       release();
