@@ -21,7 +21,9 @@ dns.lookup = async (host, options) => {
 // A proxy then knows who calls.
 const { connect } = net.Socket.prototype;
 net.Socket.prototype.connect = function (...args) {
-  Object.assign([args[0]].flat()[0], { localAddress: HOST });
+  // A copy, because an HTTP agent names its pool of sockets after the options.
+  const list = Array.isArray(args[0]) ? args[0] : args;
+  list[0] = { ...list[0], localAddress: HOST };
   return connect.apply(this, args);
 };
 
