@@ -105,10 +105,9 @@ export function describe({ generation, source, recovery }: Founding): Omit<Recov
   if (source === undefined) return { ...result, source: undefined, mayLose: "everything: no copy of the data is left" };
   const { replica, position } = source;
   const time = position.time === 0 ? undefined : position.time;
-  const since = time === undefined ? "" : ` after ${new Date(time).toISOString()}`;
   const losses = [];
   if (!position.isSealed)
-    losses.push(replica ? `writes that had not reached ${replica.name}${since}` : `all writes${since}`);
+    losses.push(replica ? `writes that had not reached ${replica.name}` : "all writes after the backup");
   if (position.generation < generation - 1) losses.push(`all writes after generation ${position.generation}`);
   return {
     ...result,

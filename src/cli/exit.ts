@@ -105,7 +105,9 @@ export function textOf(error: unknown): string {
 /** The error's message on one line, with a hint on what to do. */
 export function reasonOf(error: unknown): string {
   const text = textOf(error);
-  const hint = StoreError.is(error) ? (restartHint(error) ?? HINTS[error.code]) : undefined;
+  // The hints are about members.
+  const hasHint = StoreError.is(error) && !/backup target|bootstrap hook/.test(text);
+  const hint = hasHint ? (restartHint(error) ?? HINTS[error.code]) : undefined;
   // The argument parser prefixes its messages with "error: ", and adds a second line.
   const line = text.replace(/^error: /, "").replace(/\s*\n\s*/g, " ");
   return withRunnableCommands(hint === undefined ? line : `${line} (${hint})`);

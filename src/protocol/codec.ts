@@ -426,6 +426,6 @@ export function decodeServerHello(bytes: Uint8Array, start: number = 0): ServerH
     maxMessageBytes: from.count(),
     maxCalls: from.count(),
     maxCallBytes: from.count(),
-    recoveryRevision: fields > 7 ? from.count() : undefined,
+    ...(fields > 7 && { recoveryRevision: from.count() }),
   };
 }

@@ -21,7 +21,7 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   const empty = await open("b", "empty");
   await expect.poll(() => a!.isReady, { timeout: 60_000 }).toBe(false);
   expect((await recover(1, "--dry-run")).stdout).toMatch(
-    /^source: replica a, at revision 2, \d+ s old\nmay be lost: writes that had not reached a after .+\nNothing was changed\n$/,
+    /^source: replica a, at revision 2, \d+ s old\nmay be lost: writes that had not reached a\nNothing was changed\n$/,
   );
   expect(a!.isReady).toBe(false);
   const result = JSON.parse((await recover(1, "--lock-delay", "0s", "-w", "json")).stdout);

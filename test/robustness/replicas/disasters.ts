@@ -146,7 +146,7 @@ export const DISASTERS: Readonly<Record<string, (run: Run) => Promise<void>>> = 
         "SIGKILL",
       );
       const output = await recover(platform, [leader, await platform.start()]);
-      assert.ok(output.startsWith(`source: replica ${leader.probe!.name},`));
+      assert.ok(output.startsWith(`source: replica ${leader.machine.name}-`));
       await comeBack(run, 3);
     });
   }),

@@ -254,7 +254,7 @@ describe("recover", () => {
     const plan = { source: { kind: "backup", name: nameOf(good!), time: good!.time }, corrupt: [bad], generation: 2 };
     expect(await recover(rig, "y", { dryRun: true })).toMatchObject({
       ...plan,
-      mayLose: expect.stringMatching(/^all writes after 2/),
+      mayLose: "all writes after the backup",
     });
     await expectWaiting(rig, /quorate recover ws:\/\/[xyz]:7401/);
     expect(await recover(rig, "y")).toMatchObject(plan);

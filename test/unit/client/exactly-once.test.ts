@@ -245,6 +245,7 @@ test("exactly the state machine's errors for a write with a sequence number are 
   /** State machine errors that such a write never gets, or gets before it is evaluated. */
   const others: readonly ErrorCode[] = [
     "LEADER_CHANGED",
+    "STOPPED",
     "MEMBER_NOT_FOUND",
     "MEMBER_EXISTS",
     "PEER_URL_EXISTS",

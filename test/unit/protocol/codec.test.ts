@@ -624,6 +624,8 @@ describe("the handshake", () => {
   test("carries version, ids and limits", () => {
     expect(decodeClientHello(Uint8Array.from(encodeClientHello(9)))).toBe(9);
     expect(decodeServerHello(Uint8Array.from(encodeServerHello(hello)))).toStrictEqual(hello);
+    const recovered = { ...hello, recoveryRevision: 2 ** 51 };
+    expect(decodeServerHello(Uint8Array.from(encodeServerHello(recovered)))).toStrictEqual(recovered);
   });
 
   test("reports a different server version, whatever follows it", () => {
@@ -638,7 +640,7 @@ describe("the handshake", () => {
 
   test("later versions may add fields", () => {
     expect(decodeClientHello(Uint8Array.from(pack(["quorate", 2, { compression: true }].slice(0, 2))))).toBe(2);
-    expect(decodeServerHello(Uint8Array.from(pack(["quorate", 1, 1n, 2n, 3, 4, 5, "more"])))).toMatchObject({
+    expect(decodeServerHello(Uint8Array.from(pack(["quorate", 1, 1n, 2n, 3, 4, 5, 6, "more"])))).toMatchObject({
       maxCalls: 4,
     });
   });
