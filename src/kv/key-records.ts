@@ -228,6 +228,9 @@ export class KeyRecords {
   protected adopt(words: Uint32Array, number: (tag: number) => number): void {
     const slab = this.#newSlab(words, words.length);
     for (let at = 0; at < words.length; at += sizeAt(words, at)) {
+      // Checksums do not prove that the sender of a checkpoint is correct.
+      const fits = words[at + 1]! <= words.byteLength && words[at + 2]! > 0 && words[at + 2]! <= words.length;
+      if (!fits || at + sizeAt(words, at) > words.length) fail("kv-index", "an entry of the saved index is malformed");
       words[at] = number(words[at]!);
       this.#addresses.set(words[at]!, slab * SLAB + at);
     }

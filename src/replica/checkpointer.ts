@@ -24,7 +24,7 @@ const CHECK_INTERVAL_MS = 1_000;
  * A new checkpoint is due when the old one lacks this fraction of the revisions. The next start may wait for a stop. So
  * a stop writes one only if that takes less time than it saves the start.
  */
-const DUE_FRACTION = { background: 1 / 8, stop: 1 / 3 } as const;
+const DUE_FRACTION = { background: 1 / 8, stop: 1 / 2 } as const;
 /**
  * How long a checkpoint in the background waits after the last one or the start, for each revision. That limits
  * checkpoints to about 1 % of one CPU, and keeps them out of a bulk load.
@@ -47,8 +47,8 @@ export interface CheckpointerOptions {
   readonly machine: StateMachine;
   /** The checkpoint from which the key index was loaded, if any. */
   readonly loaded: LoadedCheckpoint | undefined;
-  /** A removed member never starts again, so it writes no checkpoint. */
-  readonly isRemoved: () => boolean;
+  /** A removed member never starts again, and a failed one releases its directory. Neither writes a checkpoint. */
+  readonly isOver: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -145,13 +145,15 @@ export class Checkpointer {
 
   /** Writes a checkpoint if one is due. Never rejects, because the member needs none. */
   async #write(isBackground: boolean): Promise<void> {
-    const { world, state, machine, isRemoved } = this.#o;
+    const { world, state, machine, isOver } = this.#o;
     const { disk, clock, checksum, log, checkpointRevisions = Infinity } = world;
     const { flushed, rewrites } = state;
     const weight = weightOf(flushed);
     const due = Math.max(checkpointRevisions, DUE_FRACTION[isBackground ? "background" : "stop"] * weight);
     if (weight - (this.#saved?.weight ?? 0) < due) return;
-    const isObsolete = (): boolean => state.rewrites !== rewrites || isRemoved() || (isBackground && this.#isStopped);
+    // The next generation begins with a copy of a sealed state.
+    const isObsolete = (): boolean =>
+      state.rewrites !== rewrites || isOver() || machine.generation.isSealed || (isBackground && this.#isStopped);
     async function* paced(steps: Iterator<CheckpointPart | undefined>): AsyncGenerator<CheckpointPart> {
       for (;;) {
         if (isObsolete()) throw new StoreError("CANCELLED");

@@ -826,7 +826,7 @@ export class Replica {
       state: this.#state,
       machine: this.machine,
       loaded,
-      isRemoved: () => this.#removal.isRemoved,
+      isOver: () => this.#removal.isRemoved || this.isStopped,
       onFailure: (error) => this.fail(error),
     });
   }

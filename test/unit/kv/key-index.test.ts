@@ -37,6 +37,16 @@ function allNames(keys: KeyIndex, page = 7): string[] {
   }
 }
 
+test.each([
+  ["no record", 2, 0],
+  ["too many records", 2, 1_000],
+  ["too long a name", 1, 1_000],
+])("a saved entry with %s is rejected", (_, word, value) => {
+  const slab = [...example().keys.save(9, () => {})].find((each) => each !== undefined)!.slice();
+  slab[word] = value;
+  expect(() => new KeyIndex(ZEROS).load(slab)).toThrow(InvariantError);
+});
+
 test.each([0, 1, 224, 225, 224 * 224 + 1])("a saved index of %i keys is loaded, and takes further changes", (count) => {
   const nameOf = (i: number): Uint8Array => bytes(`${"p".repeat(i % 3)}${Math.imul(i, 0x9e37_79b1) >>> 0}`);
   const add = (keys: KeyIndex, i: number): void => keys.append(keys.add(nameOf(i)), i + 1, 0, i + 1, 1, 20);

@@ -70,7 +70,7 @@ export class CheckpointedStore {
     this.isFromCheckpoint = checkpoint !== undefined;
     this.checkpointer = new Checkpointer({
       ...{ world, state: dir.state, machine, loaded: checkpoint },
-      isRemoved: () => this.isRemoved,
+      isOver: () => this.isRemoved,
       onFailure: (error) => this.failures.push(error),
     });
     this.checkpointer.start();
@@ -177,7 +177,7 @@ export async function expectReceivedEqualsRebuilt(from: CheckpointedStore, file:
   const { machine, checkpoint: loaded } = await loader.finish(state);
   const failures: unknown[] = [];
   const onFailure = (error: unknown) => void failures.push(error);
-  const checkpointer = new Checkpointer({ world, state, machine, loaded, isRemoved: () => false, onFailure });
+  const checkpointer = new Checkpointer({ world, state, machine, loaded, isOver: () => false, onFailure });
   checkpointer.start();
   await checkpointer.scrubbed;
   expect(failures).toEqual([]);

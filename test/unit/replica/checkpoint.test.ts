@@ -424,11 +424,12 @@ describe("the checkpointer", () => {
     expect(store.logged.filter((line) => line.startsWith("wrote"))).toEqual([]);
   });
 
-  test("of a removed member writes nothing", async () => {
+  test.each(["removed", "sealed"])("of a %s member writes nothing", async (kind) => {
     const disk = await newDisk();
     const store = await CheckpointedStore.open(disk, 1);
     fill(store, 0, 10);
-    store.isRemoved = true;
+    if (kind === "removed") store.isRemoved = true;
+    else store.apply({ kind: "clusterSeal" });
     await store.close();
     expect(await disk.exists(CHECKPOINT)).toBe(false);
   });
