@@ -16,7 +16,10 @@ export interface SimulatedNodeOptions {
   readonly dir?: string | undefined;
   readonly peers?: unknown;
   readonly join?: unknown;
+  readonly backup?: unknown;
   readonly autopilot?: boolean | AutopilotOptions | undefined;
+  /** Also true if `backup` implies the autopilot. */
+  readonly hasAutopilot: boolean;
 }
 
 /**

@@ -116,10 +116,15 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
-      const simulated = simulatedNodes.open?.(options, fixedReplica);
+      const isImplied =
+        options.autopilot === undefined &&
+        options.backup !== undefined &&
+        (options.peers ?? options.join ?? options.listenPeerUrl) === undefined;
+      const hasAutopilot = isImplied || Boolean(options.autopilot);
+      const simulated = simulatedNodes.open?.({ ...options, hasAutopilot }, fixedReplica);
       if (simulated !== undefined) {
         const { replica, router } = await simulated;
-        return new Node(replica, router, Boolean(options.autopilot));
+        return new Node(replica, router, hasAutopilot);
       }
       const {
         log: logger = warningsOnly(options.name ?? "default"),
@@ -128,10 +133,6 @@ export class Node implements AsyncDisposable {
         autopilot: given,
         ...rest
       } = copyOptions(options);
-      const isImplied =
-        given === undefined &&
-        rest.backup !== undefined &&
-        (rest.peers ?? rest.join ?? rest.listenPeerUrl) === undefined;
       const autopilot = given ?? isImplied;
       if (thread === true && rest.backup?.target !== undefined) {
         throw badConfig("backup.target cannot move to a worker thread: use backup.url, or no thread");
@@ -147,7 +148,7 @@ export class Node implements AsyncDisposable {
         const startThread = await threads?.threadStarter(settings, log);
         replica = await openAutopilot(rest, settings, { log, signal, startThread });
       }
-      const node = new Node(replica, router, autopilot !== false);
+      const node = new Node(replica, router, hasAutopilot);
       if (isImplied) await node.#opened(signal);
       return node;
     } catch (error) {

@@ -450,19 +450,19 @@ export class Run implements ProcessOwner, HttpOwner {
     const { notSimulated } = this.journal;
     if (options.dir === undefined)
       notSimulated.add("Node.open() has no `dir`, but the simulated members keep their data");
-    if ("backup" in options && options.backup) notSimulated.add("the option `backup` writes and restores nothing");
+    if (options.backup !== undefined) notSimulated.add("the option `backup` writes and restores nothing");
     if (!(options.autopilot || options.peers || options.join) && this.#options.learned.members.size > 1)
       notSimulated.add("without `autopilot`, `peers` or `join`, each Node.open() would be a cluster of its own");
     const embedded = this.#embedded.get(name);
     if (embedded !== undefined) {
-      if (Boolean(options.autopilot) === (this.declared.autopilot !== undefined))
+      if (options.hasAutopilot === (this.declared.autopilot !== undefined))
         return embeddedNode(process, embedded, fixed);
       throw badConfig(`the option \`member\` of ${name} and its call of Node.open() must agree about the autopilot`);
     }
     const { voters, standbys, swapAfterMs, stabilizationMs } =
       typeof options.autopilot === "object" ? options.autopilot : {};
     const autopilot = { voters, standbys, swapAfterMs, stabilizationMs };
-    this.#options.learned.members.set(name, options.autopilot ? { autopilot } : true);
+    this.#options.learned.members.set(name, options.hasAutopilot ? { autopilot } : true);
     this.hasLearned = true;
     return new Promise(() => {});
   }

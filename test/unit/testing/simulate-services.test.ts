@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { Node } from "../../../src/index.ts";
 import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { failureOf, withOwnSeeds } from "../../support/simulation.ts";
@@ -114,6 +115,16 @@ describe("HTTP", () => {
     const failure = await failureOf(call(listener, user, { checks: {} }));
     expect(failure.message).toContain(message);
   });
+});
+
+test("a single member with `backup` has the autopilot, and a pass says that nothing is backed up", async () => {
+  const program = async (): Promise<void> => {
+    await using node = await Node.open({ dir: "data", backup: { url: "s3://bucket/app" } });
+    await node.client().put("a", "1");
+    await node.handover();
+  };
+  const [run] = await simulate((sim) => sim.machine("app", program), { ...QUIET, members: undefined });
+  expect(run!.coverage.notSimulated).toEqual(["the option `backup` writes and restores nothing"]);
 });
 
 describe("an entry file", () => {
