@@ -18,7 +18,7 @@ import type { Timer } from "../clock.ts";
 import type { Random } from "../random.ts";
 import { MAX_TIMER_MS } from "./clock.ts";
 import { Globals } from "./globals.ts";
-import { clearTimeout, nextTick } from "./real-time.ts";
+import { clearTimeout, nextTick, setImmediate } from "./real-time.ts";
 import { NETWORK_PATCHES, type NetworkHost } from "./sandbox-http.ts";
 
 /** What a simulated machine provides to the code that runs on it. */
@@ -398,6 +398,43 @@ function patchSideEffects(): (() => void)[] {
   ];
 }
 
+const FILE_READS = "access stat lstat readFile readdir realpath".split(" ");
+
+/**
+ * An entry file reads files synchronously, and gets the result in an immediate, because Node's thread pool is not
+ * deterministic. `express.static`, for one, looks for a file at each request.
+ */
+function patchFileReads(): (() => void)[] {
+  const sync = (name: string, args: unknown[]): unknown => Reflect.get(fs, `${name}Sync`)(...args);
+  const withCallback =
+    (name: string): Simulated =>
+    (host, args) => {
+      const callback = args.at(-1);
+      // A synchronous read of standard input would block.
+      if (!host.identity.hasEntryFile || typeof callback !== "function" || args[0] === 0) return UNCHANGED;
+      // The other forms of `read` have no synchronous equivalent, or return another buffer.
+      if (name === "read" && !ArrayBuffer.isView(args[1])) return UNCHANGED;
+      try {
+        const result = sync(name, args.slice(0, -1));
+        setImmediate(() => callback(null, result, ...(name === "read" ? [args[1]] : [])));
+      } catch (error) {
+        setImmediate(() => callback(error));
+      }
+      return undefined;
+    };
+  const withPromise =
+    (name: string): Simulated =>
+    (host, args) =>
+      host.identity.hasEntryFile
+        ? new Promise<void>((resolve) => setImmediate(resolve)).then(() => sync(name, args))
+        : UNCHANGED;
+  return [
+    // `createReadStream` calls the last three.
+    ...[...FILE_READS, "open", "read", "close"].map((name) => patch(fs, name, withCallback(name))),
+    ...FILE_READS.map((name) => patch(fs.promises, name, withPromise(name))),
+  ];
+}
+
 function patchProcess(): (() => void)[] {
   // Jest gives tests a copy of `process`, which gets no events.
   const realProcess: object = runInThisContext("process");
@@ -452,6 +489,7 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
   if (current.getStore() !== undefined) throw badConfig("simulate() cannot run inside a simulation");
   if (users++ === 0) {
     undo = [...patchTime(), ...patchRandomness(), ...patchProcess(), ...patchOutput(), ...patchSideEffects()];
+    undo.push(...patchFileReads());
     for (const [owner, name, simulated] of NETWORK_PATCHES) if (name in owner) undo.push(patch(owner, name, simulated));
     syncBuiltinESMExports();
     hook.enable();

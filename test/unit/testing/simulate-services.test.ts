@@ -210,6 +210,25 @@ describe("an entry file", () => {
     await simulate((sim) => sim.machine("app", join(dir, name)), QUIET);
   });
 
+  test.each([
+    "await fs.promises.readFile(file, 'utf8')",
+    "await new Promise((resolve) => fs.readFile(file, 'utf8', (_, data) => resolve(data)))",
+    "await require('node:stream/consumers').text(fs.createReadStream(file))",
+    "await new Promise((resolve) => fs.stat(file + '.no', (error) => resolve(error.code === 'ENOENT' && 'hi')))",
+  ])("reads a file with %s", async (read) => {
+    const dir = project({
+      page: "hi",
+      "main.cjs": `const fs = require("node:fs"), file = __dirname + "/page";
+        require("node:http").createServer(async (_, response) => response.end(${read})).listen(80);`,
+    });
+    let seen: unknown;
+    await simulate((sim) => {
+      sim.machine("web", join(dir, "main.cjs"));
+      sim.machine("user", async () => (seen = await textOf("http://web")));
+    }, QUIET);
+    expect(seen).toBe("hi");
+  });
+
   test("fails the test if it keeps ending with an exit code", async () => {
     const exiting = run("process.stdout.write('no config\\n'); process.exitCode = 2;", { durationMs: 5_000 });
     expect((await failureOf(exiting.result)).message).toMatch(/exits with code 2[\s\S]*no config/);
