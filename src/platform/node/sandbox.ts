@@ -5,6 +5,7 @@
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";
 import { ChildProcess } from "node:child_process";
 import crypto from "node:crypto";
+import channels from "node:diagnostics_channel";
 import { EventEmitter } from "node:events";
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
@@ -13,6 +14,7 @@ import { performance as nodePerformance } from "node:perf_hooks";
 import timers from "node:timers";
 import { format, stripVTControlCharacters } from "node:util";
 import { runInThisContext } from "node:vm";
+import type { Worker } from "node:worker_threads";
 import { badConfig } from "../../base/errors.ts";
 import type { Timer } from "../clock.ts";
 import type { Random } from "../random.ts";
@@ -87,6 +89,8 @@ export class Sandbox {
   readonly events: EventEmitter = new EventEmitter();
   /** The real timers that stand for simulated ones. */
   readonly #timeouts: NodeTimeout[] = [];
+  /** Undefined after `close`. */
+  #cleanUps: (() => void)[] | undefined = [];
 
   constructor(host: SandboxHost) {
     this.host = host;
@@ -115,6 +119,15 @@ export class Sandbox {
 
   close(): void {
     for (const timeout of this.#timeouts.splice(0)) clearTimeout(timeout);
+    for (const cleanUp of this.#cleanUps ?? []) outsideSandbox(cleanUp);
+    this.#cleanUps = undefined;
+  }
+
+  /** Ends something real that would end with a real process. Not for a function, whose modules outlive it. */
+  onClose(cleanUp: () => void): void {
+    if (!this.host.identity.hasEntryFile) return;
+    if (this.#cleanUps === undefined) outsideSandbox(cleanUp);
+    else this.#cleanUps.push(cleanUp);
   }
 
   /**
@@ -435,6 +448,12 @@ function patchFileReads(): (() => void)[] {
   ];
 }
 
+/** Without its listeners, because an application may restart a worker that exits. */
+function endWorker(worker: Worker): void {
+  for (const event of ["exit", "error", "message", "online"]) worker.removeAllListeners(event);
+  void worker.on("error", () => {}).terminate();
+}
+
 function patchProcess(): (() => void)[] {
   // Jest gives tests a copy of `process`, which gets no events.
   const realProcess: object = runInThisContext("process");
@@ -444,6 +463,7 @@ function patchProcess(): (() => void)[] {
       patch(console, name, (host, args, real) => (host.log(format(...args)) ? real() : undefined)),
     ),
     patch(realProcess, "emit", (host, [event, reason], real) => {
+      if (event === "worker") current.getStore()!.onClose(() => endWorker(reason as Worker));
       if (event !== "unhandledRejection") return real();
       host.onUncaught(reason, true);
       return true;
@@ -459,6 +479,12 @@ function patchProcess(): (() => void)[] {
         return true;
       }),
     ]),
+    // Monitoring libraries subscribe at each start.
+    patch(channels, "subscribe", (_, args) => {
+      const [name, listener] = args as Parameters<typeof channels.subscribe>;
+      current.getStore()!.onClose(() => channels.unsubscribe(name, listener));
+      return UNCHANGED;
+    }),
     patch(os, "hostname", (host) => host.identity.name),
     patchMicrotasks(),
   ];

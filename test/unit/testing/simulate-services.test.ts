@@ -1,4 +1,5 @@
 /** Services in `simulate`: HTTP between machines, and entry files. test/e2e/simulate-services.test.ts runs real ones. */
+import { hasSubscribers, subscribe, unsubscribe } from "node:diagnostics_channel";
 import { lookup } from "node:dns";
 import { once } from "node:events";
 import { readdirSync, writeFileSync } from "node:fs";
@@ -8,6 +9,7 @@ import { hostname } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Node } from "../../../src/index.ts";
 import { type Fault, type Program, type SimulateOptions, simulate } from "../../../src/testing/index.ts";
@@ -237,6 +239,20 @@ describe("an entry file", () => {
   test("a pass names a worker thread", async () => {
     const [summary] = await run("new (require('node:worker_threads').Worker)('', { eval: true });").result;
     expect(summary!.coverage.notSimulated).toEqual(["the worker threads of app are real"]);
+  });
+
+  test("its worker threads and its subscriptions to diagnostics channels end with it", async () => {
+    const workers: Worker[] = [];
+    const keep = (worker: unknown): unknown => workers.push(worker as Worker);
+    subscribe("app:worker", keep);
+    onTestFinished(() => void unsubscribe("app:worker", keep));
+    await run(`const channels = require("node:diagnostics_channel"), { Worker } = require("node:worker_threads");
+      channels.subscribe("app:event", () => {});
+      const start = () => new Worker("setInterval(() => {}, 1000)", { eval: true }).on("exit", start);
+      channels.channel("app:worker").publish(start());`).result;
+    expect(hasSubscribers("app:event")).toBe(false);
+    expect(workers).toHaveLength(2);
+    for (const worker of workers) if (worker.threadId !== -1) await once(worker, "exit");
   });
 
   test("says which modules are shared, and sends no real signal", async () => {
