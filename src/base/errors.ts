@@ -216,6 +216,8 @@ export class StoreError extends Error {
    * @useDeclaredType
    */
   readonly code: ErrorCode;
+  /** The gRPC status code that etcd uses for this error. */
+  readonly status: Status;
   /** Whether the operation took effect. */
   readonly outcome: Outcome;
   /** Structured details of the error, for example `compactRevision`. */
@@ -226,6 +228,7 @@ export class StoreError extends Error {
     // Node.js would print an own `cause` that is undefined.
     super(options.message ?? ERRORS[code].message, options.cause === undefined ? {} : options);
     this.code = code;
+    this.status = (ERRORS[code] satisfies ErrorDefinition).status;
     this.outcome = options.outcome ?? "rejected";
     this.details = options.details ?? {};
   }
@@ -234,12 +237,6 @@ export class StoreError extends Error {
   toJSON(): unknown {
     const { name, code, status, outcome, message, details } = this;
     return jsonOf({ name, code, status, outcome, message, details });
-  }
-
-  /** The gRPC status code that etcd uses for this error. */
-  get status(): Status {
-    const definition: ErrorDefinition = ERRORS[this.code];
-    return definition.status;
   }
 
   /** Whether `error` is a `StoreError`. If `code` is given, the error must also have that code. */

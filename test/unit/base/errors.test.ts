@@ -34,6 +34,11 @@ describe("StoreError", () => {
     expect(Object.hasOwn(new StoreError("TIMEOUT", { cause }), "cause")).toBe(false);
   });
 
+  test("`status` can be assigned, because Koa and http-errors do that to each error", () => {
+    const error = Object.assign(new StoreError("TIMEOUT"), { status: 500 });
+    expect(StoreError.is(error, "TIMEOUT")).toBe(true);
+  });
+
   test("is() distinguishes it from other errors, and by code", () => {
     const error: unknown = new StoreError("TIMEOUT");
     expect(StoreError.is(error)).toBe(true);
