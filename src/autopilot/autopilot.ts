@@ -266,6 +266,8 @@ export class Autopilot implements Stage {
 
   async #found(founding: Founding): Promise<void> {
     const { generation, recovery } = founding;
+    // Another call may have begun one since the caller has looked. Both would write to the same directory.
+    if (this.#founding !== undefined) throw badConfig(`${this.state.name} is founding a generation already`);
     this.#founding = founding;
     try {
       await this.#founder.found(founding, this.member?.replica, (cluster) => {

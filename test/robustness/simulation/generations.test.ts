@@ -63,6 +63,17 @@ describe("the target as the bootstrap hook", () => {
     expect(await rig.get("a")).toBe("1");
   });
 
+  test("two calls of bootstrap at once found one generation", async () => {
+    const rig = await started(5, ["a"]);
+    killAll(rig);
+    await rig.start(["x"]);
+    await rig.world.runFor(2_000);
+    const { autopilot } = rig.replicas.get("x");
+    const results = await rig.world.settle(Promise.allSettled([autopilot.bootstrap(), autopilot.bootstrap()]));
+    expect(results).toMatchObject([{ status: "fulfilled" }, { reason: { code: "BAD_CONFIG" } }]);
+    await rig.ready();
+  });
+
   test("a target that ignores create-if-absent is refused", async () => {
     const rig = setUp(3, withBackup());
     rig.world.backupTarget.fault = "careless";
