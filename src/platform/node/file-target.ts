@@ -2,6 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { link, mkdir, readdir, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { StoreError } from "../../base/errors.ts";
 import type { BackupTarget } from "../backup-target.ts";
 import { readFileChunks, syncDirectory, writeFileAtomically } from "./files.ts";
 
@@ -14,7 +15,44 @@ const unless =
     if (error.code !== code) throw error;
   };
 
+/**
+ * A call to a network volume can hang, and cannot be aborted. It then blocks one of the four threads that Node.js has for
+ * all files, also for the WAL. So no call begins while one that has timed out goes on.
+ */
 export function fileTarget(root: string): BackupTarget {
+  const target = unguarded(root);
+  const calls = new Set<{ readonly signal: AbortSignal }>();
+  const begin = (signal: AbortSignal): (() => void) => {
+    if ([...calls].some((call) => StoreError.is(call.signal.reason, "UNAVAILABLE"))) {
+      throw new Error(`an earlier call to ${root} still hangs`);
+    }
+    const call = { signal };
+    calls.add(call);
+    return () => calls.delete(call);
+  };
+  const guarded = async <T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> => {
+    const end = begin(signal);
+    return work().finally(end);
+  };
+  async function* read(signal: AbortSignal, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    const end = begin(signal);
+    try {
+      yield* chunks;
+    } finally {
+      end();
+    }
+  }
+  return {
+    put: (name, chunks, signal) => guarded(signal, () => target.put(name, chunks, signal)),
+    create: (name, bytes, signal) => guarded(signal, () => target.create(name, bytes, signal)),
+    get: (name, signal) =>
+      guarded(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
+    list: (prefix, signal) => guarded(signal, () => target.list(prefix, signal)),
+    delete: (name, signal) => guarded(signal, () => target.delete(name, signal)),
+  };
+}
+
+function unguarded(root: string): BackupTarget {
   const write = async (path: string, chunks: AsyncIterable<Uint8Array>): Promise<void> => {
     const dir = dirname(path);
     if ((await mkdir(dir, { recursive: true, mode: 0o700 })) !== undefined) await syncDirectory(dirname(dir));

@@ -2,9 +2,11 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { inspect } from "node:util";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -72,6 +74,21 @@ describe("file:", () => {
     for (const name of ["a/1", "b/1"]) await target.put(name, chunksOf(randomBytes(1)), signal);
     expect(["old.part", "new.part"].map((name) => existsSync(join(root, "a", name)))).toEqual([false, true]);
     expect(exposedPaths(root)).toEqual([]);
+  });
+
+  test.each([
+    ["UNAVAILABLE", "rejected"],
+    ["CANCELLED", "fulfilled"],
+  ] as const)("while a call that was given up with %s goes on, the next one is %s", async (code, status) => {
+    const target = await openBackupUrl(`file:${temporaryDir()}`);
+    const chunks = new PassThrough();
+    const first = new AbortController();
+    const slow = target.put("a/1", chunks, first.signal);
+    first.abort(new StoreError(code));
+    expect(await Promise.allSettled([target.list("a/", signal)])).toMatchObject([{ status }]);
+    chunks.end("1");
+    await slow;
+    expect(await target.list("a/", signal)).toEqual(["a/1"]);
   });
 });
 
