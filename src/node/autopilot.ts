@@ -1,10 +1,12 @@
 /** Assembles a replica with the autopilot on Node.js. */
+
 import { Autopilot, type Resume, type Suspended } from "../autopilot/autopilot.ts";
 import { withoutLock } from "../autopilot/directory.ts";
 import { type LocalReplica, throughStages } from "../autopilot/local-replica.ts";
 import { type AutopilotOptions, addressesIn } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
+import { relativePathOf } from "../platform/node/backup-url.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { absolutePath } from "../platform/node/files.ts";
 import { NodeRandom } from "../platform/node/random.ts";
@@ -24,10 +26,11 @@ interface ReplicaHooks extends MemberHooks {
 
 /** Throws the errors of `Node.open`. If another process has the directory, this one waits for it as a spare. */
 export async function openAutopilot(
-  given: MemberOptions,
+  asGiven: MemberOptions,
   autopilot: AutopilotOptions,
   hooks: ReplicaHooks,
 ): Promise<LocalReplica> {
+  const given = withAbsoluteTarget(asGiven);
   // To ignore it would make each replica a cluster of its own, only because an environment variable has no value.
   if (given.listenPeerUrl === "") {
     throw badConfig(
@@ -41,6 +44,20 @@ export async function openAutopilot(
   const { log, signal } = hooks;
   const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { ...hooks, signal });
   return throughStages(await openOrWait({ ...options, log, signal, open }));
+}
+
+/** A worker thread or a takeover opens the target again, maybe after the working directory has changed. */
+function withAbsoluteTarget(options: MemberOptions): MemberOptions {
+  const { backup, listenPeerUrl, peers } = options;
+  const path = relativePathOf(backup?.url ?? "");
+  if (path === undefined) return options;
+  // With a target of its own, each replica would found a cluster of its own.
+  if ((listenPeerUrl ?? peers) !== undefined) {
+    throw badConfig(
+      `all replicas need the same backup target, but file:${path} is relative: use s3://BUCKET/PREFIX, or the absolute path of a volume that they share`,
+    );
+  }
+  return { ...options, backup: { ...backup, url: `file:${absolutePath(path)}` } };
 }
 
 export async function startReplica(

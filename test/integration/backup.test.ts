@@ -97,6 +97,11 @@ test("a second restore of one backup gives no fencing token again", async () => 
   expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
 });
 
+test("replicas with a peer address refuse a relative path, which would give each a target of its own", async () => {
+  const options = { listenPeerUrl: "ws://127.0.0.1:0", autopilot: true, backup: { url: "file:backups" } };
+  await expect(Node.open(options)).rejects.toThrow("all replicas need the same backup target");
+});
+
 test.each<[unknown, string]>([
   [{}, "either url or target"],
   ["s3://id:hunter2@bucket", "must be an object, such as { url }"],

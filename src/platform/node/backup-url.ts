@@ -1,4 +1,4 @@
-import { resolve } from "node:path";
+import { isAbsolute, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { badConfig } from "../../base/errors.ts";
 import type { BackupTarget } from "../backup-target.ts";
@@ -6,6 +6,12 @@ import { fileTarget } from "./file-target.ts";
 import { s3Target } from "./s3-target.ts";
 
 export const isBackupUrl = (text: string): boolean => /^(s3|file):/.test(text);
+
+/** The path of a "file:" URL, if it depends on the working directory. */
+export function relativePathOf(text: string): string | undefined {
+  const path = /^file:(.+)/.exec(text)?.[1];
+  return path === undefined || isAbsolute(path) ? undefined : path;
+}
 
 /** Does not touch the target yet. Throws `BAD_CONFIG`, without quoting the URL: a user may have put a password there. */
 export async function openBackupUrl(text: string, givenEndpoint?: string): Promise<BackupTarget> {
