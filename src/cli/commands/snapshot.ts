@@ -151,6 +151,7 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   // Check all directories first. Otherwise the command could stop half-way at one that is not empty.
   for (const { dir } of targets) await requireNewDir(dir);
   const file = await newestAt(given);
+  const { isBackupUrl } = await import("../../platform/node/backup-url.ts");
   let { bumpRevision } = options;
   let warning = "";
   const { peers: all } = targets[0]!;
@@ -169,6 +170,7 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
     });
     process.stderr.write(`restored member ${name} (${formatId(memberId)}) at revision ${revision} into ${dir}\n`);
   }
+  if (isBackupUrl(given)) warning += "This is a new cluster, so give it a new backup URL: it cannot use the old one\n";
   process.stderr.write(warning);
   if (cluster !== undefined) {
     const { writeRunConfig } = await import("../config.ts");
