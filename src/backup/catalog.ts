@@ -21,6 +21,7 @@ const CALL_TIMEOUT_MS = 8_000;
 /** An upload or a download fails after this long without progress. */
 const STALL_TIMEOUT_MS = 60_000;
 const PROBE = "create-if-absent";
+const WRITE_PROBE = "writable";
 
 /** All that a target holds, except for older markers. */
 export interface Contents {
@@ -78,6 +79,14 @@ export class Catalog {
     }
     if (!this.#honoursCondition) throw badConfig("the backup target is unsafe: it ignores create-if-absent");
     return decodeMarker(await this.#create(MARKERS + marker.generation, encodeMarker(marker)), marker.generation);
+  }
+
+  /** A target that is full or read-only still responds to reads. */
+  requireWritable(): Promise<void> {
+    async function* content(): AsyncGenerator<Uint8Array, void, undefined> {
+      yield encodeUtf8("yes\n");
+    }
+    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.put(WRITE_PROBE, content(), signal));
   }
 
   /** Newest first. */

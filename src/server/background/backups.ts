@@ -62,10 +62,13 @@ export class Backups implements ReplicaObserver {
    */
   async seal(term: Term): Promise<void> {
     const { replica, clock, log } = this.#o;
-    await this.#requireOwnTarget().catch((error: unknown) => {
+    try {
+      await this.#requireOwnTarget();
+      await this.#catalog.requireWritable();
+    } catch (error) {
       this.#warn(error);
       throw error;
-    });
+    }
     await replica.propose({ kind: "clusterSeal" }, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
     log.info({ generation: replica.machine.generation.number }, "all replicas are closing: sealed the data");
   }

@@ -210,9 +210,9 @@ describe("a clean stop of all replicas", () => {
     expect(markersOf(rig)).toHaveLength(2);
   });
 
-  test("does not seal while the target is down, so the disks start without it", async () => {
+  test.each(["down", "full"] as const)("does not seal while the target is %s, so the disks start", async (fault) => {
     const rig = await started(21, THREE, withBackup());
-    rig.world.backupTarget.fault = "down";
+    rig.world.backupTarget.fault = fault;
     await closeAll(rig, 25_000);
     await rig.start(THREE);
     await rig.ready(5_000);
