@@ -6,6 +6,7 @@ import type { Contents } from "../backup/catalog.ts";
 import { type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { type ClusterId, clusterId } from "../base/ids.ts";
 import { revisionAbove } from "../replica/restore.ts";
+import { LOCK_DELAY_MS } from "./options.ts";
 import type { ClusterIdentity } from "./report.ts";
 import type { Recovery } from "./status.ts";
 
@@ -64,9 +65,17 @@ export function successorOf({ cluster, own, founderId, contents }: Knowledge): F
   const id = cluster?.id ?? marker?.id;
   if (contents === undefined || id === undefined || (marker !== undefined && marker.id !== id)) return undefined;
   const newest = Math.max(cluster?.generation ?? 0, marker?.generation ?? 0);
-  const isResumed = isOwnClaim(marker, founderId) && newest > (cluster?.generation ?? 0);
+  // An old copy of a founder's disk has its id too. A backup shows that the generation has begun since.
+  const hasBegun = newest === cluster?.generation || contents.backups.some((each) => each.generation >= newest);
+  const isResumed = isOwnClaim(marker, founderId) && !hasBegun;
   const generation = isResumed ? newest : newest + 1;
-  if (generation === 1) return contents.backups.length === 0 ? { id, generation, source: undefined } : undefined;
+  if (generation === 1) {
+    // The claim says whether this empty cluster replaces another one.
+    const revision = marker?.revision ?? 1;
+    const founding = { id, generation, source: undefined };
+    if (contents.backups.length > 0) return undefined;
+    return revision > 1 ? { ...founding, recovery: { revision, lockDelayMs: LOCK_DELAY_MS } } : founding;
+  }
   const source = [...(own === undefined ? [] : [own]), ...contents.backups.map((position) => ({ position }))].find(
     ({ position }) => position.isSealed && position.generation === generation - 1,
   );

@@ -419,6 +419,21 @@ describe("recover", () => {
     expect(await tokenOf(rig, "y")).toBeGreaterThan(token);
   });
 
+  test("such an empty cluster gives higher tokens too if its founder dies after the claim", async () => {
+    const rig = await started(44, THREE);
+    const token = await tokenOf(rig, "a");
+    killAll(rig);
+    await rig.start(["x"], { backup: {} });
+    rig.replicas
+      .get("x")
+      .autopilot.bootstrap()
+      .catch(() => {});
+    await rig.until(() => markersOf(rig).length === 1, 5_000);
+    killAll(rig);
+    await rig.start(["x"], { backup: {} });
+    expect(await tokenOf(rig, "x")).toBeGreaterThan(token);
+  });
+
   test("locks wait for the lock delay, also after a restart, and writes do not", async () => {
     const rig = await started(41, ["a"], withBackup());
     await rig.world.settle(acquireLock(rig.replicas.get("a").client, "lock", { ttl: 3_600 }));
