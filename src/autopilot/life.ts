@@ -782,6 +782,9 @@ export class Life {
     if (this.isSuperseded) return `a later generation has replaced this one, and none of its members responds${advice}`;
     if (situation.isOver) {
       if (target === undefined) return `the data is sealed: set the option backup again, or ${this.#o.recovery}`;
+      const owner = target.value?.marker?.id;
+      if (owner !== undefined && owner !== cluster?.id)
+        return `the data is sealed, and the backup target belongs to cluster ${formatId(owner)}: give each cluster its own target`;
       return `the data is sealed: ${target.failure ? waitingForTarget(target.failure) : "waiting for the next generation"}`;
     }
     if (leader !== undefined) {

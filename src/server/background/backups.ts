@@ -117,7 +117,8 @@ export class Backups implements ReplicaObserver {
     };
     const failed = (cause: unknown): void => {
       if (!replica.isRunning || StoreError.is(cause, "CANCELLED")) return;
-      this.#dueAt = clock.now() + Math.min(this.intervalMs, TICK_MS * 2 ** this.failures);
+      // After a seal, the process exits soon, so there is no time for a backoff.
+      this.#dueAt = clock.now() + (this.#isHurried ? 0 : Math.min(this.intervalMs, TICK_MS * 2 ** this.failures));
       this.failures += 1;
       this.#warn(cause);
     };

@@ -1,5 +1,6 @@
 /** Seals and recoveries, on virtual time (docs/operations/backup-and-restore.md). */
 import { describe, expect, test } from "vitest";
+import { readFounderId, writeFounderId } from "../../../src/autopilot/directory.ts";
 import { handOver } from "../../../src/autopilot/local-replica.ts";
 import type { RecoverOptions } from "../../../src/autopilot/status.ts";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
@@ -236,6 +237,45 @@ describe("a clean stop of all replicas", () => {
       expect(await rig.get("y")).toBe("1");
     },
   );
+
+  test("retries the upload of the seal for as long as it may wait", async () => {
+    const rig = await started(24, ["a"], withBackup({ intervalMs: 60_000 }));
+    const closing = rig.replicas.close("a");
+    await rig.until(() => isSealed(rig, "a"), 5_000);
+    rig.world.backupTarget.fault = "down";
+    await rig.world.runFor(17_500);
+    rig.world.backupTarget.fault = undefined;
+    await rig.world.settle(closing, 5_000);
+    expect(backupsOf(rig)[0]!.isSealed).toBe(true);
+  });
+
+  test("an old copy of a founder's disk does not found its generation again", async () => {
+    const rig = await started(25, ["a"], withBackup());
+    const { world } = rig;
+    await closeAll(rig);
+    await rig.start(["a"]);
+    await rig.ready();
+    await backedUp(rig, "a", "2");
+    killAll(rig);
+    // Like the directory of generation 1, it has the founder's id, and nothing of generation 2.
+    const founderId = await world.settle(readFounderId(world.host("a").disk));
+    await world.settle(writeFounderId(world.host("x").disk, founderId!));
+    await rig.start(["x"]);
+    await expectWaiting(rig, /recover/);
+    await recover(rig, "x");
+    expect(await rig.get("x")).toBe("2");
+  });
+
+  test("sealed data says so if its target belongs to another cluster", async () => {
+    const rig = await started(26, ["a"], withBackup());
+    await closeAll(rig);
+    rig.world.backupTarget.objects.clear();
+    await rig.start(["x"]);
+    await rig.ready();
+    await closeAll(rig);
+    await rig.start(["a"]);
+    await expectWaiting(rig, /sealed, and the backup target belongs to cluster/);
+  });
 
   test("a marker alone takes no data away", async () => {
     const rig = await started(23, ["a"], withBackup());
