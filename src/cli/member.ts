@@ -155,7 +155,7 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
     dir: run.node.dir ?? "",
   };
   if (run.launched) process.send?.({ event: "up", ...place } satisfies MemberUp);
-  else if (run.node.autopilot !== undefined) {
+  else if (run.node.autopilot) {
     reportRoles(node, run, () => ({ ...place, id: formatId(node.id), clientUrl: node.clientUrl ?? "" }));
   } else {
     void reportProgress(node, (event) => {
