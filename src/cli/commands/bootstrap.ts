@@ -1,6 +1,8 @@
 /** `quorate bootstrap`: makes a waiting replica with the autopilot bootstrap a cluster. */
 import type { LocalReplica } from "../../autopilot/local-replica.ts";
+import { StoreError } from "../../base/errors.ts";
 import type { ClientTls } from "../../node/tls.ts";
+import { fail } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
 
 /** The replica at a peer address, with the credentials of the command line. */
@@ -14,7 +16,18 @@ export async function replicaAt(
     import("../../node/bootstrap.ts"),
   ]);
   const url = address.includes("://") ? address : `${tls === undefined ? "ws" : "wss"}://${address}`;
-  return { url, ...(await commandsFor(url, secretFile === undefined ? undefined : readSecret(secretFile), tls)) };
+  const { bootstrap, recover } = await commandsFor(
+    url,
+    secretFile === undefined ? undefined : readSecret(secretFile),
+    tls,
+  );
+  return { url, bootstrap: () => bootstrap().catch(explain), recover: (options) => recover(options).catch(explain) };
+}
+
+/** The usual hint for a failed connection names `--endpoints`, which these commands do not use. */
+function explain(error: unknown): never {
+  if (!StoreError.is(error) || !error.message.includes("could not connect to")) throw error;
+  fail("badConnection", `${error.message} (give the peer address of a running replica)`);
 }
 
 export function registerBootstrap(program: QuorateCommand): void {

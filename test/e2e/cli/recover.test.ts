@@ -15,16 +15,18 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   await a!.ready();
   await a!.client().put("key", "kept");
   const recover = (peer: number, ...flags: string[]) => quorate(["recover", `127.0.0.1:${port + peer}`, ...flags]);
-  expect(await recover(0)).toMatchObject({ code: 1, stderr: expect.stringContaining("the cluster has a quorum") });
+  expect(await recover(0)).toMatchObject({ code: 128, stderr: expect.stringContaining("the cluster has a quorum") });
 
   await Promise.all(others.map((node) => node.close()));
+  const { code, stderr } = await recover(2);
+  expect([code, stderr]).toEqual([2, expect.stringMatching(/\(give the peer address of a running replica\)\n$/)]);
   const empty = await open("b", "empty");
   await expect.poll(() => a!.isReady, { timeout: 60_000 }).toBe(false);
   expect((await recover(1, "--dry-run")).stdout).toMatch(
     /^source: replica a, at revision 2, \d+ s old\nmay be lost: writes that had not reached a\nNothing was changed\n$/,
   );
   expect(a!.isReady).toBe(false);
-  const result = JSON.parse((await recover(1, "--lock-delay", "0s", "-w", "json")).stdout);
+  const result = JSON.parse((await recover(1, "--lock-delay", "1s", "-w", "json")).stdout);
   expect(result).toMatchObject({ source: { kind: "replica", name: "a" }, generation: 2 });
   await empty.ready();
   const { kvs, header } = await empty.client().get("key");
