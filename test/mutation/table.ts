@@ -1778,7 +1778,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "route-other-voter",
     what: "a node's client calls a voter of another cluster",
-    edits: [{ in: "Router.#dial", find: "channel.clusterId === this.#clusterId", replace: "true" }],
+    edits: [{ in: "Router.#dial", find: "clusterId === this.#clusterId", replace: "true" }],
     probe: { kind: "rule", file: ROUTER, name: "never calls a voter or a member" },
   },
   {

@@ -32,12 +32,13 @@ const commands = leaves(await buildProgram());
 
 test("has exactly these commands", () => {
   expect(commands.map(([words]) => words)).toEqual([
-    ...["cluster", "server", "bootstrap", "status", "put", "get", "tree", "del", "txn", "watch", "compaction"],
+    ...["cluster", "server", "bootstrap", "recover", "status"],
+    ...["put", "get", "tree", "del", "txn", "watch", "compaction"],
     ...["lease grant", "lease revoke", "lease timetolive", "lease list", "lease keep-alive"],
     ...["lock", "elect"],
     ...["member list", "member add", "member replace", "member remove", "member promote", "member update"],
     ...["move-leader", "endpoint status", "endpoint hashkv", "endpoint health", "doctor", "top", "ui"],
-    ...["snapshot save", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],
+    ...["snapshot save", "snapshot list", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],
     ...["alarm list", "alarm disarm", "auth enable", "auth disable", "auth status"],
     ...["user add", "user passwd", "user delete", "user list", "user get", "user grant-role", "user revoke-role"],
     ...["role add", "role delete", "role list", "role get", "role grant-permission", "role revoke-permission"],
@@ -80,6 +81,7 @@ test("the test below covers every command that changes a cluster and prints the 
       "cluster",
       "server",
       "bootstrap",
+      "recover",
       "status",
       "get",
       "tree",
@@ -91,7 +93,8 @@ test("the test below covers every command that changes a cluster and prints the 
     ],
     // A promotion needs a second running member. It prints its response as `member update` does.
     ...["member list", "member promote", "move-leader", "endpoint status", "endpoint hashkv", "endpoint health"],
-    ...["doctor", "top", "ui", "snapshot save", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],
+    ...["doctor", "top", "ui", "snapshot save", "snapshot list", "snapshot status", "snapshot restore"],
+    ...["diff", "mirror", "check perf"],
     ...["alarm list", "auth status", "user list", "user get", "role list", "role get", "certs init", "version"],
   ]);
 });

@@ -17,6 +17,23 @@ import { freeBlock } from "../../support/ports.ts";
 const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").replaceAll(/ \\\n +/g, " ");
 const COMMANDS = [...PAGE.matchAll(/^quorate (.+)$/gm)].map(([, line]) => line!.split(" "));
 
+test("automatic backups are listed, inspected and restored by their URL", async () => {
+  const cwd = temporaryDir();
+  const url = `file:${join(cwd, "backups")}`;
+  const first = await openNode({ dir: join(cwd, "first"), backup: { url } });
+  const { revision } = (await first.client().put("key", "kept")).header;
+  await first.close();
+  const list = COMMANDS[0]!.map((word) => word.replace(/^s3:.*/, url));
+  expect((await quorate(list)).stdout).toContain(`${url}/`);
+  const [newest] = JSON.parse((await quorate(["snapshot", "list", url, "-w", "json"])).stdout);
+  expect(newest).toMatchObject({ revision, sealed: true });
+  const status = await quorate(["snapshot", "status", newest.url, "-w", "json"]);
+  expect(JSON.parse(status.stdout)).toMatchObject({ revision });
+  expect(await quorate(["snapshot", "restore", url, "--data-dir", "restored"], { cwd })).toMatchObject({ code: 0 });
+  const restored = await openNode({ dir: join(cwd, "restored") });
+  expect((await restored.client().get("key")).kvs[0]?.text()).toBe("kept");
+});
+
 test("a snapshot saved under load is inspected, restored as three members, and has all acknowledged writes", async () => {
   const dir = temporaryDir();
   const { launcher, endpoints } = await startCluster(join(dir, "old"));
@@ -43,7 +60,7 @@ test("a snapshot saved under load is inspected, restored as three members, and h
       words.map((word) => word.replace("127.0.0.1:7400", leaderUrl)),
       { cwd: dir },
     );
-  const [saveWords, statusWords, restoreWords, clusterWords, oneWords, aloneWords] = COMMANDS;
+  const [, saveWords, statusWords, restoreWords, clusterWords, oneWords, aloneWords] = COMMANDS;
   const before = [...acknowledged];
   const saved = await run(saveWords!);
   expect(saved).toMatchObject({ code: 0, stderr: "" });

@@ -251,6 +251,7 @@ test("every alert is triggered by a test here", () => {
     ...PROCESS,
     "QuorateClusterDown",
     "QuorateNoBackup",
+    "QuorateBackupsFail",
   ];
   firing.push("QuorateStateHashMismatch", "QuorateApplyStalled", "QuorateSecondCluster");
   firing.push("QuorateNoFailureTolerance", "QuorateNoZoneFailureTolerance");
