@@ -40,7 +40,10 @@ async function expectCompareAndSet(hookOf: (name: string) => Hook): Promise<void
   for (const id of ["second", "late"]) expect(await hookOf("race")(id, 2)).toBe("second");
 
   // Two replicas that cannot find each other: only one bootstraps.
-  const options = { listenPeerUrl: "ws://127.0.0.1:0", log: silent, autopilot: { bootstrap: hookOf("web-cluster") } };
+  const bootstrap = vi.fn(hookOf("web-cluster"));
+  // `close()` does not wait for a call of the hook, which may still write when the test removes its store.
+  onTestFinished(async () => void (await Promise.allSettled(bootstrap.mock.results.map(({ value }) => value))));
+  const options = { listenPeerUrl: "ws://127.0.0.1:0", log: silent, autopilot: { bootstrap } };
   const nodes = await Promise.all([openNode(options), openNode(options)]);
   const states = () => nodes.map(({ role, status }) => `${role}: ${status.reason ?? "ready"}`).sort();
   await expect
