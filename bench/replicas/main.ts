@@ -99,7 +99,8 @@ async function withRole(replicas: readonly ChildProcess[], wanted: Role): Promis
 /** Three voters, and a function that starts more replicas. */
 async function startCluster(settings: AutopilotOptions, extras: NodeOptions & Extras = {}) {
   const options = { ...extras, listenPeerUrl: ANY_PORT, autopilot: { ...settings, stabilizationMs: 0 } };
-  const first = await startReplica({ ...options, bootstraps: true });
+  // A backup target is a bootstrap hook.
+  const first = await startReplica({ ...options, bootstraps: extras.backup === undefined });
   const autopilot = { ...options.autopilot, discovery: [(await ask<Status>(first, "status")).peerUrl] };
   const more = (length: number): Promise<ChildProcess[]> =>
     Promise.all(Array.from({ length }, () => startReplica({ ...options, autopilot })));

@@ -61,7 +61,7 @@ const commands = {
   /** Compacts, so that the data does not grow. Returns the resident bytes, and when the last verified backup began. */
   async sample() {
     await client.compact((await client.put("key/0", value)).header.revision);
-    const times = (await client.stats()).map(({ now }) => now?.lastBackupAt ?? 0);
+    const times = (await client.stats()).members.map(({ now }) => now?.lastBackupAt ?? 0);
     return { bytes: process.memoryUsage.rss(), lastBackupAt: Math.max(...times) };
   },
   /** Returns the resident bytes after some work. */
