@@ -3,6 +3,7 @@ import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { listBackups, Node, type NodeOptions, restoreSnapshot, snapshotStatus, withLock } from "../../src/index.ts";
+import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
 
@@ -58,6 +59,31 @@ test.each([false, true])("after a crash, it waits for recover() (thread: %s)", a
   expect(node.status).toMatchObject({ isReady: false, reason: expect.stringContaining("has not stopped cleanly") });
   expect(await node.recover({ lockDelayMs: 0 })).toMatchObject({ source: { kind: "backup", revision }, generation: 2 });
   expect(await node.client().getText("key")).toBe("1");
+});
+
+test("a seal and a recovery go on with the data of a member that has started from a checkpoint", async () => {
+  const root = temporaryDir();
+  const messages: string[] = [];
+  const record = (_: object, message: string): void => void messages.push(message);
+  const member = { dir: join(root, "data"), log: { ...silent, info: record, warn: record } };
+  const options = { ...member, backup: { url: `file:${root}/target` } };
+  const count = async (node: Node) => (await node.client().get("", { prefix: true, countOnly: true })).count;
+  let keys = 0;
+  {
+    await using node = await Node.open(member);
+    while (keys < 12_000) await Promise.all(Array.from({ length: 500 }, () => node.client().put(`${keys++}`, "")));
+  }
+  for (let generation = 1; generation <= 2; generation++) {
+    await using node = await Node.open(options);
+    await node.client().put(`${keys++}`, "");
+    expect(await count(node)).toBe(keys);
+  }
+  expect(messages).toContain("loaded the key index from a checkpoint");
+  // Without its target, only a recovery can go on with the sealed data.
+  await using node = await Node.open({ ...member, autopilot: true });
+  expect(await node.recover({ lockDelayMs: 0 })).toMatchObject({ source: { kind: "replica" }, generation: 3 });
+  expect(await count(node)).toBe(keys);
+  expect(messages.filter((message) => message.includes("stale"))).toEqual([]);
 });
 
 test("a token outlives a seal, but not a recovery, which may lose its user", async () => {
