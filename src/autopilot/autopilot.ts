@@ -604,7 +604,7 @@ export class Autopilot implements Stage {
     if (this.#member === undefined) return { ...input, member: undefined };
     const { server, executor } = this.#member;
     const { id, replica, clientUrl, localUrl } = server;
-    const { number: generation, isSealed, recoveryRevision } = replica.machine.generation;
+    const { number: generation, isSealed, markerTime, recoveryRevision } = replica.machine.generation;
     const identity = { id: server.clusterId, peerId: server.peerClusterId, generation, recoveryRevision };
     const cluster = server.clusterId === NO_CLUSTER ? undefined : identity;
     return {
@@ -617,6 +617,7 @@ export class Autopilot implements Stage {
             ? undefined
             : executor.run(...this.#life.leadership(reports)),
         position: { ...replica.lastEntry, generation, isSealed, revision: replica.machine.revision },
+        markerTime,
         isUploadingSeal: server.backups?.isUploadingSeal === true,
         isConnectedTo: (other) => replica.connectedSince(other) !== undefined,
         hasPersistedRemovalOf: (other) => replica.rejects(other),

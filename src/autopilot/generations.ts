@@ -3,7 +3,7 @@
  * (docs/internals/decisions/0053). They work on old news. So a founder must still win the generation's marker.
  */
 import type { Contents } from "../backup/catalog.ts";
-import { type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
+import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { type ClusterId, clusterId } from "../base/ids.ts";
 import { revisionAbove } from "../replica/restore.ts";
 import { LOCK_DELAY_MS } from "./options.ts";
@@ -32,6 +32,8 @@ export interface Knowledge {
   readonly cluster: ClusterIdentity | undefined;
   /** Its own data, once the cluster has stopped. */
   readonly own: Source | undefined;
+  /** That of its own data. See `Generation.markerTime`. */
+  readonly markerTime?: number | undefined;
   /** Random for each data directory. */
   readonly founderId: bigint;
   /** Without the backups that are known to be corrupt. Undefined without a target. */
@@ -60,7 +62,7 @@ export function hasLaterBackup(known: Pick<Knowledge, "cluster" | "contents">): 
 }
 
 /** The generation that this replica may found without an operator: one whose predecessor is sealed. */
-export function successorOf({ cluster, own, founderId, contents }: Knowledge): Founding | undefined {
+export function successorOf({ cluster, own, markerTime = 0, founderId, contents }: Knowledge): Founding | undefined {
   const marker = contents?.marker;
   const id = cluster?.id ?? marker?.id;
   if (contents === undefined || id === undefined || (marker !== undefined && marker.id !== id)) return undefined;
@@ -76,6 +78,7 @@ export function successorOf({ cluster, own, founderId, contents }: Knowledge): F
     if (contents.backups.length > 0) return undefined;
     return revision > 1 ? { ...founding, recovery: { revision, lockDelayMs: LOCK_DELAY_MS } } : founding;
   }
+  if (!isResumed && newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
   const source = [...(own === undefined ? [] : [own]), ...contents.backups.map((position) => ({ position }))].find(
     ({ position }) => position.isSealed && position.generation === generation - 1,
   );

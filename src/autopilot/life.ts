@@ -11,7 +11,7 @@
  */
 
 import { type Contents, isEmpty as isUnused } from "../backup/catalog.ts";
-import type { Position } from "../backup/names.ts";
+import { isSealedElsewhere, type Position } from "../backup/names.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -119,6 +119,8 @@ interface RunningMember extends Pick<ClusterView, "term" | "leader" | "members">
   readonly plan: Omit<Plan, "isForming"> | undefined;
   /** The end of its log. */
   readonly position: Omit<Position, "time">;
+  /** See `Generation.markerTime`. */
+  readonly markerTime: number;
   readonly isUploadingSeal: boolean;
   isConnectedTo(id: MemberId): boolean;
   hasPersistedRemovalOf(id: MemberId): boolean;
@@ -483,6 +485,7 @@ export class Life {
     const known: Knowledge = {
       cluster: memory.cluster,
       own: this.#ownSource(situation),
+      markerTime: member?.markerTime,
       founderId,
       contents: target.value,
     };
@@ -785,6 +788,8 @@ export class Life {
       const owner = target.value?.marker?.id;
       if (owner !== undefined && owner !== cluster?.id)
         return `the data is sealed, and the backup target belongs to cluster ${formatId(owner)}: give each cluster its own target`;
+      if (target.value !== undefined && isSealedElsewhere(member?.markerTime ?? 0, target.value.marker))
+        return `the data was sealed with another backup target. Give all replicas that one, or ${this.#o.recovery}`;
       return `the data is sealed: ${target.failure ? waitingForTarget(target.failure) : "waiting for the next generation"}`;
     }
     if (leader !== undefined) {

@@ -20,6 +20,7 @@ export type Authority =
 /** The part of a report that matters here. */
 export type Peer = Pick<Report, "instance" | "name" | "hasData" | "cluster" | "list" | "confirms"> & {
   readonly view?: object | undefined;
+  readonly isFounding?: boolean | undefined;
   /** This replica's own search does not lead to it. */
   readonly hasOnlyDialledIn?: boolean | undefined;
 };
@@ -117,9 +118,15 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
   switch (authority.kind) {
     case "alone":
       return { kind: "bootstrap" };
-    case "target":
+    case "target": {
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
-      return obstacle === undefined ? { kind: "bootstrap" } : wait(obstacle);
+      if (obstacle !== undefined) return wait(obstacle);
+      // The target decides. But if each replica has its own by mistake, all would win. So they take turns.
+      const first = peers.find((peer) => peer.isFounding === true || peer.instance < self.instance);
+      return first === undefined || isSearchOver
+        ? { kind: "bootstrap" }
+        : wait(`waiting for ${first.name} to bootstrap`);
+    }
     case "manual":
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
       return wait(obstacle ?? `no cluster was found. If this is the first start, run \`${command}\``);

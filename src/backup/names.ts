@@ -73,6 +73,11 @@ export function objectionToUpload(own: Omit<Marker, "revision" | "time">, newest
   return newest.peerId === own.peerId ? undefined : `generation ${newest.generation} has replaced this cluster`;
 }
 
+/** Whether this marker is not the one that a seal names. See `Generation.markerTime`. */
+export function isSealedElsewhere(markerTime: number, marker: Marker | undefined): boolean {
+  return markerTime !== 0 && markerTime !== marker?.time;
+}
+
 /**
  * Retention: the backups to delete, now that `verified` is known to be good. It counts backups, and not their age. So
  * neither an idle month nor a wrong clock deletes more.

@@ -30,6 +30,7 @@ import { lockDelayLease } from "./lock-delay.ts";
 import type { MemberStore } from "./members.ts";
 import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
 import type { Generation } from "./records.ts";
+import { FIRST_GENERATION } from "./records.ts";
 
 export interface ApplyContext {
   readonly store: Store;
@@ -112,9 +113,12 @@ export function startCommand(
     case "clusterBootstrap":
       context.bootstrap(command.id, command.members ?? []);
       return { result: { kind: "members", members: members.list() } };
-    case "clusterSeal":
-      context.setGeneration({ ...context.generation(), isSealed: true });
+    case "clusterSeal": {
+      // The only member has no rival, so it may change its target.
+      const markerTime = members.list().length > 1 ? command.markerTime : 0;
+      context.setGeneration({ ...context.generation(), isSealed: true, markerTime });
       return { result: { kind: "members", members: members.list() } };
+    }
     case "clusterFound":
       return { slices: applyFound(context, command, term, budget) };
     case "clientExpire":
@@ -235,7 +239,7 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
       lessor.grant(delay, recovery.lockDelay, SYSTEM_USER);
   }
   const { recoveryRevision } = context.generation();
-  context.setGeneration({ number, isSealed: false, recoveryRevision: recovery?.revision ?? recoveryRevision });
+  context.setGeneration({ ...FIRST_GENERATION, number, recoveryRevision: recovery?.revision ?? recoveryRevision });
   context.bootstrap(id, []);
   return { kind: "members", members: members.list() };
 }

@@ -96,7 +96,7 @@ interface Commands extends MembershipCommands, UsersCommands {
     members?: readonly Member[] | undefined;
   };
   /** The last command of a generation. The state machine rejects all later ones, except for `clusterFound`. */
-  clusterSeal: Record<never, never>;
+  clusterSeal: { markerTime: number };
   /** The first command of a generation. Only its founder has it in its log (replica/founding.ts). */
   clusterFound: {
     id: ClusterId;
@@ -187,7 +187,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   userChangePassword: [113, password],
   clusterBootstrap: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
   memberReconfigure: [120, { voters: listOf(member), promote: listOf(member), remove: listOf(member) }],
-  clusterSeal: [121, {}],
+  clusterSeal: [121, { markerTime: count }],
   clusterFound: [
     122,
     {

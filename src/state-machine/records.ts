@@ -54,11 +54,16 @@ export interface Generation {
   readonly number: number;
   /** The state has all writes of the generation, and accepts no more. */
   readonly isSealed: boolean;
+  /**
+   * After a seal, the `time` of the marker that the leader has seen. Only the backup target with this marker may choose the
+   * next founder: replicas with a target each would all win. 0 if any target may.
+   */
+  readonly markerTime: number;
   /** The revision at which the last recovery began. Writes below it may be lost. 0 if there was none. */
   readonly recoveryRevision: number;
 }
 
-export const FIRST_GENERATION: Generation = { number: 1, isSealed: false, recoveryRevision: 0 };
+export const FIRST_GENERATION: Generation = { number: 1, isSealed: false, markerTime: 0, recoveryRevision: 0 };
 
 export interface StateMachineMeta {
   /**
@@ -548,13 +553,14 @@ export function decodeCluster(bytes: Uint8Array): ClusterId {
   return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
 }
 
-/** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte */
-export function encodeGeneration({ number, recoveryRevision, isSealed }: Generation): Uint8Array {
-  const writer = new ByteWriter(new Uint8Array(18));
+/** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes */
+export function encodeGeneration({ number, recoveryRevision, isSealed, markerTime }: Generation): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(26));
   writer.u8(META_FORMAT);
   writer.counter(number);
   writer.counter(recoveryRevision);
   writer.u8(Number(isSealed));
+  writer.counter(markerTime);
   return writer.finish();
 }
 
@@ -563,6 +569,7 @@ export function decodeGeneration(bytes: Uint8Array): Generation {
     number: reader.counter(),
     recoveryRevision: reader.counter(),
     isSealed: reader.u8() !== 0,
+    markerTime: reader.counter(),
   }));
 }
 

@@ -152,7 +152,7 @@ export class SimulatedCluster {
     if (this.#names.includes(name)) throw badConfig(`"${name}" is a member: give the client another name`);
     const host = this.world.host(name);
     if (!host.up) this.#clientHosts.set(name, host.boot());
-    // Simulated time stands still while a test awaits `close()`.
+    // Virtual time does not pass while a test awaits `close()`.
     const options = () => ({ awaitsCleanups: false });
     return clientIn(this.#clientHosts.get(name)!, name, this.names.map(SimulatedCluster.clientUrl), options);
   }

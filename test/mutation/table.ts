@@ -2190,11 +2190,11 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "peerIdOf", find: "founderId +", replace: "" },
     "two-seals",
   ),
-  modelled(
+  generation(
     "marker-takes-data",
     "a marker alone makes a replica give up its sealed data",
     { in: "hasLaterBackup", find: "each.generation > known.cluster!.generation", replace: "true" },
-    "two-seals",
+    "a marker alone takes no data away",
   ),
   modelled(
     "recovers-oldest",
@@ -2233,6 +2233,24 @@ export const MUTANTS: readonly Mutant[] = [
     "ignores create-if-absent",
   ),
   generation(
+    "founds-with-any-target",
+    "each replica with sealed data founds a generation in a target of its own",
+    { in: "successorOf", find: "isSealedElsewhere(markerTime, marker)", replace: "false" },
+    "only with the target of the leader",
+  ),
+  generation(
+    "uploads-to-any-target",
+    "a later leader uploads the seal to a target of its own",
+    { in: "Backups.#upload", find: "isSealedElsewhere(markerTime, marker)", replace: "false" },
+    "only with the target of the leader",
+  ),
+  generation(
+    "all-bootstrap",
+    "replicas that find each other all ask their targets at once",
+    { in: "startupStep", find: "first === undefined || isSearchOver", replace: "true" },
+    "bootstrap one cluster if they find each other",
+  ),
+  generation(
     "loser-founds",
     "a founder goes on although another has won",
     { in: "Founder.#found", find: "!== peerId", replace: "=== undefined" },
@@ -2244,12 +2262,12 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "Life.#objectionOfTarget", find: "isUnused(value)", replace: "true" },
     "nothing bootstraps an empty cluster",
   ),
-  generation(
-    "writes-after-seal",
-    "the state machine applies writes after the seal",
-    { in: "StateMachine.#work", find: "this.generation.isSealed &&", replace: "false &&" },
-    "is invisible to a remote client",
-  ),
+  {
+    id: "pilot-writes-after-seal",
+    what: "the state machine applies writes after the seal",
+    edits: [{ in: "StateMachine.#work", find: "this.generation.isSealed &&", replace: "false &&" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a seal" },
+  },
   generation(
     "serves-sealed",
     "a sealed member serves reads",
@@ -2258,9 +2276,9 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   generation(
     "seals-without-target",
-    "the leader seals while the target is down",
+    "the leader seals while the target accepts no writes",
     { in: "Backups.seal", find: "throw error;", replace: "" },
-    "does not seal while the target is down",
+    "does not seal while the target is full",
   ),
   generation(
     "exits-before-upload",

@@ -40,7 +40,7 @@ export class SimulatedReplicas {
   readonly running = new Map<string, SimulatedReplica>();
   /** Errors with which replicas have stopped by themselves. */
   readonly failures: string[] = [];
-  /** The hosts that cannot reach the backup target. The option `backup` gets the world's target. */
+  /** The hosts that cannot reach the backup target. That is the world's, unless the option `backup` has one. */
   readonly withoutTarget = new Set<string>();
   /** The row of the bootstrap hook. */
   stored: string | undefined;
@@ -76,7 +76,8 @@ export class SimulatedReplicas {
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
-    const target = this.world.backupTarget.through(process.clock, () => this.withoutTarget.has(host));
+    const target =
+      all.backup?.target ?? this.world.backupTarget.through(process.clock, () => this.withoutTarget.has(host));
     const { threadStartMs, ...own } = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };
     const resume: Resume = async (resumes) => {
       await sleep(process.clock, threadStartMs!);

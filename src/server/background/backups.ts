@@ -1,6 +1,13 @@
 /** Automatic backups: the leader uploads its state, reads the upload back, and thins out the older ones (decision 53). */
 import { Catalog, isEmpty } from "../../backup/catalog.ts";
-import { expired, type Marker, nameOf, objectionToUpload, type Position } from "../../backup/names.ts";
+import {
+  expired,
+  isSealedElsewhere,
+  type Marker,
+  nameOf,
+  objectionToUpload,
+  type Position,
+} from "../../backup/names.ts";
 import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
@@ -9,7 +16,7 @@ import type { World } from "../../platform/world.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
-import { decodeGeneration, GENERATION_KEY } from "../../state-machine/records.ts";
+import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY } from "../../state-machine/records.ts";
 import { inspectSnapshot, snapshotFile } from "../../storage/snapshot-file.ts";
 
 /** The message of the warning. */
@@ -62,14 +69,16 @@ export class Backups implements ReplicaObserver {
    */
   async seal(term: Term): Promise<void> {
     const { replica, clock, log } = this.#o;
+    let marker: Marker;
     try {
-      await this.#requireOwnTarget();
+      marker = await this.#requireOwnTarget();
       await this.#catalog.requireWritable();
     } catch (error) {
       this.#warn(error);
       throw error;
     }
-    await replica.propose({ kind: "clusterSeal" }, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
+    const command = { kind: "clusterSeal", markerTime: marker.time } as const;
+    await replica.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
     log.info({ generation: replica.machine.generation.number }, "all replicas are closing: sealed the data");
   }
 
@@ -131,7 +140,7 @@ export class Backups implements ReplicaObserver {
 
   async #backUp(): Promise<void> {
     const { clock, replica, backup: options } = this.#o;
-    const { generation } = await this.#requireOwnTarget();
+    const marker = await this.#requireOwnTarget();
     const backups = await this.#catalog.backups();
     const verified = this.#verified;
     const now = clock.wallNow();
@@ -142,12 +151,12 @@ export class Backups implements ReplicaObserver {
     // A new leader continues the schedule of the old one.
     const [newest] = backups;
     const mayWait = this.failures === 0 && !replica.machine.generation.isSealed;
-    if (mayWait && newest?.generation === generation && newest.time > this.currentAt && newest.time <= now) {
+    if (mayWait && newest?.generation === marker.generation && newest.time > this.currentAt && newest.time <= now) {
       this.currentAt = newest.time;
       this.#dueAt = clock.now() + newest.time + this.intervalMs - now;
       return;
     }
-    const backup = await this.#upload(generation);
+    const backup = await this.#upload(marker);
     await this.#verify(backup);
     this.#verified = backup;
     this.currentAt = backup.time;
@@ -171,19 +180,19 @@ export class Backups implements ReplicaObserver {
     }
     const objection = objectionToUpload(own, newest);
     if (objection === undefined) return newest;
-    throw new StoreError("CLUSTER_MISMATCH", {
-      message: `quorate: the backup target is not used, because ${objection}`,
-    });
+    throw unused(objection);
   }
 
-  async #upload(generation: number): Promise<Position> {
+  async #upload(marker: Marker): Promise<Position> {
     const { clock, replica } = this.#o;
     const time = Math.round(clock.wallNow());
     const state = await replica.snapshot();
     try {
       const head = await snapshotHeadOf(state, replica);
       const record = await state.read(GENERATION_KEY);
-      const isSealed = record !== undefined && decodeGeneration(record).isSealed;
+      const { isSealed, markerTime } = record === undefined ? FIRST_GENERATION : decodeGeneration(record);
+      if (isSealedElsewhere(markerTime, marker)) throw unused("the data was sealed with another one");
+      const { generation } = marker;
       const backup = { generation, isSealed, term: head.term, index: head.index, revision: head.revision, time };
       const file = snapshotFile(head, state);
       // A target that hangs leaves the file open.
@@ -219,6 +228,10 @@ export class Backups implements ReplicaObserver {
       bytes = 0;
     }
   }
+}
+
+function unused(why: string): StoreError {
+  return new StoreError("CLUSTER_MISMATCH", { message: `quorate: the backup target is not used, because ${why}` });
 }
 
 /** Why a new, empty cluster must not begin with this target: its retention would thin out the real backups. */

@@ -4,13 +4,15 @@ import { readFounderId, writeFounderId } from "../../../src/autopilot/directory.
 import { handOver } from "../../../src/autopilot/local-replica.ts";
 import type { RecoverOptions } from "../../../src/autopilot/status.ts";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
+import { messageOf } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { acquireLock, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { FIVE, FOUR, followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { listOf, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
+import { listOf, type ReplicaOptions, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
 
 const NEW = ["x", "y", "z"];
 const closeAll = ({ world, replicas }: Rig, limitMs = 1_000) =>
@@ -36,7 +38,7 @@ const backedUp = async (rig: Rig, host: string, value: string): Promise<void> =>
 /** Nothing serves, however long the replicas wait. */
 async function expectWaiting(rig: Rig, reason: RegExp): Promise<void> {
   await rig.world.runFor(15_000);
-  for (const host of rig.replicas.running.keys()) expect(rig.stateOf(host).reason).toMatch(reason);
+  for (const host of rig.replicas.running.keys()) expect(rig.stateOf(host).reason ?? "ready").toMatch(reason);
 }
 
 describe("the target as the bootstrap hook", () => {
@@ -139,7 +141,7 @@ describe("a clean stop of all replicas", () => {
     await rig.world.settle(Promise.all(THREE.map((host) => handOver(rig.replicas.get(host).autopilot))), 500);
     const closing = rig.replicas.close("a");
     await rig.world.runFor(3_000);
-    await rig.put("b", "drained");
+    await expect(rig.put("b", "drained")).resolves.toBeDefined();
     await rig.until(() => backupsOf(rig)[0]!.isSealed, 3_000);
     await rig.world.settle(closing, 500);
     const { client } = rig.replicas.get(rig.replicas.withRole("voter")[0]!);
@@ -277,17 +279,70 @@ describe("a clean stop of all replicas", () => {
     await expectWaiting(rig, /sealed, and the backup target belongs to cluster/);
   });
 
+  test("a single member goes on with a new target", async () => {
+    const rig = await started(27, ["a"], withBackup());
+    await closeAll(rig);
+    rig.world.backupTarget.objects.clear();
+    await rig.start(["a"]);
+    await rig.ready();
+    expect(await rig.get("a")).toBe("1");
+  });
+
   test("a marker alone takes no data away", async () => {
     const rig = await started(23, ["a"], withBackup());
     await closeAll(rig);
     await rig.start(["x"]);
     await rig.until(() => markersOf(rig).length === 2, 5_000);
     rig.wipe("x");
-    for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
+    // As if the upload of the seal had failed.
+    rig.world.backupTarget.objects.delete(nameOf(backupsOf(rig)[0]!));
+    expect(backupsOf(rig)).toMatchObject([{ generation: 1, isSealed: false }]);
     await rig.start(["a"]);
     await expectWaiting(rig, /a later generation has replaced this one.*recover/);
-    await recover(rig, "a");
+    expect(await recover(rig, "a")).toMatchObject({ source: { kind: "replica", name: "a" } });
     expect(await rig.get("a")).toBe("1");
+  });
+});
+
+describe("replicas with a target each, as with a file: path that is not shared,", () => {
+  function withOwnTargets(seed: number) {
+    const rig = setUp(seed, withBackup());
+    const targets = new Map(THREE.map((host) => [host, new MemoryTarget()]));
+    const backupOf = (host: string) => ({ target: targets.get(host)!.through(rig.world.clock, () => false) });
+    const start = (hosts: readonly string[], options: ReplicaOptions = {}) =>
+      rig.world.settle(
+        Promise.all(hosts.map((host) => rig.replicas.start(host, { ...options, backup: backupOf(host) }))),
+      );
+    return { ...rig, targets, start };
+  }
+
+  test.each([50, 51, 52])("bootstrap one cluster if they find each other (seed %i)", async (seed) => {
+    const rig = withOwnTargets(seed);
+    await rig.start(THREE, { autopilot: { discovery: listOf(THREE).map(({ peerUrl }) => peerUrl) } });
+    await isWhole(rig);
+    await rig.put("a", "1");
+    expect([await rig.get("b"), await rig.get("c")]).toEqual(["1", "1"]);
+  });
+
+  test("go on after a seal only with the target of the leader that has sealed", async () => {
+    const rig = withOwnTargets(53);
+    const options = { peers: listOf(THREE), autopilot: {} };
+    await rig.start(THREE, options);
+    await isWhole(rig);
+    await rig.put("a", "1");
+    await closeAll(rig, 5_000);
+    const hasSeal = (host: string) => [...rig.targets.get(host)!.objects.keys()].join().includes("sealed");
+    const [leader, followers] = [THREE.find(hasSeal)!, THREE.filter((host) => !hasSeal(host))];
+    await rig.start(followers, options);
+    await expectWaiting(rig, /sealed with another backup target.*recover/);
+    expect(THREE.filter(hasSeal)).toEqual([leader]);
+    const heal = partition(rig, [leader], followers);
+    await rig.start([leader], options);
+    await rig.world.runFor(1_000);
+    heal();
+    await isWhole(rig);
+    await rig.put(leader, "2");
+    for (const host of followers) expect(await rig.get(host)).toBe("2");
   });
 });
 
@@ -359,7 +414,7 @@ describe("recover", () => {
 
   test("refuses while it reaches a quorum, and without any data", async () => {
     const rig = await started(34, FOUR);
-    for (const host of FOUR) await expect(recover(rig, host)).rejects.toThrow("the cluster has a quorum");
+    for (const host of FOUR) expect(await recover(rig, host).catch(messageOf)).toContain("the cluster has a quorum");
     killAll(rig);
     await rig.start(["x"]);
     await expect(recover(rig, "x")).rejects.toThrow("no replica has data, and there is no backup");
@@ -485,7 +540,7 @@ describe("recover", () => {
     await rig.world.settle(rig.replicas.get("x").client.put("key", "3"), 1_000);
     rig.replicas.kill("x");
     await rig.start(["x"]);
-    await tokenOf(rig, "x");
+    await expect(tokenOf(rig, "x")).resolves.toBeDefined();
     expect((rig.world.clock.now() - startedAt) / 1_000).toBeCloseTo(21, -0.5);
   });
 

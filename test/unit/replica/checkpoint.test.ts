@@ -374,7 +374,8 @@ describe("the checkpointer", () => {
     await store.flush();
     store.apply(put("a", "", { lease: leaseId(2) }));
     store.checkpointer.check();
-    await untilLogged(store, "wrote a checkpoint");
+    // A failure is logged too.
+    await untilLogged(store, " a checkpoint");
     await store.abandon();
     const again = await CheckpointedStore.open(disk, 1);
     expect([again.isFromCheckpoint, again.machine.leaseKeys(leaseId(1))]).toEqual([true, [bytes("a")]]);
@@ -429,7 +430,7 @@ describe("the checkpointer", () => {
     const store = await CheckpointedStore.open(disk, 1);
     fill(store, 0, 10);
     if (kind === "removed") store.isRemoved = true;
-    else store.apply({ kind: "clusterSeal" });
+    else store.apply({ kind: "clusterSeal", markerTime: 0 });
     await store.close();
     expect(await disk.exists(CHECKPOINT)).toBe(false);
   });

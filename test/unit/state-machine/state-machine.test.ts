@@ -156,6 +156,15 @@ function reference(commands: readonly Command[]): {
 
 const slices = (random: RandomSource) => (): number => randomInt(random, 1, 4);
 
+test("no write after a seal is applied, also after a restart", () => {
+  const member = new Member();
+  member.apply({ kind: "clusterSeal", markerTime: 1 });
+  for (let start = 0; start < 2; start++, member.reload()) {
+    expect(member.apply(put("a")).outcome).toMatchObject({ ok: false, error: { code: "STOPPED" } });
+    expect(member.machine.revision).toBe(1);
+  }
+});
+
 describe("one log, one state", () => {
   test(`slices of any size give the same results and hashes, and reads continue meanwhile (seed ${seed})`, () => {
     let interrupted = 0;
