@@ -2490,7 +2490,7 @@ export const MUTANTS: readonly Mutant[] = [
     "no-gathering",
     "each closing voter gets a change of its own",
     { in: "decide", find: "isGathering ?", replace: "false ?" },
-    "blue/green",
+    "signals are 40 ms apart",
   ),
   platform(
     "drops-old-standby",

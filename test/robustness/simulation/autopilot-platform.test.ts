@@ -157,6 +157,17 @@ describe("graceful exits", () => {
     ).toEqual(["shrink", "add", "promote"]);
   });
 
+  test("two voters whose signals are 40 ms apart leave in one change", async () => {
+    const rig = await started(20, THREE);
+    await join(rig, NEW);
+    const before = stepsOf(rig).length;
+    for (const [i, host] of followersOf(rig).entries())
+      rig.world.clock.after(40 * i, () => void rig.replicas.close(host));
+    await rig.until(() => rig.replicas.running.size === 4, 1_000);
+    const { steps } = statusOf(rig);
+    expect(steps.slice(before).filter(({ action }) => action === "swap")).toHaveLength(1);
+  });
+
   test("two of three are evicted: the third goes on alone, says so, and grows again", async () => {
     const rig = await started(21, THREE, withSettings({ stabilizationMs: 500 }));
     await closeAll(rig, ["a", "b"]);
