@@ -190,7 +190,7 @@ export const CASES: readonly Case[] = [
     what: "two clients call withLock. One is paused for a whole TTL, and a member is stale",
     long: true,
     model: lockQueue({ kind: "claim", leases: [1, 2], budget: { lock: 2, pause: 1, stale: 1 } }),
-    worlds: 98_524,
+    worlds: 86_584,
   },
   {
     name: "lock-queue/stale",
