@@ -87,7 +87,8 @@ export class Observer {
     for (const id of this.#members.keys()) if (!members.some((member) => member.id === id)) this.#members.delete(id);
     for (const { id, name } of members) {
       const known = this.#members.get(id) ?? {
-        process: undefined,
+        // A spare may shut down while the entry that adds it is in flight.
+        process: [...this.#processes.values()].find((each) => each.report.id === id),
         aliveAt: now,
         hasConnected: false,
         round: undefined,

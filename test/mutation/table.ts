@@ -2535,6 +2535,12 @@ export const MUTANTS: readonly Mutant[] = [
     "keeps lagging",
   ),
   platform(
+    "forgets-exit",
+    "the leader forgets that a new learner had shut down as a spare",
+    { in: "Observer.record", find: "each.report.id === id", replace: "false" },
+    "while the leader was adding it",
+  ),
+  platform(
     "dead-hope",
     "a closing voter waits for a dead standby",
     { in: "keepLearners", find: "each.silentMs < policy.swapAfterMs", replace: "true" },

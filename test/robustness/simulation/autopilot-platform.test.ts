@@ -168,6 +168,17 @@ describe("graceful exits", () => {
     expect(steps.slice(before).filter(({ action }) => action === "swap")).toHaveLength(1);
   });
 
+  test("a voter does not wait for a spare that has exited while the leader was adding it", async () => {
+    const rig = await started(22, FOUR, withSettings({ standbys: 0, swapAfterMs: 30_000 }));
+    const { world, replicas } = rig;
+    const log = replicas.get(replicas.leader!).autopilot.member!.replica;
+    const { index } = log.lastEntry;
+    const closing = replicas.close(followersOf(rig)[0]!);
+    await rig.until(() => log.lastEntry.index > index, 1_000);
+    void replicas.close(replicas.withRole("spare")[0]!);
+    await expect(world.settle(closing, 2_000)).resolves.toBeUndefined();
+  });
+
   test("two of three are evicted: the third goes on alone, says so, and grows again", async () => {
     const rig = await started(21, THREE, withSettings({ stabilizationMs: 500 }));
     await closeAll(rig, ["a", "b"]);
