@@ -174,8 +174,10 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   });
   // These checks must know the write of every revision.
   if (workload !== "lock") {
-    verdicts.linearizability = checkLinearizability(history.operations(), { firstRevision });
-    verdicts["serializable reads"] = checkSerializable(history.records, { firstRevision });
+    // An outage leaves many writes with an unknown outcome. The default does not decide seed 3413413213.
+    const search = { firstRevision, maxStates: 2_000_000 };
+    verdicts.linearizability = checkLinearizability(history.operations(), search);
+    verdicts["serializable reads"] = checkSerializable(history.records, search);
   }
   if (severity === "graceful") {
     verdicts["no call fails"] = unless(applications.failed);
