@@ -8,22 +8,19 @@ import { nameOf } from "../backup/names.ts";
 import { toHex } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
-import { type ClusterId, clusterId, formatId, type MemberId, memberId, NO_CLUSTER } from "../base/ids.ts";
+import { clusterId, formatId, type MemberId, memberId, NO_CLUSTER } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
-import type { RoutedMember } from "../client/router.ts";
 import { OwnedClock, sleep } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
-import { type InitialState, initialStateOf, joinState, randomId } from "../replica/bootstrap.ts";
+import { initialStateOf, joinState, randomId } from "../replica/bootstrap.ts";
 import { hasPort } from "../replica/membership.ts";
 import { createMember } from "../replica/opening.ts";
 import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../replica/options.ts";
-import { revisionAbove } from "../replica/restore.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
-import { formatAddress, parseAddress, parseListenAddress } from "../transport/address.ts";
 import { mayVote } from "./decide.ts";
 import {
   finishFounding,
@@ -37,8 +34,8 @@ import {
 import { Executor } from "./executor.ts";
 import { Founder } from "./founder.ts";
 import { describe, type Founding, recoveryOf } from "./generations.ts";
-import { bootstrapHookOf, discoveryOf, type Polled, peerUrlOf } from "./hooks.ts";
-import { firstMemory, type Input, Life, type LifeOptions, type Memory, type Task } from "./life.ts";
+import { discoveryOf, type Polled, peerUrlOf } from "./hooks.ts";
+import { firstMemory, type Input, Life, type LifeOptions, type Task } from "./life.ts";
 import { Links, type RecoveryRequest } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
 import {
@@ -55,27 +52,7 @@ export interface AutopilotReplicaOptions extends Omit<ServerOptions, "bootstrap"
   readonly peers?: readonly StaticMember[] | undefined;
   readonly clusterToken?: string | undefined;
   readonly autopilot: AutopilotSettings;
-  /**
-   * Set if members must run in another thread. Called before the first member opens. The replica then closes its peer
-   * port, and continues through the returned function. It keeps the lock of the data directory.
-   */
-  readonly startThread?: (() => Promise<Resume>) | undefined;
-  /** The disk cannot move to that thread. So a replica that has founded a generation stays in this one. */
-  readonly isInMemory?: boolean | undefined;
-  /** Set in that thread. */
-  readonly resumes?: Suspended | undefined;
 }
-
-/** What a replica takes along to another thread, as plain data (docs/internals/decisions/0049). */
-export interface Suspended {
-  readonly memory: Memory;
-  /** With the real port. */
-  readonly listenPeerUrl: string | undefined;
-  /** How this process has created the member. A disk in memory cannot move, so the member is created again there. */
-  readonly created: readonly [InitialState, ClusterId | undefined] | undefined;
-}
-
-export type Resume = (suspended: Suspended) => Promise<Stage>;
 
 type Metrics = Parameters<typeof Server.open>[2];
 
@@ -97,13 +74,11 @@ export const SECOND_CLUSTER =
 
 export class Autopilot implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();
-  readonly #next = deferred<Stage>();
   readonly #listeners = new Listeners();
   readonly stopped: Stage["stopped"] = this.#stopped.promise;
-  readonly next: Promise<Stage> = this.#next.promise;
   readonly onChange: Stage["onChange"] = this.#listeners.add;
   state!: ReplicaState;
-  server: RoutedMember | undefined;
+  server: Server | undefined;
 
   /** With a clock whose timers end with the replica. */
   readonly #world: ReplicaWorld & { readonly clock: OwnedClock };
@@ -113,16 +88,12 @@ export class Autopilot implements Stage {
   readonly #metrics: Metrics;
   readonly #instance: string;
   readonly #links: Links;
-  readonly #hook: Polled<ClusterId, ClusterId> | undefined;
   #discovery: Polled<void, readonly string[]> | undefined;
   #life!: Life;
   #founder!: Founder;
   #founding: Founding | undefined;
   /** The failures of foundings in a row. */
   #foundingFailure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
-  #hasFounded = false;
-  #isMoving = false;
-  #suspended: Omit<Suspended, "memory">;
   #member: { readonly server: Server; readonly executor: Executor } | undefined;
   #nextTask: Deferred<Task> | undefined;
   /** Pending while the cluster serves no clients. */
@@ -159,11 +130,8 @@ export class Autopilot implements Stage {
     this.#options = options;
     this.#metrics = metrics;
     this.#instance = instance;
-    this.#suspended = options.resumes ?? { listenPeerUrl: options.listenPeerUrl, created: undefined };
     const own = { ...this.#world, onChange: this.#wake };
-    const { bootstrap } = options.autopilot;
     const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
-    this.#hook = typeof bootstrap === "function" ? bootstrapHookOf(own, bootstrap) : undefined;
     const commands = {
       onBootstrap: () => this.bootstrap(),
       onRecover: (request: RecoveryRequest) => this.recover(request),
@@ -185,21 +153,14 @@ export class Autopilot implements Stage {
     if (objection !== undefined) throw badConfig(`cannot bootstrap a cluster: ${objection}`);
     if (this.#nextTask === undefined || life.isClosing) throw new StoreError("STOPPED");
     const { clock, random } = this.#world;
-    const stored = this.#hook?.value;
-    const id = stored ?? clusterId(randomId(random));
-    // The stored cluster may have served, and its fencing tokens must not come again.
-    const recovery = stored && { revision: revisionAbove(0, clock.wallNow()), lockDelayMs: LOCK_DELAY_MS };
-    if (!recovery && this.#founder.target === undefined) this.#start(life.bootstrap(id, clock.now()));
-    else await this.#found({ id, generation: 1, source: undefined, recovery: recovery || undefined });
+    const id = clusterId(randomId(random));
+    if (this.#founder.target === undefined) this.#start(life.bootstrap(id, clock.now()));
+    else await this.#found({ id, generation: 1, source: undefined });
     await this.#untilInPlace();
   }
 
-  /** A move to another thread closes the link of a command. So this does not wait for a member there. */
   async #untilInPlace(): Promise<void> {
-    await this.#until(
-      () => (this.#life.founded === undefined && (this.#member || this.#isMoving)) || undefined,
-      "unknown",
-    );
+    await this.#until(() => (this.#life.founded === undefined && this.#member) || undefined, "unknown");
   }
 
   async recover({ isForwarded, ...options }: RecoveryRequest): Promise<Recovery> {
@@ -220,11 +181,6 @@ export class Autopilot implements Stage {
     }
     const verified = new Set<string>();
     for (const deadline = clock.now() + RECOVER_WAIT_MS; ; ) {
-      if (this.#isMoving)
-        return (await Promise.race([this.next, this.#stoppedError()])).recover({
-          ...options,
-          isForwarded,
-        } as RecoveryRequest);
       if (this.#phase !== "running" || this.#life.isClosing) throw new StoreError("STOPPED");
       this.#update();
       const remains = this.#life.remains(founder.withoutCorrupt(contents));
@@ -233,8 +189,7 @@ export class Autopilot implements Stage {
         await pause(TICK_MS);
         continue;
       }
-      const generation = Math.max(remains.generation, founder.lostGeneration);
-      const founding = recoveryOf({ ...remains, generation }, clock.wallNow(), lockDelayMs);
+      const founding = recoveryOf(remains, clock.wallNow(), lockDelayMs);
       const { position, replica } = founding.source ?? {};
       if (position === undefined && (contents === undefined || isEmpty(contents))) {
         throw refusal("no replica has data, and there is no backup");
@@ -260,10 +215,6 @@ export class Autopilot implements Stage {
     }
   }
 
-  async #stoppedError(): Promise<never> {
-    throw new StoreError("STOPPED", { cause: await this.stopped });
-  }
-
   async #found(founding: Founding): Promise<void> {
     const { generation, recovery } = founding;
     // Another call may have begun one since the caller has looked. Both would write to the same directory.
@@ -272,7 +223,6 @@ export class Autopilot implements Stage {
     try {
       await this.#founder.found(founding, this.member?.replica, (cluster) => {
         this.#life.founded = cluster;
-        this.#hasFounded = true;
         this.#foundingFailure = undefined;
         const fields = { cluster: formatId(cluster.id), generation, ...(recovery && describe(founding)) };
         this.#world.log.info(fields, recovery ? "recovered the cluster" : "founded a generation of the cluster");
@@ -311,7 +261,6 @@ export class Autopilot implements Stage {
     this.#update();
   }
 
-  /** Stops without waiting for a spare: because the process exits, or with a fatal error. */
   stopNow(error?: StoreError): void {
     this.#life.exit({ transferLeadership: false }, true, this.#world.clock.now(), 0);
     if (error !== undefined && this.#member !== undefined) this.#member.server.fail(error);
@@ -333,7 +282,7 @@ export class Autopilot implements Stage {
     const { disk, random, clock } = world;
     const {
       name,
-      resumes,
+      listenPeerUrl,
       peers = [],
       advertisePeerUrl,
       allowedOrigins = [],
@@ -341,20 +290,16 @@ export class Autopilot implements Stage {
       secret,
       backup,
     } = this.#options;
-    const { listenPeerUrl, created } = this.#suspended;
     const drawId = (): MemberId => memberId(randomId(random));
     await finishRetiring(disk);
     await finishFounding(disk);
     const hasData = (await probeDataDir(disk)) === "present";
-    if (created !== undefined && !hasData) await createMember(world, ...created);
     const known = { id: drawId(), cluster: await readCluster(disk), startedAt: Math.round(clock.wallNow()) };
-    const memory = resumes?.memory ?? firstMemory(name, hasData, known);
+    const memory = firstMemory(name, hasData, known);
     const seeds = peers.map((peer) => peer.peerUrl);
     let peerUrl: string | undefined;
     if (listenPeerUrl !== undefined) {
       const listening = await this.#links.listen(listenPeerUrl, allowedOrigins, advertisePeerUrl);
-      const { host, secure } = parseListenAddress(listenPeerUrl);
-      this.#suspended = { created, listenPeerUrl: formatAddress(host, parseAddress(listening).port, secure) };
       const url = (peerUrl = advertisePeerUrl ?? listening);
       // The leader could never add this replica, and would keep trying instead of adding another one.
       if (!hasPort(url)) throw badConfig(`the peer address ${url} needs a port`);
@@ -367,7 +312,6 @@ export class Autopilot implements Stage {
     const commandOf = (verb: string): string =>
       `${world.ownCommand ?? "quorate"} ${verb} ${peerUrl}${secret ? " --secret-file FILE" : ""}`;
     const how = peerUrl === undefined ? "call `node.recover()`" : `run \`${commandOf("recover")}\``;
-    const hook = typeof autopilot.bootstrap === "function" ? autopilot.bootstrap : undefined;
     const candidate = clusterId(randomId(random));
     const founderId = (await readFounderId(disk)) ?? candidate;
     this.#founder = new Founder({
@@ -375,7 +319,6 @@ export class Autopilot implements Stage {
       name,
       peerUrl,
       founderId,
-      hook,
       target: backup?.target,
       onChange: this.#wake,
     });
@@ -384,7 +327,7 @@ export class Autopilot implements Stage {
       recovery: `${how} (docs/operations/backup-and-restore.md#recover-a-cluster)`,
       bootstrapsByTarget: backup !== undefined && autopilot.bootstrap === undefined,
     };
-    this.#life = new Life({ ...own, ...rulesOf(this.#options) }, memory, clock.now());
+    this.#life = new Life({ ...own, ...rulesOf(this.#options) }, memory);
     this.state = memory.state;
   }
 
@@ -418,7 +361,6 @@ export class Autopilot implements Stage {
 
   async #run(): Promise<void> {
     const { disk, log, clock } = this.#world;
-    const { startThread, isInMemory } = this.#options;
     const life = this.#life;
     while (life.failure === undefined) {
       if (life.founded !== undefined) {
@@ -434,7 +376,6 @@ export class Autopilot implements Stage {
         await this.#createMember(task);
       }
       this.#update();
-      if (startThread !== undefined && !(isInMemory && this.#hasFounded)) return await this.#move(startThread);
       if (life.memory.data === "unopened") await this.#askTarget();
       await this.#runMember();
       if (this.#isKilled) return;
@@ -459,34 +400,16 @@ export class Autopilot implements Stage {
 
   async #createMember(task: Extract<Task, { readonly id: unknown }>): Promise<void> {
     const world = this.#world;
-    let created: Suspended["created"];
-    if (task.kind === "join") created = [joinState(task), undefined];
-    else {
-      world.log.info({ cluster: formatId(task.id) }, "bootstrapping a new cluster");
-      const { name, peerUrl } = this.state;
-      created = [initialStateOf(world, { name, bootstrap: { kind: "alone" } }, peerUrl), task.id];
-    }
-    await createMember(world, ...created);
-    this.#suspended = { ...this.#suspended, created };
-  }
-
-  /** Continues in another thread. Resolves when the replica has stopped there. */
-  async #move(startThread: () => Promise<Resume>): Promise<void> {
-    this.#isMoving = true;
-    // The links stay open while the thread loads its code, so the leader sees that this replica is alive.
-    const resume = await startThread();
-    if (this.#isKilled) return;
-    this.#phase = "ended";
-    await this.#links.close();
-    const next = await resume({ ...this.#suspended, memory: this.#life.memory });
-    this.#next.resolve(next);
-    this.#life.failure = await next.stopped;
+    if (task.kind === "join") return createMember(world, joinState(task), undefined);
+    world.log.info({ cluster: formatId(task.id) }, "bootstrapping a new cluster");
+    const { name, peerUrl } = this.state;
+    await createMember(world, initialStateOf(world, { name, bootstrap: { kind: "alone" } }, peerUrl), task.id);
   }
 
   /** Resolves when the member has stopped. */
   async #runMember(): Promise<void> {
     const { disk, log, clock } = this.#world;
-    const { peers: _, clusterToken, autopilot, startThread, isInMemory, resumes, ...given } = this.#options;
+    const { peers: _, clusterToken, autopilot, ...given } = this.#options;
     const wake = this.#wake;
     const world = {
       ...this.#world,
@@ -555,8 +478,7 @@ export class Autopilot implements Stage {
     const { addresses } = life.memory;
     const { server, executor } = this.#member ?? {};
     const output = life.update(this.#input());
-    const { task, closeMember, discoveryIntervalMs, hookCall, targetCall, founding, objectionToFounding, plan } =
-      output;
+    const { task, closeMember, discoveryIntervalMs, targetCall, founding, objectionToFounding, plan } = output;
     if (output.holdsClients) this.#formed ??= deferred();
     else {
       this.#formed?.resolve();
@@ -564,7 +486,6 @@ export class Autopilot implements Stage {
     }
     if ([...life.memory.addresses].some(([id, url]) => addresses.get(id) !== url)) server?.replica.updatePeers();
     if (discoveryIntervalMs !== undefined) this.#discovery?.refresh(undefined, discoveryIntervalMs);
-    if (hookCall !== undefined) this.#hook?.refresh(hookCall.id, hookCall.intervalMs);
     if (targetCall !== undefined) this.#founder.target?.refresh(targetCall.lists, targetCall.intervalMs);
     if (founding !== undefined) this.#found(founding).catch((error) => this.#onFoundingFailed(error));
     if (objectionToFounding !== undefined) {
@@ -593,7 +514,7 @@ export class Autopilot implements Stage {
     const [now, failure] = [clock.now(), this.#foundingFailure];
     const input = {
       ...{ now, wallNow: clock.wallNow(), reports, found, tried, problem, isIdle: this.#nextTask !== undefined },
-      ...{ discovery: this.#discovery, hook: this.#hook, founding: this.#founding },
+      ...{ discovery: this.#discovery, founding: this.#founding },
       target: target && {
         hasEnded: target.hasEnded,
         failure: target.failure,
@@ -666,15 +587,7 @@ export class Autopilot implements Stage {
 }
 
 /** Throws `BAD_CONFIG`. */
-function checkOptions({
-  peers,
-  clusterToken,
-  autopilot,
-  startThread,
-  isInMemory,
-  resumes,
-  ...options
-}: AutopilotReplicaOptions): void {
+function checkOptions({ peers, clusterToken, autopilot, ...options }: AutopilotReplicaOptions): void {
   check(AUTOPILOT_OPTIONS, autopilot, "autopilot", "BAD_CONFIG");
   checkedOptions({ ...options, bootstrap: { kind: "alone" } });
   if (options.secret === "") throw badConfig("the cluster secret is empty");

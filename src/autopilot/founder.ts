@@ -5,10 +5,9 @@
 import { Catalog, type Contents } from "../backup/catalog.ts";
 import { nameOf, type Position } from "../backup/names.ts";
 import { unlessAborted } from "../base/abort.ts";
-import { badConfig, messageOf, StoreError } from "../base/errors.ts";
-import { type ClusterId, formatId, logIndex, parseId, term } from "../base/ids.ts";
+import { StoreError } from "../base/errors.ts";
+import { type ClusterId, logIndex, term } from "../base/ids.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
-import { pauseAwareTimeout } from "../platform/clock.ts";
 import { createFounder, type Predecessor } from "../replica/founding.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -16,8 +15,7 @@ import { snapshotHeadOf } from "../replica/snapshot-head.ts";
 import { inspectSnapshot, snapshotFile } from "../storage/snapshot-file.ts";
 import { abandonFounding, beginFounding, commitFounding, writeFounderId } from "./directory.ts";
 import { type Founding, peerIdOf } from "./generations.ts";
-import { CALL_TIMEOUT_MS, Polled } from "./hooks.ts";
-import type { BootstrapHook } from "./options.ts";
+import { Polled } from "./hooks.ts";
 import type { ClusterIdentity } from "./report.ts";
 
 export interface FounderOptions extends ReplicaWorld {
@@ -25,7 +23,6 @@ export interface FounderOptions extends ReplicaWorld {
   readonly peerUrl: string | undefined;
   readonly founderId: bigint;
   readonly target: BackupTarget | undefined;
-  readonly hook: BootstrapHook | undefined;
   readonly onChange: () => void;
 }
 
@@ -34,8 +31,6 @@ export class Founder {
   readonly target: Polled<boolean, Contents> | undefined;
   /** The names of the backups that have turned out to be corrupt. */
   readonly corrupt: Set<string> = new Set();
-  /** The newest generation that the hook has given to another founder. */
-  lostGeneration = 0;
   /** Resolves when the founding in flight has ended, in any way. */
   busy: Promise<void> | undefined;
   readonly #o: FounderOptions;
@@ -144,35 +139,11 @@ export class Founder {
     }
   }
 
-  /** Returns the winner's `peerId`. */
-  async #claim({ id, peerId, generation }: ClusterIdentity, revision: number): Promise<ClusterId | bigint | undefined> {
-    const { hook, clock, log } = this.#o;
-    if (this.#catalog !== undefined) {
-      return (await this.#catalog.claim({ id, peerId, generation, revision, time: Math.round(clock.wallNow()) }))
-        .peerId;
-    }
-    if (hook === undefined || generation === 1) return peerId;
-    const timeout = new AbortController();
-    const timer = pauseAwareTimeout(clock, CALL_TIMEOUT_MS, () => timeout.abort());
-    let stored: bigint | undefined;
-    try {
-      stored = parseId(
-        await unlessAborted((async () => hook(formatId(peerId), generation))(), timeout.signal, () => "no result"),
-      );
-    } catch (cause) {
-      throw new StoreError("UNAVAILABLE", {
-        message: `quorate: the bootstrap hook has failed: ${messageOf(cause)}`,
-        cause,
-      });
-    } finally {
-      timer.cancel();
-    }
-    if (!stored) throw badConfig("the result of the bootstrap hook is not the stored id");
-    if (stored !== id && stored !== peerId) this.lostGeneration = generation;
-    if (stored !== id) return stored;
-    // To refuse would need a new release of the application, in the middle of an outage.
-    log.warn({ generation }, "the bootstrap hook ignores the generation, so it cannot prevent a second recovery");
-    return peerId;
+  /** Returns the winner's `peerId`. Without a target, there is nothing to win. */
+  async #claim({ id, peerId, generation }: ClusterIdentity, revision: number): Promise<ClusterId> {
+    if (this.#catalog === undefined) return peerId;
+    const time = Math.round(this.#o.clock.wallNow());
+    return (await this.#catalog.claim({ id, peerId, generation, revision, time })).peerId;
   }
 }
 

@@ -6,7 +6,6 @@ import type { Contents } from "../backup/catalog.ts";
 import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { type ClusterId, clusterId } from "../base/ids.ts";
 import { revisionAbove } from "../replica/restore.ts";
-import { LOCK_DELAY_MS } from "./options.ts";
 import type { ClusterIdentity } from "./report.ts";
 import type { Recovery } from "./status.ts";
 
@@ -45,7 +44,7 @@ export function peerIdOf(founderId: bigint, generation: number): ClusterId {
   return clusterId(BigInt.asUintN(64, founderId + BigInt(generation)) || 1n);
 }
 
-/** An empty cluster that has replaced a lost one is generation 1 again. The revisions tell the two apart. */
+/** Recoveries without a target may fork a cluster. A higher generation with lower revisions would repeat fencing tokens. */
 export function supersedes(a: ClusterIdentity | undefined, b: ClusterIdentity | undefined): boolean {
   return a !== undefined && a.id === b?.id && a.generation > b.generation && a.recoveryRevision >= b.recoveryRevision;
 }
@@ -71,13 +70,7 @@ export function successorOf({ cluster, own, markerTime = 0, founderId, contents 
   const hasBegun = newest === cluster?.generation || contents.backups.some((each) => each.generation >= newest);
   const isResumed = isOwnClaim(marker, founderId) && !hasBegun;
   const generation = isResumed ? newest : newest + 1;
-  if (generation === 1) {
-    // The claim says whether this empty cluster replaces another one.
-    const revision = marker?.revision ?? 1;
-    const founding = { id, generation, source: undefined };
-    if (contents.backups.length > 0) return undefined;
-    return revision > 1 ? { ...founding, recovery: { revision, lockDelayMs: LOCK_DELAY_MS } } : founding;
-  }
+  if (generation === 1) return contents.backups.length > 0 ? undefined : { id, generation, source: undefined };
   if (!isResumed && newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
   const source = [...(own === undefined ? [] : [own]), ...contents.backups.map((position) => ({ position }))].find(
     ({ position }) => position.isSealed && position.generation === generation - 1,

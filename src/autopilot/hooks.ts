@@ -1,13 +1,11 @@
-/** Calls the application's functions: discovery, and the bootstrap hook. Both may fail, hang, or return anything. */
+/** Polls functions that may fail, hang, or return anything: discovery, and the read of the backup target. */
 import { messageOf } from "../base/errors.ts";
-import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Random } from "../platform/random.ts";
 import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
-import type { BootstrapHook } from "./options.ts";
 
-export const CALL_TIMEOUT_MS = 10_000;
+const CALL_TIMEOUT_MS = 10_000;
 /** A replica dials at most this many of the discovered addresses. Any replica that it reaches names the members. */
 const DISCOVERED_MAX = 32;
 
@@ -101,13 +99,5 @@ export function discoveryOf(
     const first = found.length > DISCOVERED_MAX ? Math.floor(world.random.next() * found.length) : 0;
     const some = [...found.slice(first), ...found.slice(0, first)].slice(0, DISCOVERED_MAX);
     return some.map((address) => peerUrlOf(address, ownUrl));
-  });
-}
-
-export function bootstrapHookOf(world: HookWorld, store: BootstrapHook): Polled<ClusterId, ClusterId> {
-  return new Polled(world, "the bootstrap hook", async (id) => {
-    const stored = parseId(await store(formatId(id), 1));
-    if (!stored) throw new TypeError("the result is not the stored id");
-    return clusterId(stored);
   });
 }

@@ -12,7 +12,7 @@
 
 import { type Contents, isEmpty as isUnused } from "../backup/catalog.ts";
 import { isSealedElsewhere, type Position } from "../backup/names.ts";
-import { StoreError } from "../base/errors.ts";
+import type { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isJoint, isMember, isVoter } from "../raft/membership.ts";
@@ -33,15 +33,7 @@ import {
 } from "./generations.ts";
 import type { CloseOptions, ReplicaState } from "./local-replica.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "./report.ts";
-import {
-  type Authority,
-  confirmedBy,
-  type EmptyReplica,
-  idToStore,
-  objectionTo,
-  type Peer,
-  startupStep,
-} from "./startup.ts";
+import { type Authority, confirmedBy, type EmptyReplica, objectionTo, type Peer, startupStep } from "./startup.ts";
 import type { Role } from "./status.ts";
 
 /** What never changes in a process. */
@@ -72,7 +64,7 @@ export interface LifeOptions {
   readonly drawId: () => MemberId;
 }
 
-/** What a replica remembers. It is plain data, so that the replica can move to another thread. */
+/** What a replica remembers. */
 export interface Memory {
   /**
    * Without data, this is the id under which the replica would join. Only this process knows it, and uses it for one
@@ -99,7 +91,7 @@ export interface Memory {
   state: ReplicaState;
 }
 
-/** The last call of discovery, of the bootstrap hook, or of the backup target. */
+/** The last call of discovery, or of the backup target. */
 interface LastCall<T> {
   readonly hasEnded: boolean;
   readonly value: T | undefined;
@@ -140,7 +132,6 @@ export interface Input {
   /** Why there is no link to one of them, although it responds. */
   readonly problem: string | undefined;
   readonly discovery: LastCall<readonly string[]> | undefined;
-  readonly hook: LastCall<ClusterId> | undefined;
   readonly target: LastCall<Contents> | undefined;
   /** The founding in flight. */
   readonly founding: Founding | undefined;
@@ -168,8 +159,6 @@ export interface Output {
   readonly targets: ReadonlySet<string>;
   /** Call discovery, unless its last call has ended within this time. */
   readonly discoveryIntervalMs: number | undefined;
-  /** The same for the bootstrap hook. */
-  readonly hookCall: { readonly id: ClusterId; readonly intervalMs: number } | undefined;
   /** The same for the backup target. `lists`: its backups are needed too. */
   readonly targetCall: { readonly lists: boolean; readonly intervalMs: number } | undefined;
   /** Found this generation. */
@@ -201,9 +190,9 @@ interface Situation extends Input {
 
 /** For this long, a new cluster grows without stabilization. One from a list serves no clients until it has grown. */
 const FORMING_MS = 10_000;
-/** Milliseconds between two calls of discovery or the hook, while their result is needed. */
+/** Milliseconds between two calls of discovery, while its result is needed. */
 const SEARCH_INTERVAL_MS = 1_000;
-/** The same for a leader that looks for a second cluster, and for a hook that has stored another replica's id. */
+/** The same for a leader that looks for a second cluster. */
 const RECHECK_INTERVAL_MS = 10_000;
 /** The same for a leader that looks for a later generation in the backup target. */
 const GENERATION_INTERVAL_MS = 5_000;
@@ -253,10 +242,9 @@ export class Life {
   /** As of the last update. */
   #situation: Situation | undefined;
 
-  /** Each thread has its own clock, so the times in `memory` begin again at `now`. */
-  constructor(options: LifeOptions, memory: Memory, now: number) {
+  constructor(options: LifeOptions, memory: Memory) {
     this.#o = options;
-    this.memory = { ...memory, formingSince: memory.formingSince === undefined ? undefined : now };
+    this.memory = memory;
   }
 
   get hasData(): boolean {
@@ -302,17 +290,16 @@ export class Life {
   /** For the bootstrap command: why the replica must not obey it. Undefined while the replica does not know yet. */
   objectionToCommand(input: Input): { readonly objection: string | undefined } | undefined {
     const { name, policy } = this.#o;
-    const { reports, hook, target, founding } = input;
+    const { reports, target, founding } = input;
     const known = objectionTo([this.#ownReport, ...reports]);
-    // Beside a replica that knows a cluster, the hook may never be called.
     if (known !== undefined) return { objection: known };
     if (founding !== undefined) return { objection: `${name} is bootstrapping one` };
     if (target?.hasEnded === false) return undefined;
     const byTarget = target && this.#objectionOfTarget(target);
     if (byTarget !== undefined) return { objection: byTarget };
-    if (!this.#hasSearched(input) || hook?.hasEnded === false) return undefined;
+    if (!this.#hasSearched(input)) return undefined;
     if (!mayVote(policy, name)) return { objection: `${name} is not in the list of peers` };
-    return { objection: hook && hook.value === undefined ? "the bootstrap hook has no result" : undefined };
+    return { objection: undefined };
   }
 
   /** Why no empty cluster may begin with this target. */
@@ -329,7 +316,7 @@ export class Life {
     const { reports, discovery, founding, member } = situation;
     const { cluster } = this.memory;
     // Backups that were copied to a new target have no marker.
-    const copied = contents?.backups.length ? (situation.hook?.value ?? this.#o.candidate) : undefined;
+    const copied = contents?.backups.length ? this.#o.candidate : undefined;
     const id = cluster?.id ?? contents?.marker?.id ?? copied;
     if (founding !== undefined || this.founded !== undefined) return `${this.#o.name} is founding the next generation`;
     if (this.hasData && member === undefined) return `${this.#o.name} is opening its data`;
@@ -390,7 +377,6 @@ export class Life {
     this.memory.data = "none";
   }
 
-  /** Throws `CLUSTER_MISMATCH`, which is fatal. */
   update(input: Input): Output {
     const { memory } = this;
     const { member, reports } = input;
@@ -414,7 +400,6 @@ export class Life {
     else if (plan !== undefined || view?.leader === undefined) this.#holdsClients = false;
 
     const discoveryIntervalMs = this.#search(situation);
-    const hookCall = this.#hookCall(situation);
     if (member !== undefined) this.#noticeRemoval(peers);
     const closeMember = member && this.#closeMember(situation);
     const task = input.isIdle && input.founding === undefined ? this.#nextTask(situation) : undefined;
@@ -434,7 +419,6 @@ export class Life {
       closeMember,
       targets: this.#targets,
       discoveryIntervalMs,
-      hookCall,
       targetCall: this.#targetCall(situation),
       founding,
       objectionToFounding: input.founding && this.#objectionToFounding(situation),
@@ -569,15 +553,11 @@ export class Life {
   }
 
   #asEmpty(input: Input): EmptyReplica {
-    const { instance, name, candidate, command, recovery, list, peerUrl, bootstrapsByTarget } = this.#o;
-    const { hook } = input;
-    const other: Authority =
-      hook === undefined
-        ? { kind: peerUrl === undefined ? "alone" : bootstrapsByTarget ? "target" : "manual" }
-        : { kind: "hook", stored: hook.value, failure: hook.failure };
+    const { instance, name, command, recovery, list, peerUrl, bootstrapsByTarget } = this.#o;
+    const other: Authority = { kind: peerUrl === undefined ? "alone" : bootstrapsByTarget ? "target" : "manual" };
     const obstacle = searchFailure(input) ?? (this.#hasSearched(input) ? undefined : "looking for the other replicas");
     return {
-      ...{ instance, name, candidate, command, recovery, authority: list ?? other, obstacle },
+      ...{ instance, name, command, recovery, authority: list ?? other, obstacle },
       ...{ earlierObjection: this.#earlierObjection, isSearchOver: this.#isSearchOver(input) },
     };
   }
@@ -628,32 +608,6 @@ export class Life {
     // The targets may be older than the last result of discovery.
     const urls = [...this.#targets, ...seeds, ...(discovery?.value ?? [])];
     return discovery?.hasEnded !== false && urls.every((url) => tried.has(url) || isSameAddress(url, peerUrl));
-  }
-
-  /** A replica of a cluster stores that cluster's id too, because the cluster may be older than the hook. */
-  #hookCall(input: Input): Output["hookCall"] {
-    const { hook, member, target } = input;
-    const { cluster } = this.memory;
-    if (hook === undefined || this.isClosing || this.failure !== undefined) return undefined;
-    if (cluster === undefined) {
-      let id = this.hasData ? undefined : idToStore(this.#asEmpty(input), linkedPeers(input));
-      if (id === this.#o.candidate && !this.#hasSearched(input)) return undefined;
-      // The cluster in the target may be older than the hook too.
-      if (id === this.#o.candidate && target !== undefined) id = target.value && (target.value.marker?.id ?? id);
-      if (id === undefined) return undefined;
-      return { id, intervalMs: hook.value === undefined ? SEARCH_INTERVAL_MS : RECHECK_INTERVAL_MS };
-    }
-    // Until the member has its state, the id may be that of the directory before a restore.
-    if (this.hasData && member?.cluster === undefined) return undefined;
-    if (hook.value === undefined) return { id: cluster.id, intervalMs: SEARCH_INTERVAL_MS };
-    if (hook.value !== cluster.id) {
-      const message =
-        `quorate: this replica belongs to cluster ${formatId(cluster.id)}, but the bootstrap hook has stored ` +
-        `${formatId(hook.value)}. If that cluster is the right one, start this replica with an empty directory. ` +
-        "If this one is, for example after a restore, stop the other cluster, and delete the stored id";
-      throw new StoreError("CLUSTER_MISMATCH", { message });
-    }
-    return undefined;
   }
 
   #nextTask(situation: Situation): Task | undefined {

@@ -4,6 +4,7 @@ import type { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import type { RoutedMember, Router } from "../client/router.ts";
 import type { Member } from "../protocol/key-value.ts";
+import type { Server } from "../server/server.ts";
 import type { NodeStatus, RecoverOptions, Recovery } from "./status.ts";
 
 /** Plain data, so that it can be sent to another thread. */
@@ -52,11 +53,14 @@ export interface LocalReplica {
 }
 
 /**
- * Where a replica runs for a part of its life. It has up to three stages: it waits for a directory that another process
- * has (node/shared-directory.ts), runs in the application's thread, and continues in a worker thread (node/thread.ts).
+ * A replica in the thread that runs it. It has up to two stages: it waits for a directory that another process has
+ * (node/shared-directory.ts), and it has the directory (autopilot.ts).
  */
 export interface Stage extends LocalReplica {
-  /** Resolves if the replica continues elsewhere. From then on, only `stopped` of this stage has a meaning. */
+  readonly server: Server | undefined;
+  /** Stops without a handover: because the process exits, or with a fatal error. */
+  stopNow(error?: StoreError): void;
+  /** Resolves if the replica continues in another stage. From then on, only `stopped` of this stage has a meaning. */
   readonly next?: Promise<Stage>;
 }
 
@@ -74,16 +78,18 @@ export class Listeners {
 }
 
 /** One replica through all its stages. */
-export function throughStages(first: Stage): LocalReplica {
+export function throughStages(first: Stage): Stage {
   const listeners = new Listeners();
   let current: Stage;
   let handingOver: CloseOptions | undefined;
   let closing: CloseOptions | undefined;
+  let stopping: { readonly error: StoreError | undefined } | undefined;
   const enter = (stage: Stage): void => {
     current = stage;
     stage.onChange(() => current === stage && listeners.notify());
     if (handingOver !== undefined) stage.handover(handingOver);
     if (closing !== undefined) void stage.close(closing);
+    if (stopping !== undefined) stage.stopNow(stopping.error);
     listeners.notify();
     void stage.next?.then(enter);
   };
@@ -106,6 +112,10 @@ export function throughStages(first: Stage): LocalReplica {
       closing ??= options;
       void current.close(closing);
       await first.stopped;
+    },
+    stopNow(error) {
+      stopping = { error };
+      current.stopNow(error);
     },
   };
 }

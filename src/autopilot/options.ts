@@ -2,9 +2,6 @@ import { badConfig } from "../base/errors.ts";
 import { aboveZero, count, flag, listOf, object, type Schema, schema, text } from "../base/validate.ts";
 import type { RecoverOptions } from "./status.ts";
 
-/** See `AutopilotOptions.bootstrap`. */
-export type BootstrapHook = (id: string, generation: number) => Promise<string>;
-
 /** The options of the autopilot. All replicas should have the same ones, except for `zone`. */
 export interface AutopilotOptions {
   /** How many replicas vote: 1, 3, 5 or 7. Default 3. */
@@ -31,16 +28,12 @@ export interface AutopilotOptions {
    */
   readonly discovery?: string | readonly string[] | (() => Promise<readonly string[]>) | undefined;
   /**
-   * What may bootstrap the cluster.
-   * - A function: a compare-and-set in a store that all replicas share. It must store `id` if no id is stored for
-   *   `generation`, and return the stored id. The replica whose id was stored for generation 1 bootstraps the cluster.
-   *   It is called again while it fails. Without `backup`, each recovery stores an id for the next generation.
-   * - "manual": only `node.bootstrap()` or `quorate bootstrap`.
+   * With "manual", only `node.bootstrap()` or `quorate bootstrap` bootstraps the cluster.
    *
    * Default with `peers`: the agreement of all of them. Only they may then vote. Default without `peers`: the target
    * of `backup` decides, or else "manual". A replica without a peer address bootstraps alone.
    */
-  readonly bootstrap?: "manual" | ((id: string, generation: number) => Promise<string>) | undefined;
+  readonly bootstrap?: "manual" | undefined;
   /**
    * Milliseconds after which a voter that is silent, or whose log does not grow, is swapped for a standby. If that voter
    * turns out to run, the time doubles, up to eight times this value, until ten minutes have passed without such a swap. Without a successor, a
@@ -61,7 +54,6 @@ export interface AutopilotOptions {
 }
 
 const addresses = listOf(text);
-const isFunction = (value: unknown): boolean => typeof value === "function";
 
 const DNS = /^(dns:[^\s/:,]+(:\d+)?|srv:[^\s/:,]+)$/;
 
@@ -84,10 +76,13 @@ export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptio
   discovery: schema(
     '"dns:HOST[:PORT]", "srv:NAME", "HOST:PORT,HOST:PORT", a list of addresses, a function or undefined',
     (value) =>
-      isFunction(value) ||
+      typeof value === "function" ||
       (typeof value === "string" ? isDiscoveryText(value) : addresses.validate(value) === undefined),
   ),
-  bootstrap: schema('"manual" or a function', (value) => value === "manual" || isFunction(value)),
+  bootstrap: schema(
+    '"manual" or undefined (to bootstrap without a command, use the option peers or backup)',
+    (value) => value === "manual",
+  ),
   swapAfterMs: aboveZero,
   stabilizationMs: count,
   closeTimeoutMs: count,

@@ -2,7 +2,7 @@
  * What a replica does while it knows no cluster, as pure functions. "Nobody responds" is never a reason to bootstrap,
  * because a first start and a network partition look the same (docs/internals/decisions/0047).
  */
-import { type ClusterId, formatId } from "../base/ids.ts";
+import { formatId } from "../base/ids.ts";
 import type { ClusterIdentity, Report } from "./report.ts";
 
 /** What permits a bootstrap. */
@@ -11,8 +11,6 @@ export type Authority =
   | { readonly kind: "alone" }
   /** `names` is sorted. `list` is as in `Report`. */
   | { readonly kind: "list"; readonly names: readonly string[]; readonly list: string }
-  /** `stored` is the hook's last result. `failure` is set if its last call has failed. */
-  | { readonly kind: "hook"; readonly stored: ClusterId | undefined; readonly failure: string | undefined }
   /** The backup target, which `successorOf` asks first. */
   | { readonly kind: "target" }
   | { readonly kind: "manual" };
@@ -29,8 +27,6 @@ export type Peer = Pick<Report, "instance" | "name" | "hasData" | "cluster" | "l
 export interface EmptyReplica {
   readonly instance: string;
   readonly name: string;
-  /** The id of the cluster that it would bootstrap. Only this process knows it. */
-  readonly candidate: ClusterId;
   readonly authority: Authority;
   /** The command that makes this replica bootstrap. */
   readonly command: string;
@@ -83,12 +79,6 @@ function missingOf(
 /** A cluster keeps dialling the address of a dead member, which a replica of another application may have by now. */
 const isJoinable = ({ view, hasOnlyDialledIn }: Peer): boolean => view !== undefined && hasOnlyDialledIn !== true;
 
-/** The id to pass to the hook. An existing cluster comes first, because it may be older than the hook. */
-export function idToStore({ candidate }: EmptyReplica, peers: readonly Peer[]): ClusterId | undefined {
-  if (peers.every(isEmpty)) return candidate;
-  return peers.find(isJoinable)?.cluster?.id;
-}
-
 /** Why this replica must not bootstrap, whatever its authority says. */
 export function objectionTo(peers: readonly Peer[]): string | undefined {
   const other = peers.find((peer) => !isEmpty(peer));
@@ -98,17 +88,12 @@ export function objectionTo(peers: readonly Peer[]): string | undefined {
 
 export function startupStep(self: EmptyReplica, peers: readonly Peer[]): StartupStep {
   const { authority, name, command, recovery, obstacle, earlierObjection, isSearchOver } = self;
-  const stored = authority.kind === "hook" ? authority.stored : undefined;
-  const { cluster } =
-    peers.find((peer) => isJoinable(peer) && (stored === undefined || peer.cluster?.id === stored)) ?? {};
-  // An outage of the hook's database must not keep new replicas out of a running cluster.
-  const isAsking = authority.kind === "hook" && stored === undefined && authority.failure === undefined;
-  if (cluster !== undefined) return isAsking ? wait("waiting for the bootstrap hook") : { kind: "adopt", cluster };
+  const { cluster } = peers.find(isJoinable) ?? {};
+  if (cluster !== undefined) return { kind: "adopt", cluster };
   const member = peers.find(({ view }) => view !== undefined);
   const waitForMember = (objection: string): StartupStep => {
-    const wanted = stored === undefined ? "that cluster" : `the stored cluster ${formatId(stored)}`;
     const advice = isSearchOver && member === undefined ? `. If its voters are lost, ${recovery}` : "";
-    return wait(`${objection}: waiting for a member of ${wanted}${advice}`);
+    return wait(`${objection}: waiting for a member of that cluster${advice}`);
   };
   if (member?.hasOnlyDialledIn === true) {
     return wait(obstacle ?? `${objectionTo([member])}, and has connected. But neither discovery nor peers lead to it`);
@@ -130,16 +115,6 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
     case "manual":
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
       return wait(obstacle ?? `no cluster was found. If this is the first start, run \`${command}\``);
-    case "hook":
-      if (stored === self.candidate) return { kind: "bootstrap" };
-      if (stored === undefined) return wait(`waiting for the bootstrap hook${colon(authority.failure)}`);
-      if (obstacle !== undefined) return wait(obstacle);
-      if (earlierObjection !== undefined) return waitForMember(earlierObjection);
-      if (!isSearchOver) return wait(`waiting for a member of the stored cluster ${formatId(stored)}`);
-      return wait(
-        `the bootstrap hook has stored cluster ${formatId(stored)}, but no member of it responds. If its first ` +
-          `replica has died, or all its data is lost, restore a backup, or run \`${command}\` for an empty cluster`,
-      );
     case "list": {
       const missing = missingOf(name, authority, peers);
       if (missing.length > 0) return wait(`a new cluster needs all listed peers: waiting for ${missing.join(", ")}`);
@@ -152,5 +127,3 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
     }
   }
 }
-
-const colon = (detail: string | undefined): string => (detail === undefined ? "" : `: ${detail}`);

@@ -5,13 +5,11 @@ import type { BackupTarget } from "../platform/backup-target.ts";
 export interface BackupOptions {
   /**
    * Where the backups go. Each cluster needs its own place.
-   * - "s3://BUCKET/PREFIX", optionally with "?endpoint=URL" and "region=NAME". It needs the package `@aws-sdk/client-s3`,
-   *   and takes the credentials from that package's usual sources.
+   * - "s3://BUCKET/PREFIX", optionally with "?region=NAME", and with "endpoint=URL" for a store other than Amazon's. It
+   *   needs the package `@aws-sdk/client-s3`, and takes the credentials from that package's usual sources.
    * - "file:PATH", a directory that all members share.
    */
   readonly url?: string | undefined;
-  /** For an "s3:" URL: the address of a store other than Amazon's, such as "http://minio:9000". */
-  readonly endpoint?: string | undefined;
   /** Your own store. It cannot be used with `thread`. */
   readonly target?: BackupTarget | undefined;
   /** Milliseconds from the start of one backup to the next. There is none if nothing has changed. Default 60,000. */
@@ -26,7 +24,6 @@ export interface BackupOptions {
 
 const FIELDS = object<BackupOptions>({
   url: text,
-  endpoint: text,
   target: withMethods<BackupTarget>("a backup target", "put", "create", "get", "list", "delete"),
   intervalMs: aboveZero,
   keepLast: positive,

@@ -106,7 +106,7 @@ export function textOf(error: unknown): string {
 export function reasonOf(error: unknown): string {
   const text = textOf(error);
   // The hints are about members.
-  const hasHint = StoreError.is(error) && !/backup target|bootstrap hook/.test(text);
+  const hasHint = StoreError.is(error) && !text.includes("backup target");
   const hint = hasHint ? (restartHint(error) ?? HINTS[error.code]) : undefined;
   // The argument parser prefixes its messages with "error: ", and adds a second line.
   const line = text.replace(/^error: /, "").replace(/\s*\n\s*/g, " ");

@@ -1,13 +1,11 @@
 /** Assembles a replica with the autopilot on Node.js. */
 
-import { Autopilot, type Resume, type Suspended } from "../autopilot/autopilot.ts";
-import { withoutLock } from "../autopilot/directory.ts";
-import { type LocalReplica, throughStages } from "../autopilot/local-replica.ts";
+import { Autopilot } from "../autopilot/autopilot.ts";
+import { type Stage, throughStages } from "../autopilot/local-replica.ts";
 import { type AutopilotOptions, addressesIn } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import { relativePathOf } from "../platform/node/backup-url.ts";
-import { NodeDisk } from "../platform/node/disk.ts";
 import { absolutePath } from "../platform/node/files.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import type { Random } from "../platform/random.ts";
@@ -17,19 +15,11 @@ import { assemble, type MemberHooks, type MemberOptions } from "./member.ts";
 import { ReplicaFileWriter } from "./replica-file.ts";
 import { openOrWait } from "./shared-directory.ts";
 
-interface ReplicaHooks extends MemberHooks {
-  /** With `thread`: starts the worker, in which the replica will continue with these options. */
-  readonly startThread?: ((options: MemberOptions) => Promise<Resume>) | undefined;
-  /** Set in that worker. */
-  readonly resumes?: Suspended | undefined;
-}
+/** The options with a name, and with absolute paths of the data directory and the backup target. */
+export type ResolvedOptions = MemberOptions & { readonly name: string };
 
-/** Throws the errors of `Node.open`. If another process has the directory, this one waits for it as a spare. */
-export async function openAutopilot(
-  asGiven: MemberOptions,
-  autopilot: AutopilotOptions,
-  hooks: ReplicaHooks,
-): Promise<LocalReplica> {
+/** The application may change its working directory before a worker thread or a takeover uses the paths. Throws `BAD_CONFIG`. */
+export function resolvedOptions(asGiven: MemberOptions): ResolvedOptions {
   const given = withAbsoluteTarget(asGiven);
   // To ignore it would make each replica a cluster of its own, only because an environment variable has no value.
   if (given.listenPeerUrl === "") {
@@ -38,15 +28,23 @@ export async function openAutopilot(
     );
   }
   const name = given.name ?? defaultName(given, new NodeRandom());
-  if (given.dir === undefined) return throughStages(await startReplica({ ...given, name }, autopilot, hooks));
-  // The application may change its working directory before the takeover.
-  const options = { ...given, name, dir: absolutePath(given.dir) };
-  const { log, signal } = hooks;
-  const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { ...hooks, signal });
-  return throughStages(await openOrWait({ ...options, log, signal, open }));
+  return { ...given, name, dir: given.dir === undefined ? undefined : absolutePath(given.dir) };
 }
 
-/** A worker thread or a takeover opens the target again, maybe after the working directory has changed. */
+/**
+ * Opens a replica in this thread. Throws the errors of `Node.open`. If another process has the directory, this one waits
+ * for it as a spare.
+ */
+export async function openReplica(
+  options: ResolvedOptions,
+  autopilot: AutopilotOptions,
+  { log, signal }: MemberHooks,
+): Promise<Stage> {
+  const { dir, name } = options;
+  const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { log, signal });
+  return throughStages(await (dir === undefined ? open(signal) : openOrWait({ dir, name, log, signal, open })));
+}
+
 function withAbsoluteTarget(options: MemberOptions): MemberOptions {
   const { backup, listenPeerUrl, peers } = options;
   const path = relativePathOf(backup?.url ?? "");
@@ -60,10 +58,10 @@ function withAbsoluteTarget(options: MemberOptions): MemberOptions {
   return { ...options, backup: { ...backup, url: `file:${absolutePath(path)}` } };
 }
 
-export async function startReplica(
+async function startReplica(
   options: MemberOptions,
   { discovery, ...settings }: AutopilotOptions,
-  { log, signal, startThread, resumes }: ReplicaHooks,
+  { log, signal }: MemberHooks,
 ): Promise<Autopilot> {
   const { peers, clusterToken, join, skipWaitForPeers } = options;
   if (join !== undefined) throw badConfig("the autopilot joins by itself: use autopilot.discovery instead of join");
@@ -73,13 +71,9 @@ export async function startReplica(
   if (signal?.aborted === true) throw cancelled();
   const { world: base, serverOptions, newMetrics } = await assemble(options, log);
   const hasPeerPort = (serverOptions.listenPeerUrl ?? peers) !== undefined;
-  // For a worker, the application's thread still holds the lock, and writes the file.
-  const hasFile = options.dir !== undefined && resumes === undefined;
-  const file = hasFile ? new ReplicaFileWriter(options.dir, base, hasPeerPort) : undefined;
-  if (resumes !== undefined && base.disk instanceof NodeDisk) await base.disk.borrowLock();
-  const world = { ...base, disk: resumes === undefined ? (file?.disk ?? base.disk) : withoutLock(base.disk) };
+  const file = options.dir === undefined ? undefined : new ReplicaFileWriter(options.dir, base, hasPeerPort);
+  const world = { ...base, disk: file?.disk ?? base.disk };
   const localSecret = file?.secret ?? options.localSecret;
-  const threads = { startThread: startThread && (() => startThread({ ...options, localSecret })), resumes };
   const autopilot = {
     ...settings,
     discovery: typeof discovery === "string" ? (addressesIn(discovery) ?? dnsDiscovery(discovery)) : discovery,
@@ -88,21 +82,13 @@ export async function startReplica(
   try {
     const replica = await Autopilot.start(
       world,
-      {
-        ...serverOptions,
-        peers,
-        clusterToken,
-        autopilot,
-        localSecret,
-        isInMemory: options.dir === undefined,
-        ...threads,
-      },
+      { ...serverOptions, peers, clusterToken, autopilot, localSecret },
       metrics,
     );
-    file?.follow(throughStages(replica));
+    file?.follow(replica);
     void replica.stopped.then(() => metrics.close());
     if (!signal?.aborted) return replica;
-    await throughStages(replica).close({});
+    await replica.close({});
     throw cancelled();
   } catch (error) {
     metrics.close();

@@ -88,8 +88,8 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
   return { world, serverOptions: { ...rest, ...addresses, name, backup }, newMetrics };
 }
 
-async function withTarget({ url, endpoint, ...backup }: BackupOptions): Promise<BackupOptions> {
-  return url === undefined ? backup : { ...backup, target: await openBackupUrl(url, endpoint) };
+async function withTarget({ url, ...backup }: BackupOptions): Promise<BackupOptions> {
+  return url === undefined ? backup : { ...backup, target: await openBackupUrl(url) };
 }
 
 /** Opens a member in this thread. Throws the errors of `Node.open`. */

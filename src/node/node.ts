@@ -14,7 +14,7 @@ import { type Logger, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { BACKUP_FAILED } from "../server/background/backups.ts";
-import { openAutopilot } from "./autopilot.ts";
+import { openReplica, resolvedOptions } from "./autopilot.ts";
 import { fixedReplica } from "./fixed-replica.ts";
 import { openMember } from "./member.ts";
 import { copyOptions, NODE_OPTIONS, type NodeOptions } from "./options.ts";
@@ -142,11 +142,11 @@ export class Node implements AsyncDisposable {
       const router = await openRouter(rest, autopilot !== false, options.log && log);
       let replica: LocalReplica;
       if (autopilot === false) {
-        replica = fixedReplica(await (threads?.openInThread ?? openMember)(rest, { log, signal }));
+        replica = fixedReplica(await (threads?.openMemberInThread ?? openMember)(rest, { log, signal }));
       } else {
         const settings = autopilot === true ? {} : autopilot;
-        const startThread = await threads?.threadStarter(settings, log);
-        replica = await openAutopilot(rest, settings, { log, signal, startThread });
+        const open = threads?.openReplicaInThread ?? openReplica;
+        replica = await open(resolvedOptions(rest), settings, { log, signal });
       }
       const node = new Node(replica, router, hasAutopilot);
       if (isImplied) await node.#opened(signal);
@@ -274,8 +274,8 @@ export class Node implements AsyncDisposable {
    * It takes the newest state among the running replicas and the backups, and begins a new generation with it. The other
    * replicas join that. Writes may be lost, so first look at the result of `dryRun`. All sessions and locks end.
    *
-   * Throws `BAD_CONFIG` while it can reach a quorum, or if no data is left; `UNAVAILABLE` if the backup target or the
-   * bootstrap hook fails; and `CLUSTER_MISMATCH` or `CANCELLED` if another call was first.
+   * Throws `BAD_CONFIG` while it can reach a quorum, or if no data is left; `UNAVAILABLE` if the backup target fails;
+   * and `CLUSTER_MISMATCH` or `CANCELLED` if another call was first.
    */
   async recover(options: RecoverOptions = {}): Promise<Recovery> {
     check(RECOVER_OPTIONS, options);

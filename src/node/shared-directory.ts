@@ -97,6 +97,7 @@ class DirectoryWaiter implements Stage {
   /** This process has no vote. If it gets the directory later, the next stage hands that one over. */
   handover(): void {
     this.state = { ...this.state, isHandedOver: true };
+    this.#listeners.notify();
   }
 
   async close(): Promise<void> {
@@ -105,6 +106,10 @@ class DirectoryWaiter implements Stage {
     await this.#attempt;
     if (!this.#hasTakenOver) this.#stop(undefined);
     await this.stopped;
+  }
+
+  stopNow(): void {
+    void this.close();
   }
 
   #poll(): void {

@@ -1,10 +1,10 @@
 /** What the application's thread (thread.ts) and the member's thread (thread-worker.ts) exchange. */
-import type { Suspended } from "../autopilot/autopilot.ts";
 import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
 import type { Logger } from "../platform/log.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
+import type { ResolvedOptions } from "./autopilot.ts";
 import type { LocalMember, MemberOptions } from "./member.ts";
 
 /** The worker's `workerData.quorateMember`. */
@@ -15,6 +15,7 @@ export interface ThreadData {
   readonly script: string;
   /** Shared memory, which works while a thread is blocked. Indexed by `SLOT`. */
   readonly shared: Int32Array;
+  readonly plan: Plan;
 }
 
 export const SLOT = { phase: 0, unreadLogs: 1 } as const;
@@ -31,41 +32,38 @@ export interface MemberView {
   readonly members: ReturnType<LocalMember["members"]>;
 }
 
-/** The options of the autopilot that may be functions. They stay in the application's thread. */
-export const HOOKS = ["discovery", "bootstrap"] as const;
-export type Hook = (typeof HOOKS)[number];
+/** What the worker runs: a member, or a whole replica with the autopilot, which may have several members in turn. */
+export type Plan =
+  | { readonly kind: "member"; readonly options: MemberOptions }
+  | {
+      readonly kind: "replica";
+      readonly options: ResolvedOptions;
+      /** Without a discovery function, which stays in the application's thread. */
+      readonly settings: AutopilotOptions;
+      readonly hasDiscoveryFunction: boolean;
+    };
 
-/** What the worker runs: a member, or with `autopilot` a whole replica, which may have several members in turn. */
-export interface Plan {
-  readonly options: MemberOptions;
-  readonly autopilot?: {
-    /** Without the functions, which `hooks` names. */
-    readonly settings: AutopilotOptions;
-    readonly hooks: readonly Hook[];
-    readonly resumes: Suspended;
-  };
-}
+/** A call of the application that the worker's replica responds to. */
+export type Command = readonly ["bootstrap"] | readonly ["recover", RecoverOptions];
 
 /** `member` numbers the members of the worker. */
 export type ToWorker =
-  | readonly ["open", Plan]
   | readonly ["channel", member: number, ToListener]
-  | readonly ["result", call: number, value: unknown, PlainError | undefined]
+  | readonly ["discovered", call: number, addresses: unknown, PlainError | undefined]
   | readonly ["handover" | "close", CloseOptions]
-  | readonly ["recover", call: number, RecoverOptions]
+  | readonly ["command", call: number, Command]
   /** Closes as fast as possible, or cancels the opening. */
   | readonly ["stop"];
 
 export type FromWorker =
-  | readonly ["loaded"]
   | readonly ["member", member: number, MemberFacts, MemberView]
   | readonly ["view", member: number, MemberView]
   | readonly ["channel", member: number, FromListener]
   | readonly ["memberStopped", member: number, PlainError | undefined]
   /** The first of these messages says that the plan is open. Only the autopilot has a state. */
   | readonly ["state", ReplicaState | undefined, member: number | undefined]
-  | readonly ["hook", call: number, Hook, args: readonly unknown[]]
-  | readonly ["recovered", call: number, Recovery | undefined, PlainError | undefined]
+  | readonly ["discover", call: number]
+  | readonly ["result", call: number, Recovery | undefined, PlainError | undefined]
   | readonly ["log", keyof Logger, fields: object, message: string]
   /** The last message: the databases are closed. The error stopped the worker, or prevented its opening. */
   | readonly ["stopped", PlainError | undefined];

@@ -1,19 +1,19 @@
 /** The entry point of the worker thread that runs a member (decision 49). The build makes it `dist/cjs/thread-worker.js`. */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
-import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
-import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
+import type { ReplicaState, Stage } from "../autopilot/local-replica.ts";
+import type { Recovery } from "../autopilot/status.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import { setImmediate } from "../platform/node/real-time.ts";
 import type { Server } from "../server/server.ts";
 import { fromPlainError, type PlainError, PortListener, toPlainError } from "../transport/port-channel.ts";
-import { startReplica } from "./autopilot.ts";
+import { openReplica } from "./autopilot.ts";
 import { openMember } from "./member.ts";
 import {
+  type Command,
   type FromWorker,
   forwardingLogger,
-  type Hook,
   type MemberView,
   Outbox,
   PHASE,
@@ -27,16 +27,11 @@ import {
 export const workerUrl: string = import.meta.url;
 
 /** A member, or a replica with the autopilot. */
-interface Running {
-  readonly stopped: Promise<StoreError | undefined>;
-  handover?(options: CloseOptions): void;
-  recover?(options: RecoverOptions): Promise<Recovery>;
-  close(options: CloseOptions): Promise<void>;
-  stopNow(error?: StoreError): void;
-}
+type Running = Pick<Stage, "stopped" | "close" | "stopNow"> &
+  Partial<Pick<Stage, "handover" | "bootstrap" | "recover">>;
 
-/** A hook may hang for ever, so the oldest of more calls is forgotten. */
-const HOOK_CALLS_MAX = 16;
+/** A discovery function may hang for ever, so the oldest of more calls is forgotten. */
+const DISCOVERY_CALLS_MAX = 16;
 
 const plain = (error: unknown): PlainError | undefined => (error === undefined ? undefined : toPlainError(error));
 
@@ -49,12 +44,10 @@ class MemberWorker {
   readonly #port: MessagePort;
   readonly #data: ThreadData;
   readonly #outbox: Outbox<FromWorker>;
-  /** Undefined if the worker must stop before it has a plan. */
-  readonly #plan = deferred<Plan | undefined>();
   readonly #opening = new AbortController();
   readonly #numbers = new WeakMap<Server, number>();
   readonly #listeners = new Map<number, PortListener>();
-  /** The calls of hooks in flight, by number. */
+  /** The calls of the discovery function in flight, by number. */
   readonly #calls = new Map<number, Deferred<unknown>>();
   #last = 0;
   #running: Running | undefined;
@@ -67,7 +60,7 @@ class MemberWorker {
   }
 
   async run(): Promise<void> {
-    const { version, script, shared } = this.#data;
+    const { version, script, shared, plan } = this.#data;
     if (Atomics.compareExchange(shared, SLOT.phase, PHASE.starting, PHASE.running) !== PHASE.starting) {
       // The opening was cancelled, or the process is exiting.
       this.#outbox.send(["stopped", undefined]);
@@ -96,11 +89,9 @@ class MemberWorker {
       if (version !== VERSION) {
         throw badConfig(`thread: the bundle contains quorate ${version}, but ${VERSION} is installed beside it`);
       }
-      this.#outbox.send(["loaded"]);
-      const plan = await this.#plan.promise;
-      if (plan !== undefined) this.#running = await this.#open(plan);
+      this.#running = await this.#open(plan);
       if (this.#opening.signal.aborted) this.#stopNow();
-      failure = await this.#running?.stopped;
+      failure = await this.#running.stopped;
     } catch (error) {
       failure = error;
     }
@@ -112,10 +103,10 @@ class MemberWorker {
     this.#port.close();
   }
 
-  async #open({ options, autopilot }: Plan): Promise<Running> {
+  async #open(plan: Plan): Promise<Running> {
     const log = forwardingLogger((message) => this.#outbox.send(message), this.#data.shared);
-    if (autopilot === undefined) {
-      const server = await openMember(options, { log, signal: this.#opening.signal });
+    if (plan.kind === "member") {
+      const server = await openMember(plan.options, { log, signal: this.#opening.signal });
       this.#sendState(undefined, server);
       return {
         stopped: server.stopped,
@@ -124,12 +115,10 @@ class MemberWorker {
           error === undefined ? void server.close({ transferLeadership: false }) : server.fail(error),
       };
     }
-    const { settings, hooks, resumes } = autopilot;
-    const forwarded = Object.fromEntries(
-      hooks.map((name) => [name, (...args: unknown[]) => this.#callHook(name, args)]),
-    );
-    const replica = await startReplica(options, { ...settings, ...forwarded }, { log, resumes });
-    const send = (): void => this.#sendState(replica.state, replica.server && replica.member);
+    const { options, settings, hasDiscoveryFunction } = plan;
+    const discovery = hasDiscoveryFunction ? () => this.#discover() : settings.discovery;
+    const replica = await openReplica(options, { ...settings, discovery }, { log });
+    const send = (): void => this.#sendState(replica.state, replica.server);
     replica.onChange(send);
     send();
     return replica;
@@ -168,12 +157,20 @@ class MemberWorker {
     return number;
   }
 
-  #callHook(name: Hook, args: readonly unknown[]): Promise<unknown> {
+  /** The autopilot validates the result. */
+  #discover(): Promise<readonly string[]> {
     const result = deferred<unknown>();
     this.#calls.set(++this.#last, result);
-    if (this.#calls.size > HOOK_CALLS_MAX) this.#calls.delete(this.#calls.keys().next().value!);
-    this.#outbox.send(["hook", this.#last, name, args]);
-    return result.promise;
+    if (this.#calls.size > DISCOVERY_CALLS_MAX) this.#calls.delete(this.#calls.keys().next().value!);
+    this.#outbox.send(["discover", this.#last]);
+    return result.promise as Promise<readonly string[]>;
+  }
+
+  /** Only an open replica gets commands. */
+  async #obey(command: Command): Promise<Recovery | undefined> {
+    if (command[0] === "recover") return this.#running!.recover!(command[1]);
+    await this.#running!.bootstrap!();
+    return undefined;
   }
 
   #receive(message: ToWorker): void {
@@ -181,10 +178,7 @@ class MemberWorker {
       case "channel":
         this.#listeners.get(message[1])?.receive(message[2]);
         break;
-      case "open":
-        this.#plan.resolve(message[1]);
-        break;
-      case "result": {
+      case "discovered": {
         const [, number, value, error] = message;
         const call = this.#calls.get(number);
         this.#calls.delete(number);
@@ -195,10 +189,10 @@ class MemberWorker {
       case "handover":
         this.#running?.handover?.(message[1]);
         break;
-      case "recover":
-        this.#running?.recover?.(message[2]).then(
-          (recovery) => this.#outbox.send(["recovered", message[1], recovery, undefined]),
-          (error) => this.#outbox.send(["recovered", message[1], undefined, plain(error)]),
+      case "command":
+        this.#obey(message[2]).then(
+          (result) => this.#outbox.send(["result", message[1], result, undefined]),
+          (error) => this.#outbox.send(["result", message[1], undefined, plain(error)]),
         );
         break;
       case "close":
@@ -211,7 +205,6 @@ class MemberWorker {
   }
 
   #stopNow(): void {
-    this.#plan.resolve(undefined);
     this.#opening.abort();
     this.#running?.stopNow(this.#crash);
   }

@@ -5,8 +5,7 @@ import { createRequire as requireFrom } from "node:module";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
-import type { Resume } from "../autopilot/autopilot.ts";
-import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "../autopilot/local-replica.ts";
+import { type CloseOptions, Listeners, type LocalReplica, type ReplicaState } from "../autopilot/local-replica.ts";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
 import { onceAborted } from "../base/abort.ts";
@@ -17,11 +16,11 @@ import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
 import { fromPlainError, PortChannels, type ToListener, toPlainError } from "../transport/port-channel.ts";
+import type { ResolvedOptions } from "./autopilot.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
 import {
+  type Command,
   type FromWorker,
-  HOOKS,
-  type Hook,
   type MemberFacts,
   type MemberView,
   Outbox,
@@ -83,45 +82,48 @@ function startWorker(file: string, quorateMember: ThreadData): Worker {
 }
 
 /** Opens a member in a new worker thread. Throws the errors of `Node.open`. */
-export async function openInThread(options: MemberOptions, { log, signal }: MemberHooks): Promise<LocalMember> {
+export async function openMemberInThread(options: MemberOptions, { log, signal }: MemberHooks): Promise<LocalMember> {
   const file = await workerFile();
-  const cancelled = (): StoreError => new StoreError("CANCELLED", { cause: signal?.reason });
-  const isAborted = (): boolean => signal?.aborted === true;
-  if (isAborted()) throw cancelled();
-  const thread = new MemberThread(file, log, {});
+  if (isAborted(signal)) throw cancelled(signal);
+  const thread = new MemberThread(file, { kind: "member", options }, log, undefined);
   const unsubscribe = onceAborted(signal, () => thread.stopNow());
   try {
-    await thread.open({ options });
-    if (!isAborted()) return thread.server!;
+    await thread.opened;
+    if (!isAborted(signal)) return thread.server!;
     await thread.stopped;
-    throw cancelled();
+    throw cancelled(signal);
   } catch (error) {
-    throw isAborted() ? cancelled() : error;
+    throw isAborted(signal) ? cancelled(signal) : error;
   } finally {
     unsubscribe();
   }
 }
 
-/**
- * For the autopilot. A spare needs no thread, so the worker starts only when the replica gets data.
- * Throws `BAD_CONFIG` now if it could not start then.
- */
-export async function threadStarter(
+/** Opens a replica with the autopilot in a new worker thread. Throws the errors of `Node.open`. */
+export async function openReplicaInThread(
+  options: ResolvedOptions,
   given: AutopilotOptions,
-  log: Logger,
-): Promise<(options: MemberOptions) => Promise<Resume>> {
+  { log, signal }: MemberHooks,
+): Promise<LocalReplica> {
   const file = await workerFile();
-  const hooks = HOOKS.filter((name) => typeof given[name] === "function");
-  const settings = { ...given, ...Object.fromEntries(hooks.map((name) => [name, undefined])) };
-  return async (options) => {
-    const thread = new MemberThread(file, log, given);
-    await thread.loaded;
-    return async (resumes) => {
-      await thread.open({ options, autopilot: { settings, hooks, resumes } });
-      return thread;
-    };
-  };
+  if (isAborted(signal)) throw cancelled(signal);
+  const discover = typeof given.discovery === "function" ? given.discovery : undefined;
+  const hasDiscoveryFunction = discover !== undefined;
+  const settings = hasDiscoveryFunction ? { ...given, discovery: undefined } : given;
+  const thread = new MemberThread(file, { kind: "replica", options, settings, hasDiscoveryFunction }, log, discover);
+  // This waits for no other replica, so there is nothing to interrupt.
+  await thread.opened;
+  if (!isAborted(signal)) return thread;
+  // Not `stopNow`: the replica may have founded a generation by now, and must then seal it.
+  await thread.close();
+  throw cancelled(signal);
 }
+
+const isAborted = (signal: AbortSignal | undefined): boolean => signal?.aborted === true;
+const cancelled = (signal: AbortSignal | undefined): StoreError =>
+  new StoreError("CANCELLED", { cause: signal?.reason });
+
+type Discover = () => Promise<readonly string[]>;
 
 /** Stands in for one member of the worker. */
 interface MemberProxy {
@@ -132,34 +134,31 @@ interface MemberProxy {
   view: MemberView;
 }
 
-class MemberThread implements Stage {
+class MemberThread implements LocalReplica {
   readonly shared: Int32Array = new Int32Array(new SharedArrayBuffer(8));
-  readonly #loaded = deferred<void>();
   readonly #opened = deferred<void>();
   readonly #stopped = deferred<StoreError | undefined>();
-  readonly loaded: Promise<void> = this.#loaded.promise;
+  readonly opened: Promise<void> = this.#opened.promise;
   readonly stopped: Promise<StoreError | undefined> = this.#stopped.promise;
   /** Only the autopilot has one. */
   state!: ReplicaState;
   server: LocalMember | undefined;
   readonly #log: Logger;
-  readonly #hooks: Pick<AutopilotOptions, Hook>;
+  readonly #discover: Discover | undefined;
   readonly #outbox: Outbox<ToWorker>;
   readonly #members = new Map<number, MemberProxy>();
-  readonly #recoveries = new Map<number, Deferred<Recovery>>();
+  readonly #commands = new Map<number, Deferred<Recovery | undefined>>();
   #lastCall = 0;
   readonly #listeners = new Listeners();
   readonly onChange = this.#listeners.add;
 
-  constructor(file: string, log: Logger, hooks: Pick<AutopilotOptions, Hook>) {
+  constructor(file: string, plan: Plan, log: Logger, discover: Discover | undefined) {
     this.#log = log;
-    this.#hooks = hooks;
-    const worker = startWorker(file, { version: VERSION, script: process.argv[1] ?? "", shared: this.shared });
+    this.#discover = discover;
+    const worker = startWorker(file, { version: VERSION, script: process.argv[1] ?? "", shared: this.shared, plan });
     this.#outbox = new Outbox((messages) => {
       if (running.has(this)) worker.postMessage(messages);
     });
-    // The caller awaits these one at a time, and a failure rejects both.
-    for (const { promise } of [this.#loaded, this.#opened]) promise.catch(() => {});
     if (running.add(this).size === 1) process.on("exit", closeBeforeExit);
     worker.on("message", (messages: readonly FromWorker[]) => {
       for (const message of messages) this.#receive(message);
@@ -179,21 +178,19 @@ class MemberThread implements Stage {
     });
   }
 
-  open(plan: Plan): Promise<void> {
-    this.#outbox.send(["open", plan]);
-    return this.#opened.promise;
-  }
-
-  /** A replica moves to its thread only when it has data. */
   async bootstrap(): Promise<void> {
-    throw badConfig(`cannot bootstrap a cluster: ${this.state.name} belongs to one`);
+    await this.#command(["bootstrap"]);
   }
 
   async recover(options: RecoverOptions): Promise<Recovery> {
+    return (await this.#command(["recover", options]))!;
+  }
+
+  async #command(command: Command): Promise<Recovery | undefined> {
     if (!running.has(this)) throw new StoreError("STOPPED");
-    const result = deferred<Recovery>();
-    this.#recoveries.set(++this.#lastCall, result);
-    this.#outbox.send(["recover", this.#lastCall, options]);
+    const result = deferred<Recovery | undefined>();
+    this.#commands.set(++this.#lastCall, result);
+    this.#outbox.send(["command", this.#lastCall, command]);
     return result.promise;
   }
 
@@ -219,9 +216,6 @@ class MemberThread implements Stage {
       case "channel":
         this.#members.get(message[1])?.channels.receive(message[2]);
         break;
-      case "loaded":
-        this.#loaded.resolve();
-        break;
       case "member":
         this.#addMember(message[1], message[2], message[3]);
         break;
@@ -241,14 +235,14 @@ class MemberThread implements Stage {
         this.#opened.resolve();
         this.#listeners.notify();
         break;
-      case "hook":
-        void this.#callHook(message[1], message[2], message[3]);
+      case "discover":
+        void this.#callDiscovery(message[1]);
         break;
-      case "recovered": {
+      case "result": {
         const [, call, recovery, error] = message;
-        if (error === undefined) this.#recoveries.get(call)?.resolve(recovery!);
-        else this.#recoveries.get(call)?.reject(fromPlainError(error));
-        this.#recoveries.delete(call);
+        if (error === undefined) this.#commands.get(call)?.resolve(recovery);
+        else this.#commands.get(call)?.reject(fromPlainError(error));
+        this.#commands.delete(call);
         break;
       }
       case "log":
@@ -292,13 +286,13 @@ class MemberThread implements Stage {
     proxy?.stopped.resolve(error as StoreError | undefined);
   }
 
-  async #callHook(call: number, name: Hook, args: readonly unknown[]): Promise<void> {
-    const hook = this.#hooks[name] as (...args: unknown[]) => Promise<unknown>;
+  async #callDiscovery(call: number): Promise<void> {
+    const discover = this.#discover!;
     try {
       // A result that cannot be cloned must not fail the whole batch of messages.
-      this.#outbox.send(["result", call, structuredClone(await hook(...args)), undefined]);
+      this.#outbox.send(["discovered", call, structuredClone(await discover()), undefined]);
     } catch (error) {
-      this.#outbox.send(["result", call, undefined, toPlainError(messageOf(error))]);
+      this.#outbox.send(["discovered", call, undefined, toPlainError(messageOf(error))]);
     }
   }
 
@@ -306,8 +300,8 @@ class MemberThread implements Stage {
     running.delete(this);
     if (running.size === 0) process.off("exit", closeBeforeExit);
     for (const number of [...this.#members.keys()]) this.#removeMember(number, error);
-    for (const waiting of [this.#loaded, this.#opened]) waiting.reject(error ?? new StoreError("STOPPED"));
-    for (const call of this.#recoveries.values())
+    this.#opened.reject(error ?? new StoreError("STOPPED"));
+    for (const call of this.#commands.values())
       call.reject(new StoreError("STOPPED", { outcome: "unknown", cause: error }));
     this.#stopped.resolve(error as StoreError | undefined);
   }

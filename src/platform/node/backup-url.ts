@@ -14,12 +14,12 @@ export function relativePathOf(text: string): string | undefined {
 }
 
 /** Does not touch the target yet. Throws `BAD_CONFIG`, without quoting the URL: a user may have put a password there. */
-export async function openBackupUrl(text: string, givenEndpoint?: string): Promise<BackupTarget> {
+export async function openBackupUrl(text: string): Promise<BackupTarget> {
   const url = URL.canParse(text) ? new URL(text) : undefined;
-  if (url?.protocol === "file:" && url.host === "" && text !== "file:" && givenEndpoint === undefined) {
+  if (url?.protocol === "file:" && url.host === "" && text !== "file:") {
     return fileTarget(text.startsWith("file://") ? fileURLToPath(url) : resolve(text.slice("file:".length)));
   }
-  const { endpoint = givenEndpoint, region, ...unknown } = Object.fromEntries(url?.searchParams ?? []);
+  const { endpoint, region, ...unknown } = Object.fromEntries(url?.searchParams ?? []);
   if (url?.protocol !== "s3:" || !/^[\w.-]+$/.test(url.host) || hasUser(url) || Object.keys(unknown).length > 0) {
     throw badConfig(
       "the backup URL must be file:PATH, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME], without credentials",

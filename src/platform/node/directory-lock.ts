@@ -90,13 +90,6 @@ export async function lockDirectory(root: string, open: OpenLock): Promise<Direc
   }
 }
 
-/** Stands for the lock that another thread of this process holds for the caller. */
-export async function borrowLock(root: string): Promise<DirectoryLock> {
-  const directory = await realpath(root);
-  const { dev, ino } = await stat(directory, { bigint: true });
-  return { directory, isInPlace: () => isStillAt(directory, dev, ino), close: async () => {} };
-}
-
 function isStillAt(directory: string, dev: bigint, ino: bigint): boolean {
   // Windows cannot move or delete a directory with an open lock file. Also, `stat` and `fstat` disagree about the
   // device there in some releases of Node.js (libuv/libuv#4698).

@@ -27,7 +27,7 @@ import type {
   RangeOptions,
 } from "../disk.ts";
 import { type Logger, silent } from "../log.ts";
-import { borrowLock, type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
+import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
 import { findTableCorruption, type VerifyOptions } from "./leveldb-tables.ts";
@@ -524,14 +524,6 @@ export class NodeDisk implements Disk {
     // The application may change its working directory.
     this.#root = resolve(root);
     this.#log = log;
-  }
-
-  /** Call this instead of `lock` if another thread holds the lock. The disk then still notices a moved directory. */
-  borrowLock(): Promise<void> {
-    return withDiskErrors("locking", "the data directory", async () => {
-      this.#lock = await borrowLock(this.#root);
-      this.#root = this.#lock.directory;
-    });
   }
 
   lock(): Promise<DiskLock> {
