@@ -99,7 +99,7 @@ async function withRole(replicas: readonly ChildProcess[], wanted: Role): Promis
 /** Three voters, and a function that starts more replicas. */
 async function startCluster(settings: AutopilotOptions, extras: NodeOptions & Extras = {}) {
   const options = { ...extras, listenPeerUrl: ANY_PORT, autopilot: { ...settings, stabilizationMs: 0 } };
-  // A backup target is a bootstrap hook.
+  // A backup target bootstraps the cluster by itself.
   const first = await startReplica({ ...options, bootstraps: extras.backup === undefined });
   const autopilot = { ...options.autopilot, discovery: [(await ask<Status>(first, "status")).peerUrl] };
   const more = (length: number): Promise<ChildProcess[]> =>

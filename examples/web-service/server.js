@@ -6,7 +6,6 @@ import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigWatcher, Node, op, StoreError, withLeadership, withLock } from "quorate";
-import { inFile } from "./bootstrap.js";
 
 const { env } = process;
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
@@ -16,8 +15,8 @@ const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
   listenPeerUrl: env.PEER_URL,
   secret: env.QUORATE_SECRET,
-  // Only a cluster without backups needs a bootstrap hook.
-  autopilot: { discovery: env.DISCOVERY, zone: env.ZONE, bootstrap: env.ID_FILE && inFile(env.ID_FILE) },
+  autopilot: { discovery: env.DISCOVERY, zone: env.ZONE },
+  // Without a backup target, replicas with a peer address wait until you run `quorate bootstrap` once.
   backup: env.BACKUP_URL && { url: env.BACKUP_URL },
   thread: true,
 });

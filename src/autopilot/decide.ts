@@ -115,7 +115,7 @@ type Candidate = ObservedMember | ObservedSpare;
 const GATHER_MS = 50;
 /** The same before a single voter is left. If that one gets its signal too, all voters keep their data. */
 export const GATHER_LAST_MS = 500;
-/** A new learner may drop its links for a moment, for example to move to a worker thread. */
+/** A learner that has been silent for this long no longer keeps another spare from its copy. */
 const LEARNER_GRACE_MS = 1_500;
 /** A learner is removed after this long without progress. Its successor needs a snapshot, so there is no hurry. */
 const LEARNER_TIMEOUT_MS = 30_000;

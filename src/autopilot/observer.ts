@@ -61,11 +61,6 @@ interface CatchUpRound {
   isCaughtUp: boolean;
 }
 
-/**
- * A learner that has created its data, and has not connected yet, may be moving to a worker thread. On a busy machine,
- * its port is then closed for seconds. The next spare would take as long, so replacing the learner gains nothing.
- */
-const THREAD_START_MS = 5_000;
 /** A crash counts for this long. Kubernetes waits up to five minutes before it restarts a container. */
 const CRASH_MEMORY_MS = 600_000;
 
@@ -122,10 +117,9 @@ export class Observer {
   observe(sight: LeaderSight): Omit<Observation, "recentlyReplaced"> {
     const { now, self, since, reports, removed } = sight;
     const members = sight.members.map((member): ObservedMember => {
-      const { id, isLearner, peerUrls } = member;
+      const { id, peerUrls } = member;
       const known = this.#members.get(id)!;
-      const { process, aliveAt, hasConnected } = known;
-      const excusedMs = isLearner && process?.report.hasData === true && !hasConnected ? THREAD_START_MS : 0;
+      const { process, aliveAt } = known;
       const isLeader = id === self;
       const isConnected = isLeader || sight.isConnectedTo(id);
       const round = isLeader ? undefined : this.#follow(known, sight.progressOf(id), isConnected, sight);
@@ -133,11 +127,11 @@ export class Observer {
       return {
         ...{ ...member, ...traitsOf(process, peerUrls[0], now), isLeader, isConnected, shutdown },
         isAlive: aliveAt === now,
-        silentMs: Math.max(0, now - Math.max(aliveAt, since) - excusedMs),
+        silentMs: Math.max(0, now - Math.max(aliveAt, since)),
         shutdownMs: now - Math.max(process?.shutdownAt ?? since, since),
         isCaughtUp: round?.isCaughtUp ?? true,
-        laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince - excusedMs),
-        stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt - excusedMs),
+        laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince),
+        stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt),
       };
     });
     const spares = reports.flatMap((report) => {

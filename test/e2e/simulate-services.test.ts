@@ -1,5 +1,5 @@
 /** The built `simulate` runs real services from their entry files, with the test that its guide prints. */
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { temporaryDir } from "../support/directory.ts";
@@ -41,7 +41,6 @@ const EXAMPLE = readFileSync(join(ROOT, "examples/web-service/server.js"), "utf8
 function exampleDir(): string {
   const dir = temporaryDir();
   withPackages(dir, "quorate");
-  cpSync(join(ROOT, "examples/web-service/bootstrap.js"), join(dir, "bootstrap.js"));
   return dir;
 }
 

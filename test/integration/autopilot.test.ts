@@ -144,17 +144,26 @@ test("a signal that aborts while another node has the directory cancels the open
   await expect(open({ dir, autopilot: true, signal: controller.signal })).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
-test("handover() needs the autopilot, and resolves in a thread, in a waiting process and after close()", async () => {
+test("handover() needs the autopilot", async () => {
   await expect((await open({})).handover()).rejects.toMatchObject({ code: "BAD_CONFIG" });
-  const options = { dir: temporaryDir(), autopilot: true, thread: true };
-  const [holder, waiter] = [await open(options), await open(options)];
-  await holder.ready();
-  await Promise.all([holder.handover(), waiter.handover()]);
-  await holder.client().put("a", "1");
-  await holder.close();
-  await holder.handover();
-  expect(await waiter.client().getText("a", { timeoutMs: 60_000 })).toBe("1");
 });
+
+test.for(["with", "without"])(
+  "handover() resolves after close(), in a waiting process, and after its takeover, %s a thread",
+  async (how) => {
+    const options = { dir: temporaryDir(), autopilot: true, thread: how === "with" };
+    const [holder, waiter] = [await open(options), await open(options)];
+    await holder.ready();
+    await Promise.all([holder.handover(), waiter.handover()]);
+    await holder.client().put("a", "1");
+    await holder.close();
+    await holder.handover();
+    expect(await waiter.client().getText("a", { timeoutMs: 60_000 })).toBe("1");
+    let isOver = false;
+    void waiter.handover().then(() => (isOver = true));
+    await expect.poll(() => isOver, { timeout: 30_000 }).toBe(true);
+  },
+);
 
 test.for([
   ["web.svc", "search ns.local local # pod\noptions timeout:1 ndots:5", ["web.svc.ns.local", "web.svc.local"]],
@@ -176,6 +185,8 @@ test.for([
 test.for<[NodeOptions, string]>([
   [{ autopilot: { voters: 2 } }, "autopilot.voters must be 1, 3, 5 or 7"],
   [{ autopilot: { standbys: 6 } }, "autopilot.standbys must be"],
+  [{ autopilot: { bootstrap: (async () => "") as never } }, "use the option peers or backup"],
+  [{ backup: { url: "s3://bucket", endpoint: "http://minio:9000" } as never }, "backup.endpoint"],
   [{ autopilot: { zone: "" } }, "autopilot.zone must be"],
   [{ autopilot: { discovery: "web.internal" } }, "autopilot.discovery must be"],
   [{ autopilot: { discovery: "dns:a,dns:b" } }, "autopilot.discovery must be"],

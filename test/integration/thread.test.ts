@@ -4,7 +4,6 @@
  * @module-tag slow
  */
 import { spawnSync } from "node:child_process";
-import { once } from "node:events";
 import { readFileSync, renameSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -16,6 +15,8 @@ import { failure, outcome } from "../support/failure.ts";
 import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
 import { run } from "../support/program.ts";
+
+const OPEN_DATABASE = `new (require("level").Level)(process.argv[1]).open().catch(({ cause }) => console.log(cause.code))`;
 
 test("serves calls, watches and locks, and keeps errors, logs and the member list as they are", async () => {
   const logged: string[] = [];
@@ -60,8 +61,12 @@ test("while the application is blocked, the member serves others, and the applic
   await expect.poll(() => lock.signal.aborted).toBe(true);
 });
 
-test("an error of Node.open keeps its class, code and cause", async () => {
-  const options = { listenClientUrl: "wss://127.0.0.1:0", tls: { certFile: "missing.crt", keyFile: "missing.key" } };
+test.for([false, true])("an error of Node.open keeps its class, code and cause (autopilot: %s)", async (autopilot) => {
+  const options = {
+    autopilot,
+    listenClientUrl: "wss://127.0.0.1:0",
+    tls: { certFile: "missing.crt", keyFile: "missing.key" },
+  };
   const { code, message, details, outcome } = await failure(Node.open(options));
   const error = await failure(Node.open({ ...options, thread: true }));
   expect(error).toBeInstanceOf(StoreError);
@@ -80,22 +85,37 @@ test.each(["before the worker runs", "while it waits for its peers"])("a signal 
   await openNode({ listenPeerUrl: options.listenPeerUrl });
 });
 
-test("with the autopilot, a spare starts its thread only when it gets a vote, and keeps its lock", async () => {
+test("with the autopilot, a signal cancels Node.open, which frees the directory and the port", async () => {
+  const controller = new AbortController();
+  const options = { dir: temporaryDir(), listenPeerUrl: `ws://127.0.0.1:${await freeBlock(1)}` };
+  process.once("worker", () => controller.abort("enough"));
+  const error = await failure(Node.open({ ...options, autopilot: true, thread: true, signal: controller.signal }));
+  expect(error).toMatchObject({ code: "CANCELLED", cause: "enough" });
+  await openNode(options);
+});
+
+/** Returns how many worker threads this test has started. */
+function countThreads(): () => number {
   let threads = 0;
   const count = (): void => void threads++;
   process.on("worker", count);
   onTestFinished(() => void process.off("worker", count));
-  let stored: string | undefined;
+  return () => threads;
+}
+
+test("with the autopilot, a spare runs in its thread from the start, and keeps its lock when it gets a vote", async () => {
+  const threads = countThreads();
   const urls: string[] = [];
   let discoveries = 0;
   const discovery = async (): Promise<string[]> => {
     discoveries += 1;
     return urls;
   };
-  const bootstrap = async (id: string): Promise<string> => (stored ??= id);
   const options = { thread: true, listenPeerUrl: "ws://127.0.0.1:0", log: silent };
-  const autopilot = { voters: 1, standbys: 0, discovery, bootstrap, closeTimeoutMs: 60_000 };
+  const autopilot = { voters: 1, standbys: 0, discovery, closeTimeoutMs: 60_000 };
   const first = await openNode({ ...options, autopilot });
+  await first.bootstrap();
+  await expect(first.bootstrap()).rejects.toMatchObject({ code: "BAD_CONFIG" });
   await first.ready();
   urls.push(first.peerUrl!);
   const dir = temporaryDir();
@@ -106,14 +126,14 @@ test("with the autopilot, a spare starts its thread only when it gets a vote, an
   expect(reasons.join()).not.toContain("start this replica with an empty directory");
   const { name, peerUrl } = spare;
   const lock = await acquireLock(spare.client(), "lock");
-  expect([spare.role, threads]).toEqual(["spare", 1]);
+  expect([spare.role, threads()]).toEqual(["spare", 2]);
 
   const before = discoveries;
   await first.close();
   await expect.poll(() => [spare.role, spare.isReady], { timeout: 60_000 }).toEqual(["voter", true]);
-  expect([spare.name, spare.peerUrl, threads]).toEqual([name, peerUrl, 2]);
+  expect([spare.name, spare.peerUrl, threads()]).toEqual([name, peerUrl, 2]);
   expect((await spare.client().txn().if(lock.isOwner()).commit()).succeeded).toBe(true);
-  // The worker calls the application's functions.
+  // The worker calls the application's function.
   await expect.poll(() => discoveries, { timeout: 60_000 }).toBeGreaterThan(before);
   expect(await failure(Node.open({ dir }))).toMatchObject({ code: "DATA_DIR_IN_USE" });
 
@@ -124,20 +144,34 @@ test("with the autopilot, a spare starts its thread only when it gets a vote, an
   expect(await spare.closed).toMatchObject({ code: "DISK_FAILED" });
 });
 
-test("with the autopilot, a replica closes while it moves to its thread", async () => {
+test("with the autopilot, a replica closes right after its bootstrap", async () => {
   const dir = temporaryDir();
-  const started = once(process, "worker");
-  const node = await Node.open({
-    dir,
-    thread: true,
-    autopilot: { bootstrap: "manual" },
-    listenPeerUrl: "ws://127.0.0.1:0",
-  });
-  await Promise.all([node.bootstrap(), started.then(() => node.close())]);
+  const node = await Node.open({ dir, thread: true, autopilot: true, listenPeerUrl: "ws://127.0.0.1:0" });
+  await node.bootstrap();
+  await node.close();
   expect(await node.closed).toBeUndefined();
+  await expect(node.bootstrap()).rejects.toMatchObject({ code: "STOPPED" });
   const again = await openNode({ dir, thread: true, autopilot: true, listenPeerUrl: node.peerUrl });
   await again.ready();
   await again.client().put("key", "value");
+});
+
+test("nodes in different threads take turns with one directory, and start one thread each", async () => {
+  const threads = countThreads();
+  const options = { dir: temporaryDir(), autopilot: true, log: silent };
+  let nodes = await Promise.all([true, true, true, false].map((thread) => openNode({ ...options, thread })));
+  for (let turn = 0; nodes.length > 0; turn++) {
+    const voters = () => nodes.filter(({ role, isReady }) => role === "voter" && isReady);
+    await expect.poll(() => voters().length, { timeout: 60_000 }).toBe(1);
+    const [holder] = voters() as [Node];
+    expect((await holder.client().put("key", "value")).header.revision).toBe(turn + 2);
+    // The attempts of the other threads have not released the lock of this process.
+    const other = spawnSync(process.execPath, ["-e", OPEN_DATABASE, join(options.dir, "lock")], { encoding: "utf8" });
+    expect(other.stdout).toBe("LEVEL_LOCKED\n");
+    await holder.close();
+    nodes = nodes.filter((node) => node !== holder);
+  }
+  expect(threads()).toBe(3);
 });
 
 test("drops log records while the application's thread does not read them, and says how many", () => {

@@ -1,32 +1,24 @@
 /**
- * Model checking of bootstrap with the autopilot: there are never two clusters. The decisions (startup.ts) are real
- * code. Directories, reports and the hook's row are modelled. A report stays with its receiver for any length of time,
+ * Model checking of the bootstrap from a list: there are never two clusters. The decisions (startup.ts) are real
+ * code. Directories and reports are modelled. A report stays with its receiver for any length of time,
  * so every delay and every network partition is covered.
  */
 import { mayVote } from "../../src/autopilot/decide.ts";
-import {
-  type Authority,
-  confirmedBy,
-  type EmptyReplica,
-  idToStore,
-  type Peer,
-  startupStep,
-} from "../../src/autopilot/startup.ts";
+import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/autopilot/startup.ts";
 import { clusterId } from "../../src/base/ids.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {
-  readonly authority: "list" | "hook";
   readonly replicas: number;
-  /** With a list, the first this many replicas are listed. Default: all. */
+  /** The first this many replicas are listed. Default: all. */
   readonly listed?: number;
-  /** The replica that is the only voter of a cluster at the start. With a hook, this cluster's id is stored. */
+  /** The replica that is the only voter of a cluster at the start. */
   readonly voter?: number;
   readonly budget: Budget;
 }
 
-/** "move" swaps the only voter for a spare. "lose" is a call of the hook whose response is lost. */
-type Budget = Partial<Record<"restart" | "wipe" | "move" | "lose", number>>;
+/** "move" swaps the only voter for a spare. */
+type Budget = Partial<Record<"restart" | "wipe" | "move", number>>;
 
 /** Clusters are numbers here. */
 interface Report {
@@ -43,14 +35,11 @@ interface Machine {
   cluster?: number | undefined;
   hasData: boolean;
   /** In its process. */
-  stored?: number | undefined;
-  hookHasFailed?: boolean;
   heard: (Report | null)[];
 }
 
 interface State {
   machines: Machine[];
-  row?: number | undefined;
   bootstraps: number;
   budget: Budget;
 }
@@ -60,19 +49,16 @@ const FIRST_CLUSTER = 99;
 const candidateOf = ({ machines }: State, i: number): number => 10 * (i + 1) + machines[i]!.life;
 
 export class StartupModel extends ActionModel<State> {
-  readonly #o: Options;
-  readonly #listed: readonly string[] | undefined;
+  readonly #listed: readonly string[];
 
   constructor(options: Options) {
-    const { replicas, voter, authority, budget } = options;
+    const { replicas, voter, budget } = options;
     const machines = Array.from({ length: replicas }, (_, i) => ({
       ...{ life: 0, hasData: i === voter, cluster: i === voter ? FIRST_CLUSTER : undefined },
       heard: NAMES.map(() => null),
     }));
-    const row = voter !== undefined && authority === "hook" ? FIRST_CLUSTER : undefined;
-    super({ machines, row, bootstraps: voter === undefined ? 0 : 1, budget });
-    this.#o = options;
-    this.#listed = authority === "list" ? NAMES.slice(0, options.listed ?? replicas) : undefined;
+    super({ machines, bootstraps: voter === undefined ? 0 : 1, budget });
+    this.#listed = NAMES.slice(0, options.listed ?? replicas);
   }
 
   protected override actions(state: State): Action<State>[] {
@@ -85,10 +71,6 @@ export class StartupModel extends ActionModel<State> {
           if (j !== i) actions.push([`${name} gets the report of ${NAMES[j]}`, (s) => this.#hear(s, i, j)]);
         });
         actions.push([`${name} decides`, (s) => this.#step(s, i)]);
-        if (this.#listed === undefined) actions.push([`${name} calls the hook`, (s) => this.#callHook(s, i, true)]);
-        if (budget.lose) {
-          actions.push([`${name} calls the hook in vain`, (s) => this.#callHook(spend(s, "lose"), i, false)]);
-        }
         if (budget.restart) actions.push([`${name} restarts`, (s) => restart(spend(s, "restart"), i, false)]);
       } else if (budget.wipe) actions.push([`${name} loses its disk`, (s) => restart(spend(s, "wipe"), i, true)]);
       machines.forEach((spare, j) => {
@@ -108,15 +90,13 @@ export class StartupModel extends ActionModel<State> {
   protected override checkProgress(state: State): void {
     const { machines } = state;
     const isAlive = machines.some(({ hasData }) => hasData);
-    const hasLiveWinner = machines.some((_, i) => state.row === undefined || state.row === candidateOf(state, i));
-    if (!isAlive && (state.bootstraps > 0 || !hasLiveWinner)) return;
+    if (!isAlive && state.bootstraps > 0) return;
     const known = new Set(machines.flatMap(({ cluster }) => cluster ?? []));
     if (known.size > 1) return;
     for (let round = 0; round < 4; round++) {
       machines.forEach((machine, i) => {
         if (machine.cluster !== undefined) return;
         for (let j = 0; j < machines.length; j++) if (j !== i) this.#hear(state, i, j);
-        if (this.#listed === undefined) this.#callHook(state, i, true);
         this.#step(state, i);
       });
     }
@@ -124,21 +104,10 @@ export class StartupModel extends ActionModel<State> {
   }
 
   #asEmpty(state: State, i: number): EmptyReplica {
-    const { life, stored, hookHasFailed } = state.machines[i]!;
-    const failure = hookHasFailed ? "no response" : undefined;
-    const authority: Authority =
-      this.#listed === undefined
-        ? { kind: "hook", stored: stored === undefined ? undefined : clusterId(stored), failure }
-        : { kind: "list", names: this.#listed, list: "list" };
+    const { life } = state.machines[i]!;
+    const authority = { kind: "list", names: this.#listed, list: "list" } as const;
     const name = NAMES[i]!;
-    return {
-      instance: name + life,
-      name,
-      candidate: clusterId(candidateOf(state, i)),
-      authority,
-      command: "",
-      recovery: "",
-    };
+    return { instance: name + life, name, authority, command: "", recovery: "" };
   }
 
   #peers(state: State, i: number): Peer[] {
@@ -154,19 +123,9 @@ export class StartupModel extends ActionModel<State> {
     const { hasData, cluster } = state.machines[j]!;
     const sender = this.#asEmpty(state, j);
     const confirms = cluster === undefined ? confirmedBy(sender, this.#peers(state, j)) : undefined;
-    // Only a list compares processes.
-    const instance = this.#listed !== undefined && cluster === undefined ? sender.instance : "";
+    const instance = cluster === undefined ? sender.instance : "";
     // Only the first name reads what the others confirm.
     state.machines[i]!.heard[j] = { instance, hasData, cluster, confirms: i === 0 ? confirms : undefined };
-  }
-
-  #callHook(state: State, i: number, responds: boolean): void {
-    const id = idToStore(this.#asEmpty(state, i), this.#peers(state, i));
-    if (id === undefined) return;
-    state.row ??= Number(id);
-    const machine = state.machines[i]!;
-    machine.hookHasFailed = !responds;
-    if (responds) machine.stored = state.row;
   }
 
   #step(state: State, i: number): void {
@@ -176,7 +135,6 @@ export class StartupModel extends ActionModel<State> {
     const cluster = step.kind === "adopt" ? Number(step.cluster.id) : candidateOf(state, i);
     if (step.kind === "bootstrap") {
       if (state.machines.some(({ hasData }) => hasData)) throw new Error("there are two clusters");
-      if (this.#o.authority === "hook" && state.bootstraps > 0) throw new Error("the hook allowed two bootstraps");
       state.bootstraps += 1;
     }
     state.machines[i] = { life, hasData: step.kind === "bootstrap", cluster, heard: [] };

@@ -378,26 +378,20 @@ export const CASES: readonly Case[] = [
   {
     name: "autopilot/list",
     what: "three listed replicas start. One restarts, one loses its disk",
-    model: startup({ authority: "list", replicas: 3, budget: { restart: 1, wipe: 1 } }),
+    model: startup({ replicas: 3, budget: { restart: 1, wipe: 1 } }),
     worlds: 3_633,
   },
   {
     name: "autopilot/list-moves",
     what: "the only voter of three listed replicas is swapped, and a disk is lost",
-    model: startup({ authority: "list", replicas: 3, voter: 2, budget: { move: 1, wipe: 1 } }),
+    model: startup({ replicas: 3, voter: 2, budget: { move: 1, wipe: 1 } }),
     worlds: 838,
   },
   {
     name: "autopilot/list-unlisted",
     what: "two listed replicas and an unlisted one. The voter may be swapped, and two disks are lost",
-    model: startup({ authority: "list", replicas: 3, listed: 2, voter: 0, budget: { move: 1, wipe: 2 } }),
+    model: startup({ replicas: 3, listed: 2, voter: 0, budget: { move: 1, wipe: 2 } }),
     worlds: 5_161,
-  },
-  {
-    name: "autopilot/hook",
-    what: "two replicas call the hook. A response is lost, one restarts, the voter is swapped, and a disk is lost",
-    model: startup({ authority: "hook", replicas: 2, budget: { lose: 1, restart: 1, move: 1, wipe: 1 } }),
-    worlds: 1_704,
   },
   {
     name: "autopilot/first-generation",

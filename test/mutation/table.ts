@@ -85,7 +85,7 @@ const churn = (id: string, what: string, edit: Edit, options: Omit<ChurnOptions,
   probe: {
     kind: "churn",
     seeds: [1, 2],
-    options: { nodes: 3, seconds: 8, bootstrap: "hook", workload: "kv", ...options },
+    options: { nodes: 3, seconds: 8, bootstrap: "discovery", workload: "kv", ...options },
   },
 });
 
@@ -1997,19 +1997,6 @@ export const MUTANTS: readonly Mutant[] = [
     "hazard 1:",
   ),
   pilot(
-    "hook-loser",
-    "a replica bootstraps although the hook has stored another id",
-    { in: "startupStep", find: "stored === self.candidate", replace: "stored !== undefined" },
-    "they wait for the stored cluster",
-  ),
-  pilot(
-    "hook-mismatch",
-    "a member keeps running although the hook has stored another cluster",
-    { in: "Life.#hookCall", find: "hook.value !== cluster.id", replace: "false" },
-    "if the hook has stored another cluster",
-    "autopilot",
-  ),
-  pilot(
     "unlisted-votes",
     "a name that is not in the list gets a vote",
     { in: "mayVote", find: "listed.includes(name)", replace: "true" },
@@ -2222,9 +2209,9 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   generation(
     "ignores-clock",
-    "a cluster that replaces an unknown one ignores the clock",
-    { in: "revisionAbove", find: "micros > known ? micros : known + BUMP_REVISION", replace: "known + 1" },
-    "replaces the one in the hook",
+    "a recovery ignores the clock",
+    { in: "revisionAbove", find: "micros > known ? micros : known + BUMP_REVISION", replace: "known + BUMP_REVISION" },
+    "has forgotten the first",
   ),
   generation(
     "careless-target",
@@ -2313,12 +2300,6 @@ export const MUTANTS: readonly Mutant[] = [
     "a recovery does not skip a corrupt backup",
     { in: "Founder.withoutCorrupt", find: "!this.corrupt.has(nameOf(each))", replace: "true" },
     "newest backup that is not corrupt",
-  ),
-  generation(
-    "ignores-hook",
-    "a recovery does not ask the hook",
-    { in: "Founder.#claim", find: "hook === undefined ||", replace: "true ||" },
-    "makes one cluster with a hook",
   ),
   generation(
     "ignores-marker",
@@ -2552,12 +2533,12 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "Life.#isFree", find: "plan.leaving.includes(id)", replace: "true" },
     "can still leave",
   ),
-  platform(
-    "forgets-handover",
-    "a replica forgets its handover when it moves to its thread",
-    { in: "throughStages", find: "handingOver !== undefined", replace: "false" },
-    "still moving to its thread",
-  ),
+  {
+    id: "pilot-forgets-handover",
+    what: "a process forgets its handover when it gets the data directory",
+    edits: [{ in: "throughStages", find: "handingOver !== undefined", replace: "false" }],
+    probe: { kind: "rule", file: "test/integration/autopilot.test.ts", name: "after its takeover, without a thread" },
+  },
   platform(
     "stalled-ready",
     "a voter whose disk hangs is ready",

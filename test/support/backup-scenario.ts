@@ -6,11 +6,11 @@ import type { ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts"
 
 export const INTERVAL_MS = 5_000;
 
-/** As in a Deployment, without a bootstrap hook. */
+/** As in a Deployment, with a backup target. */
 export const withBackup =
   (backup: BackupOptions = {}) =>
   ({ platform }: SimulatedReplicas): ReplicaOptions => ({
-    autopilot: { discovery: platform.discovery! },
+    autopilot: platform,
     backup: { intervalMs: INTERVAL_MS, ...backup },
   });
 

@@ -1,6 +1,5 @@
 /** Replicas with the autopilot in a simulated world. Each is what `Node.open({ autopilot })` starts. */
-import { Autopilot, type AutopilotReplicaOptions, type Resume } from "../../src/autopilot/autopilot.ts";
-import { withoutLock } from "../../src/autopilot/directory.ts";
+import { Autopilot, type AutopilotReplicaOptions } from "../../src/autopilot/autopilot.ts";
 import {
   type CloseOptions,
   closeReplica,
@@ -9,9 +8,9 @@ import {
   throughStages,
 } from "../../src/autopilot/local-replica.ts";
 import type { AutopilotSettings } from "../../src/autopilot/options.ts";
+import { messageOf, StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Router } from "../../src/client/router.ts";
-import { sleep } from "../../src/platform/clock.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import type { StaticMember } from "../../src/replica/options.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
@@ -24,10 +23,7 @@ export interface SimulatedReplica {
   readonly client: Client;
 }
 
-export interface ReplicaOptions extends Partial<AutopilotReplicaOptions> {
-  /** As with `thread: true`, the replica moves before its first member opens. The port is closed for this long. */
-  readonly threadStartMs?: number | undefined;
-}
+export type ReplicaOptions = Partial<AutopilotReplicaOptions>;
 
 export const SECRET = "the cluster secret";
 export const peerUrlOf = (host: string): string => `ws://${host}:7401`;
@@ -42,10 +38,11 @@ export class SimulatedReplicas {
   readonly failures: string[] = [];
   /** The hosts that cannot reach the backup target. That is the world's, unless the option `backup` has one. */
   readonly withoutTarget = new Set<string>();
-  /** The row of the bootstrap hook. */
-  stored: string | undefined;
-  /** Its rows for the later generations. */
-  readonly #later: Record<number, string> = {};
+  /** As in a Deployment: discovery returns the running replicas. Without `backup`, the first replica gets the bootstrap command. */
+  readonly platform: AutopilotSettings = {
+    discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
+  };
+  #starts = 0;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
 
@@ -60,36 +57,19 @@ export class SimulatedReplicas {
     this.#log = log;
   }
 
-  /** As in a Deployment: discovery returns the running replicas, and a hook decides who bootstraps. */
-  get platform(): AutopilotSettings {
-    return {
-      discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
-      bootstrap: async (id, generation) => this.store(id, generation),
-    };
-  }
-
-  store(id: string, generation: number): string {
-    return generation === 1 ? (this.stored ??= id) : (this.#later[generation] ??= id);
-  }
-
   /** Starts a replica on this host. Resolves when it listens, which takes virtual time. */
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
     const target =
       all.backup?.target ?? this.world.backupTarget.through(process.clock, () => this.withoutTarget.has(host));
-    const { threadStartMs, ...own } = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };
-    const resume: Resume = async (resumes) => {
-      await sleep(process.clock, threadStartMs!);
-      stages.push(await Autopilot.start({ ...process, disk: withoutLock(process.disk) }, { ...own, resumes }));
-      return stages[1]!;
-    };
-    const startThread = threadStartMs === undefined ? undefined : async () => resume;
-    const stages = [await Autopilot.start(process, { ...own, startThread })];
-    const autopilot = Object.defineProperties(throughStages(stages[0]!), {
-      member: { get: () => stages.at(-1)!.member },
-      kill: { value: () => stages.map((stage) => stage.kill()) },
-    }) as SimulatedReplica["autopilot"];
+    const own = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };
+    const isFirst = this.#starts++ === 0;
+    const started = await Autopilot.start(process, own);
+    const autopilot = Object.defineProperties(throughStages(started), {
+      member: { get: () => started.member },
+      kill: { value: () => started.kill() },
+    }) as LocalReplica as SimulatedReplica["autopilot"];
     const dial = peerClientDialer({ ...process, secret: all.secret });
     const router = new Router({ ...process, dial, outlivesMember: true, holder: host });
     followReplica(router, autopilot);
@@ -100,6 +80,11 @@ export class SimulatedReplicas {
       this.failures.push(`${host}: ${error.code} ${error.message}`);
       this.kill(host);
     });
+    if (isFirst && own.autopilot.discovery === this.platform.discovery && own.backup === undefined) {
+      autopilot.bootstrap().catch((error) => {
+        if (!StoreError.is(error, "STOPPED")) this.failures.push(`${host}: bootstrap: ${messageOf(error)}`);
+      });
+    }
     return replica;
   }
 

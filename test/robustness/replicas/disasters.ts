@@ -21,7 +21,7 @@ const scenario =
     prepare?.(platform);
     const s3 = await platform.useBackups();
     Object.assign(process.env, s3.env);
-    await step(`${replicas} replicas start, without a bootstrap hook`, async () => {
+    await step(`${replicas} replicas start, and the target bootstraps their cluster`, async () => {
       await startMore(platform, replicas);
       await platform.settled(3);
     });

@@ -1,6 +1,6 @@
 /** What platforms do every day. Each scenario begins with a cluster under load, which must then serve without an operator. */
 import assert from "node:assert/strict";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Deployment } from "./deployment.ts";
@@ -26,10 +26,11 @@ const scenario =
     const { platform, load, step } = run;
     const zones = typeof replicas === "number" ? Array.from({ length: replicas }, () => undefined) : replicas;
     const start = (zone: string | undefined): Promise<Replica> => platform.startReady(platform.newMachine(zone));
-    mkdirSync(platform.sharedDir);
     prepare?.(platform);
     await step(`${zones.length} replicas start`, async () => {
-      await Promise.all(zones.slice(0, 3).map(start));
+      const first = await Promise.all(zones.slice(0, 3).map((zone) => platform.start(platform.newMachine(zone))));
+      await platform.bootstrap(first[0]!);
+      await platform.until("they are ready", () => platform.ready.length === first.length);
       await Promise.all(zones.slice(3).map(start));
       await platform.settled(zones.length < 3 ? 1 : 3);
       if (megabytes !== undefined) await platform.leader!.ask({ megabytes });

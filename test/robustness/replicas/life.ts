@@ -1,6 +1,6 @@
 /** The scenario "life": one cluster goes through each event in the life of a replica, and at last loses its quorum. */
 import assert from "node:assert/strict";
-import { mkdirSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import type { Platform, Replica } from "./platform.ts";
 import { hasFlags, type Run } from "./run.ts";
 
@@ -23,8 +23,8 @@ async function startAndScale(run: Run): Promise<void> {
   await step("a replica responds to its health check before there is a cluster", async () => {
     const first = await platform.start();
     assert.equal((await first.call("GET", "/healthz")).status, 200);
-    await platform.until("it waits for the bootstrap hook", () => first.probe?.role === "waiting");
-    mkdirSync(platform.sharedDir);
+    await platform.until("it waits for the bootstrap command", () => first.probe?.role === "waiting");
+    await platform.bootstrap(first);
     await platform.settled(1);
   });
   await step("replicas start far apart, and a standby's own client puts, watches and locks", async () => {

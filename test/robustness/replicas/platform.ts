@@ -91,8 +91,6 @@ export class Platform {
   readonly events: LogEvent[] = [];
   /** Violations, such as a failed call or a process that has exited by itself. Each ends the run. */
   readonly problems: string[] = [];
-  /** The directory of the file that the bootstrap hook writes. The hook fails until it exists. */
-  readonly sharedDir: string;
   /** The limit of each connection through a proxy, in each direction. */
   bytesPerSecond = Infinity;
   /** Undefined if the replicas dial each other directly. */
@@ -111,7 +109,6 @@ export class Platform {
   constructor(root: string, peerPort: number) {
     this.#root = root;
     this.#peerPort = peerPort;
-    this.sharedDir = join(root, "shared");
   }
 
   /** A new name, a new address and an empty disk. */
@@ -127,7 +124,7 @@ export class Platform {
     this.#proxies = [];
   }
 
-  /** Call this before the first replica starts, and after `useProxies`. The replicas then have no bootstrap hook. */
+  /** Call this before the first replica starts, and after `useProxies`. The target then bootstraps the cluster. */
   async useBackups(): Promise<S3Server> {
     this.#s3 = await S3Server.start(join(this.#root, "s3"));
     this.#proxies?.push(this.#proxyFor("127.0.0.1", this.#s3.port));
@@ -140,11 +137,20 @@ export class Platform {
     for (const { label } of replicas) this.events.push({ process: label, time: Date.now(), event: "isolated" });
   }
 
+  /** Runs `quorate bootstrap` on a replica. */
+  async bootstrap(replica: Replica): Promise<void> {
+    await this.#command("bootstrap", replica, []);
+  }
+
   /** Runs `quorate recover` on a replica, and returns what it has printed. */
-  async recover({ machine }: Replica, ...flags: readonly string[]): Promise<string> {
+  recover(replica: Replica, ...flags: readonly string[]): Promise<string> {
+    return this.#command("recover", replica, flags);
+  }
+
+  async #command(name: string, { machine }: Replica, flags: readonly string[]): Promise<string> {
     const file = join(this.#root, "secret");
     writeFileSync(file, this.#secret, { mode: 0o600 });
-    const args = [CLI, "recover", `${machine.address}:${this.#peerPort}`, "--secret-file", file, ...flags];
+    const args = [CLI, name, `${machine.address}:${this.#peerPort}`, "--secret-file", file, ...flags];
     return (await promisify(execFile)(process.execPath, args)).stdout;
   }
 
@@ -173,7 +179,7 @@ export class Platform {
     const env = {
       ...{ REPLICA_NAME: name, REPLICA_ADDRESSES: join(this.#root, "dns.json"), HOST: address, PORT: "0" },
       ...{ DATA_DIR: dir, PEER_URL: `ws://${address}:${this.#peerPort}`, QUORATE_SECRET: this.#secret },
-      ...{ DISCOVERY: "dns:web-peers", ...this.#bootstrapEnv() },
+      ...{ DISCOVERY: "dns:web-peers", ...this.#backupEnv() },
       ...{ ZONE: zone, REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)) },
       // Worker threads read this too.
       NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
@@ -200,9 +206,9 @@ export class Platform {
     return replica;
   }
 
-  #bootstrapEnv(): object {
+  #backupEnv(): object {
     const s3 = this.#s3;
-    if (s3 === undefined) return { ID_FILE: join(this.sharedDir, "cluster-id") };
+    if (s3 === undefined) return {};
     const url = s3.urlOf("web", this.#proxies && this.#peerPort + 1);
     return { ...s3.env, BACKUP_URL: url, REPLICA_BACKUP_MS: String(BACKUP_INTERVAL_MS) };
   }

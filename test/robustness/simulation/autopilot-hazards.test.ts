@@ -4,10 +4,11 @@
  */
 import { describe, expect, test } from "vitest";
 import { type EmptyReplica, type Peer, startupStep } from "../../../src/autopilot/startup.ts";
-import { clusterId, formatId } from "../../../src/base/ids.ts";
+import { formatId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { isJoint } from "../../../src/raft/membership.ts";
+import { withBackup } from "../../support/backup-scenario.ts";
 import {
   FIVE,
   FOUR,
@@ -53,8 +54,11 @@ describe("hazard 1: the founder of a grown cluster loses its disk", () => {
 });
 
 describe("hazard 2: a rollback starts the founders with empty disks", () => {
-  test("with a hook, they wait for the stored cluster, even if they find only each other", async () => {
-    const rig = await started(2, THREE);
+  test.each([
+    ["the command", undefined],
+    ["a target", withBackup()],
+  ])("with %s, they wait for the cluster, even if they find only each other", async (_, options) => {
+    const rig = await started(2, THREE, options);
     const { world, replicas, start, ready, close, wipe, get } = rig;
     const successors = ["x", "y", "z"];
     await start(successors);
@@ -93,7 +97,6 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
     const self: EmptyReplica = {
       instance: "a2",
       name: "a",
-      candidate: clusterId(1),
       authority,
       command: "",
       recovery: "",
@@ -396,12 +399,9 @@ describe("hazard 9: staging finds production", () => {
     const rig = await started(27, THREE);
     const dead = followersOf(rig)[0]!;
     rig.replicas.kill(dead);
-    const stored: string[] = [];
-    const bootstrap = (id: string) => Promise.reject(new Error(`down ${stored.push(id)}`));
-    await rig.start(["staging"], { listenPeerUrl: peerUrlOf(dead), autopilot: { discovery: ["other"], bootstrap } });
+    await rig.start(["staging"], { listenPeerUrl: peerUrlOf(dead), autopilot: { discovery: ["other"] } });
     await rig.world.runFor(4_000);
     expect(rig.stateOf("staging")).toMatchObject({ role: "waiting", reason: expect.stringContaining("has connected") });
-    expect(stored).not.toContain(rig.replicas.stored);
   });
 
   test("with the same secret, a spare stays with the cluster whose id it has saved", async () => {
@@ -517,7 +517,7 @@ describe("hazard 14: an operator follows the advice of a replica", () => {
     expect(rig.stateOf("x").reason).not.toContain("bootstrap");
   });
 
-  test("but all do if the hook's winner has died before its cluster began", async () => {
+  test("but all do if the first replica has died before its cluster began", async () => {
     const { world, replicas, start, stateOf, until, wipe } = setUp(32);
     await start(["a"]);
     await until(() => stateOf("a").role === "joining", 1_000);
@@ -529,11 +529,11 @@ describe("hazard 14: an operator follows the advice of a replica", () => {
     expect(replicas.leader).toBeUndefined();
   });
 
-  test("no replica suggests a restore while it waits for a slow hook, or for a voter that restarts", async () => {
+  test("no replica suggests a restore while it waits for slow discovery, or for a voter that restarts", async () => {
     const rig = await started(30, THREE);
     const { world, replicas, start, ready } = rig;
-    const bootstrap = (): Promise<string> => sleep(world.clock, 1_000).then(() => replicas.stored!);
-    await start(["x"], { autopilot: { ...replicas.platform, bootstrap } });
+    const discovery = () => sleep(world.clock, 1_000).then(() => THREE);
+    await start(["x"], { autopilot: { discovery } });
     const { autopilot } = replicas.get("x");
     const reasons = new Set([autopilot.state.reason]);
     autopilot.onChange(() => reasons.add(autopilot.state.reason));
@@ -542,7 +542,7 @@ describe("hazard 14: an operator follows the advice of a replica", () => {
     await world.runFor(3_000);
     await start(["a"]);
     await ready(5_000);
-    expect([...reasons].join()).toMatch(/waiting for the bootstrap hook.*There is no quorum/);
+    expect([...reasons].join()).toMatch(/looking for the other replicas.*There is no quorum/);
     expect([...reasons].join()).not.toContain("restore");
   });
 });

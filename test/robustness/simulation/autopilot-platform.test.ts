@@ -63,9 +63,9 @@ describe("handover", () => {
     expect(rig.replicas.voters).not.toContain(voter);
   });
 
-  test("reaches a replica that is still moving to its thread", async () => {
+  test("reaches a replica that is still joining", async () => {
     const rig = await started(3, THREE);
-    await rig.start(["x"], { threadStartMs: 500 });
+    await rig.start(["x"]);
     await rig.until(() => rig.stateOf("x").role === "joining", 500);
     void handOver(rig.replicas.get("x").autopilot);
     await rig.until(() => rig.stateOf("x").isHandedOver === true && rig.stateOf("x").role === "spare", 2_000);
@@ -114,13 +114,6 @@ describe("standbys", () => {
     await world.runFor(4_000);
     await rig.start(["x"]);
     await rig.until(() => rig.stateOf("x").role === "standby", 2_000);
-  });
-
-  test("one whose thread is slow to start still gets its copy alone", async () => {
-    const rig = await started(13, THREE, withSettings({ swapAfterMs: 1_000 }));
-    await rig.start(["x", "y"], { threadStartMs: 2_000 });
-    await rig.until(() => rig.replicas.withRole("spare").length === 0 && stepsOf(rig).length >= 5, 5_000);
-    expect(statusOf(rig).standbys).toHaveLength(1);
   });
 
   test("get the data one at a time, and no new spare is ready before them", async () => {
@@ -389,7 +382,7 @@ describe("what still stops a cluster", () => {
     const rig = await started(50, THREE);
     await closeAll(rig, THREE);
     await rig.start(["x"]);
-    await expectStopped(rig, "x", /restore a backup/);
+    await expectStopped(rig, "x", /no cluster was found/);
   });
 
   test("a voter is lost while the cluster tolerates no failure", async () => {

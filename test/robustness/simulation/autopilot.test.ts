@@ -42,58 +42,15 @@ describe("bootstrap", () => {
     expect(await get("x")).toBe("1");
   });
 
-  test("a hook lets one replica bootstrap, even if discovery finds nobody", async () => {
-    const { world, replicas, start, stateOf } = setUp(4, ({ platform }) => ({
-      autopilot: { ...platform, discovery: [] },
-    }));
+  test("without a list or a target, all name the command, which then works once", async () => {
+    const { world, replicas, start, stateOf, ready } = setUp(5, () => ({ autopilot: { discovery: THREE } }));
     await start(THREE);
     await world.runFor(3_000);
-    expect(replicas.withRole("voter")).toHaveLength(1);
-    expect(stateOf(replicas.leader!).clusterId?.toString(16)).toBe(replicas.stored);
-    expect(replicas.withRole("waiting")).toHaveLength(2);
-  });
-
-  test("if the hook's winner has died, the others name the command, which then works once", async () => {
-    const { world, replicas, start, stateOf, ready } = setUp(5);
-    replicas.stored = "abc";
-    await start(THREE);
-    await world.runFor(3_000);
-    expect(stateOf("b").reason).toBe("waiting for a member of the stored cluster abc");
-    await world.runFor(8_000);
-    expect(stateOf("b").reason).toContain(`quorate bootstrap ${peerUrlOf("b")}`);
+    for (const host of THREE) expect(stateOf(host).reason).toContain(`quorate bootstrap ${peerUrlOf(host)}`);
     await world.settle(replicas.get("b").autopilot.bootstrap());
     await ready();
-    expect(stateOf("c").clusterId).toBe(0xabcn);
+    expect(stateOf("c").clusterId).toBe(stateOf("b").clusterId);
     await expect(world.settle(replicas.get("c").autopilot.bootstrap())).rejects.toMatchObject({ code: "BAD_CONFIG" });
-  });
-
-  test("a hook that fails or hangs is called again, and keeps no replica out of a running cluster", async () => {
-    let calls = 0;
-    const { replicas, start, ready } = setUp(6, ({ platform }) => ({
-      autopilot: {
-        ...platform,
-        bootstrap: async (id) => {
-          calls += 1;
-          if (calls === 1) await new Promise(() => {});
-          if (calls !== 3) throw new Error("the database is down");
-          return id;
-        },
-      },
-    }));
-    await start(["a"]);
-    await ready(13_000);
-    await start(["b"]);
-    await ready();
-    expect(replicas.failures).toEqual([]);
-  });
-
-  test("a replica stops if the hook has stored another cluster", async () => {
-    const { replicas, start, until } = await started(7, THREE);
-    replicas.kill("c");
-    replicas.stored = "abc";
-    await start(["c"]);
-    await until(() => replicas.failures.length > 0, 2_000);
-    expect(replicas.failures[0]).toContain("c: CLUSTER_MISMATCH");
   });
 
   test("with discovery alone nobody bootstraps, and two clusters notice each other", async () => {
@@ -366,10 +323,15 @@ describe("close", () => {
   });
 });
 
-test("a learner that is slow to move to its thread keeps its place, and takes over from a closing voter", async () => {
+test("a learner that is slow to open its data keeps its place, and takes over from a closing voter", async () => {
   const { world, replicas, start, ready } = await started(49, THREE, withoutStandbys);
-  await start(["d", "e"], { threadStartMs: 3_000 });
+  await start(["d", "e"]);
   await ready();
+  await world.runFor(100);
+  for (const { disk } of [world.host("d"), world.host("e")]) {
+    disk.stall(true);
+    world.clock.after(3_000, () => disk.stall(false));
+  }
   await world.settle(replicas.close(THREE.find((host) => host !== replicas.leader)!), 30_000);
   const { steps } = replicas.get(replicas.leader!).autopilot.state.autopilot!;
   expect(steps.slice(-2).map(({ action }) => action)).toEqual(["add", "swap"]);

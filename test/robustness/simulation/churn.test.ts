@@ -3,14 +3,21 @@ import { expect, test } from "vitest";
 import { type ChurnOptions, simulateChurn } from "./churn/run.ts";
 
 test.for<ChurnOptions>([
-  { seed: 1, severity: "graceful", bootstrap: "hook", workload: "watches", faults: ["rolling deploy"], seconds: 2 },
-  { seed: 4, severity: "graceful", bootstrap: "hook", workload: "kv", faults: ["blue/green"], seconds: 3 },
+  {
+    seed: 1,
+    severity: "graceful",
+    bootstrap: "discovery",
+    workload: "watches",
+    faults: ["rolling deploy"],
+    seconds: 2,
+  },
+  { seed: 4, severity: "graceful", bootstrap: "discovery", workload: "kv", faults: ["blue/green"], seconds: 3 },
   { seed: 2, severity: "survivable", bootstrap: "list", workload: "lock", seconds: 10 },
-  { seed: 3, severity: "destructive", bootstrap: "hook", workload: "kv", faults: ["empty disk"], seconds: 10 },
+  { seed: 3, severity: "destructive", bootstrap: "discovery", workload: "kv", faults: ["empty disk"], seconds: 10 },
   {
     seed: 5,
     severity: "graceful",
-    bootstrap: "hook",
+    bootstrap: "discovery",
     backup: true,
     workload: "kv",
     faults: ["scale to zero"],

@@ -41,7 +41,7 @@ async function expectWaiting(rig: Rig, reason: RegExp): Promise<void> {
   for (const host of rig.replicas.running.keys()) expect(rig.stateOf(host).reason ?? "ready").toMatch(reason);
 }
 
-describe("the target as the bootstrap hook", () => {
+describe("a bootstrap by the target", () => {
   test("replicas that cannot find each other make one cluster, which begins at revision 1", async () => {
     const rig = setUp(1, () => ({ autopilot: { discovery: [] }, backup: {} }));
     await rig.start(THREE);
@@ -67,8 +67,7 @@ describe("the target as the bootstrap hook", () => {
   });
 
   test("two calls of bootstrap at once found one generation", async () => {
-    const rig = await started(5, ["a"]);
-    killAll(rig);
+    const rig = setUp(5, () => ({ autopilot: { bootstrap: "manual" }, backup: {} }));
     await rig.start(["x"]);
     await rig.world.runFor(2_000);
     const { autopilot } = rig.replicas.get("x");
@@ -89,7 +88,7 @@ describe("the target as the bootstrap hook", () => {
   test.each<[string, (replicas: SimulatedReplicas) => object]>([
     ["the target", withBackup()],
     ["a list", () => ({ peers: listOf(NEW), backup: {} })],
-    ["a new hook", ({ platform }) => ({ autopilot: platform, backup: {} })],
+    ["the command", ({ platform }) => ({ autopilot: { ...platform, bootstrap: "manual" }, backup: {} })],
     ["no peer port", () => ({ listenPeerUrl: undefined, autopilot: {}, backup: {} })],
   ])("with %s, nothing bootstraps an empty cluster beside the backups", async (_, options) => {
     const rig = await started(4, THREE, withBackup());
@@ -111,7 +110,7 @@ describe("a clean stop of all replicas", () => {
     await rig.world.settle(rig.replicas.get("a").client.put("large", "x".repeat(200_000), { ttl: 600 }));
     const { header } = await rig.put("a", "last");
     await closeAll(rig);
-    await rig.start(NEW, { threadStartMs: count % 2 === 0 ? 100 : undefined });
+    await rig.start(NEW);
     await isWhole(rig);
     expect(await rig.get("y")).toBe("last");
     expect(await rig.world.settle(rig.replicas.get("z").client.getText("large"))).toHaveLength(200_000);
@@ -378,28 +377,25 @@ describe("recover", () => {
     await expect(recover(rig, "x")).rejects.toThrow("all backups are corrupt");
   });
 
-  test.each([undefined, 100])(
-    "keeps a write that the survivor does not know to be committed (thread: %s)",
-    async (threadStartMs) => {
-      const rig = await started(32, THREE, ({ platform }) => ({ autopilot: platform, threadStartMs }));
-      const { world, replicas } = rig;
-      const [leader, [survivor, other]] = [replicas.leader!, followersOf(rig) as [string, string]];
-      const value = "large".repeat(20_000);
-      const log = replicas.get(survivor).autopilot.member!.replica;
-      await world.runFor(500);
-      const { index } = log.lastEntry;
-      const writing = replicas.get(leader).client.put("key", value);
-      await rig.until(() => log.lastEntry.index > index + Number(leader !== "c"), 100);
-      world.network.cut(leader, survivor);
-      await world.settle(writing);
-      expect(log.status().commit).toBeLessThan(log.lastEntry.index);
-      for (const host of [leader, other]) rig.wipe(host);
-      await rig.start(["x", "y"]);
-      expect(await recover(rig, "x")).toMatchObject({ source: { kind: "replica", name: survivor } });
-      await isWhole(rig);
-      expect(await rig.get("y")).toBe(value);
-    },
-  );
+  test("keeps a write that the survivor does not know to be committed", async () => {
+    const rig = await started(32, THREE);
+    const { world, replicas } = rig;
+    const [leader, [survivor, other]] = [replicas.leader!, followersOf(rig) as [string, string]];
+    const value = "large".repeat(20_000);
+    const log = replicas.get(survivor).autopilot.member!.replica;
+    await world.runFor(500);
+    const { index } = log.lastEntry;
+    const writing = replicas.get(leader).client.put("key", value);
+    await rig.until(() => log.lastEntry.index > index + Number(leader !== "c"), 100);
+    world.network.cut(leader, survivor);
+    await world.settle(writing);
+    expect(log.status().commit).toBeLessThan(log.lastEntry.index);
+    for (const host of [leader, other]) rig.wipe(host);
+    await rig.start(["x", "y"]);
+    expect(await recover(rig, "x")).toMatchObject({ source: { kind: "replica", name: survivor } });
+    await isWhole(rig);
+    expect(await rig.get("y")).toBe(value);
+  });
 
   test("prefers a backup to a survivor that lags", async () => {
     const rig = await started(33, THREE, withBackup());
@@ -420,11 +416,8 @@ describe("recover", () => {
     await expect(recover(rig, "x")).rejects.toThrow("no replica has data, and there is no backup");
   });
 
-  test.each([
-    ["a target", withBackup()],
-    ["a hook", undefined],
-  ])("twice at once, on both sides of a partition, makes one cluster with %s", async (_, options) => {
-    const rig = await started(35, FIVE, options);
+  test("twice at once, on both sides of a partition, makes one cluster with a target", async () => {
+    const rig = await started(35, FIVE, withBackup());
     await rig.world.runFor(2_000);
     const sides = rig.replicas.withRole("standby") as [string, string];
     for (const host of rig.replicas.voters) rig.wipe(host);
@@ -439,7 +432,7 @@ describe("recover", () => {
     expect(await rig.get(sides[1])).toBe("2");
   });
 
-  test("twice at once makes one cluster without a target or a hook, if the replicas reach each other", async () => {
+  test("twice at once makes one cluster without a target, if the replicas reach each other", async () => {
     const rig = await started(36, THREE, () => ({ peers: listOf(THREE) }));
     for (const host of ["a", "b"]) rig.wipe(host);
     await rig.start(["a", "b"]);
@@ -505,28 +498,21 @@ describe("recover", () => {
     expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
   });
 
-  test("an empty cluster that replaces the one in the hook gives higher fencing tokens", async () => {
-    const rig = await started(40, THREE);
-    const token = await tokenOf(rig, "a");
-    killAll(rig);
-    await rig.start(NEW);
-    await rig.world.settle(rig.replicas.get("x").autopilot.bootstrap());
-    expect(await tokenOf(rig, "y")).toBeGreaterThan(token);
-  });
-
-  test("such an empty cluster gives higher tokens too if its founder dies after the claim", async () => {
-    const rig = await started(44, THREE);
-    const token = await tokenOf(rig, "a");
-    killAll(rig);
-    await rig.start(["x"], { backup: {} });
-    rig.replicas
-      .get("x")
-      .autopilot.bootstrap()
-      .catch(() => {});
-    await rig.until(() => markersOf(rig).length === 1, 5_000);
-    killAll(rig);
-    await rig.start(["x"], { backup: {} });
-    expect(await tokenOf(rig, "x")).toBeGreaterThan(token);
+  test("fencing tokens grow over two recoveries from one backup, even if the target has forgotten the first", async () => {
+    const rig = await started(40, ["a"], withBackup());
+    await backedUp(rig, "a", "2");
+    const { objects } = rig.world.backupTarget;
+    const before = new Map(objects);
+    const tokens = [];
+    for (const host of ["x", "y"]) {
+      killAll(rig);
+      objects.clear();
+      for (const [name, object] of before) objects.set(name, object);
+      await rig.start([host]);
+      await recover(rig, host);
+      tokens.push(await tokenOf(rig, host));
+    }
+    expect(tokens[1]).toBeGreaterThan(tokens[0]!);
   });
 
   test("locks wait for the lock delay, also after a restart, and writes do not", async () => {

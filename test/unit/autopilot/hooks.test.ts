@@ -1,7 +1,6 @@
-/** What the autopilot makes of the results of discovery and of the bootstrap hook. */
+/** What the autopilot makes of the results of discovery. */
 import { expect, test } from "vitest";
-import { bootstrapHookOf, discoveryOf, type Polled, peerUrlOf } from "../../../src/autopilot/hooks.ts";
-import { clusterId } from "../../../src/base/ids.ts";
+import { discoveryOf, type Polled, peerUrlOf } from "../../../src/autopilot/hooks.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
@@ -28,11 +27,6 @@ test("a replica dials 32 of the addresses that discovery returns", async () => {
   const found = Array.from({ length: 33 }, (_, i) => `web-${i}`);
   const { value } = await called((world) => discoveryOf(world, async () => found, "ws://self:1"), undefined);
   expect(new Set(value).size).toBe(32);
-});
-
-test.for(["null", '""', '"OK"', '"0"', "7"])("the hook's result %s is a failure, and permits nothing", async (json) => {
-  const hook = await called((world) => bootstrapHookOf(world, async () => JSON.parse(json)), clusterId(7));
-  expect(hook).toMatchObject({ value: undefined, failure: "the result is not the stored id" });
 });
 
 test("a result that comes after the timeout counts, unless a later call has returned", async () => {

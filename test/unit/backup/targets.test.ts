@@ -106,10 +106,10 @@ describe("s3:", { tags: ["nightly"] }, () => {
   }, 300_000);
 
   // Exactly two parts, and one byte more.
-  conforms(() => openBackupUrl(`s3://bucket/${++prefixes}/`, server.endpoint), 10 << 20);
+  conforms(() => openBackupUrl(server.urlOf(`${++prefixes}/`)), 10 << 20);
 
   test("a missing bucket is not an empty one", async () => {
-    const target = await openBackupUrl("s3://other", server.endpoint);
+    const target = await openBackupUrl(`s3://other?endpoint=${server.endpoint}`);
     await expect(target.get("a/1", signal)).rejects.toThrow("NoSuchBucket");
     await expect(target.list("a/", signal)).rejects.toThrow("NoSuchBucket");
   });

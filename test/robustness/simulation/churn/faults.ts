@@ -1,4 +1,4 @@
-/** The faults of a churn run: what a platform, its discovery and its hook do to the replicas. */
+/** The faults of a churn run: what a platform and its discovery do to the replicas. */
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
@@ -31,9 +31,9 @@ const ROUGH = [
   "leave",
 ] as const;
 /** These need discovery, or names that are not listed. */
-const WITH_HOOK = [
+const WITH_DISCOVERY = [
   ...(["new address", "exchanged addresses", "reused address", "duplicate name", "rollback to the founders"] as const),
-  ...(["lying discovery", "failing discovery", "failing hook"] as const),
+  ...(["lying discovery", "failing discovery"] as const),
 ] as const;
 /** These need a backup target. */
 const WITH_BACKUP = ["scale to zero", "failing target"] as const;
@@ -43,7 +43,13 @@ const GENERAL: readonly FaultKind[] = [
   ...(["kill", "kill of several", "power loss", "power loss of all", "torn write", "leadership transfer"] as const),
   ...(["fast clock", "slow clock", "clock jump", "disk full"] as const),
 ];
-type ChurnFault = (typeof GRACEFUL | typeof AT_ONCE | typeof ROUGH | typeof WITH_HOOK | typeof WITH_BACKUP)[number];
+type ChurnFault = (
+  | typeof GRACEFUL
+  | typeof AT_ONCE
+  | typeof ROUGH
+  | typeof WITH_DISCOVERY
+  | typeof WITH_BACKUP
+)[number];
 
 const REPLICAS_MAX = 8;
 /** How long a platform waits for the replicas to be ready, before it continues all the same. */
@@ -52,11 +58,11 @@ const CRASH_MODES: readonly CrashMode[] = ["process", "power loss", "torn write"
 
 /** About half of the churn faults, and a quarter of the general ones (swarm testing). */
 export function drawFaults({ options }: Fleet, severity: Severity, random: RandomSource): readonly string[] {
-  const hasHook = options.bootstrap === "hook";
-  const graceful = [...GRACEFUL, ...(hasHook && severity !== "survivable" ? AT_ONCE : [])];
+  const hasDiscovery = options.bootstrap === "discovery";
+  const graceful = [...GRACEFUL, ...(hasDiscovery && severity !== "survivable" ? AT_ONCE : [])];
   const stop = severity === "survivable" ? "SIGTERM of all" : "scale to zero";
   if (severity === "graceful") return options.hasBackup ? [...graceful, stop] : graceful;
-  const churn = [...graceful, ...ROUGH, ...(hasHook ? WITH_HOOK : [])].filter(
+  const churn = [...graceful, ...ROUGH, ...(hasDiscovery ? WITH_DISCOVERY : [])].filter(
     (each) => !options.hasBackup || each !== stop,
   );
   return [
@@ -100,13 +106,12 @@ export class Churn {
     return Object.fromEntries(entries);
   }
 
-  /** Kills the replica whose id the hook stores, before or just after it creates the cluster. */
-  killWinner(): void {
+  /** Kills the first replica that gets the operator's command, before or just after it creates the cluster. */
+  killFounder(): void {
     const fleet = this.#fleet;
-    fleet.inHook = async (pod, hasWon) => {
-      if (!hasWon) return;
+    fleet.onCommand = (pod) => {
+      fleet.onCommand = undefined;
       fleet.world.clock.after(this.#random() < 0.3 ? 0 : 60 * this.#random(), () => void this.#crash(pod, 2_000));
-      await this.#wait(1);
     };
   }
 
@@ -214,7 +219,7 @@ export class Churn {
       const pod = this.#anyPod();
       if (!this.#destroy(pod)) return;
       await this.#wait(ms * this.#random());
-      const moves = this.#fleet.options.bootstrap === "hook" && this.#random() < 0.5;
+      const moves = this.#fleet.options.bootstrap === "discovery" && this.#random() < 0.5;
       this.#fleet.create(pod.name, moves ? this.#fleet.newUrl() : pod.url);
     },
     // The replica runs on an empty directory for a while, and then gets its old one back.
@@ -319,18 +324,6 @@ export class Churn {
     },
     "failing discovery": (ms) =>
       this.#lie(ms, [() => Promise.reject(new Error("no DNS")), () => new Promise(() => {}), async () => ["://"]]),
-    "failing hook": async (ms) => {
-      const fleet = this.#fleet;
-      const hangs = this.#random() < 0.3;
-      // A call may fail after it has stored the id.
-      fleet.inHook = async () => {
-        if (this.#random() < 0.3) return;
-        await (hangs ? new Promise(() => {}) : Promise.reject(new Error("the database is down")));
-      };
-      this.#grow();
-      await this.#wait(ms);
-      fleet.inHook = undefined;
-    },
   };
 
   /** Adds a replica. With a list, a missing listed one comes first. */
@@ -360,7 +353,7 @@ export class Churn {
     if (this.#severity === "destructive") return others.some((other) => fleet.votes(other));
     // The platform knows nothing about votes. It only keeps enough replicas that may vote.
     const { bootstrap, voters } = fleet.options;
-    return others.filter(({ name }) => bootstrap === "hook" || fleet.founders.includes(name)).length >= voters - 1;
+    return others.filter(({ name }) => bootstrap === "discovery" || fleet.founders.includes(name)).length >= voters - 1;
   }
 
   /** Ends a replica for good, by SIGTERM. */

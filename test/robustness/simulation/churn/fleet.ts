@@ -17,8 +17,11 @@ import type { CrashMode, SimulatedWorld } from "../../../../src/testing/world.ts
 import { listOf, peerUrlOf, type SimulatedReplica, SimulatedReplicas } from "../../../support/simulated-replicas.ts";
 import { HashAgreement } from "../../framework/checkers/hash-agreement.ts";
 
-/** What may bootstrap the cluster. With a list, names and addresses are fixed, as in a StatefulSet. */
-export type Bootstrap = "list" | "hook";
+/**
+ * With a list, names and addresses are fixed, as in a StatefulSet. With discovery, the backup target bootstraps the
+ * cluster, or else an operator.
+ */
+export type Bootstrap = "list" | "discovery";
 
 /** A replica with its disk. It outlives its processes. */
 export interface Pod {
@@ -53,13 +56,11 @@ export interface Application {
 
 interface FleetOptions {
   readonly bootstrap: Bootstrap;
-  /** With a backup target, which then stands in for the hook. */
   readonly hasBackup: boolean;
   readonly voters: number;
   readonly standbys: number;
   /** The pods take turns in this many zones. 0: they have none. */
   readonly zones: number;
-  readonly threadStartMs: number | undefined;
   /** How many replicas start first. With a list, these are the listed ones. */
   readonly founders: number;
   readonly swapAfterMs: number;
@@ -100,8 +101,8 @@ export class Fleet implements FaultControls {
   quorumAt: number = -Infinity;
   /** Replaces the true result of discovery. */
   lie: ((truth: readonly string[]) => Promise<readonly string[]>) | undefined;
-  /** Runs in each call of the hook, before and after it stores the id. */
-  inHook: ((pod: Pod, hasWon: boolean) => Promise<void>) | undefined;
+  /** Runs when a pod gets the command that begins the cluster. */
+  onCommand: ((pod: Pod) => void) | undefined;
   readonly #random: RandomSource;
   /** The hosts whose disks have ever been full. */
   readonly #filled = new Set<string>();
@@ -150,18 +151,16 @@ export class Fleet implements FaultControls {
     const pod = this.pods.get(host);
     if (pod === undefined || pod.isDoomed || pod.process !== undefined) return;
     if (this.running.some(({ url }) => url === pod.url)) return;
-    const { bootstrap, voters, standbys, swapAfterMs, stabilizationMs, closeTimeoutMs, threadStartMs, note, launch } =
-      this.options;
+    const { bootstrap, voters, standbys, swapAfterMs, stabilizationMs, closeTimeoutMs, note, launch } = this.options;
     const process: Process = { exited: deferred(), application: undefined, member: undefined, isClosing: false };
     pod.process = process;
     note("boot", host, pod.url);
     const autopilot = { voters, standbys, zone: pod.zone, swapAfterMs, stabilizationMs, closeTimeoutMs };
-    const store = (id: string, generation: number): Promise<string> => this.#store(pod, process, id, generation);
-    const hooks = { discovery: () => this.#discover(), bootstrap: this.options.hasBackup ? undefined : store };
+    const discovery = () => this.#discover();
     const backup = this.options.hasBackup ? { intervalMs: 3_000 } : undefined;
     const own =
-      bootstrap === "list" ? { peers: listOf(this.founders), autopilot } : { autopilot: { ...autopilot, ...hooks } };
-    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, threadStartMs, backup, ...own }).then(
+      bootstrap === "list" ? { peers: listOf(this.founders), autopilot } : { autopilot: { ...autopilot, discovery } };
+    this.replicas.start(host, { name: pod.name, listenPeerUrl: pod.url, backup, ...own }).then(
       (replica) => {
         process.application = launch(host, replica);
         replica.autopilot.onChange(() => this.observe());
@@ -179,17 +178,6 @@ export class Fleet implements FaultControls {
     await sleep(this.world.clock, 20 * this.#random());
     const truth = this.running.map(({ url }) => url);
     return this.lie === undefined ? truth : this.lie(truth);
-  }
-
-  async #store(pod: Pod, process: Process, id: string, generation: number): Promise<string> {
-    await sleep(this.world.clock, 20 * this.#random());
-    await this.inHook?.(pod, false);
-    const hasWon = this.replicas.stored === undefined;
-    const stored = this.replicas.store(id, generation);
-    await this.inHook?.(pod, hasWon);
-    // The response reaches the process later if it is paused.
-    while (pod.process === process && this.world.host(pod.host).paused) await sleep(this.world.clock, 10);
-    return stored;
   }
 
   kill(host: string, mode: CrashMode): void {
@@ -271,7 +259,7 @@ export class Fleet implements FaultControls {
     // Any pod may be about to found the next generation.
     if (conf === undefined || this.generation.isSealed) return false;
     // The cluster may be about to shrink to this pod.
-    if (this.options.bootstrap === "hook" && this.running.some(({ process }) => process!.isClosing)) return false;
+    if (this.options.bootstrap === "discovery" && this.running.some(({ process }) => process!.isClosing)) return false;
     const voters = Math.min(conf.voters.length, isJoint(conf) ? conf.votersOutgoing.length : Infinity);
     // A member may still need the quorum of a configuration that the others have left.
     const confs = [conf, ...this.#confsOfVoters];

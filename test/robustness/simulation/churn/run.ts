@@ -31,7 +31,7 @@ export interface ChurnOptions {
   readonly severity?: Severity | undefined;
   readonly bootstrap?: Bootstrap | undefined;
   readonly faults?: readonly string[] | undefined;
-  /** Needs the bootstrap "hook", for which the target then stands in. Default with `faults`: false. */
+  /** Needs the bootstrap "discovery". Default with `faults`: false. */
   readonly backup?: boolean | undefined;
 }
 
@@ -63,14 +63,14 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     "survivable",
     "destructive",
   );
-  const bootstrap = draw<Bootstrap>(options.bootstrap, "list", "hook", "hook");
+  const bootstrap = draw<Bootstrap>(options.bootstrap, "list", "discovery", "discovery");
   const voters = draw(options.nodes, 3, 3, 3, 5);
   if (!CHURN_WORKLOADS.includes(workload)) throw badConfig(`a churn run has no workload "${workload}"`);
   if (voters !== 3 && voters !== 5) throw badConfig("a churn run has 3 or 5 voters");
   const trailingEntries = draw(undefined, 3, 20, 5_000);
 
   const hasBackup =
-    options.backup ?? (bootstrap === "hook" && options.faults === undefined && world.random("backup")() < 0.5);
+    options.backup ?? (bootstrap === "discovery" && options.faults === undefined && world.random("backup")() < 0.5);
 
   const history = new History<RunRecord>((line) => world.trace.add(line));
   const note = (what: string, host: string, detail: string): void => history.note(clock.now(), what, host, detail);
@@ -92,7 +92,6 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     closeTimeoutMs: seed % 2 === 0 ? 3_000 : undefined,
     server: { trailingEntries, trailingBytes: trailingEntries * 200, flushIntervalMs: randomInt(shape, 50, 2_000) },
     ...{ standbys: draw(options.standbys, 0, 1, 2, 2), zones: draw(undefined, 0, 2, 3) },
-    threadStartMs: draw(undefined, undefined, undefined, 100),
     log: (host) => logInto(events, (message, detail) => note(message, host, detail)),
     launch: (host, replica) => applications.launch(host, replica),
     onClockRate: (host, rate) => applications.onClockRate(host, rate),
@@ -104,9 +103,9 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     onFault: (fault) => history.fault(clock.now(), fault),
   });
   note("churn", "", `${severity}, ${bootstrap}, swapAfterMs ${fleet.options.swapAfterMs}`);
-  const timers = [clock.every(100, () => fleet.sample()), clock.every(1_000, () => operate(fleet, events))];
+  const timers = [clock.every(100, () => fleet.sample()), clock.every(100, () => operate(fleet, events))];
 
-  if (severity !== "graceful" && shape() < 0.3) churn.killWinner();
+  if (severity !== "graceful" && shape() < 0.3) churn.killFounder();
   for (const name of fleet.founders) fleet.create(name);
   applications.kv.start();
   // Otherwise the faults hit the bootstrap too.
@@ -146,9 +145,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     verdicts["the cluster recovers by itself"] = violation(`not within ${limitMs} ms: ${statusText(fleet)}`);
   } else {
     events["lost quorum"] = 1;
-    const saysSo = fleet.running.every((pod) =>
-      /quorate recover|restore a backup/.test(fleet.stateOf(pod)?.reason ?? ""),
-    );
+    const saysSo = fleet.running.every((pod) => /quorate recover/.test(fleet.stateOf(pod)?.reason ?? ""));
     verdicts["a cluster without its quorum says so"] = unless(saysSo ? [] : [statusText(fleet)]);
     Object.assign(verdicts, await recover(fleet, applications, recovers, events));
   }
@@ -160,7 +157,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   const added = events["autopilot: add"] ?? 0;
   const { processes = 0 } = applications.metrics;
   let fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
-  if ((bootstrap === "hook" && fleet.hasTerminated) || fleet.generation.number > 1) fewest = 1;
+  if ((bootstrap === "discovery" && fleet.hasTerminated) || fleet.generation.number > 1) fewest = 1;
   Object.assign(verdicts, applications.checkHolders(), {
     "never two clusters": unless(clusters.length > 1 ? clusters : []),
     "no progress without a quorum": unless(withoutQuorum),
@@ -221,7 +218,7 @@ async function recover(
   );
   if (!hasCopy && !options.hasBackup) return {};
   const { host } = fleet.pick(
-    fleet.running.filter(({ name }) => options.bootstrap === "hook" || founders.includes(name)),
+    fleet.running.filter(({ name }) => options.bootstrap === "discovery" || founders.includes(name)),
   )!;
   const failure = await world.settle(replicas.get(host).autopilot.recover({})).then(() => undefined, String);
   if (failure !== undefined || !(await recovers())) {
@@ -231,7 +228,10 @@ async function recover(
   return world.settle(errorsAsViolations(applications.checkProgress(undefined)));
 }
 
-/** The only manual step during the faults: if the hook's winner has died before it had any data, all replicas name this command. */
+/**
+ * The only manual step during the faults, once all replicas name its command. Without a target, it begins the cluster.
+ * With one, it is needed only if the founder has died before it had any data.
+ */
 function operate(fleet: Fleet, events: Record<string, number>): void {
   const pods = [...fleet.pods.values()];
   const { hasBackup } = fleet.options;
@@ -240,7 +240,9 @@ function operate(fleet: Fleet, events: Record<string, number>): void {
   if (!asks || fleet.clusters.size > 0 || pods.some(({ host }) => fleet.world.host(host).paused)) return;
   events["manual bootstrap"] = (events["manual bootstrap"] ?? 0) + 1;
   // If a fault interrupts it, the replicas ask again.
-  const { autopilot } = fleet.replicas.get(fleet.pick(pods)!.host);
+  const pod = fleet.pick(pods)!;
+  const { autopilot } = fleet.replicas.get(pod.host);
+  fleet.onCommand?.(pod);
   (hasBackup ? autopilot.recover({}) : autopilot.bootstrap()).catch(() => {});
 }
 
