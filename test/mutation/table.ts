@@ -2606,7 +2606,7 @@ export const MUTANTS: readonly Mutant[] = [
   churn(
     "two-clusters",
     "every replica that finds no member bootstraps",
-    { in: "startupStep", find: "stored === self.candidate", replace: "stored !== undefined" },
+    { in: "startupStep", find: 'case "manual":', replace: 'case "manual": return { kind: "bootstrap" };' },
     { severity: "survivable", faults: ["lying discovery"] },
   ),
   churn(
