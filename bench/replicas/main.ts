@@ -180,7 +180,8 @@ async function measureSpares(): Promise<void> {
   await killAll(voters);
   compare("put, busy leader / busy follower", ["leader", "follower"], "ms", ["<=", 1.5]);
   compare("puts, eight replicas / three", ["eight", "three"], "per s", [">=", 0.9]);
-  compare("memory, spare - client", ["spare", "client"], "MB", ["<=", 15]);
+  // 15 MB for the spare, and 20 MB for its thread.
+  compare("memory, spare - client", ["spare", "client"], "MB", ["<=", 35]);
 }
 
 async function measureStandbys(): Promise<void> {

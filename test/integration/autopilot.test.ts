@@ -161,7 +161,7 @@ test.for(["with", "without"])(
     expect(await waiter.client().getText("a", { timeoutMs: 60_000 })).toBe("1");
     let isOver = false;
     void waiter.handover().then(() => (isOver = true));
-    await expect.poll(() => isOver, { timeout: 30_000 }).toBe(true);
+    await vi.waitFor(() => expect(isOver).toBe(true), { timeout: 30_000 });
   },
 );
 

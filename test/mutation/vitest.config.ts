@@ -1,9 +1,9 @@
 import { defineConfig } from "vitest/config";
 
-/** For probes that run single unit tests. They need no build. */
+/** For probes that run single tests. They need no build. */
 export default defineConfig({
   test: {
-    include: ["test/{unit/*,robustness/simulation}/*.test.ts"],
+    include: ["test/{unit/*,integration,robustness/simulation}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
     tags: [{ name: "slow" }, { name: "nightly" }],
