@@ -14,12 +14,12 @@
 // --- Opening and connecting: docs/guide/embedding.md ---
 
 export type { AutopilotOptions } from "./autopilot/options.ts";
-export type { NodeStatus, RecoverOptions, Recovery, Role } from "./autopilot/status.ts";
 export type { Client } from "./client/client.ts";
 export type { ConnectionOptions } from "./client/connection.ts";
 export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts";
 export type { RequestOptions } from "./client/kv.ts";
 export type { ClientView } from "./client/namespace.ts";
+export type { NodeStatus, RecoverOptions, Recovery, Role } from "./lifecycle/status.ts";
 export { type ConnectOptions, connect } from "./node/connect.ts";
 export { Node } from "./node/node.ts";
 export type { NodeOptions } from "./node/options.ts";

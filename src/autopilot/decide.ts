@@ -51,6 +51,8 @@ export interface ObservedMember extends ObservedReplica {
 /** A replica without data that is not closing. No member has ever had its id. */
 interface ObservedSpare extends ObservedReplica {
   readonly peerUrl: string;
+  /** See `Report`. */
+  readonly needsNoSnapshot?: boolean | undefined;
 }
 
 export interface Policy {
@@ -306,8 +308,11 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
   const missing = Math.max(policy.voters, voters.length) - kept.length;
   const isLastResort = (each: Candidate): boolean =>
     isCrashLooping(each) || (missing > 0 && isMember(each) && !each.isCaughtUp && !isCopying(policy, each));
-  // A deploy keeps the newest replicas.
-  const ranked = candidates.toSorted((a, b) => b.startedAt - a.startedAt || (a.name < b.name ? 1 : -1));
+  // After a restart, the replicas that have kept their data come first. A deploy keeps the newest replicas.
+  const isCheap = (each: Candidate): number => Number(!isMember(each) && each.needsNoSnapshot === true);
+  const ranked = candidates.toSorted(
+    (a, b) => isCheap(b) - isCheap(a) || b.startedAt - a.startedAt || (a.name < b.name ? 1 : -1),
+  );
   const improves = (each: Candidate): boolean => !isLastResort(each) && betterZone(voters)(each);
   const first = missing > 0 ? spread(ranked, kept, missing, isLastResort) : ranked.filter(improves).slice(0, 1);
   const others = ranked.filter((each) => !first.includes(each));

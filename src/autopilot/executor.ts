@@ -113,7 +113,7 @@ export class Executor {
     const { members } = observation;
     const successors = members.filter((each) => !each.isLeader && !each.isLearner && isStaying(policy, each));
     const { isSealed } = replica.machine.generation;
-    const isSealing = isSealed || (this.#o.backups !== undefined && areAllClosing(observation));
+    const isSealing = isSealed || (this.#o.backups?.hasTarget === true && areAllClosing(observation));
     this.#allClosingSince = isSealing ? (this.#allClosingSince ?? now) : undefined;
     let decision: Decision;
     if (this.#pending !== undefined) decision = this.#pending;
@@ -161,7 +161,9 @@ export class Executor {
   }
 
   #uploadSeal(): Decision {
-    if (this.#o.backups?.uploadSeal() !== false) return { kind: "idle", reason: "the data is sealed", settled: [] };
+    const { backups } = this.#o;
+    if (backups === undefined || backups.uploadSeal() || !backups.hasTarget)
+      return { kind: "idle", reason: "the data is sealed", settled: [] };
     this.#wakeSoon();
     return { kind: "wait", reason: "the sealed data is not in the backup target yet" };
   }

@@ -135,10 +135,10 @@ export class Observer {
       };
     });
     const spares = reports.flatMap((report) => {
-      const { id, name, peerUrl, hasData, shutdown } = report;
+      const { id, name, peerUrl, hasData, shutdown, needsNoSnapshot } = report;
       if (id === undefined || hasData || shutdown !== "no") return [];
       if (removed.has(id) || members.some((member) => member.id === id)) return [];
-      return [{ id, name, peerUrl, ...traitsOf(this.#processes.get(keyOf(report)), peerUrl, now) }];
+      return [{ id, name, peerUrl, needsNoSnapshot, ...traitsOf(this.#processes.get(keyOf(report)), peerUrl, now) }];
     });
     return { members, spares, isAnyStaying: reports.some(({ shutdown }) => shutdown === "no") };
   }

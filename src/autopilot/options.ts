@@ -1,6 +1,5 @@
 import { badConfig } from "../base/errors.ts";
-import { aboveZero, count, flag, listOf, object, type Schema, schema, text } from "../base/validate.ts";
-import type { RecoverOptions } from "./status.ts";
+import { aboveZero, count, listOf, object, type Schema, schema, text } from "../base/validate.ts";
 
 /** The options of the autopilot. All replicas should have the same ones, except for `zone`. */
 export interface AutopilotOptions {
@@ -47,8 +46,9 @@ export interface AutopilotOptions {
    */
   readonly stabilizationMs?: number | undefined;
   /**
-   * Milliseconds for which `handover()` and `close()` each try to give this replica's vote away, or to upload the sealed
-   * data if all replicas close. Their requests then have a quarter of this time to drain. Default 20,000.
+   * Milliseconds for a whole shutdown, from the first call of `handover()` or `close()`. The replica tries to give its vote
+   * away, or to upload the sealed data if all replicas close. With `backup`, the last quarter is reserved for that upload,
+   * and a late `close()` still gets a quarter for it. Before a seal, requests have a quarter to drain. Default 20,000.
    */
   readonly closeTimeoutMs?: number | undefined;
 }
@@ -87,11 +87,6 @@ export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptio
   stabilizationMs: count,
   closeTimeoutMs: count,
 });
-
-export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({ dryRun: flag, lockDelayMs: count });
-
-/** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
-export const LOCK_DELAY_MS = 15_000;
 
 export const AUTOPILOT_DEFAULTS = {
   voters: 3,

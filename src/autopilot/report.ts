@@ -1,6 +1,6 @@
 /** What replicas tell each other. Each sends its whole report after every change, and once a second. */
 import type { Position } from "../backup/names.ts";
-import type { ClusterId, MemberId, Term } from "../base/ids.ts";
+import type { ClusterId, LogIndex, MemberId, Term } from "../base/ids.ts";
 import { autopilotStatus, cluster, memberInfo } from "../protocol/common-messages.ts";
 import {
   boolean,
@@ -19,6 +19,9 @@ import {
 import type { Member } from "../protocol/key-value.ts";
 import { MsgpackReader, pack } from "../protocol/msgpack.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
+import type { EntryId } from "../raft/entry.ts";
+import type { Origin } from "../replica/founding.ts";
+import { FOUND_FIELDS, type FoundCommand } from "../state-machine/command.ts";
 import { parseAddress } from "../transport/address.ts";
 import type { Shutdown } from "./decide.ts";
 
@@ -46,6 +49,8 @@ export interface ClusterView {
   readonly votersOutgoing?: readonly MemberId[] | undefined;
   /** How far its log has got. Absent while the cluster serves, because it changes with each write. */
   readonly position?: Position | undefined;
+  /** Set if this member has begun the generation from a sealed state. */
+  readonly origin?: Origin | undefined;
 }
 
 /** What the leader's last decision means for the other replicas. */
@@ -96,7 +101,12 @@ export interface Report {
   readonly isDrained?: boolean | undefined;
   /** It is preparing the next generation. */
   readonly isFounding?: boolean | undefined;
+  /** It is a spare with the sealed state from which the generation has begun. */
+  readonly needsNoSnapshot?: boolean | undefined;
 }
+
+const found = tuple<Omit<FoundCommand, "kind">>(FOUND_FIELDS);
+const FOUND = { ...found, read: (from) => ({ kind: "clusterFound", ...found.read(from) }) } as Field<FoundCommand>;
 
 const REPORT: Field<Report> = tuple<Report>({
   instance: text,
@@ -144,10 +154,18 @@ const REPORT: Field<Report> = tuple<Report>({
           time: integer,
         }),
       ),
+      origin: optional(
+        tuple<Origin>({
+          base: tuple<EntryId>({ index: count as Field<LogIndex>, term }),
+          stateHash: text,
+          command: FOUND,
+        }),
+      ),
     }),
   ),
   isDrained: flag,
   isFounding: flag,
+  needsNoSnapshot: flag,
 });
 
 export function encodeReport(report: Report): Uint8Array {

@@ -35,8 +35,8 @@ export class Catalog {
   readonly #world: Pick<World, "clock" | "random">;
   readonly #target: BackupTarget;
   readonly #calls = new Set<AbortController>();
-  /** The newest generation that was seen. There is a marker for each start of the cluster, so listing them is slow. */
-  #generation: number | undefined;
+  /** The generation of the newest marker that was seen. 0 if there was none. */
+  #generation = 0;
   #honoursCondition = false;
 
   constructor(world: Pick<World, "clock" | "random">, target: BackupTarget) {
@@ -49,21 +49,34 @@ export class Catalog {
     for (const call of this.#calls) call.abort(new StoreError("CANCELLED"));
   }
 
-  async contents(): Promise<Contents> {
+  /**
+   * Each start of the cluster leaves a marker, so a list of all markers may take seconds. The newest backup names a recent
+   * one, and later ones follow without a gap. With `listsMarkers`, this also finds a marker beyond a gap.
+   */
+  async contents(listsMarkers: boolean = false): Promise<Contents> {
     const backups = await this.backups();
     // Second, so that no backup is of a later generation than the marker.
-    return { marker: await this.newestMarker(), backups };
+    const recent = Math.max(this.#generation, backups[0]?.generation ?? 0);
+    let marker = listsMarkers ? undefined : await this.#newestMarkerFrom(recent);
+    if (marker === undefined) {
+      const names = await this.#call(STALL_TIMEOUT_MS, (signal) => this.#target.list(MARKERS, signal));
+      const numbers = names.map((name) => Number(name.slice(MARKERS.length))).filter(Number.isSafeInteger);
+      marker = await this.#newestMarkerFrom(numbers.reduce((a, b) => Math.max(a, b), 0));
+    }
+    return { marker, backups };
   }
 
-  async newestMarker(): Promise<Marker | undefined> {
-    let newest = this.#generation === undefined ? undefined : await this.#marker(this.#generation);
-    if (newest === undefined) {
-      const numbers = (await this.#list(MARKERS)).map((name) => Number(name.slice(MARKERS.length)));
-      const highest = numbers.filter(Number.isSafeInteger).reduce((a, b) => Math.max(a, b), 0);
-      newest = highest === 0 ? undefined : await this.#marker(highest);
-    }
+  /** Like `contents`, but cheaper: while the last known marker exists, the result has no backups. */
+  async markerOnly(): Promise<Contents> {
+    const marker = await this.#newestMarkerFrom(this.#generation);
+    return marker === undefined ? this.contents() : { marker, backups: [] };
+  }
+
+  /** Undefined if this generation has no marker. */
+  async #newestMarkerFrom(generation: number): Promise<Marker | undefined> {
+    let newest = generation === 0 ? undefined : await this.#marker(generation);
     for (let next = newest; next !== undefined; next = await this.#marker(next.generation + 1)) newest = next;
-    this.#generation = newest?.generation;
+    this.#generation = newest?.generation ?? 0;
     return newest;
   }
 

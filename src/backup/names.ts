@@ -20,8 +20,10 @@ export interface Position {
 export interface Marker {
   /** The same in all generations of a cluster. */
   readonly id: ClusterId;
-  /** Random for each founder. */
+  /** Random for each claim. The members of the generation recognise each other by it. */
   readonly peerId: ClusterId;
+  /** A replica with another token neither founds, recovers nor writes in this target. */
+  readonly clusterToken: string;
   readonly generation: number;
   /** The revision of the generation when the marker was created. */
   readonly revision: number;
@@ -49,28 +51,33 @@ export function positionOf(name: string): Position | undefined {
 }
 
 export function encodeMarker(marker: Marker): string {
-  const { id, peerId, generation, revision, time } = marker;
-  return `${JSON.stringify({ id: formatId(id), peerId: formatId(peerId), generation, revision, time })}\n`;
+  return `${JSON.stringify({ ...marker, id: formatId(marker.id), peerId: formatId(marker.peerId) })}\n`;
 }
 
 /** Throws `SNAPSHOT_CORRUPT`. */
 export function decodeMarker(text: string, generation: number): Marker {
   try {
-    const { id, peerId, revision, time } = JSON.parse(text);
-    if (parseId(id) && parseId(peerId) && Number.isSafeInteger(revision) && Number.isSafeInteger(time)) {
-      return { id: clusterId(parseId(id)!), peerId: clusterId(parseId(peerId)!), generation, revision, time };
+    const { id, peerId, clusterToken, revision, time } = JSON.parse(text);
+    if (
+      parseId(id) &&
+      parseId(peerId) &&
+      typeof clusterToken === "string" &&
+      [revision, time].every(Number.isSafeInteger)
+    ) {
+      return {
+        id: clusterId(parseId(id)!),
+        peerId: clusterId(parseId(peerId)!),
+        clusterToken,
+        generation,
+        revision,
+        time,
+      };
     }
   } catch {
     // Falls through.
   }
   const message = `quorate: the object ${MARKERS}${generation} in the backup target is corrupt`;
   throw new StoreError("SNAPSHOT_CORRUPT", { message });
-}
-
-/** Why a cluster must not write to the target whose newest marker is `newest`. */
-export function objectionToUpload(own: Omit<Marker, "revision" | "time">, newest: Marker): string | undefined {
-  if (newest.id !== own.id) return `it belongs to cluster ${formatId(newest.id)}: give each cluster its own target`;
-  return newest.peerId === own.peerId ? undefined : `generation ${newest.generation} has replaced this cluster`;
 }
 
 /** Whether this marker is not the one that a seal names. See `Generation.markerTime`. */

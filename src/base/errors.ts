@@ -174,6 +174,7 @@ export const ERRORS = {
   INVALID_AUTH_MANAGEMENT: { status: "INVALID_ARGUMENT", message: "etcdserver: invalid auth management" },
   TOO_MANY_KEYS: { status: "FAILED_PRECONDITION", message: "quorate: the transaction visits too many keys" },
   TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the STM transaction could not commit" },
+  BACKUP_INCOMPLETE: { status: "UNAVAILABLE", message: "quorate: the last writes are in no backup" },
 } as const;
 
 /**

@@ -5,8 +5,8 @@
 import { spawn } from "node:child_process";
 import { setTimeout as delay } from "node:timers/promises";
 import { isatty } from "node:tty";
-import type { NodeStatus } from "../autopilot/status.ts";
 import { StoreError } from "../base/errors.ts";
+import type { NodeStatus } from "../lifecycle/status.ts";
 import type { Node } from "../node/node.ts";
 import type { NodeOptions } from "../node/options.ts";
 import { quoted } from "../platform/node/own-command.ts";

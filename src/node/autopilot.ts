@@ -1,10 +1,10 @@
 /** Assembles a replica with the autopilot on Node.js. */
 
-import { Autopilot } from "../autopilot/autopilot.ts";
-import { type Stage, throughStages } from "../autopilot/local-replica.ts";
 import { type AutopilotOptions, addressesIn } from "../autopilot/options.ts";
 import { toHex } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
+import { Lifecycle } from "../lifecycle/lifecycle.ts";
+import { type Stage, throughStages } from "../lifecycle/local-replica.ts";
 import { relativePathOf } from "../platform/node/backup-url.ts";
 import { absolutePath } from "../platform/node/files.ts";
 import { NodeRandom } from "../platform/node/random.ts";
@@ -62,7 +62,7 @@ async function startReplica(
   options: MemberOptions,
   { discovery, ...settings }: AutopilotOptions,
   { log, signal }: MemberHooks,
-): Promise<Autopilot> {
+): Promise<Lifecycle> {
   const { peers, clusterToken, join, skipWaitForPeers } = options;
   if (join !== undefined) throw badConfig("the autopilot joins by itself: use autopilot.discovery instead of join");
   if (skipWaitForPeers === true)
@@ -80,7 +80,7 @@ async function startReplica(
   };
   const metrics = newMetrics();
   try {
-    const replica = await Autopilot.start(
+    const replica = await Lifecycle.start(
       world,
       { ...serverOptions, peers, clusterToken, autopilot, localSecret },
       metrics,

@@ -1,9 +1,20 @@
-import { requestBootstrap, requestRecovery } from "../autopilot/links.ts";
-import type { LocalReplica } from "../autopilot/local-replica.ts";
+import { badConfig } from "../base/errors.ts";
+import { recoverDirectory } from "../lifecycle/commands.ts";
+import { requestBootstrap, requestRecovery } from "../lifecycle/links.ts";
+import type { LocalReplica } from "../lifecycle/local-replica.ts";
+import type { RecoverOptions, Recovery } from "../lifecycle/status.ts";
 import { silent } from "../platform/log.ts";
 import { nodeWorld } from "../platform/node/world.ts";
+import { probeDataDir } from "../storage/data-dir.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { type ClientTls, openClientTls } from "./tls.ts";
+
+/** See `recoverDirectory`. */
+export async function recoverStopped(dir: string, options: RecoverOptions): Promise<Recovery> {
+  const world = { ...nodeWorld({ dir }), network: new WebSocketNetwork({}) };
+  if ((await probeDataDir(world.disk)) === "empty") throw badConfig(`there is no member in ${dir}`);
+  return recoverDirectory(world, options);
+}
 
 /** The commands for the replica at this peer address. */
 export async function commandsFor(

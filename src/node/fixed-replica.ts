@@ -1,6 +1,7 @@
 /** A replica without the autopilot: one member, for as long as the node is open. */
-import { Listeners, type LocalReplica, type ReplicaState } from "../autopilot/local-replica.ts";
+
 import { badConfig } from "../base/errors.ts";
+import { Listeners, type LocalReplica, type ReplicaState } from "../lifecycle/local-replica.ts";
 import type { LocalMember } from "./member.ts";
 
 export function fixedReplica(member: LocalMember): LocalReplica {

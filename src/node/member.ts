@@ -8,7 +8,9 @@ import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import { openBackupUrl } from "../platform/node/backup-url.ts";
 import { warnOnLowFdLimit } from "../platform/node/fd-limit.ts";
+import { absolutePath } from "../platform/node/files.ts";
 import type { ExpectedClaims } from "../platform/node/jwt.ts";
+import { quoted } from "../platform/node/own-command.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -58,7 +60,7 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
     dir,
     name = "default",
     peers,
-    clusterToken: _token,
+    clusterToken,
     skipWaitForPeers: _skip,
     join: _join,
     insecure,
@@ -79,6 +81,9 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
   const world = {
     ...base,
     readJwt,
+    clusterToken,
+    backupUrl: givenBackup?.url,
+    recoverCommand: dir === undefined ? undefined : `quorate recover --data-dir ${quoted(absolutePath(dir))}`,
     disk: dir === undefined ? await memoryDisk(base) : base.disk,
     checkpointRevisions: dir === undefined ? undefined : base.checkpointRevisions,
     network: reroute(new WebSocketNetwork({ tls: secured?.tls, log }), instead ?? {}),
@@ -92,8 +97,15 @@ async function withTarget({ url, ...backup }: BackupOptions): Promise<BackupOpti
   return url === undefined ? backup : { ...backup, target: await openBackupUrl(url) };
 }
 
-/** Opens a member in this thread. Throws the errors of `Node.open`. */
-export async function openMember(options: MemberOptions, { log, signal }: MemberHooks): Promise<Server> {
+/**
+ * Opens a member in this thread. Throws the errors of `Node.open`. A sealed member serves only snapshots, so it is an error
+ * without `mayBeSealed`.
+ */
+export async function openMember(
+  options: MemberOptions,
+  { log, signal }: MemberHooks,
+  mayBeSealed: boolean = false,
+): Promise<Server> {
   const { peers, clusterToken, skipWaitForPeers, join } = options;
   const throwIfAborted = (): void => {
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
@@ -124,6 +136,7 @@ export async function openMember(options: MemberOptions, { log, signal }: Member
     const server = await Server.open(world, { ...serverOptions, bootstrap }, metrics, aborted.promise);
     if (signal?.aborted === true) await server.close({ transferLeadership: false });
     throwIfAborted();
+    if (!mayBeSealed) await stopIfSealed(server, world);
     // A member may also stop by itself, after a fatal error.
     void server.stopped.then(() => metrics.close());
     return server;
@@ -134,6 +147,18 @@ export async function openMember(options: MemberOptions, { log, signal }: Member
   } finally {
     unsubscribe();
   }
+}
+
+/** Only the autopilot can go on after a seal. After a crash, the member may find the seal later, in its log. */
+async function stopIfSealed(server: Server, { recoverCommand: command = "quorate recover" }: ReplicaWorld): Promise<void> {
+  const check = (): void => {
+    if (!server.replica.machine.generation.isSealed) return;
+    const message = `quorate: the data is sealed, because its last run had the option backup. Start with that option again, and with the autopilot. To go on without them, run \`${command}\``;
+    server.fail(new StoreError("DATA_DIR_MISMATCH", { message, details: { command } }));
+  };
+  server.onMembers(check);
+  check();
+  if (!server.isRunning) throw await server.stopped;
 }
 
 async function joinCluster(

@@ -3,10 +3,11 @@
  * read it, and so find the voters (shared-directory.ts). It is small and rarely changes, so all I/O is synchronous: no write may
  * still be in flight when the next process takes the lock.
  */
-import { withoutLock } from "../autopilot/directory.ts";
-import type { LocalReplica, ReplicaState } from "../autopilot/local-replica.ts";
+
 import { toHex } from "../base/bytes.ts";
 import { messageOf } from "../base/errors.ts";
+import { withoutLock } from "../lifecycle/directory.ts";
+import type { LocalReplica, ReplicaState } from "../lifecycle/local-replica.ts";
 import type { Timer } from "../platform/clock.ts";
 import type { Disk } from "../platform/disk.ts";
 import { LOCK } from "../platform/node/directory-lock.ts";

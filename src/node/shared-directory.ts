@@ -2,12 +2,13 @@
  * Several processes with one data directory, as under pm2 or `node:cluster`. One runs the replica. Each of the others is
  * a spare that listens nowhere, and takes over when the directory is free (docs/internals/decisions/0048).
  */
-import { NOT_READY } from "../autopilot/autopilot.ts";
-import { waitingState } from "../autopilot/life.ts";
-import { Listeners, type ReplicaState, type Stage } from "../autopilot/local-replica.ts";
+
 import { deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { memberId } from "../base/ids.ts";
+import { NOT_READY } from "../lifecycle/lifecycle.ts";
+import { Listeners, type ReplicaState, type Stage } from "../lifecycle/local-replica.ts";
+import { waitingState } from "../lifecycle/readiness.ts";
 import type { Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";

@@ -1,7 +1,8 @@
 /** What the application's thread (thread.ts) and the member's thread (thread-worker.ts) exchange. */
-import type { CloseOptions, ReplicaState } from "../autopilot/local-replica.ts";
+
 import type { AutopilotOptions } from "../autopilot/options.ts";
-import type { RecoverOptions, Recovery } from "../autopilot/status.ts";
+import type { CloseOptions, ReplicaState } from "../lifecycle/local-replica.ts";
+import type { RecoverOptions, Recovery } from "../lifecycle/status.ts";
 import type { Logger } from "../platform/log.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
 import type { ResolvedOptions } from "./autopilot.ts";

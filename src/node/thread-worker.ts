@@ -1,10 +1,10 @@
 /** The entry point of the worker thread that runs a member (decision 49). The build makes it `dist/cjs/thread-worker.js`. */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
-import type { ReplicaState, Stage } from "../autopilot/local-replica.ts";
-import type { Recovery } from "../autopilot/status.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
+import type { ReplicaState, Stage } from "../lifecycle/local-replica.ts";
+import type { Recovery } from "../lifecycle/status.ts";
 import { setImmediate } from "../platform/node/real-time.ts";
 import type { Server } from "../server/server.ts";
 import { fromPlainError, type PlainError, PortListener, toPlainError } from "../transport/port-channel.ts";

@@ -227,15 +227,15 @@ export class MemoryDisk implements Disk {
 
   /**
    * Takes a checkpoint of the durable state. The returned function rolls the disk back to it, like restoring the
-   * snapshot of a virtual machine. Call it while no process runs.
+   * snapshot of a virtual machine, or makes another disk a copy of it. Call it while no process runs there.
    */
-  checkpoint(): () => void {
+  checkpoint(): (into?: MemoryDisk) => void {
     const copied = (names: ReadonlyMap<string, DiskItem>): Map<string, DiskItem> =>
       new Map([...names].map(([name, item]) => [name, item.kind === "directory" ? item : item.copy()]));
     const saved = copied(this.#durableNames);
-    return () => {
-      this.#durableNames = copied(saved);
-      this.crash({ keepUnsynced: "none" });
+    return (into = this) => {
+      into.#durableNames = copied(saved);
+      into.crash({ keepUnsynced: "none" });
     };
   }
 

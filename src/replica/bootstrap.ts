@@ -27,7 +27,7 @@ import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, type ReplicaOptions } from "./op
  * The log of a new cluster begins after this entry, as if a snapshot had replaced the entry. A member that joins later
  * has an empty log, so it always gets a snapshot first.
  */
-const BOOTSTRAP_ENTRY: EntryId = { index: logIndex(1), term: term(1) };
+export const BOOTSTRAP_ENTRY: EntryId = { index: logIndex(1), term: term(1) };
 
 export interface InitialState {
   readonly memberId: MemberId;
@@ -41,7 +41,7 @@ export interface InitialState {
   readonly peersToCheck: readonly { readonly id: MemberId; readonly urls: readonly string[] }[];
 }
 
-const NO_CONF: ConfState = { voters: [], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
+export const NO_CONF: ConfState = { voters: [], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
 function idFrom(world: Pick<World, "hmac">, clusterToken: string, text: string): bigint {
   // Members also use `hmac` to prove that they know the cluster secret. The prefix separates the two uses. 0 is not a

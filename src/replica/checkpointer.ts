@@ -151,9 +151,7 @@ export class Checkpointer {
     const weight = weightOf(flushed);
     const due = Math.max(checkpointRevisions, DUE_FRACTION[isBackground ? "background" : "stop"] * weight);
     if (weight - (this.#saved?.weight ?? 0) < due) return;
-    // The next generation begins with a copy of a sealed state.
-    const isObsolete = (): boolean =>
-      state.rewrites !== rewrites || isOver() || machine.generation.isSealed || (isBackground && this.#isStopped);
+    const isObsolete = (): boolean => state.rewrites !== rewrites || isOver() || (isBackground && this.#isStopped);
     async function* paced(steps: Iterator<CheckpointPart | undefined>): AsyncGenerator<CheckpointPart> {
       for (;;) {
         if (isObsolete()) throw new StoreError("CANCELLED");

@@ -1,26 +1,47 @@
 /**
- * Creates the first member of a generation (docs/internals/decisions/0053). It gets a copy of the old state, and the old
- * log after that state. One more entry turns the result into the new generation. The member is the only voter, so it
- * commits and applies all this like any other log.
+ * How a member begins a generation (docs/internals/decisions/0053 and 0056). The log of a generation begins with the
+ * command `clusterFound`, which makes the founder the only member. There are two ways to get the data before that entry:
+ *
+ * - `restartInPlace`: the member keeps the sealed state on its own disk.
+ * - `createFounder`: it copies a backup, or the state and the log of a member that was not sealed.
  */
+import { fail } from "../base/assert.ts";
 import { EMPTY, equalBytes } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
-import { type ClusterId, logIndex } from "../base/ids.ts";
+import { type ClusterId, logIndex, type MemberId } from "../base/ids.ts";
+import type { Clock } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
 import { decodeConfChange, encodeConfState } from "../raft/codec.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
+import type { ConfState } from "../raft/membership-types.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
-import { encodeEnvelope, isCommand } from "../state-machine/entry-codec.ts";
+import { decodeEnvelope, encodeEnvelope, isCommand } from "../state-machine/entry-codec.ts";
 import { CLUSTER_KEY, decodeGeneration, GENERATION_KEY } from "../state-machine/records.ts";
-import { createDataDir } from "../storage/data-dir.ts";
+import type { StateMachine } from "../state-machine/state-machine.ts";
+import { createDataDir, type DataDir, rebaseDataDir } from "../storage/data-dir.ts";
 import { readSnapshotFile } from "../storage/snapshot-file.ts";
 import type { StateRecord } from "../storage/state-backend.ts";
 import { openRecord } from "../storage/state-record.ts";
-import { initialStateOf } from "./bootstrap.ts";
-import { CONF_KEY } from "./loading.ts";
+import { BOOTSTRAP_ENTRY, NO_CONF } from "./bootstrap.ts";
+import { CONF_KEY, LOAD_STEPS_PER_SLICE } from "./loading.ts";
 
-/** What a generation begins with. */
+/**
+ * Each member applies a few more entries after a seal, and rejects their commands. The next log begins this many entries
+ * after the founder's last one, and so also after the last ones of the others.
+ */
+const ENTRIES_AFTER_SEAL = 10_000;
+
+/** Where the log of a generation begins. A member with the same sealed state can join there, without a snapshot. */
+export interface Origin {
+  /** The entry before the first one. */
+  readonly base: EntryId;
+  /** That of the sealed state. */
+  readonly stateHash: string;
+  readonly command: FoundCommand;
+}
+
+/** What `createFounder` copies. */
 export interface Predecessor {
   /** The last entry that `file` includes. */
   readonly base: EntryId;
@@ -30,42 +51,90 @@ export interface Predecessor {
   readonly entries: readonly Entry[];
 }
 
-export interface FoundingOptions extends Omit<FoundCommand, "kind" | "member"> {
-  readonly name: string;
-  readonly peerUrl: string | undefined;
-  /** The id by which the members of the new generation recognise each other. */
-  readonly peerId: ClusterId;
+/** The origin of the generation that a founder begins with this sealed state. */
+export function originAfter({ applied, stateHash }: StateMachine, command: FoundCommand): Origin {
+  return { base: baseAfter(applied), stateHash, command };
+}
+
+/** Whether a member with this sealed state can use `restartInPlace`. */
+export function fitsOrigin(
+  origin: Origin,
+  { index, stateHash }: { readonly index: number; readonly stateHash: string },
+): boolean {
+  return origin.stateHash === stateHash && origin.base.index > index;
 }
 
 /**
- * Creates a member on an empty disk. Without a predecessor, it has no keys. Returns the new generation's
- * `recoveryRevision`. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of the disk and of `file`.
+ * Turns a sealed member that has not started into a member of the next generation: into its founder, or into a learner
+ * that the leader has added. `peerId` is the id by which the members of that generation recognise each other. The member
+ * gets a new id and a new log. So it never meets a copy of its old directory under one id.
+ */
+export async function restartInPlace<T extends { readonly dir: DataDir; readonly machine: StateMachine }>(
+  sealed: T,
+  ids: { readonly memberId: MemberId; readonly peerId: ClusterId },
+  origin: Origin,
+  clock: Clock,
+): Promise<T> {
+  const { machine } = sealed;
+  const { base, command } = origin;
+  if (!fitsOrigin(origin, { index: machine.applied.index, stateHash: machine.stateHash })) {
+    fail("generation", "the generation has begun with another state");
+  }
+  machine.skipTo(base);
+  const dir = await rebaseDataDir(sealed.dir, {
+    identity: { memberId: ids.memberId, clusterId: ids.peerId, incarnation: sealed.dir.identity.incarnation },
+    base: { ...base, conf: confOf(command) },
+    entry: entryAfter(base, command),
+  });
+  await leaveSeal(dir, machine, clock);
+  return { ...sealed, dir, origin, publishedUrls: [] };
+}
+
+/**
+ * If the state is sealed, and the log goes on with a new generation, applies the log up to there. So a member that is still
+ * sealed when it is open belongs to the old generation.
+ */
+export async function leaveSeal(dir: DataDir, machine: StateMachine, clock: Clock): Promise<Origin | undefined> {
+  if (!machine.generation.isSealed) return undefined;
+  const pending = dir.recovered.entries.filter(({ index }) => index > machine.applied.index);
+  const first = pending.find(({ kind, data }) => kind === "normal" && isCommand(data, "clusterFound"));
+  if (first === undefined) return undefined;
+  const apply = async ({ index, term, data }: Entry): Promise<void> => {
+    machine.begin({ index, term, data, isAwaited: () => false });
+    while (machine.step(LOAD_STEPS_PER_SLICE)?.isLast !== true)
+      await new Promise<void>((resolve) => clock.defer(resolve));
+  };
+  for (const entry of pending.slice(0, pending.indexOf(first))) await apply(entry);
+  const command = decodeEnvelope(first.data).command as FoundCommand;
+  const origin = { base: machine.applied, stateHash: machine.stateHash, command };
+  await apply(first);
+  dir.state.write(CONF_KEY, encodeConfState(confOf(command)));
+  return origin;
+}
+
+/**
+ * Creates the founder on an empty disk. Without a predecessor, it has no keys. It is the only voter, so it commits and
+ * applies its log like any other. Returns the new generation's `recoveryRevision`. Throws `SNAPSHOT_CORRUPT`,
+ * `FORMAT_TOO_NEW`, and the errors of the disk and of `file`.
  */
 export async function createFounder(
-  world: Pick<World, "disk" | "checksum" | "hmac" | "random">,
-  { name, peerUrl, peerId, ...fields }: FoundingOptions,
+  { disk, checksum }: Pick<World, "disk" | "checksum">,
+  peerId: ClusterId,
+  command: FoundCommand,
   predecessor: Predecessor | undefined,
 ): Promise<number> {
-  const { disk, checksum } = world;
-  const { memberId, conf, members, ...initial } = initialStateOf(
-    world,
-    { name, bootstrap: { kind: "alone" } },
-    peerUrl,
-  );
-  const { base = initial.base, file, entries = [] } = predecessor ?? {};
-  const { index, term } = entries.at(-1) ?? base;
-  const data = encodeEnvelope({
-    ...{ proposer: memberId, incarnation: 0, ref: 0, clientId: 0, sequence: 0, lowestUnacknowledged: 0 },
-    ...{ user: SYSTEM_USER, command: { ...fields, kind: "clusterFound", member: members[0]! } },
-  });
+  const conf = confOf(command);
+  const entries = predecessor?.entries ?? [];
+  let base = predecessor?.base ?? BOOTSTRAP_ENTRY;
+  if (predecessor !== undefined && entries.length === 0) base = baseAfter(base);
   let inherited = 0;
 
   async function* records(): AsyncGenerator<StateRecord, void, undefined> {
-    if (file === undefined) return;
-    const reading = readSnapshotFile(file, checksum);
+    if (predecessor === undefined) return;
+    const reading = readSnapshotFile(predecessor.file, checksum);
     for (let next = await reading.next(); ; next = await reading.next()) {
       if (next.done === true) {
-        if (next.value.index === base.index && next.value.term === base.term) return;
+        if (next.value.index === predecessor.base.index && next.value.term === predecessor.base.term) return;
         throw new StoreError("SNAPSHOT_CORRUPT", { message: "quorate: the backup is not the one that its name says" });
       }
       for (const [key, stored] of next.value) {
@@ -78,15 +147,42 @@ export async function createFounder(
   }
 
   await createDataDir(disk, {
-    ...{ identity: { memberId, clusterId: peerId, incarnation: 0 }, conf, base, checksum, records: records() },
+    identity: { memberId: command.member.id, clusterId: peerId, incarnation: 0 },
+    conf,
+    base,
+    checksum,
+    records: records(),
     seed: [[CONF_KEY, encodeConfState(conf)]],
-    entries: [...entries.map(withoutRaft), { kind: "normal", index: logIndex(index + 1), term, data }],
+    entries: [...entries.map(withoutRaft), entryAfter(entries.at(-1) ?? base, command)],
   });
-  return fields.recovery?.revision ?? inherited;
+  return command.recovery?.revision ?? inherited;
+}
+
+function baseAfter({ index, term }: EntryId): EntryId {
+  return { index: logIndex(index + ENTRIES_AFTER_SEAL), term };
+}
+
+function confOf({ member }: FoundCommand): ConfState {
+  return { ...NO_CONF, voters: [member.id] };
+}
+
+function entryAfter({ index, term }: EntryId, command: FoundCommand): Entry {
+  const data = encodeEnvelope({
+    proposer: command.member.id,
+    incarnation: 0,
+    ref: 0,
+    clientId: 0,
+    sequence: 0,
+    lowestUnacknowledged: 0,
+    user: SYSTEM_USER,
+    command,
+  });
+  return { kind: "normal", index: logIndex(index + 1), term, data };
 }
 
 /** The old entry as a plain command, which changes neither the voters nor the cluster id. */
 function withoutRaft(entry: Entry): Entry {
   if (entry.kind === "confChange") return { ...entry, kind: "normal", data: decodeConfChange(entry.data).context };
-  return isCommand(entry.data, "clusterBootstrap") ? { ...entry, data: EMPTY } : entry;
+  const setsClusterId = isCommand(entry.data, "clusterBootstrap") || isCommand(entry.data, "clusterFound");
+  return setsClusterId ? { ...entry, data: EMPTY } : entry;
 }

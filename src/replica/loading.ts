@@ -13,7 +13,7 @@ import type { StateBackend } from "../storage/state-backend.ts";
 export const CONF_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.conf);
 
 /** This many steps take a few milliseconds. */
-const LOAD_STEPS_PER_SLICE = 8_192;
+export const LOAD_STEPS_PER_SLICE = 8_192;
 
 export function stateMachineLoader({ random, hashSeed }: Pick<World, "random" | "hashSeed">): StateMachineLoader {
   return new StateMachineLoader(hashSeed?.() ?? random.bytes(8));

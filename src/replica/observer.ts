@@ -14,7 +14,7 @@ export interface ReplicaObserver {
   onApplied?: ((applied: Applied) => void) | undefined;
   /** The role, the term or the leader changed. */
   onRoleChange?(soft: SoftState): void;
-  /** The member list or the cluster id may have changed. Other changes of a member, such as its name, are not reported. */
+  /** The member list, the cluster id or the generation may have changed. Other changes of a member, such as its name, are not reported. */
   onMembersChanged?(): void;
   /** A peer has connected or disconnected, or a membership change is persisted. */
   onPeersChanged?(): void;

@@ -20,6 +20,7 @@ import {
 } from "./bootstrap.ts";
 import { checkBootstrap } from "./bootstrap-check.ts";
 import { type LoadedCheckpoint, loadWithCheckpoint } from "./checkpoint.ts";
+import { leaveSeal, type Origin } from "./founding.ts";
 import { CONF_KEY } from "./loading.ts";
 import type { ReplicaOptions, ReplicaWorld } from "./options.ts";
 import { readOwnUrls } from "./own-address.ts";
@@ -38,6 +39,8 @@ export interface OpenedMember {
   readonly listed: readonly Member[];
   /** The peer URLs that this member has published for itself in earlier runs. Only a handshake with a secret needs them. */
   readonly publishedUrls: readonly string[];
+  /** Set if the member has only just begun its generation, from a sealed state. */
+  readonly origin: Origin | undefined;
 }
 
 /**
@@ -94,12 +97,13 @@ export async function openMember(
   );
   try {
     const { machine, checkpoint } = await loadWithCheckpoint(dir, world);
+    const origin = await leaveSeal(dir, machine, clock);
     const applied = machine.applied.index;
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };
     // A joining member has no records to check until it has got its first snapshot.
     if (applied > 0) requireOwnDataDir(world, options, dir.identity, recorded);
     const publishedUrls = options.secret === undefined ? undefined : await readOwnUrls(disk);
-    return { dir, machine, checkpoint, listed, publishedUrls: publishedUrls ?? [] };
+    return { dir, machine, checkpoint, listed, publishedUrls: publishedUrls ?? [], origin };
   } catch (error) {
     await dir.close().catch(() => {});
     throw withRecoveryHint(error, name, listed);

@@ -128,8 +128,12 @@ export interface ReplicaWorld extends World {
   readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
   /** Resolves with an error if a member without data must not bootstrap a cluster. It may still join one. */
   readonly objectionToBootstrap?: (() => Promise<unknown>) | undefined;
-  /** Whether a later generation of the cluster is known. The member then serves nobody. */
-  readonly isSuperseded?: (() => boolean) | undefined;
+  /** The URL of the backup target, if it has one. */
+  readonly backupUrl?: string | undefined;
+  /** Undefined for a member without the autopilot that was started without one: it needs the token only to bootstrap. */
+  readonly clusterToken?: string | undefined;
+  /** The command that recovers the data directory while no member runs. */
+  readonly recoverCommand?: string | undefined;
   /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */

@@ -49,7 +49,7 @@ import { Flusher } from "./flusher.ts";
 import { decodeHello, encodeHello, isNewlySeen, requireSameLog } from "./hello.ts";
 import { checkPeerUrls, Membership } from "./membership.ts";
 import type { ReplicaMetrics, ReplicaObserver, Timings } from "./observer.ts";
-import { type OpenedMember, type OwnedWorld, openMember } from "./opening.ts";
+import type { OpenedMember, OwnedWorld } from "./opening.ts";
 import type { REPLICA_DEFAULTS, ReplicaOptions } from "./options.ts";
 import { PEER_CALL, PeerCalls } from "./peer-rpc.ts";
 import { PendingRevokes } from "./pending-revokes.ts";
@@ -132,18 +132,11 @@ export class Replica {
   readonly #bootstrapped = deferred<void>();
   /** Where the other members reach this one. Undefined if it does not listen. */
   peerUrl: string | undefined;
+  /** While this returns an error, all calls fail with it, because another cluster may have newer writes. Raft goes on. */
+  fence: (() => StoreError | undefined) | undefined;
 
   /** The member takes no part in consensus before `start`. */
-  static async open(
-    world: OwnedWorld,
-    options: CheckedReplicaOptions,
-    timings: Timings,
-    aborted: Promise<void>,
-  ): Promise<Replica> {
-    return new Replica(world, options, timings, await openMember(world, options, aborted));
-  }
-
-  private constructor(
+  constructor(
     world: OwnedWorld,
     options: CheckedReplicaOptions,
     timings: Timings,
@@ -314,8 +307,7 @@ export class Replica {
   /** The next generation may have newer writes, so even reads must fail. */
   get #endOfGeneration(): StoreError | undefined {
     if (this.machine.generation.isSealed) return sealedError();
-    if (this.#world.isSuperseded?.() !== true) return undefined;
-    return new StoreError("STOPPED", { message: "quorate: a later generation has replaced this member's cluster" });
+    return this.fence?.();
   }
 
   /** The last entry of the log. It need not be committed. */
@@ -771,11 +763,20 @@ export class Replica {
         // The observers may react with new proposals, so they come after all waiting callers.
         if (isNewTerm) for (const observer of this.#observers) observer.onTermApplied?.();
         for (const observer of this.#applyObservers) observer.onApplied?.(applied);
-        if (isNewTerm || entry.kind === "confChange") this.#notifyMembersChanged();
+        const kind = applied.envelope?.command.kind;
+        if (
+          isNewTerm ||
+          entry.kind === "confChange" ||
+          kind === "clusterSeal" ||
+          kind === "clusterTarget" ||
+          kind === "clusterFound"
+        ) {
+          this.#notifyMembersChanged();
+        }
         // Only now may a flush begin, because it must include the observers' writes.
         if (applied.isLast) this.#flusher.entryApplied(entry.index, applied.position + 1, entry.data.length + 24);
         // No caller waits for this, so it comes last.
-        if (applied.envelope?.command.kind === "compact" && applied.outcome.ok) void this.#compaction.run();
+        if (kind === "compact" && applied.outcome.ok) void this.#compaction.run();
       },
       onIterationEnd: (index) => {
         this.#raft.applied(index);

@@ -23,7 +23,7 @@ import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { Alarm, AutopilotStatus, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { ReplicaObserver } from "../replica/observer.ts";
-import type { OwnedWorld } from "../replica/opening.ts";
+import { type OpenedMember, type OwnedWorld, openMember } from "../replica/opening.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
 import { Replica } from "../replica/replica.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
@@ -35,6 +35,7 @@ import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
 import { QuotaEnforcer } from "./background/quota.ts";
 import { SessionExpirer } from "./background/session-expiry.ts";
+import { TargetGuard } from "./background/target-guard.ts";
 import { type CheckedOptions, checkedOptions } from "./checked-options.ts";
 import { InProcessChannel } from "./listeners/in-process.ts";
 import { Listeners } from "./listeners/listeners.ts";
@@ -55,11 +56,19 @@ import { Watches } from "./watch/streams.ts";
 
 /** How a member is tied to the autopilot that has opened it. */
 interface AutopilotHooks {
+  /** The data directory. `Server.open` closes it if it fails. */
+  readonly opened: OpenedMember;
+  /** Whether the replica knows of a later generation. The member then serves nobody. */
+  isSuperseded(): boolean;
+  onTargetRead(): void;
   readonly observer: ReplicaObserver;
   status(): AutopilotStatus | undefined;
   /** Pending while a new cluster does not have its voters yet. Clients wait for it, as for the bootstrap. */
   formed(): Promise<void> | undefined;
 }
+
+const SUPERSEDED = "quorate: a later generation has replaced this member's cluster";
+const REJOIN = "The backup target names it: start with the autopilot, which joins it";
 
 export class Server implements Service {
   readonly id: MemberId;
@@ -70,9 +79,10 @@ export class Server implements Service {
   /** Resolves when the member has stopped: with the fatal error, or with `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
   readonly backups: Backups | undefined;
+  readonly targetGuard: TargetGuard | undefined;
 
   readonly #replica: Replica;
-  #autopilot: AutopilotHooks | undefined;
+  readonly #autopilot: AutopilotHooks | undefined;
   readonly #responder: Responder;
   readonly #dispatcher: Dispatcher;
   readonly #authenticator: Authenticator;
@@ -109,14 +119,15 @@ export class Server implements Service {
     const clock = new OwnedClock(world.clock);
     const { backup } = options;
     const owned = { ...world, clock, objectionToBootstrap: backup && (() => objectionToEmptyCluster(world, backup)) };
-    const replica = await Replica.open(owned, options, metrics, aborted).catch((error: unknown) => {
-      clock.end();
-      throw error;
-    });
-    const server = new Server(owned, options, metrics, replica);
-    server.#autopilot = world.autopilot;
+    const opened =
+      world.autopilot?.opened ??
+      (await openMember(owned, options, aborted).catch((error: unknown) => {
+        clock.end();
+        throw error;
+      }));
+    const server = new Server(owned, options, metrics, new Replica(owned, options, metrics, opened), world.autopilot);
     try {
-      await server.#start();
+      await server.#start(aborted);
       return server;
     } catch (error) {
       await server.close({ transferLeadership: false });
@@ -125,10 +136,17 @@ export class Server implements Service {
     }
   }
 
-  private constructor(world: OwnedWorld, options: CheckedOptions, metrics: MetricsSink, replica: Replica) {
+  private constructor(
+    world: OwnedWorld,
+    options: CheckedOptions,
+    metrics: MetricsSink,
+    replica: Replica,
+    autopilot: AutopilotHooks | undefined,
+  ) {
     const { clock, log } = world;
     const requestTimeoutMs = options.requestTimeoutMs ?? 5_000 + 2 * options.electionTimeoutMs;
     this.#replica = replica;
+    this.#autopilot = autopilot;
     this.id = replica.id;
     this.stopped = replica.stopped;
     this.name = options.name;
@@ -152,7 +170,16 @@ export class Server implements Service {
     const leases = (this.#leases = new LeaseExpirer(deps));
     const quota = new QuotaEnforcer(deps);
     const snapshots = new SnapshotSessions(deps);
-    const backups = (this.backups = options.backup && new Backups({ ...deps, backup: options.backup }));
+    const { backup } = options;
+    const onChange = (): void => {
+      if (autopilot !== undefined) autopilot.onTargetRead();
+      // Only the autopilot can join the other generation.
+      else if (this.isSuperseded)
+        replica.fail(new StoreError("CLUSTER_MISMATCH", { message: `${SUPERSEDED}. ${REJOIN}` }));
+    };
+    const guard = (this.targetGuard = backup && new TargetGuard({ ...deps, backup, onChange }));
+    const backups = (this.backups = guard && new Backups({ ...deps, backup: backup!, guard }));
+    if (guard !== undefined || autopilot !== undefined) replica.fence = () => this.#fence();
     this.#listeners = new Listeners(this, deps);
     this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
     this.#locks = new LockService({
@@ -187,7 +214,7 @@ export class Server implements Service {
       this.#watches,
       this.#locks,
       snapshots,
-      ...(backups === undefined ? [] : [backups]),
+      ...(backups === undefined ? [] : [guard!, backups]),
       // Clients that are notified of a new leader may use it immediately.
       this.#listenersObserver(),
       // May propose immediately, so it comes last.
@@ -209,10 +236,25 @@ export class Server implements Service {
     });
   }
 
-  async #start(): Promise<void> {
+  /** Whether another generation of the cluster may serve. */
+  get isSuperseded(): boolean {
+    return this.#autopilot?.isSuperseded() === true || this.targetGuard?.ownership?.kind === "superseded";
+  }
+
+  #fence(): StoreError | undefined {
+    if (this.isSuperseded) return new StoreError("STOPPED", { message: SUPERSEDED });
+    const reason = this.targetGuard?.waitReason;
+    return reason === undefined ? undefined : new StoreError("UNAVAILABLE", { message: `quorate: ${reason}` });
+  }
+
+  async #start(aborted: Promise<void>): Promise<void> {
     const observers = [...this.#observers, ...(this.#autopilot === undefined ? [] : [this.#autopilot.observer])];
     await this.#replica.start(observers, (...call) => this.#serve(...call));
     await this.#status.begin();
+    // With the autopilot, the status of the replica says what it waits for. A joining member does not know its cluster yet.
+    if (this.#autopilot === undefined && this.#replica.machine.applied.index > 0) {
+      await Promise.race([this.targetGuard?.checked(), aborted]);
+    }
     if (!this.#replica.isRunning) throw new StoreError("STOPPED");
     await this.#listeners.open();
     this.#publisher.publish();

@@ -30,7 +30,6 @@ import { lockDelayLease } from "./lock-delay.ts";
 import type { MemberStore } from "./members.ts";
 import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
 import type { Generation } from "./records.ts";
-import { FIRST_GENERATION } from "./records.ts";
 
 export interface ApplyContext {
   readonly store: Store;
@@ -40,6 +39,7 @@ export interface ApplyContext {
   readonly clientSessions: ClientSessions;
   readonly users: Users;
   readonly bootstrap: (id: ClusterId, initialMembers: readonly Member[]) => void;
+  readonly setClusterId: (id: ClusterId) => void;
   readonly generation: () => Generation;
   readonly setGeneration: (generation: Generation) => void;
   readonly counts: OperationCounts;
@@ -119,6 +119,9 @@ export function startCommand(
       context.setGeneration({ ...context.generation(), isSealed: true, markerTime });
       return { result: { kind: "members", members: members.list() } };
     }
+    case "clusterTarget":
+      context.setGeneration({ ...context.generation(), targetId: command.targetId });
+      return { result: { kind: "members", members: members.list() } };
     case "clusterFound":
       return { slices: applyFound(context, command, term, budget) };
     case "clientExpire":
@@ -238,9 +241,10 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
     if (recovery.lockDelay > 0 && lessor.lookup(delay) === undefined)
       lessor.grant(delay, recovery.lockDelay, SYSTEM_USER);
   }
-  const { recoveryRevision } = context.generation();
-  context.setGeneration({ ...FIRST_GENERATION, number, recoveryRevision: recovery?.revision ?? recoveryRevision });
-  context.bootstrap(id, []);
+  const old = context.generation();
+  const recoveryRevision = recovery?.revision ?? old.recoveryRevision;
+  context.setGeneration({ ...old, number, isSealed: false, markerTime: 0, recoveryRevision });
+  context.setClusterId(id);
   return { kind: "members", members: members.list() };
 }
 

@@ -9,6 +9,7 @@ import {
   bytes,
   count,
   type Field,
+  type FieldsOf,
   flag,
   integer,
   lease,
@@ -97,7 +98,9 @@ interface Commands extends MembershipCommands, UsersCommands {
   };
   /** The last command of a generation. The state machine rejects all later ones, except for `clusterFound`. */
   clusterSeal: { markerTime: number };
-  /** The first command of a generation. Only its founder has it in its log (replica/founding.ts). */
+  /** The cluster owns the backup target with this id. See `Generation.targetId`. */
+  clusterTarget: { targetId: number };
+  /** The first command of a generation. No leader proposes it: it is written to the log before the member starts (replica/founding.ts). */
   clusterFound: {
     id: ClusterId;
     generation: number;
@@ -156,6 +159,12 @@ const passthrough = Object.fromEntries(PASSTHROUGH_KINDS.map((kind) => [kind, RE
   typeof REQUESTS.table,
   PassthroughRequest["kind"]
 >;
+export const FOUND_FIELDS: FieldsOf<Omit<FoundCommand, "kind">> = {
+  id: cluster,
+  generation: count,
+  member: memberInfo,
+  recovery: optional(tuple<{ revision: number; lockDelay: number }>({ revision: count, lockDelay: count })),
+};
 const password = { name: text, hash: optional(text) };
 
 /**
@@ -188,13 +197,8 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   clusterBootstrap: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
   memberReconfigure: [120, { voters: listOf(member), promote: listOf(member), remove: listOf(member) }],
   clusterSeal: [121, { markerTime: count }],
-  clusterFound: [
-    122,
-    {
-      ...{ id: cluster, generation: count, member: memberInfo },
-      recovery: optional(tuple<{ revision: number; lockDelay: number }>({ revision: count, lockDelay: count })),
-    },
-  ],
+  clusterFound: [122, FOUND_FIELDS],
+  clusterTarget: [123, { targetId: count }],
 });
 
 /** A command, with the pending call that waits for it, and the client and user that sent it. */

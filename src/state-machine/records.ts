@@ -46,7 +46,7 @@ export const COMPACTED_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 1);
 /** The id of the cluster, from the first entry of its log. */
 export const CLUSTER_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 2);
 
-/** The `Generation`. Absent in a first generation that is not sealed. */
+/** The `Generation`. Absent while it is `FIRST_GENERATION`. */
 export const GENERATION_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 3);
 
 /** A cluster begins a new generation after a clean stop of all its replicas, and at a recovery. */
@@ -61,9 +61,17 @@ export interface Generation {
   readonly markerTime: number;
   /** The revision at which the last recovery began. Writes below it may be lost. 0 if there was none. */
   readonly recoveryRevision: number;
+  /** Identifies the URL of the backup target that the cluster has used last. 0 if it has used none. */
+  readonly targetId: number;
 }
 
-export const FIRST_GENERATION: Generation = { number: 1, isSealed: false, markerTime: 0, recoveryRevision: 0 };
+export const FIRST_GENERATION: Generation = {
+  number: 1,
+  isSealed: false,
+  markerTime: 0,
+  recoveryRevision: 0,
+  targetId: 0,
+};
 
 export interface StateMachineMeta {
   /**
@@ -553,14 +561,15 @@ export function decodeCluster(bytes: Uint8Array): ClusterId {
   return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
 }
 
-/** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes */
-export function encodeGeneration({ number, recoveryRevision, isSealed, markerTime }: Generation): Uint8Array {
-  const writer = new ByteWriter(new Uint8Array(26));
+/** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes | target: 8 bytes */
+export function encodeGeneration({ number, recoveryRevision, isSealed, markerTime, targetId }: Generation): Uint8Array {
+  const writer = new ByteWriter(new Uint8Array(34));
   writer.u8(META_FORMAT);
   writer.counter(number);
   writer.counter(recoveryRevision);
   writer.u8(Number(isSealed));
   writer.counter(markerTime);
+  writer.counter(targetId);
   return writer.finish();
 }
 
@@ -570,6 +579,7 @@ export function decodeGeneration(bytes: Uint8Array): Generation {
     recoveryRevision: reader.counter(),
     isSealed: reader.u8() !== 0,
     markerTime: reader.counter(),
+    targetId: reader.counter(),
   }));
 }
 

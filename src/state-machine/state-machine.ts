@@ -43,7 +43,7 @@ import {
   type LoadedClientSessions,
   loadClientSessions,
 } from "./client-sessions.ts";
-import type { Envelope } from "./command.ts";
+import type { Command, Envelope } from "./command.ts";
 import { decodeEntry } from "./entry-codec.ts";
 import { type IndexPart, lastSubsOf, loadLeases, saveIndex } from "./index-checkpoint.ts";
 import { MemberStore } from "./members.ts";
@@ -310,6 +310,11 @@ export class StateMachine {
    */
   clusterId: ClusterId;
   generation: Generation;
+  /**
+   * The last entry that has changed something that a backup must have, or a later one. 0 if there is none in this
+   * generation: the data is that of the last seal.
+   */
+  changedAt: number;
   readonly #compactor: Compactor;
   /** The revision at which the state was opened, and `LoadedState.lastSubs`. */
   readonly #opened: { readonly revision: number; readonly lastSubs: Uint32Array };
@@ -380,6 +385,7 @@ export class StateMachine {
     this.access = new Access(this.users, this.lessor, this.store.keys);
     this.clusterId = loaded.clusterId;
     this.generation = loaded.generation;
+    this.changedAt = options.applied.index;
     this.#compactor = new Compactor(this.store, loaded.compacted, (revision) =>
       options.store.write(COMPACTED_KEY, encodeCompacted(revision)),
     );
@@ -391,6 +397,7 @@ export class StateMachine {
       clientSessions: this.clientSessions,
       users: this.users,
       bootstrap: (id, initialMembers) => this.#bootstrap(id, initialMembers),
+      setClusterId: (id) => this.#setClusterId(id),
       generation: () => this.generation,
       setGeneration: (generation) => this.#setGeneration(generation),
       counts: this.#counts,
@@ -450,6 +457,14 @@ export class StateMachine {
   /** The ids of removed members. They may never be reused. */
   get removedMembers(): ReadonlySet<MemberId> {
     return this.#members.removed;
+  }
+
+  /** For a sealed state: the log of the next generation begins after this entry. */
+  skipTo(base: { readonly index: LogIndex; readonly term: Term }): void {
+    if (!this.generation.isSealed || this.#current !== undefined || base.index <= this.#applied.index) {
+      fail("machine-order", `cannot skip from entry ${this.#applied.index} to ${base.index}`);
+    }
+    this.#applied = { index: base.index, term: base.term };
   }
 
   /**
@@ -525,14 +540,19 @@ export class StateMachine {
       const completion = { outcome, isTruncated: this.#resultLimit.exceeded, revision: this.store.revision };
       this.clientSessions.applied(envelope, index, position, this.#isFresh ? completion : undefined);
     }
-    // A rejected request changes the hash too. So a member that missed the request has a different hash.
-    hash.number(index);
-    hash.number(term);
-    // Position 0 is left out. That is part of the hash's definition, which must be the same in every release.
-    if (position > 0) hash.word(position);
-    hash.number(this.store.compactRevision);
     // An applied request counts as a success even if it has an error, because other members may not have this error.
-    hash.word(outcome.ok || outcome.error.outcome === "applied" ? 0 : 1);
+    const isApplied = outcome.ok || outcome.error.outcome === "applied";
+    if (isApplied && envelope !== undefined) this.#noteChange(envelope.command, index);
+    // The members stop at different entries after a seal. Their equal hashes show that they have the same data.
+    if (!this.generation.isSealed) {
+      // A rejected request changes the hash too. So a member that missed the request has a different hash.
+      hash.number(index);
+      hash.number(term);
+      // Position 0 is left out. That is part of the hash's definition, which must be the same in every release.
+      if (position > 0) hash.word(position);
+      hash.number(this.store.compactRevision);
+      hash.word(isApplied ? 0 : 1);
+    }
     this.#slices = undefined;
     this.#resultLimit = NO_RESULT;
     this.#isFresh = false;
@@ -547,6 +567,11 @@ export class StateMachine {
       if (index % HASH_CHECKPOINT_INTERVAL === 0) this.hashCheckpoint = { index, hash: this.stateHash };
     }
     return { index, term, position, isLast, envelope, outcome };
+  }
+
+  #noteChange(command: Command, index: LogIndex): void {
+    if (command.kind === "clusterFound" && command.recovery === undefined) this.changedAt = 0;
+    else if (!BOOKKEEPING.has(command.kind)) this.changedAt = index;
   }
 
   /**
@@ -621,11 +646,15 @@ export class StateMachine {
   #bootstrap(id: ClusterId, initialMembers: readonly Member[]): void {
     // An earlier leader may have bootstrapped the cluster, and lost its leadership before any member knew that.
     if (this.clusterId !== NO_CLUSTER) return;
+    this.#setClusterId(id);
+    this.#members.bootstrap(initialMembers);
+  }
+
+  #setClusterId(id: ClusterId): void {
     this.clusterId = id;
     const record = encodeCluster(id);
     this.#backend.write(CLUSTER_KEY, record);
     this.#hash.bytes(record);
-    this.#members.bootstrap(initialMembers);
   }
 
   #setGeneration(generation: Generation): void {
@@ -665,6 +694,21 @@ export class StateMachine {
     return this.#compactor.step(budget);
   }
 }
+
+/** A restore or a recovery discards what these commands change, or can do without it. So they are no reason for a backup. */
+const BOOKKEEPING: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
+  "memberAdd",
+  "memberRemove",
+  "memberUpdate",
+  "memberPromote",
+  "memberPublish",
+  "memberReconfigure",
+  "clientRegister",
+  "clientExpire",
+  "leaseCheckpoint",
+  "clusterSeal",
+  "clusterTarget",
+]);
 
 /** The errors with which a command may fail. Any other error while an entry is applied stops the member. */
 export const COMMAND_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([

@@ -14,7 +14,7 @@ import { checkpointPath } from "./checkpoint-file.ts";
 import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
 import { VALUES, ValueLog } from "./value-log.ts";
-import { neededFrom, type Recovered, recoverWal, Wal } from "./wal.ts";
+import { neededFrom, type Rebase, type Recovered, recoverWal, Wal } from "./wal.ts";
 import { encodeRecord, type MemberIdentity, recordKey } from "./wal-record.ts";
 import {
   clearLeftovers,
@@ -180,6 +180,8 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const hasCheckpoint = options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(generation))));
     const state = await StateBackend.open({ disk, generation, checksum, values, hasCheckpoint });
     opened.push(state);
+    // A crash has interrupted `rebaseDataDir`.
+    if (state.appliedIndex === recovered.rebasedFrom) await state.skipTo(recovered.base);
     checkState(state, recovered);
     await removeLeftovers(disk, generation, log);
     await clearLeftovers(walOptions, segments);
@@ -205,6 +207,16 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     await close().catch(() => {});
     throw error;
   }
+}
+
+/**
+ * Gives the state of an open directory to a new member, without a copy. The old member must not have started since the
+ * directory was opened. After a crash at any step, the directory belongs to the old member or to the new one.
+ */
+export async function rebaseDataDir(dir: DataDir, rebase: Rebase): Promise<DataDir> {
+  const recovered = await dir.wal.rebase(rebase, dir.state.appliedIndex);
+  await dir.state.skipTo(rebase.base);
+  return { ...dir, identity: rebase.identity, recovered };
 }
 
 async function openWal<T>(open: () => Promise<T>): Promise<T> {

@@ -417,6 +417,18 @@ export class StateBackend {
     return flushed;
   }
 
+  /** Persists that the flushed state is also the state after this later entry. Nothing may wait for a flush. */
+  async skipTo({ index, term }: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
+    if (!this.#buffer.isEmpty || this.#flushing !== undefined || index <= this.#meta.index) {
+      fail("B45", `cannot skip from entry ${this.#meta.index} to ${index}`);
+    }
+    const meta: StateMeta = { index, term, tally: this.#meta.tally };
+    const writer = this.#database.writer();
+    writer.put(META_KEY, encodeMeta(meta, this.#checksum));
+    await writer.write({ sync: true });
+    this.#meta = meta;
+  }
+
   /**
    * Passes the records of the flushed state to `visit`, in key order, and takes the inventory. If `scan` has loaded a
    * checkpoint, it skips the revisions in it. Throws `STATE_CORRUPT`: see `StateScan.run`.

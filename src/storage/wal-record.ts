@@ -3,7 +3,8 @@
  * big-endian.
  *
  *     crc . version . flags . previous crc . member . cluster . incarnation . generation . compacted (index, term)
- *     . oldest record still needed . term . vote . commit . [truncation] . [install] . [seen members] . entries
+ *     . oldest record still needed . term . vote . commit . [truncation] . [install] . [rebase] . [seen members]
+ *     . entries
  *
  * The checksums and the version have the same offsets in all formats, so that a record of a newer format is not
  * mistaken for corruption. The checksums form a chain: the first checksum covers the record's key and all bytes after
@@ -40,6 +41,8 @@ export interface WalRecord {
   readonly hardState: HardState;
   readonly truncateFrom: LogIndex | undefined;
   readonly install: SnapshotMeta | undefined;
+  /** Set by `Wal.rebase`: the state after this entry is also the state after `install`. */
+  readonly rebasedFrom?: LogIndex | undefined;
   /**
    * Members that are known to have data. If one of them starts without data, it is not new: it has lost its data
    * (design section 6).
@@ -53,8 +56,8 @@ export type DecodedRecord =
   | { readonly kind: "newer"; readonly version: number }
   | { readonly kind: "corrupt"; readonly why: string };
 
-const FLAG = { vote: 1, truncate: 2, install: 4, seenMembers: 8 } as const;
-const ALL_FLAGS = 15;
+const FLAG = { vote: 1, truncate: 2, install: 4, seenMembers: 8, rebase: 16 } as const;
+const ALL_FLAGS = 31;
 /** A kind's position is its number on disk: only append to this list. */
 const ENTRY_KINDS: readonly EntryKind[] = ["normal", "confChange"];
 /** Bytes of an entry's header: term, kind and length. */
@@ -89,11 +92,12 @@ export function encodeRecord(
   checksum: Checksum,
   buffer: Uint8Array = NO_BUFFER,
 ): { readonly bytes: Uint8Array; readonly crc: number; readonly entriesAt: number } {
-  const { identity, hardState, truncateFrom, install, seenMembers, entries } = record;
+  const { identity, hardState, truncateFrom, install, rebasedFrom, seenMembers, entries } = record;
   const conf = install === undefined ? undefined : encodeConf(install.conf);
   let length = HEADER_BYTES + 4;
   if (truncateFrom !== undefined) length += 8;
   if (conf !== undefined) length += 20 + conf.length;
+  if (rebasedFrom !== undefined) length += 8;
   if (seenMembers.length > 0) length += 4 + 8 * seenMembers.length;
   if (entries.length > 0) length += 8;
   for (let i = 0; i < entries.length; i++) length += ENTRY_HEADER_BYTES + entries[i]!.data.length;
@@ -106,6 +110,7 @@ export function encodeRecord(
     (hardState.votedFor === undefined ? 0 : FLAG.vote) |
     (truncateFrom === undefined ? 0 : FLAG.truncate) |
     (conf === undefined ? 0 : FLAG.install) |
+    (rebasedFrom === undefined ? 0 : FLAG.rebase) |
     (seenMembers.length === 0 ? 0 : FLAG.seenMembers);
   view.setUint32(8, previousCrc);
   view.setBigUint64(12, identity.memberId);
@@ -130,6 +135,10 @@ export function encodeRecord(
     view.setUint32(at + 16, conf.length);
     bytes.set(conf, at + 20);
     at += 20 + conf.length;
+  }
+  if (rebasedFrom !== undefined) {
+    writeCounter(bytes, at, rebasedFrom);
+    at += 8;
   }
   if (seenMembers.length > 0) {
     view.setUint32(at, seenMembers.length);
@@ -199,6 +208,7 @@ function readRecord(r: ByteReader): WalRecord {
     (flags & FLAG.install) === 0
       ? undefined
       : { index: logIndex(r.counter()), term: term(r.counter()), conf: readConf(new ByteReader(r.bytes())) };
+  const rebasedFrom = (flags & FLAG.rebase) === 0 ? undefined : logIndex(r.counter());
   const seenMembers: MemberId[] = [];
   if ((flags & FLAG.seenMembers) !== 0) for (let left = r.count(8); left > 0; left--) seenMembers.push(r.member());
   const entries: Entry[] = [];
@@ -210,7 +220,18 @@ function readRecord(r: ByteReader): WalRecord {
     entries.push({ index: logIndex(first + i), term: entryTerm, kind, data: r.bytes() });
   }
   r.end();
-  return { identity, generation, compacted, oldest, hardState, truncateFrom, install, seenMembers, entries };
+  return {
+    identity,
+    generation,
+    compacted,
+    oldest,
+    hardState,
+    truncateFrom,
+    install,
+    rebasedFrom,
+    seenMembers,
+    entries,
+  };
 }
 
 /** A configuration as the WAL stores it: one byte for `autoLeave`, then four lists of ids, each after its length. */

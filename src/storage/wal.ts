@@ -21,6 +21,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Database } from "../platform/disk.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
+import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { HardState, PersistBatch } from "../raft/ready.ts";
 import { asCorruption, tooNew, walCorrupt } from "./corruption.ts";
 import { firstPair } from "./read-ahead.ts";
@@ -51,6 +52,15 @@ export interface AppendOptions {
   readonly seenMembers?: readonly MemberId[];
 }
 
+/** A new log for a new member, which keeps the state of the old one. */
+export interface Rebase {
+  readonly identity: MemberIdentity;
+  /** The new log begins after this entry, which is beyond the state's last one. */
+  readonly base: SnapshotMeta;
+  /** The first entry of the new log. It is committed. */
+  readonly entry: Entry;
+}
+
 /** The log that was found on disk at the start. */
 export interface Recovered {
   readonly hardState: HardState;
@@ -59,6 +69,8 @@ export interface Recovered {
   /** The entries after `base`, without gaps. */
   readonly entries: readonly Entry[];
   readonly seenMembers: ReadonlySet<MemberId>;
+  /** Set if the log has not been compacted since a rebase: the last entry that the state had applied before. */
+  readonly rebasedFrom?: LogIndex | undefined;
 }
 
 /** Record `number` has the entries from `from` up to the next span. */
@@ -128,10 +140,14 @@ export class Wal {
    * unknown: every later call rejects, and the member must stop.
    */
   append(batch: WalBatch, options: AppendOptions = {}): Promise<void> {
+    return this.#append(batch, options, undefined);
+  }
+
+  #append(batch: WalBatch, options: AppendOptions, rebasedFrom: LogIndex | undefined): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     if (this.#closed !== undefined) return Promise.reject(new StoreError("STOPPED"));
     if (this.#writing !== undefined) fail("W4", "an append began before the one before it ended");
-    const writing = this.#write(batch, options);
+    const writing = this.#write(batch, options, rebasedFrom);
     this.#writing = writing;
     return writing;
   }
@@ -180,6 +196,21 @@ export class Wal {
     await this.append({ hardState, truncateFrom: undefined, entries: [], install: undefined });
   }
 
+  /**
+   * Only for `data-dir.ts`. One record replaces the identity, the hard state and the log. Recovery reads no earlier record,
+   * but their segments stay for the large values. `applied` is the last entry of the state.
+   */
+  async rebase({ identity, base, entry }: Rebase, applied: LogIndex): Promise<Recovered> {
+    const state = this.#state;
+    const hardState = { term: base.term, votedFor: undefined, commit: entry.index };
+    state.identity = identity;
+    state.hardState = hardState;
+    state.seenMembers.clear();
+    const batch = { hardState, truncateFrom: undefined, entries: [entry], install: base };
+    await this.#append(batch, { generation: state.generation }, applied);
+    return { hardState, base: state.base, entries: [entry], seenMembers: new Set(), rebasedFrom: applied };
+  }
+
   close(): Promise<void> {
     this.#closed ??= this.#close();
     return this.#closed;
@@ -194,7 +225,7 @@ export class Wal {
   }
 
   /** Updates `WalState`, and returns the record that makes the change durable. */
-  #next(batch: WalBatch, options: AppendOptions): WalRecord {
+  #next(batch: WalBatch, options: AppendOptions, rebasedFrom: LogIndex | undefined): WalRecord {
     const state = this.#state;
     const number = state.number + 1;
     const { hardState, install, truncateFrom, entries } = batch;
@@ -251,6 +282,7 @@ export class Wal {
       hardState,
       truncateFrom,
       install,
+      rebasedFrom,
       seenMembers,
       entries,
     };
@@ -272,9 +304,9 @@ export class Wal {
     state.last = from - 1 === base.index ? base : { index: logIndex(from - 1), term: base.term };
   }
 
-  async #write(batch: WalBatch, options: AppendOptions): Promise<void> {
+  async #write(batch: WalBatch, options: AppendOptions, rebasedFrom: LogIndex | undefined): Promise<void> {
     try {
-      const record = this.#next(batch, options);
+      const record = this.#next(batch, options, rebasedFrom);
       const state = this.#state;
       const key = recordKey(state.number);
       const { bytes, crc, entriesAt } = encodeRecord(key, record, state.crc, this.#checksum, this.#buffer);
@@ -419,6 +451,7 @@ class Replay {
   #crc: number | undefined;
   #newest: WalRecord | undefined;
   #entries: Entry[] = [];
+  #rebasedFrom: LogIndex | undefined;
   #spans: RecordSpan[] = [];
   readonly #seenMembers = new Map<MemberId, number>();
 
@@ -452,6 +485,7 @@ class Replay {
     if (record.install !== undefined) {
       this.#entries = [];
       this.#spans = [];
+      this.#rebasedFrom = record.install.index === this.#base.index ? record.rebasedFrom : undefined;
     }
     if (record.truncateFrom !== undefined) this.#truncateFrom(record.truncateFrom);
     this.#append(number, record.entries);
@@ -490,6 +524,7 @@ class Replay {
         base: this.#base,
         entries: this.#entries,
         seenMembers: new Set(this.#seenMembers.keys()),
+        rebasedFrom: this.#rebasedFrom,
       },
     };
   }

@@ -3,6 +3,9 @@
  * and Raft are modelled: a generation has one voter, and the other replica may hold a copy that lags. A replica keeps what
  * it has read from the target for any length of time, and may crash between any two steps of a founding.
  */
+
+import { newestFirst, type Position } from "../../src/backup/names.ts";
+import { clusterId } from "../../src/base/ids.ts";
 import {
   type Founding,
   hasLaterBackup,
@@ -12,9 +15,7 @@ import {
   recoveryOf,
   type Source,
   successorOf,
-} from "../../src/autopilot/generations.ts";
-import { newestFirst, type Position } from "../../src/backup/names.ts";
-import { clusterId } from "../../src/base/ids.ts";
+} from "../../src/lifecycle/generations.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

@@ -4,8 +4,8 @@
  * so every delay and every network partition is covered.
  */
 import { mayVote } from "../../src/autopilot/decide.ts";
-import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/autopilot/startup.ts";
 import { clusterId } from "../../src/base/ids.ts";
+import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/lifecycle/startup.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {
@@ -107,7 +107,7 @@ export class StartupModel extends ActionModel<State> {
     const { life } = state.machines[i]!;
     const authority = { kind: "list", names: this.#listed, list: "list" } as const;
     const name = NAMES[i]!;
-    return { instance: name + life, name, authority, command: "", recovery: "" };
+    return { instance: name + life, name, authority, advice: { bootstrap: "", recover: "" } };
   }
 
   #peers(state: State, i: number): Peer[] {

@@ -16,6 +16,7 @@ const LAYERS = [
   "scripts",
   "src/cli  src/index.ts",
   "src/node  src/testing  src/ui  src/browser.ts",
+  "src/lifecycle",
   "src/autopilot",
   "src/server  src/concurrency  src/browser",
   "src/server/listeners  src/server/metrics",

@@ -1,29 +1,30 @@
 /** Replicas with the autopilot in a simulated world. Each is what `Node.open({ autopilot })` starts. */
-import { Autopilot, type AutopilotReplicaOptions } from "../../src/autopilot/autopilot.ts";
+
+import type { AutopilotSettings } from "../../src/autopilot/options.ts";
+import { messageOf, StoreError } from "../../src/base/errors.ts";
+import type { Client } from "../../src/client/client.ts";
+import { Router } from "../../src/client/router.ts";
+import { Lifecycle, type LifecycleOptions } from "../../src/lifecycle/lifecycle.ts";
 import {
   type CloseOptions,
   closeReplica,
   followReplica,
   type LocalReplica,
   throughStages,
-} from "../../src/autopilot/local-replica.ts";
-import type { AutopilotSettings } from "../../src/autopilot/options.ts";
-import { messageOf, StoreError } from "../../src/base/errors.ts";
-import type { Client } from "../../src/client/client.ts";
-import { Router } from "../../src/client/router.ts";
+} from "../../src/lifecycle/local-replica.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import type { StaticMember } from "../../src/replica/options.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
 import { peerClientDialer } from "../../src/transport/peer-client.ts";
 
 export interface SimulatedReplica {
-  readonly autopilot: LocalReplica & Pick<Autopilot, "member" | "kill">;
+  readonly autopilot: LocalReplica & Pick<Lifecycle, "member" | "kill">;
   readonly router: Router;
   /** Like `node.client()`. */
   readonly client: Client;
 }
 
-export type ReplicaOptions = Partial<AutopilotReplicaOptions>;
+export type ReplicaOptions = Partial<LifecycleOptions>;
 
 export const SECRET = "the cluster secret";
 export const peerUrlOf = (host: string): string => `ws://${host}:7401`;
@@ -65,7 +66,7 @@ export class SimulatedReplicas {
       all.backup?.target ?? this.world.backupTarget.through(process.clock, () => this.withoutTarget.has(host));
     const own = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };
     const isFirst = this.#starts++ === 0;
-    const started = await Autopilot.start(process, own);
+    const started = await Lifecycle.start(process, own);
     const autopilot = Object.defineProperties(throughStages(started), {
       member: { get: () => started.member },
       kill: { value: () => started.kill() },
@@ -110,7 +111,7 @@ export class SimulatedReplicas {
   }
 
   /** The hosts of the running replicas with this role, sorted. */
-  withRole(role: Autopilot["state"]["role"]): string[] {
+  withRole(role: Lifecycle["state"]["role"]): string[] {
     return [...this.running].flatMap(([host, { autopilot }]) => (autopilot.state.role === role ? [host] : [])).sort();
   }
 

@@ -1,6 +1,7 @@
 /** `quorate bootstrap`: makes a waiting replica with the autopilot bootstrap a cluster. */
-import type { LocalReplica } from "../../autopilot/local-replica.ts";
+
 import { StoreError } from "../../base/errors.ts";
+import type { LocalReplica } from "../../lifecycle/local-replica.ts";
 import type { ClientTls } from "../../node/tls.ts";
 import { fail } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";

@@ -1,10 +1,12 @@
 /** `quorate recover`: makes the replicas that are left after a quorum loss found the next generation of their cluster. */
-import type { Recovery } from "../../autopilot/status.ts";
+import type { Recovery } from "../../lifecycle/status.ts";
+import { fail } from "../exit.ts";
 import { parseDuration, type QuorateCommand } from "../globals.ts";
 import { replicaAt } from "./bootstrap.ts";
 
 interface RecoverFlags {
   readonly secretFile?: string;
+  readonly dataDir?: string;
   readonly dryRun?: boolean;
   readonly lockDelay?: number;
 }
@@ -12,16 +14,34 @@ interface RecoverFlags {
 export function registerRecover(program: QuorateCommand): void {
   program
     .subcommand("recover", "after a quorum loss: go on from the newest replica or backup, with the autopilot")
-    .argument("<peer-url>", "the peer address of any running replica; run this only if the lost voters do not return")
+    .argument("[peer-url]", "the peer address of any running replica; run this only if the lost voters do not return")
     .setting("secret-file", "<file>", "file that holds the cluster secret")
+    .option(
+      "--dir, --data-dir <dir>",
+      "instead of a peer address: the sealed directory of a stopped replica, to go on without its backup target",
+    )
     .option("--dry-run", "only say which state would be used, and what may be lost")
     .option("--lock-delay <duration>", "for how long no lock is granted afterwards (15s)", parseDuration)
-    .examples("$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run")
-    .run(async ({ tls, format }, address: string, { secretFile, dryRun, lockDelay }: RecoverFlags) => {
-      const replica = await replicaAt(address, secretFile, tls);
-      const recovery = await replica.recover({ dryRun, lockDelayMs: lockDelay && Math.ceil(lockDelay) });
-      process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : textOf(recovery, dryRun === true)}\n`);
-    });
+    .examples(
+      "$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run",
+      "$ quorate recover --data-dir data",
+    )
+    .run(
+      async (
+        { tls, format },
+        address: string | undefined,
+        { secretFile, dataDir, dryRun, lockDelay }: RecoverFlags,
+      ) => {
+        if ((address === undefined) === (dataDir === undefined))
+          fail("badArguments", "give either a peer address or --data-dir");
+        const options = { dryRun, lockDelayMs: lockDelay && Math.ceil(lockDelay) };
+        const recovery =
+          address === undefined
+            ? await (await import("../../node/bootstrap.ts")).recoverStopped(dataDir!, options)
+            : await (await replicaAt(address, secretFile, tls)).recover(options);
+        process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : textOf(recovery, dryRun === true)}\n`);
+      },
+    );
 }
 
 function textOf({ source, corrupt, mayLose, generation, revision }: Recovery, isDryRun: boolean): string {

@@ -1,26 +1,19 @@
 /** Automatic backups: the leader uploads its state, reads the upload back, and thins out the older ones (decision 53). */
 import { Catalog, isEmpty } from "../../backup/catalog.ts";
-import {
-  expired,
-  isSealedElsewhere,
-  type Marker,
-  nameOf,
-  objectionToUpload,
-  type Position,
-} from "../../backup/names.ts";
+import { expired, isSealedElsewhere, type Marker, nameOf, type Position } from "../../backup/names.ts";
 import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { sleep, type Timer } from "../../platform/clock.ts";
 import type { World } from "../../platform/world.ts";
+import type { SoftState } from "../../raft/ready.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
 import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY } from "../../state-machine/records.ts";
 import { inspectSnapshot, snapshotFile } from "../../storage/snapshot-file.ts";
+import { BACKUP_FAILED, type TargetGuard, targetNotUsed } from "./target-guard.ts";
 
-/** The message of the warning. */
-export const BACKUP_FAILED = "the backup has failed";
 const TICK_MS = 1_000;
 const SEAL_TIMEOUT_MS = 5_000;
 /** While clients write, a backup moves at most this many bytes per millisecond, so that it takes little of their CPU time. */
@@ -31,6 +24,7 @@ interface BackupsOptions extends Pick<World, "clock" | "random" | "checksum" | "
   readonly replica: Replica;
   /** With a `target`. */
   readonly backup: BackupOptions;
+  readonly guard: TargetGuard;
 }
 
 export class Backups implements ReplicaObserver {
@@ -39,6 +33,8 @@ export class Backups implements ReplicaObserver {
   currentAt = 0;
   /** How many attempts in a row have failed. */
   failures = 0;
+  /** Whether this member is the last leader that it knows of. */
+  hasLedLast = false;
   readonly #o: BackupsOptions;
   readonly #catalog: Catalog;
   #timer: Timer | undefined;
@@ -47,11 +43,12 @@ export class Backups implements ReplicaObserver {
   /** The last backup that this member has uploaded and verified. */
   #verified: Position | undefined;
   #logged: string | undefined;
-  #isHurried = false;
+  /** Set once this member has led a sealed cluster. It then completes the upload, even without a quorum. */
+  #ownsSeal = false;
 
   constructor(options: BackupsOptions) {
     this.#o = options;
-    this.#catalog = new Catalog(options, options.backup.target!);
+    this.#catalog = options.guard.catalog;
     this.intervalMs = options.backup.intervalMs ?? BACKUP_DEFAULTS.intervalMs;
   }
 
@@ -63,6 +60,36 @@ export class Backups implements ReplicaObserver {
     this.#tick();
   }
 
+  onRoleChange({ leader }: SoftState): void {
+    if (leader !== undefined) this.hasLedLast = leader === this.#o.replica.id;
+  }
+
+  /** False if the target never takes a backup of this cluster. A target that is down may come back. */
+  get hasTarget(): boolean {
+    const kind = this.#o.guard.ownership?.kind;
+    return kind !== "foreign" && kind !== "superseded";
+  }
+
+  /** Why applied writes are in no backup. Undefined if there are none. */
+  get whyIncomplete(): string | undefined {
+    const backups = [...(this.#o.guard.contents?.backups ?? []), ...(this.#verified ? [this.#verified] : [])];
+    const { ownership } = this.#o.guard;
+    if (ownership?.kind === "foreign") return `the backup target ${ownership.why}`;
+    if (backups.some((backup) => this.#hasAllWrites(backup))) return undefined;
+    return this.#logged?.replace(/^quorate: /, "") ?? "the upload has not ended in time";
+  }
+
+  #hasAllWrites(backup: Position): boolean {
+    const { generation, changedAt } = this.#o.replica.machine;
+    return backup.generation === generation.number
+      ? backup.index >= changedAt
+      : changedAt === 0 && this.#isLastSeal(backup);
+  }
+
+  #isLastSeal({ generation, isSealed }: Position): boolean {
+    return isSealed && generation === this.#o.replica.machine.generation.number - 1;
+  }
+
   /**
    * Commits the last entry of the generation, as the leader of this term. While the target fails, it throws instead: the
    * next start would have to wait for the target, even with the data on its disk.
@@ -71,7 +98,7 @@ export class Backups implements ReplicaObserver {
     const { replica, clock, log } = this.#o;
     let marker: Marker;
     try {
-      marker = await this.#requireOwnTarget();
+      ({ marker } = await this.#o.guard.requireOwn());
       await this.#catalog.requireWritable();
     } catch (error) {
       this.#warn(error);
@@ -80,12 +107,13 @@ export class Backups implements ReplicaObserver {
     const command = { kind: "clusterSeal", markerTime: marker.time } as const;
     await replica.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
     log.info({ generation: replica.machine.generation.number }, "all replicas are closing: sealed the data");
+    this.uploadSeal();
   }
 
   /** Call this after the seal, until it returns true: then the sealed state is in the target, and verified. */
   uploadSeal(): boolean {
-    if (!this.#isHurried) {
-      this.#isHurried = true;
+    if (!this.#ownsSeal) {
+      this.#ownsSeal = true;
       this.#catalog.abort();
       void Promise.resolve(this.#running).then(() => {
         this.#dueAt = 0;
@@ -95,9 +123,8 @@ export class Backups implements ReplicaObserver {
     return this.#verified?.isSealed === true;
   }
 
-  /** A member that has lost its quorum after the seal can still complete its upload. */
   get isUploadingSeal(): boolean {
-    return this.#isHurried && this.#running !== undefined && this.#verified?.isSealed !== true;
+    return this.#ownsSeal && this.hasTarget && this.#verified?.isSealed !== true;
   }
 
   #warn(cause: unknown): void {
@@ -108,14 +135,13 @@ export class Backups implements ReplicaObserver {
 
   stop(): void {
     this.#timer?.cancel();
-    this.#catalog.abort();
   }
 
   #tick(): void {
     const { clock, replica } = this.#o;
     const { role, term } = replica.soft;
     // Before its first entry, a leader's last applied entry does not show that its log is the newest.
-    const isResponsible = role === "leader" && replica.machine.applied.term === term;
+    const isResponsible = this.#ownsSeal || (role === "leader" && replica.machine.applied.term === term);
     if (!isResponsible) this.failures = 0;
     // The timer may fire a little early.
     if (!isResponsible || this.#running !== undefined || !replica.isRunning || clock.now() + 10 < this.#dueAt) return;
@@ -127,7 +153,7 @@ export class Backups implements ReplicaObserver {
     const failed = (cause: unknown): void => {
       if (!replica.isRunning || StoreError.is(cause, "CANCELLED")) return;
       // After a seal, the process exits soon, so there is no time for a backoff.
-      this.#dueAt = clock.now() + (this.#isHurried ? 0 : Math.min(this.intervalMs, TICK_MS * 2 ** this.failures));
+      this.#dueAt = clock.now() + (this.#ownsSeal ? 0 : Math.min(this.intervalMs, TICK_MS * 2 ** this.failures));
       this.failures += 1;
       this.#warn(cause);
     };
@@ -139,12 +165,10 @@ export class Backups implements ReplicaObserver {
   }
 
   async #backUp(): Promise<void> {
-    const { clock, replica, backup: options } = this.#o;
-    const marker = await this.#requireOwnTarget();
-    const backups = await this.#catalog.backups();
-    const verified = this.#verified;
+    const { clock, replica, guard, backup: options } = this.#o;
+    const { marker, backups } = await guard.requireOwn();
     const now = clock.wallNow();
-    if (verified?.index === replica.machine.applied.index && backups.map(nameOf).includes(nameOf(verified))) {
+    if (backups.some((backup) => this.#isCurrent(backup))) {
       this.currentAt = now;
       return;
     }
@@ -163,24 +187,11 @@ export class Backups implements ReplicaObserver {
     for (const each of expired(backups, backup, options)) await this.#catalog.delete(each);
   }
 
-  /** A cluster that is older than its target claims it here. Throws `CLUSTER_MISMATCH`. */
-  async #requireOwnTarget(): Promise<Marker> {
-    const { clock, replica } = this.#o;
-    const { clusterId: id, revision, generation } = replica.machine;
-    const own = {
-      id,
-      peerId: replica.peerClusterId,
-      generation: generation.number,
-      revision,
-      time: Math.round(clock.wallNow()),
-    };
-    let newest = await this.#catalog.newestMarker();
-    if (newest === undefined || (newest.id === id && newest.generation < own.generation)) {
-      newest = await this.#catalog.claim(own);
-    }
-    const objection = objectionToUpload(own, newest);
-    if (objection === undefined) return newest;
-    throw unused(objection);
+  /** Whether no upload is needed. The leader that has uploaded the last seal has verified it, so a restart moves no data. */
+  #isCurrent(backup: Position): boolean {
+    const isVerified = this.#verified !== undefined && nameOf(backup) === nameOf(this.#verified);
+    if (this.#o.replica.machine.generation.isSealed) return isVerified && backup.isSealed;
+    return (isVerified || this.#isLastSeal(backup)) && this.#hasAllWrites(backup);
   }
 
   async #upload(marker: Marker): Promise<Position> {
@@ -191,7 +202,7 @@ export class Backups implements ReplicaObserver {
       const head = await snapshotHeadOf(state, replica);
       const record = await state.read(GENERATION_KEY);
       const { isSealed, markerTime } = record === undefined ? FIRST_GENERATION : decodeGeneration(record);
-      if (isSealedElsewhere(markerTime, marker)) throw unused("the data was sealed with another one");
+      if (isSealedElsewhere(markerTime, marker)) throw targetNotUsed("the data was sealed with another one");
       const { generation } = marker;
       const backup = { generation, isSealed, term: head.term, index: head.index, revision: head.revision, time };
       const file = snapshotFile(head, state);
@@ -228,10 +239,6 @@ export class Backups implements ReplicaObserver {
       bytes = 0;
     }
   }
-}
-
-function unused(why: string): StoreError {
-  return new StoreError("CLUSTER_MISMATCH", { message: `quorate: the backup target is not used, because ${why}` });
 }
 
 /** Why a new, empty cluster must not begin with this target: its retention would thin out the real backups. */

@@ -1,12 +1,13 @@
 /** The cluster of a run: fixed members, or replicas with the autopilot. */
-import { Autopilot } from "../../autopilot/autopilot.ts";
-import { followReplica, type LocalReplica } from "../../autopilot/local-replica.ts";
+
 import type { AutopilotSettings } from "../../autopilot/options.ts";
-import type { FixedReplica, SimulatedNode } from "../../autopilot/simulated.ts";
 import { deferred } from "../../base/deferred.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import { Router } from "../../client/router.ts";
+import { Lifecycle } from "../../lifecycle/lifecycle.ts";
+import { followReplica, type LocalReplica } from "../../lifecycle/local-replica.ts";
+import type { FixedReplica, SimulatedNode } from "../../lifecycle/simulated.ts";
 import type { Server } from "../../server/server.ts";
 import { peerClientDialer } from "../../transport/peer-client.ts";
 import { SimulatedCluster } from "../cluster.ts";
@@ -27,7 +28,7 @@ export interface Members {
 /** A member in the process of a program. */
 export interface Embedded {
   readonly booted: ProcessWorld;
-  readonly member: Server | Autopilot;
+  readonly member: Server | Lifecycle;
 }
 
 /** Called when `Node.open` would resolve on this machine. */
@@ -41,7 +42,7 @@ const routerOf = ({ name }: Process, { booted, member }: Embedded): Router =>
   new Router({
     ...booted,
     dial: peerClientDialer({ ...booted, secret: undefined }),
-    outlivesMember: member instanceof Autopilot,
+    outlivesMember: member instanceof Lifecycle,
     holder: name,
   });
 
@@ -49,7 +50,7 @@ const routerOf = ({ name }: Process, { booted, member }: Embedded): Router =>
 export function embeddedClient(process: Process, embedded: Embedded): Client {
   const router = routerOf(process, embedded);
   const { member } = embedded;
-  if (member instanceof Autopilot) followReplica(router, member);
+  if (member instanceof Lifecycle) followReplica(router, member);
   else router.setMember(member);
   return process.attach(router.client());
 }
@@ -60,7 +61,7 @@ export function embeddedClient(process: Process, embedded: Embedded): Client {
  */
 export function embeddedNode(process: Process, embedded: Embedded, fixed: FixedReplica): SimulatedNode {
   const { member } = embedded;
-  const inner = member instanceof Autopilot ? member : fixed(member);
+  const inner = member instanceof Lifecycle ? member : fixed(member);
   const closed = deferred<undefined>();
   const release = process.keepAlive();
   const router = routerOf(process, embedded);
@@ -98,14 +99,14 @@ export function autopilotMembers(
   onOpen: OnOpen,
   settings: AutopilotSettings,
 ): Members {
-  const running = new Map<string, Autopilot>();
+  const running = new Map<string, Lifecycle>();
   const failures: string[] = [];
   const peerUrlOf = (name: string): string => `ws://${name}:7401`;
   const peers = names.map((name) => ({ name, peerUrl: peerUrlOf(name) }));
   const run = async (name: string): Promise<void> => {
     const booted = world.host(name).boot();
     const addresses = { listenPeerUrl: peerUrlOf(name), listenClientUrl: SimulatedCluster.clientUrl(name) };
-    const autopilot = await Autopilot.start(booted, { ...SERVER, ...addresses, name, peers, autopilot: settings });
+    const autopilot = await Lifecycle.start(booted, { ...SERVER, ...addresses, name, peers, autopilot: settings });
     running.set(name, autopilot);
     onOpen(name, { booted, member: autopilot });
     const error = await autopilot.stopped;

@@ -1,16 +1,17 @@
 /** One run of a scenario: one seed, and one fault schedule. */
-import {
-  type FixedReplica,
-  type SimulatedNode,
-  type SimulatedNodeOptions,
-  simulatedNodes,
-} from "../../autopilot/simulated.ts";
+
 import { fromByteString } from "../../base/bytes.ts";
 import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
 import { revision as toRevision } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
 import { simulation } from "../../client/simulated.ts";
+import {
+  type FixedReplica,
+  type SimulatedNode,
+  type SimulatedNodeOptions,
+  simulatedNodes,
+} from "../../lifecycle/simulated.ts";
 import { withOwnFiles } from "../../platform/node/call-site.ts";
 import { type EntryFiles, type Start, sharedLoad } from "../../platform/node/entry-file.ts";
 import { currentHost, outsideSandbox, watchGlobals } from "../../platform/node/sandbox.ts";

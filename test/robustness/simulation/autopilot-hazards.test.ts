@@ -3,8 +3,8 @@
  * protects against each.
  */
 import { describe, expect, test } from "vitest";
-import { type EmptyReplica, type Peer, startupStep } from "../../../src/autopilot/startup.ts";
 import { formatId } from "../../../src/base/ids.ts";
+import { type EmptyReplica, type Peer, startupStep } from "../../../src/lifecycle/startup.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { isJoint } from "../../../src/raft/membership.ts";
@@ -98,8 +98,7 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
       instance: "a2",
       name: "a",
       authority,
-      command: "",
-      recovery: "",
+      advice: { bootstrap: "", recover: "" },
     };
     const b: Peer = { instance: "b1", name: "b", hasData: false, list: "a b" };
     expect(startupStep(self, [{ ...b, confirms: "a1,b1" }]).kind).toBe("wait");

@@ -1,9 +1,9 @@
 /** What platforms do every day, on virtual time: deploys, evictions, crashes and the loss of a zone. */
 import { describe, expect, test } from "vitest";
-import { handOver } from "../../../src/autopilot/local-replica.ts";
 import { Observer } from "../../../src/autopilot/observer.ts";
 import type { Report } from "../../../src/autopilot/report.ts";
 import { type MemberId, memberId } from "../../../src/base/ids.ts";
+import { handOver } from "../../../src/lifecycle/local-replica.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import {
   FIVE,

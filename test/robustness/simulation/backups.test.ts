@@ -79,5 +79,5 @@ test("a cluster writes nothing to the target of another one", async () => {
   await rig.put("a", "3");
   await rig.world.runFor(3 * INTERVAL_MS);
   expect(objects).toEqual(other.world.backupTarget.objects);
-  expect(rig.warnings.join()).toContain("give each cluster its own target");
+  expect(rig.warnings.join()).toContain("give each cluster a backup URL of its own");
 });

@@ -1,13 +1,13 @@
 /** Seals and recoveries, on virtual time (docs/operations/backup-and-restore.md). */
 import { describe, expect, test } from "vitest";
-import { readFounderId, writeFounderId } from "../../../src/autopilot/directory.ts";
-import { handOver } from "../../../src/autopilot/local-replica.ts";
-import type { RecoverOptions } from "../../../src/autopilot/status.ts";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { acquireLock, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { readClaim, writeClaim } from "../../../src/lifecycle/directory.ts";
+import { handOver } from "../../../src/lifecycle/local-replica.ts";
+import type { RecoverOptions } from "../../../src/lifecycle/status.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { FIVE, FOUR, followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
@@ -256,11 +256,11 @@ describe("a clean stop of all replicas", () => {
     await closeAll(rig);
     await rig.start(["a"]);
     await rig.ready();
+    expect(await world.settle(readClaim(world.host("a").disk))).toBeUndefined();
     await backedUp(rig, "a", "2");
+    // Like a copy from just after the claim, it has nothing else of generation 2.
+    await world.settle(writeClaim(world.host("x").disk, rig.replicas.get("a").autopilot.member!.peerClusterId));
     killAll(rig);
-    // Like the directory of generation 1, it has the founder's id, and nothing of generation 2.
-    const founderId = await world.settle(readFounderId(world.host("a").disk));
-    await world.settle(writeFounderId(world.host("x").disk, founderId!));
     await rig.start(["x"]);
     await expectWaiting(rig, /recover/);
     await recover(rig, "x");

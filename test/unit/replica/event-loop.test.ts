@@ -2,6 +2,7 @@ import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { term } from "../../../src/base/ids.ts";
 import { OwnedClock } from "../../../src/platform/clock.ts";
+import { openMember } from "../../../src/replica/opening.ts";
 import { Replica } from "../../../src/replica/replica.ts";
 import { checkedOptions } from "../../../src/server/checked-options.ts";
 import { MetricsSink } from "../../../src/server/metrics/histograms.ts";
@@ -13,7 +14,9 @@ test("a caller that immediately retries a rejected command does not starve the e
   const clock = new OwnedClock(boot.clock);
   const options = checkedOptions({ name: "n1", bootstrap: { kind: "alone" } });
   const replica = await world.settle(
-    Replica.open({ ...boot, clock }, options, new MetricsSink(), new Promise(() => {})),
+    openMember({ ...boot, clock }, options, new Promise(() => {})).then(
+      (opened) => new Replica({ ...boot, clock }, options, new MetricsSink(), opened),
+    ),
   );
   await world.settle(replica.start([], () => Promise.reject(new Error("nobody asks"))));
   await world.runFor(100);

@@ -1,8 +1,8 @@
 /** With a secret, each peer handshake is bound to the dialled address. */
 import { describe, expect, test, vi } from "vitest";
-import { Links, requestBootstrap } from "../../../src/autopilot/links.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
+import { Links, requestBootstrap } from "../../../src/lifecycle/links.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";
@@ -119,7 +119,7 @@ describe("a relay is not admitted, and the dialling side connects to the adverti
     spare.setTargets(new Set([RELAY]));
     await world.runFor(500);
     expect(seen).toEqual({ connections: 1, wasAdmitted: false });
-    expect(spare.reports).toMatchObject([{ name: "replica" }]);
+    expect(spare.takeReports()).toMatchObject([{ name: "replica" }]);
   });
 
   test("for the bootstrap command", async () => {

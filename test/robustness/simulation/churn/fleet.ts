@@ -1,9 +1,10 @@
 /** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
-import { type CloseOptions, handOver } from "../../../../src/autopilot/local-replica.ts";
+
 import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
+import { type CloseOptions, handOver } from "../../../../src/lifecycle/local-replica.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import type { Logger } from "../../../../src/platform/log.ts";
 import { SYSTEM_USER } from "../../../../src/protocol/identity.ts";

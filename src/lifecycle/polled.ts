@@ -24,6 +24,7 @@ export class Polled<A, T> {
   readonly #call: (argument: A) => Promise<T>;
   #endedAt = -Infinity;
   #isCalling = false;
+  #isClosed = false;
   #calls = 0;
   /** The number of the call that has returned `value`. */
   #valueCall = 0;
@@ -40,6 +41,11 @@ export class Polled<A, T> {
 
   get hasEnded(): boolean {
     return this.#endedAt > -Infinity;
+  }
+
+  /** From now on, a failure is expected. */
+  close(): void {
+    this.#isClosed = true;
   }
 
   /** Calls the function, unless its last call has ended less than `intervalMs` ago. */
@@ -68,7 +74,7 @@ export class Polled<A, T> {
       if (isOver) onChange();
       else end(undefined);
     };
-    this.#call(argument).then(keep, (error) => end(messageOf(error)));
+    this.#call(argument).then(keep, (error) => this.#isClosed || end(messageOf(error)));
   }
 }
 

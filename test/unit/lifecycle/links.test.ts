@@ -1,8 +1,8 @@
 /** The links between replicas. */
 import { expect, test, vi } from "vitest";
-import { Links, requestBootstrap } from "../../../src/autopilot/links.ts";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
+import { Links, requestBootstrap } from "../../../src/lifecycle/links.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { Handshake } from "../../../src/transport/handshake.ts";
 
@@ -88,8 +88,8 @@ test("a report above 1 MiB is not accepted", async () => {
   } as const;
   spare!.publish({ ...report, name: "x".repeat(1_000_000) });
   await world.runFor(500);
-  expect(voter!.reports).toHaveLength(1);
+  expect(voter!.takeReports()).toHaveLength(1);
   spare!.publish({ ...report, name: "x".repeat(1 << 20) });
   await world.runFor(500);
-  expect(voter!.reports).toHaveLength(0);
+  expect(voter!.takeReports()).toHaveLength(0);
 });

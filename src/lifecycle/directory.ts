@@ -1,11 +1,12 @@
 /** What the autopilot keeps in a data directory (docs/internals/file-format.md). */
+
+import type { ClusterIdentity } from "../autopilot/report.ts";
 import { StoreError } from "../base/errors.ts";
-import { clusterId, formatId, parseId } from "../base/ids.ts";
+import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import type { Disk } from "../platform/disk.ts";
 import { CLUSTER_MARKER, DIVERGED_MARKER } from "../replica/bootstrap.ts";
 import { isDataName } from "../storage/data-dir.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
-import type { ClusterIdentity } from "./report.ts";
 
 /** The data of the last member that was removed. */
 const REMOVED = "removed";
@@ -17,8 +18,8 @@ const FOUNDING = "founding";
 const FOUNDED = "founded";
 /** The same, once the old data is out of the way. */
 const INSTALLING = "installing";
-/** The file with the directory's `founderId`. */
-const FOUNDER = "founder";
+/** The file with the last claim of a marker, until the founder's member is in place. */
+const CLAIM = "claim";
 /** Files that belong to one member id. */
 const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster", DIVERGED_MARKER]);
 
@@ -45,13 +46,23 @@ export function writeCluster(disk: Disk, { id, peerId, generation, recoveryRevis
   );
 }
 
-/** Undefined if this directory has never tried to found a generation. */
-export async function readFounderId(disk: Disk): Promise<bigint | undefined> {
-  return parseId((await readTextFile(disk, FOUNDER))?.trim() ?? "");
+/** See `Knowledge.claim`. */
+export async function readClaim(disk: Disk): Promise<ClusterId | undefined> {
+  const id = parseId((await readTextFile(disk, CLAIM))?.trim() ?? "");
+  return id ? clusterId(id) : undefined;
 }
 
-export function writeFounderId(disk: Disk, id: bigint): Promise<void> {
-  return writeTextFile(disk, FOUNDER, `${formatId(id)}\n`);
+export function writeClaim(disk: Disk, peerId: ClusterId): Promise<void> {
+  return writeTextFile(disk, CLAIM, `${formatId(peerId)}\n`);
+}
+
+export function removeClaim(disk: Disk): Promise<void> {
+  return disk.remove(CLAIM);
+}
+
+/** For a restart in place: the next member has the data of the last one, but another id. */
+export async function forgetMember(disk: Disk): Promise<void> {
+  for (const name of await disk.list("")) if (MEMBER_FILES.has(name)) await disk.remove(name);
 }
 
 /** Returns an empty disk for the first member of a generation. */

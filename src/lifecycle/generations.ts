@@ -1,12 +1,14 @@
 /**
  * When a replica may found the next generation of its cluster, and from which state, as pure functions
- * (docs/internals/decisions/0053). They work on old news. So a founder must still win the generation's marker.
+ * (docs/internals/decisions/0053 and 0056). They work on old news. So a founder must still win the generation's marker.
  */
+
+import type { ClusterIdentity } from "../autopilot/report.ts";
 import type { Contents } from "../backup/catalog.ts";
-import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
-import { type ClusterId, clusterId } from "../base/ids.ts";
+import { isSealedElsewhere, nameOf, newestFirst, type Position } from "../backup/names.ts";
+import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
+import type { ClusterId } from "../base/ids.ts";
 import { revisionAbove } from "../replica/restore.ts";
-import type { ClusterIdentity } from "./report.ts";
 import type { Recovery } from "./status.ts";
 
 /** A copy of the data, on a replica's disk or in the target. */
@@ -22,6 +24,8 @@ export interface Founding {
   readonly generation: number;
   /** Undefined for an empty cluster. A replica is always the founder itself. */
   readonly source: Source | undefined;
+  /** The replica has won the marker already, and has restarted or missed the response. */
+  readonly isResumed?: boolean | undefined;
   /** Set unless the source is known to have all writes. The generation begins at `revision`. */
   readonly recovery?: { readonly revision: number; readonly lockDelayMs: number } | undefined;
 }
@@ -29,19 +33,17 @@ export interface Founding {
 /** What a replica knows of its cluster's generations. */
 export interface Knowledge {
   readonly cluster: ClusterIdentity | undefined;
-  /** Its own data, once the cluster has stopped. */
-  readonly own: Source | undefined;
+  readonly clusterToken: string;
+  /** Its own data, if that is sealed. */
+  readonly own?: Source | undefined;
   /** That of its own data. See `Generation.markerTime`. */
   readonly markerTime?: number | undefined;
-  /** Random for each data directory. */
-  readonly founderId: bigint;
+  /** See `Claimant`. */
+  readonly hasUsedTarget: boolean;
+  /** The random `peerId` of the directory's last claim. With it, a founder that restarts recognises the marker that it has won. */
+  readonly claim?: ClusterId | undefined;
   /** Without the backups that are known to be corrupt. Undefined without a target. */
   readonly contents: Contents | undefined;
-}
-
-/** A founder that restarts with its disk gets the same id again, and so recognises the marker that it has won. */
-export function peerIdOf(founderId: bigint, generation: number): ClusterId {
-  return clusterId(BigInt.asUintN(64, founderId + BigInt(generation)) || 1n);
 }
 
 /** Recoveries without a target may fork a cluster. A higher generation with lower revisions would repeat fencing tokens. */
@@ -49,37 +51,46 @@ export function supersedes(a: ClusterIdentity | undefined, b: ClusterIdentity | 
   return a !== undefined && a.id === b?.id && a.generation > b.generation && a.recoveryRevision >= b.recoveryRevision;
 }
 
-/** Whether the target names a later generation. It may serve already, so this one must not. */
-export function isSuperseded({ cluster, contents }: Pick<Knowledge, "cluster" | "contents">): boolean {
-  const marker = contents?.marker;
-  return marker !== undefined && marker.id === cluster?.id && marker.generation > cluster.generation;
+function ownershipIn({ cluster, clusterToken, hasUsedTarget, contents }: Knowledge): Ownership["kind"] | undefined {
+  return cluster && contents && ownershipOf({ ...cluster, clusterToken, hasUsedTarget }, contents).kind;
 }
 
-/** A marker alone is not enough to give up the data: its founder may have died, and taken its own copy along. */
-export function hasLaterBackup(known: Pick<Knowledge, "cluster" | "contents">): boolean {
-  return isSuperseded(known) && known.contents!.backups.some((each) => each.generation > known.cluster!.generation);
+/** Whether the target names a later generation, or another founder of this one. That may serve, so this one must not. */
+export function isSuperseded(known: Knowledge): boolean {
+  return ownershipIn(known) === "superseded";
+}
+
+/**
+ * Whether a member may give up its data. A marker alone is not enough: its founder may have died, and taken its own copy
+ * along. A backup alone is not enough either, because only a marker says whose it is.
+ */
+export function hasLaterBackup({ cluster, contents }: Knowledge): boolean {
+  if (cluster === undefined || contents?.marker?.id !== cluster.id) return false;
+  return contents.backups.some((each) => each.generation > cluster.generation);
 }
 
 /** The generation that this replica may found without an operator: one whose predecessor is sealed. */
-export function successorOf({ cluster, own, markerTime = 0, founderId, contents }: Knowledge): Founding | undefined {
-  const marker = contents?.marker;
+export function successorOf(known: Knowledge): Founding | undefined {
+  const { cluster, clusterToken, own, markerTime = 0, claim, contents } = known;
+  if (contents === undefined || hasOtherToken(clusterToken, contents) || ownershipIn(known) === "foreign")
+    return undefined;
+  const { marker, backups } = contents;
   const id = cluster?.id ?? marker?.id;
-  if (contents === undefined || id === undefined || (marker !== undefined && marker.id !== id)) return undefined;
-  const newest = Math.max(cluster?.generation ?? 0, marker?.generation ?? 0);
-  // An old copy of a founder's disk has its id too. A backup shows that the generation has begun since.
-  const hasBegun = newest === cluster?.generation || contents.backups.some((each) => each.generation >= newest);
-  const isResumed = isOwnClaim(marker, founderId) && !hasBegun;
+  if (id === undefined) return undefined;
+  const newest = Math.max(cluster?.generation ?? 0, newestGeneration(contents));
+  const hasBegun = newest === cluster?.generation || backups.some((each) => each.generation === newest);
+  const isResumed = marker !== undefined && marker.peerId === claim && !hasBegun;
   const generation = isResumed ? newest : newest + 1;
-  if (generation === 1) return contents.backups.length > 0 ? undefined : { id, generation, source: undefined };
-  if (!isResumed && newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
-  const source = [...(own === undefined ? [] : [own]), ...contents.backups.map((position) => ({ position }))].find(
-    ({ position }) => position.isSealed && position.generation === generation - 1,
-  );
-  return source && { id, generation, source };
-}
+  if (generation === 1) return { id, generation, source: undefined, isResumed };
 
-function isOwnClaim(marker: Marker | undefined, founderId: bigint): boolean {
-  return marker !== undefined && marker.peerId === peerIdOf(founderId, marker.generation);
+  if (!isResumed && newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
+  // The seal of a rival founder's generation does not end the generation that the marker names.
+  const isOwnSeal = own?.position.generation === generation - 1 && (isResumed || !isSuperseded(known));
+  if (isOwnSeal) return { id, generation, source: own, isResumed };
+  // Without its marker, nothing shows whose the backup is.
+  if (marker?.generation !== newest) return undefined;
+  const position = backups.find((each) => each.isSealed && each.generation === generation - 1);
+  return position && { id, generation, source: { position }, isResumed };
 }
 
 /** Everything from which a recovery chooses. */

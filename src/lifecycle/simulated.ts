@@ -1,7 +1,7 @@
+import type { AutopilotOptions } from "../autopilot/options.ts";
 import type { Router } from "../client/router.ts";
 import type { Server } from "../server/server.ts";
 import type { LocalReplica } from "./local-replica.ts";
-import type { AutopilotOptions } from "./options.ts";
 
 /** The parts of a `Node`. */
 export interface SimulatedNode {

@@ -1,5 +1,6 @@
 /** How a removed member moves its data aside. */
 import { expect, test } from "vitest";
+import { clusterId, memberId } from "../../../src/base/ids.ts";
 import {
   beginFounding,
   commitFounding,
@@ -7,8 +8,8 @@ import {
   finishRetiring,
   readCluster,
   retireData,
-} from "../../../src/autopilot/directory.ts";
-import { clusterId } from "../../../src/base/ids.ts";
+} from "../../../src/lifecycle/directory.ts";
+import { foundCommand } from "../../../src/lifecycle/founder.ts";
 import { initialStateOf } from "../../../src/replica/bootstrap.ts";
 import { createFounder } from "../../../src/replica/founding.ts";
 import { createMember } from "../../../src/replica/opening.ts";
@@ -55,9 +56,9 @@ test("a crash at any step of a founding leaves the old member, or the new one wi
     const old = initialStateOf(process, { name: "a", bootstrap: { kind: "alone" } }, undefined);
     await world.settle(createMember(process, { ...old, clusterId: clusterId(9) }));
     const files = await world.settle(process.disk.list(""));
-    const options = { ...cluster, name: "a", peerUrl: undefined };
+    const command = foundCommand({ ...cluster, source: undefined }, memberId(3), "a", []);
     await world.settle(
-      createFounder({ ...process, disk: await world.settle(beginFounding(process.disk)) }, options, undefined),
+      createFounder({ ...process, disk: await world.settle(beginFounding(process.disk)) }, cluster.peerId, command, undefined),
     );
     void commitFounding(process.disk, cluster)
       .then(() => finishFounding(process.disk))

@@ -4,6 +4,8 @@
  *
  *     frame := REPORT sequence (8 bytes) report  |  BOOTSTRAP  |  RECOVER json  |  RESULT error?  |  RECOVERED json
  */
+
+import { decodeReport, encodeReport, type Report } from "../autopilot/report.ts";
 import {
   concatBytes,
   decodeUtf8,
@@ -30,7 +32,6 @@ import {
 import type { Connection, Listener, Network } from "../transport/network.ts";
 import { peerListenOptions } from "../transport/peers.ts";
 import { RejectionLog } from "../transport/rejection-log.ts";
-import { decodeReport, encodeReport, type Report } from "./report.ts";
 import type { RecoverOptions, Recovery } from "./status.ts";
 
 const REPORT = 1;
@@ -100,6 +101,7 @@ interface Target {
 export class Links {
   readonly #o: LinksOptions;
   readonly #links = new Set<Link>();
+  readonly #justClosed: Link[] = [];
   readonly #targets = new Map<string, Target>();
   readonly #rejections: RejectionLog;
   readonly #heartbeat: Timer;
@@ -150,10 +152,13 @@ export class Links {
     };
   }
 
-  /** The newest report of each linked process. */
-  get reports(): readonly Report[] {
+  /**
+   * The newest report of each linked process. A process may exit right after it has reported that it closes. So the next
+   * call still returns that report.
+   */
+  takeReports(): readonly Report[] {
     const newest = new Map<string, NonNullable<Link["received"]>>();
-    for (const { received } of this.#links) {
+    for (const { received } of [...this.#links, ...this.#justClosed.splice(0)]) {
       if (received === undefined) continue;
       const { instance } = received.report;
       if (received.sequence > (newest.get(instance)?.sequence ?? 0)) newest.set(instance, received);
@@ -383,6 +388,7 @@ export class Links {
 
   #lost(link: Link, reason: string = "done"): void {
     this.#drop(link, reason);
+    if (link.received?.report.isDrained === true && link.received.report.clusterToken === this.#o.clusterToken) this.#justClosed.push(link);
     if (link.target !== undefined) {
       link.target.wasTried = true;
       this.#redial(link.target);

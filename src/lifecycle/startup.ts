@@ -2,8 +2,9 @@
  * What a replica does while it knows no cluster, as pure functions. "Nobody responds" is never a reason to bootstrap,
  * because a first start and a network partition look the same (docs/internals/decisions/0047).
  */
+
+import type { ClusterIdentity, Report } from "../autopilot/report.ts";
 import { formatId } from "../base/ids.ts";
-import type { ClusterIdentity, Report } from "./report.ts";
 
 /** What permits a bootstrap. */
 export type Authority =
@@ -28,16 +29,14 @@ export interface EmptyReplica {
   readonly instance: string;
   readonly name: string;
   readonly authority: Authority;
-  /** The command that makes this replica bootstrap. */
-  readonly command: string;
-  /** How to recover a cluster. */
-  readonly recovery: string;
+  /** What an operator should do, in words. */
+  readonly advice: Readonly<Record<"bootstrap" | "recover", string>>;
   /** Why the search may have missed a cluster. The replica then does not suggest the command. */
   readonly obstacle?: string | undefined;
   /** An `objectionTo` replicas that may be gone by now. The replica then does not suggest the command either. */
   readonly earlierObjection?: string | undefined;
-  /** It has searched for a while without an error. Before that, a cluster that does not respond may be starting. */
-  readonly isSearchOver?: boolean | undefined;
+  /** For how many turns of ten seconds it has searched without an error. In the first, a cluster may still be starting. */
+  readonly turnsOver?: number | undefined;
 }
 
 export type StartupStep =
@@ -87,13 +86,13 @@ export function objectionTo(peers: readonly Peer[]): string | undefined {
 }
 
 export function startupStep(self: EmptyReplica, peers: readonly Peer[]): StartupStep {
-  const { authority, name, command, recovery, obstacle, earlierObjection, isSearchOver } = self;
+  const { authority, name, advice, obstacle, earlierObjection, turnsOver = 0 } = self;
   const { cluster } = peers.find(isJoinable) ?? {};
   if (cluster !== undefined) return { kind: "adopt", cluster };
   const member = peers.find(({ view }) => view !== undefined);
   const waitForMember = (objection: string): StartupStep => {
-    const advice = isSearchOver && member === undefined ? `. If its voters are lost, ${recovery}` : "";
-    return wait(`${objection}: waiting for a member of that cluster${advice}`);
+    const remedy = turnsOver > 0 && member === undefined ? `. If its voters are lost, ${advice.recover}` : "";
+    return wait(`${objection}: waiting for a member of that cluster${remedy}`);
   };
   if (member?.hasOnlyDialledIn === true) {
     return wait(obstacle ?? `${objectionTo([member])}, and has connected. But neither discovery nor peers lead to it`);
@@ -107,14 +106,12 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
       if (obstacle !== undefined) return wait(obstacle);
       // The target decides. But if each replica has its own by mistake, all would win. So they take turns.
-      const first = peers.find((peer) => peer.isFounding === true || peer.instance < self.instance);
-      return first === undefined || isSearchOver
-        ? { kind: "bootstrap" }
-        : wait(`waiting for ${first.name} to bootstrap`);
+      const ahead = peers.filter((peer) => peer.isFounding === true || peer.instance < self.instance);
+      return ahead.length <= turnsOver ? { kind: "bootstrap" } : wait(`waiting for ${ahead[0]!.name} to bootstrap`);
     }
     case "manual":
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
-      return wait(obstacle ?? `no cluster was found. If this is the first start, run \`${command}\``);
+      return wait(obstacle ?? `no cluster was found. If this is the first start, ${advice.bootstrap}`);
     case "list": {
       const missing = missingOf(name, authority, peers);
       if (missing.length > 0) return wait(`a new cluster needs all listed peers: waiting for ${missing.join(", ")}`);

@@ -1,6 +1,6 @@
 /** What the autopilot makes of the results of discovery. */
 import { expect, test } from "vitest";
-import { discoveryOf, type Polled, peerUrlOf } from "../../../src/autopilot/hooks.ts";
+import { discoveryOf, type Polled, peerUrlOf } from "../../../src/lifecycle/polled.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 

@@ -1,0 +1,52 @@
+/** Whose a backup target is. It is pure (docs/internals/decisions/0056). */
+import { type ClusterId, formatId } from "../base/ids.ts";
+import type { Contents } from "./catalog.ts";
+
+/** A generation of a cluster, which looks at a target. */
+export interface Claimant {
+  readonly id: ClusterId;
+  readonly peerId: ClusterId;
+  readonly generation: number;
+  /** Undefined matches every token. */
+  readonly clusterToken: string | undefined;
+  /** Whether the cluster has used this target before. */
+  readonly hasUsedTarget: boolean;
+}
+
+export type Ownership =
+  /** The newest marker is that of this generation. */
+  | { readonly kind: "own" }
+  /** This generation may create its marker. */
+  | { readonly kind: "unclaimed" }
+  /** Another generation of the same cluster may serve, so this one must not. */
+  | { readonly kind: "superseded" }
+  /** It belongs to another cluster. `why` completes "the backup target ...". */
+  | { readonly kind: "foreign"; readonly why: string };
+
+export function ownershipOf(own: Claimant, contents: Contents): Ownership {
+  const { marker, backups } = contents;
+  if (marker !== undefined && marker.id !== own.id) {
+    return { kind: "foreign", why: `belongs to cluster ${formatId(marker.id)}` };
+  }
+  // Only a marker says whose the backups are.
+  if (marker === undefined && backups.length > 0 && !own.hasUsedTarget) {
+    return { kind: "foreign", why: "has the backups of another cluster" };
+  }
+  if (newestGeneration(contents) > own.generation) return { kind: "superseded" };
+  const hasMarker = marker?.generation === own.generation;
+  if (hasMarker && marker.peerId !== own.peerId) return { kind: "superseded" };
+  if (hasOtherToken(own.clusterToken, contents)) return { kind: "foreign", why: OTHER_TOKEN };
+  return { kind: hasMarker ? "own" : "unclaimed" };
+}
+
+/** A backup counts like the marker of its generation, which an expiry rule of the bucket may have deleted. 0 if there is neither. */
+export function newestGeneration({ marker, backups }: Contents): number {
+  return Math.max(marker?.generation ?? 0, backups[0]?.generation ?? 0);
+}
+
+export function hasOtherToken(clusterToken: string | undefined, { marker }: Contents): boolean {
+  return marker !== undefined && clusterToken !== undefined && marker.clusterToken !== clusterToken;
+}
+
+export const OTHER_TOKEN = "belongs to another clusterToken";
+export const OWN_TARGET = "give each cluster a backup URL of its own";

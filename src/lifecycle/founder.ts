@@ -1,0 +1,279 @@
+/**
+ * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
+ * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
+ */
+import { Catalog, type Contents } from "../backup/catalog.ts";
+import { nameOf, type Position } from "../backup/names.ts";
+import { unlessAborted } from "../base/abort.ts";
+import { fail } from "../base/assert.ts";
+import { messageOf, StoreError } from "../base/errors.ts";
+import { type ClusterId, clusterId, logIndex, type MemberId, term } from "../base/ids.ts";
+import type { BackupTarget } from "../platform/backup-target.ts";
+import { randomId } from "../replica/bootstrap.ts";
+import { createFounder, originAfter, type Predecessor } from "../replica/founding.ts";
+import type { ReplicaWorld } from "../replica/options.ts";
+import type { Replica } from "../replica/replica.ts";
+import { snapshotHeadOf } from "../replica/snapshot-head.ts";
+import type { FoundCommand } from "../state-machine/command.ts";
+import type { StateMachine } from "../state-machine/state-machine.ts";
+import { inspectSnapshot, snapshotFile } from "../storage/snapshot-file.ts";
+import { abandonFounding, beginFounding, commitFounding, writeClaim } from "./directory.ts";
+import type { Founding } from "./generations.ts";
+import { Polled } from "./polled.ts";
+import type { Config, LastCall } from "./situation.ts";
+import type { Opening } from "./state.ts";
+
+/** The backoff after a founding has failed doubles from the first up to the second. */
+const BACKOFF_MIN_MS = 1_000;
+const BACKOFF_MAX_MS = 16_000;
+/** A replica that has lost a claim waits this long for the winner, before it looks for another one. */
+const LOST_WAIT_MS = 2_000;
+
+export interface FounderOptions extends ReplicaWorld {
+  readonly config: Config;
+  /** The one in the directory. */
+  readonly claim: ClusterId | undefined;
+  readonly target: BackupTarget | undefined;
+  readonly onChange: () => void;
+}
+
+/** The data of the founder's own replica. */
+export type OwnData =
+  | { readonly kind: "sealed"; readonly machine: StateMachine }
+  | { readonly kind: "running"; readonly replica: Replica };
+
+export class Founder {
+  /** The names of the backups that have turned out to be corrupt. */
+  readonly corrupt: Set<string> = new Set();
+  /** See `Knowledge`. */
+  claim: ClusterId | undefined;
+  readonly #o: FounderOptions;
+  readonly #catalog: Catalog | undefined;
+  /** The argument says whether to list the backups too. */
+  readonly #polled: Polled<boolean, Contents> | undefined;
+  /** The generation for which this process has drawn `claim`. A retry keeps it, because its request may still arrive. */
+  #claimedGeneration: number | undefined;
+  /** Unset once the claim is sent: the winner of a generation must go on. */
+  #preparing: AbortController | undefined;
+  #failure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
+
+  constructor(options: FounderOptions) {
+    this.#o = options;
+    this.claim = options.claim;
+    const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
+    this.#polled =
+      catalog &&
+      new Polled(options, "reading the backup target", (lists) => (lists ? catalog.contents() : catalog.markerOnly()));
+  }
+
+  /** Undefined without a target. */
+  get lastRead(): LastCall<Contents> | undefined {
+    if (this.#polled === undefined) return undefined;
+    const { hasEnded, failure, value } = this.#polled;
+    return { hasEnded, failure, value: this.withoutCorrupt(value) };
+  }
+
+  /** Why the last founding has failed, until it is time to try again. */
+  get failure(): string | undefined {
+    return this.#failure !== undefined && this.#o.clock.now() < this.#failure.until ? this.#failure.text : undefined;
+  }
+
+  /** Updates `lastRead`, unless that is younger than `intervalMs`. */
+  refresh(lists: boolean, intervalMs: number): void {
+    this.#polled?.refresh(lists, intervalMs);
+  }
+
+  /** Reads the target now, with all its markers. Throws `UNAVAILABLE`. */
+  async read(): Promise<Contents | undefined> {
+    return this.#catalog?.contents(true);
+  }
+
+  withoutCorrupt(contents: Contents | undefined): Contents | undefined {
+    return contents && { ...contents, backups: contents.backups.filter((each) => !this.corrupt.has(nameOf(each))) };
+  }
+
+  /** Reads the whole backup, and adds it to `corrupt` if it is. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
+  async verify(backup: Position): Promise<void> {
+    await inspectSnapshot(this.#catalog!.read(backup), this.#o.checksum).catch((error: unknown) => {
+      if (!this.#isCorrupt(backup, error)) throw error;
+    });
+  }
+
+  #isCorrupt(backup: Position, error: unknown): boolean {
+    if (!StoreError.is(error, "SNAPSHOT_CORRUPT")) return false;
+    this.corrupt.add(nameOf(backup));
+    this.#o.log.warn({ backup: nameOf(backup), error: error.message }, "a backup is corrupt");
+    return true;
+  }
+
+  /** Gives the founding in flight up, unless it may have won. */
+  cancel(why: string): void {
+    this.#preparing?.abort(new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${why}` }));
+  }
+
+  close(): void {
+    this.#polled?.close();
+    this.#catalog?.abort();
+  }
+
+  /**
+   * Returns the state in which the winner goes on. Throws `BAD_CONFIG` if the target is unsafe, `CLUSTER_MISMATCH` if
+   * another founder has won, and `CANCELLED`. The old data is then unchanged.
+   */
+  async found(founding: Founding, own: OwnData | undefined): Promise<Opening> {
+    try {
+      const won = await this.#found(founding, own);
+      this.#failure = undefined;
+      this.claim = this.#claimedGeneration = undefined;
+      return won;
+    } catch (error) {
+      await abandonFounding(this.#o.disk).catch(() => {});
+      this.#backOff(error);
+      throw error;
+    } finally {
+      this.#preparing = undefined;
+    }
+  }
+
+  #backOff(error: unknown): void {
+    const now = this.#o.clock.now();
+    if (StoreError.is(error, "CANCELLED") || StoreError.is(error, "CLUSTER_MISMATCH")) {
+      this.#failure = { text: "waiting for the next generation", backoffMs: 0, until: now + LOST_WAIT_MS };
+      return;
+    }
+    const backoffMs = Math.min(BACKOFF_MAX_MS, Math.max(BACKOFF_MIN_MS, 2 * (this.#failure?.backoffMs ?? 0)));
+    const text = `cannot found a generation: ${messageOf(error).replace(/^quorate: /, "")}`;
+    this.#failure = { text, backoffMs, until: now + backoffMs };
+  }
+
+  async #found(founding: Founding, own: OwnData | undefined): Promise<Opening> {
+    const { disk, random, config } = this.#o;
+    const { id, generation, source, recovery } = founding;
+    const { signal } = (this.#preparing = new AbortController());
+    const isRetry = founding.isResumed === true || this.#claimedGeneration === generation;
+    const peerId = isRetry ? this.claim! : clusterId(randomId(random));
+    const command = foundCommand(
+      founding,
+      config.drawId(),
+      config.name,
+      config.peerUrl === undefined ? [] : [config.peerUrl],
+    );
+    const sealed = source?.replica !== undefined && own?.kind === "sealed" ? own.machine : undefined;
+    const recoveryRevision =
+      sealed === undefined
+        ? await this.#copy(founding, own, signal, peerId, command)
+        : (recovery?.revision ?? sealed.generation.recoveryRevision);
+    signal.throwIfAborted();
+    this.#preparing = undefined;
+    await this.#win(founding, peerId);
+    const cluster = { id, peerId, generation, recoveryRevision };
+    const won = { kind: "opening", id: command.member.id, cluster, isFounder: true } as const;
+    if (sealed !== undefined) return { ...won, source: { kind: "in place", origin: originAfter(sealed, command) } };
+    await commitFounding(disk, cluster);
+    return { ...won, source: { kind: "copy" } };
+  }
+
+  /** Creates the first member beside the old data. Returns its `recoveryRevision`. */
+  async #copy(
+    { source }: Founding,
+    own: OwnData | undefined,
+    signal: AbortSignal,
+    peerId: ClusterId,
+    command: FoundCommand,
+  ): Promise<number> {
+    const world = { ...this.#o, disk: await beginFounding(this.#o.disk) };
+    const create = (from?: Predecessor): Promise<number> => createFounder(world, peerId, command, from);
+    if (source === undefined) return create();
+    if (source.replica !== undefined) {
+      return own?.kind === "running"
+        ? fromMember(own.replica, signal, create)
+        : fail("lifecycle", "the founder has no data");
+    }
+    const backup = source.position;
+    const base = { index: logIndex(backup.index), term: term(backup.term) };
+    try {
+      return await create({ base, file: until(signal, this.#catalog!.read(backup)), entries: [] });
+    } catch (error) {
+      this.#isCorrupt(backup, error);
+      throw error;
+    }
+  }
+
+  /** Without a target, there is nothing to win. */
+  async #win({ id, generation, source, recovery }: Founding, peerId: ClusterId): Promise<void> {
+    const { disk, clock, config } = this.#o;
+    if (this.#catalog === undefined) return;
+    // Stored only now, so that no earlier copy of the directory has it.
+    await writeClaim(disk, peerId);
+    this.claim = peerId;
+    this.#claimedGeneration = generation;
+    const revision = recovery?.revision ?? source?.position.revision ?? 1;
+    const time = Math.round(clock.wallNow());
+    const winner = await this.#catalog.claim({
+      id,
+      peerId,
+      clusterToken: config.clusterToken,
+      generation,
+      revision,
+      time,
+    });
+    if (winner.peerId === peerId && winner.id === id) return;
+    const message = `quorate: another replica has founded generation ${generation}. If that one is lost too, try again`;
+    throw new StoreError("CLUSTER_MISMATCH", { message });
+  }
+}
+
+/** The first command of the generation, whose founder gets this id. */
+export function foundCommand(
+  { id, generation, recovery }: Founding,
+  founder: MemberId,
+  name: string,
+  peerUrls: readonly string[],
+): FoundCommand {
+  return {
+    kind: "clusterFound",
+    id,
+    generation,
+    member: { id: founder, name, peerUrls, clientUrls: [], isLearner: false },
+    recovery: recovery && { revision: recovery.revision, lockDelay: Math.ceil(recovery.lockDelayMs / 1_000) },
+  };
+}
+
+export function sealedPosition({ generation, applied, revision }: StateMachine): Position {
+  return { generation: generation.number, isSealed: true, term: applied.term, index: applied.index, revision, time: 0 };
+}
+
+async function fromMember<T>(
+  member: Replica,
+  signal: AbortSignal,
+  create: (from: Predecessor) => Promise<T>,
+): Promise<T> {
+  const state = await member.snapshot();
+  try {
+    const entries = member.entriesAfter(state.index);
+    const head = await snapshotHeadOf(state, member);
+    return await create({
+      base: { index: head.index, term: head.term },
+      file: until(signal, snapshotFile(head, state)),
+      entries,
+    });
+  } finally {
+    await state.close();
+  }
+}
+
+/** Ends at once when the signal aborts, even if the source hangs. */
+async function* until(
+  signal: AbortSignal,
+  chunks: AsyncGenerator<Uint8Array, void, undefined>,
+): AsyncGenerator<Uint8Array> {
+  try {
+    for (;;) {
+      const next = await unlessAborted(chunks.next(), signal, () => signal.reason);
+      if (next.done === true) return;
+      yield next.value;
+    }
+  } finally {
+    chunks.return().catch(() => {});
+  }
+}

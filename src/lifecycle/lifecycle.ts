@@ -1,0 +1,538 @@
+/**
+ * The shell of a replica with the autopilot. It holds the data directory and the peer port, and is in one state (state.ts).
+ * `#update` runs after every change, and asks the pure functions of this folder what follows. `#work` does the slow work
+ * of a state.
+ */
+import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "../autopilot/options.ts";
+import { fail } from "../base/assert.ts";
+import { toHex } from "../base/bytes.ts";
+import { type Deferred, deferred } from "../base/deferred.ts";
+import { badConfig, messageOf, StoreError } from "../base/errors.ts";
+import { clusterId, formatId, memberId } from "../base/ids.ts";
+import { check } from "../base/validate.ts";
+import { OwnedClock, sleep } from "../platform/clock.ts";
+import type { DiskLock } from "../platform/disk.ts";
+import { randomId } from "../replica/bootstrap.ts";
+import { hasPort } from "../replica/membership.ts";
+import type { OwnedWorld } from "../replica/opening.ts";
+import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../replica/options.ts";
+import { TARGET_WAIT_MS } from "../server/background/target-guard.ts";
+import { checkedOptions } from "../server/checked-options.ts";
+import type { ServerOptions } from "../server/options.ts";
+import type { Server } from "../server/server.ts";
+import { probeDataDir } from "../storage/data-dir.ts";
+import { recover } from "./commands.ts";
+import { finishFounding, finishRetiring, readClaim, readCluster, writeCluster } from "./directory.ts";
+import { Founder } from "./founder.ts";
+import { describe } from "./generations.ts";
+import { Links, type RecoveryRequest } from "./links.ts";
+import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
+import { MemberHost, type Metrics } from "./member-host.ts";
+import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
+import { nextReadiness, type Readiness, waitingState } from "./readiness.ts";
+import { objectionToBootstrap } from "./recovery.ts";
+import { discoveryIntervalMs, NO_SEARCH, nextSearch, reportOf, type Search, targetCall } from "./search.ts";
+import { failed, immediateExit, nextExit } from "./shutdown.ts";
+import { type Config, type Exit, type Self, type Situation, situationOf } from "./situation.ts";
+import type { Authority } from "./startup.ts";
+import {
+  assertTransition,
+  type Claiming,
+  directoryOf,
+  isResting,
+  type Starting,
+  type State,
+  type Stopping,
+  type Working,
+} from "./state.ts";
+import type { Recovery } from "./status.ts";
+import { bootstrapping, nextState, objectionToFounding } from "./transitions.ts";
+
+export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
+  readonly peers?: readonly StaticMember[] | undefined;
+  readonly clusterToken?: string | undefined;
+  readonly autopilot: AutopilotSettings;
+}
+
+const TICK_MS = 250;
+/** A reason is logged when the replica has not been ready for this long. */
+const WARN_AFTER_MS = 5_000;
+/** One update makes only a few transitions. */
+const TRANSITIONS_MAX = 16;
+/** The message of the warning after `WARN_AFTER_MS`. */
+export const NOT_READY = "this replica is not ready";
+export const SECOND_CLUSTER =
+  "found a second cluster: stop one of them (docs/operations/troubleshooting.md#split-brain)";
+
+export class Lifecycle implements Stage {
+  readonly #stopped = deferred<StoreError | undefined>();
+  readonly #listeners = new Listeners();
+  readonly stopped: Stage["stopped"] = this.#stopped.promise;
+  readonly onChange: Stage["onChange"] = this.#listeners.add;
+  state!: ReplicaState;
+  server: Server | undefined;
+
+  /** With a clock whose timers end with the replica. */
+  readonly #world: OwnedWorld;
+  readonly #links: Links;
+  // These are set by `#open`, before any other method runs.
+  #lock!: DiskLock;
+  #config!: Config;
+  #founder!: Founder;
+  #host!: MemberHost;
+  #discovery: Polled<void, readonly string[]> | undefined;
+
+  #state: State | undefined;
+  #exit: Exit | undefined;
+  // The results of the last update.
+  #situation: Situation | undefined;
+  #search: Search = NO_SEARCH;
+  #readiness: Readiness | undefined;
+
+  /** The call of `bootstrap` or `recover` that waits for its member to run. */
+  #command: Deferred<void> | undefined;
+  /** Pending while the cluster serves no clients. */
+  #formed: Deferred<void> | undefined;
+  #isUpdateDue = false;
+  /** Since when the replica is not ready, and the reason that it has logged. */
+  #notReady: { readonly since: number; logged?: string | undefined } | undefined;
+
+  /**
+   * Resolves as soon as the replica listens. Throws `BAD_CONFIG`, `DATA_DIR_IN_USE` or `ADDRESS_IN_USE`, and then
+   * leaves nothing open. Later errors resolve `stopped`.
+   */
+  static async start(world: ReplicaWorld, options: LifecycleOptions, metrics?: Metrics): Promise<Lifecycle> {
+    checkOptions(options);
+    const instance = toHex(world.random.bytes(8));
+    const lifecycle = new Lifecycle(world, options, instance);
+    let first: State;
+    try {
+      first = await lifecycle.#open(world, options, instance, metrics);
+    } catch (error) {
+      await lifecycle.#release();
+      throw error;
+    }
+    lifecycle.#world.clock.every(TICK_MS, () => lifecycle.#update());
+    lifecycle.#enter(first);
+    lifecycle.#update();
+    return lifecycle;
+  }
+
+  private constructor(world: ReplicaWorld, options: LifecycleOptions, instance: string) {
+    const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
+    this.#world = { ...world, clusterToken, clock: new OwnedClock(world.clock) };
+    this.#links = new Links({
+      ...this.#world,
+      secret,
+      clusterToken,
+      instance,
+      onChange: this.#wake,
+      onBootstrap: () => this.bootstrap(),
+      onRecover: (request) => this.recover(request),
+    });
+  }
+
+  /**
+   * The running member, in any phase.
+   * @internal
+   */
+  get member(): Server | undefined {
+    return this.#state?.kind !== "stopped" && this.#hasMember ? this.#host.server : undefined;
+  }
+
+  get #hasMember(): boolean {
+    return this.#state !== undefined && directoryOf(this.#state).kind === "running";
+  }
+
+  get #self(): Self {
+    return { config: this.#config, state: this.#state!, exit: this.#exit };
+  }
+
+  // --- calls of the application and the operator ---
+
+  async bootstrap(): Promise<void> {
+    for (;;) {
+      const [situation, search] = this.#lookForCommand();
+      const verdict = objectionToBootstrap(situation, search);
+      if (verdict?.objection !== undefined) throw badConfig(`cannot bootstrap a cluster: ${verdict.objection}`);
+      const { state } = situation;
+      if (verdict !== undefined && state.kind === "waiting") return this.#obey(bootstrapping(state, situation));
+      await this.#pause(10);
+    }
+  }
+
+  recover(request: RecoveryRequest): Promise<Recovery> {
+    const replica = {
+      clock: this.#world.clock,
+      founder: this.#founder,
+      look: () => this.#lookForCommand(),
+      pause: (ms: number) => this.#pause(ms),
+      found: (founding: Claiming["founding"]) =>
+        this.#obey({ kind: "claiming", founding, from: this.#state as Claiming["from"] }),
+      forward: this.#links.forward.bind(this.#links),
+    };
+    return recover(replica, request);
+  }
+
+  #lookForCommand(): [Situation, Search] {
+    this.#update();
+    const kind = this.#state?.kind;
+    if (kind === undefined || kind === "stopping" || kind === "stopped" || this.#exit?.kind === "close") {
+      throw new StoreError("STOPPED");
+    }
+    return [this.#situation!, this.#search];
+  }
+
+  #pause(ms: number): Promise<unknown> {
+    return Promise.race([sleep(this.#world.clock, ms), this.stopped]);
+  }
+
+  /** Resolves when the member of the new generation runs. */
+  #obey(state: State): Promise<void> {
+    const { promise } = (this.#command = deferred());
+    this.#enter(state);
+    this.#update();
+    return promise;
+  }
+
+  handover(options: CloseOptions): void {
+    this.#beginExit("handover", options);
+  }
+
+  async close(options: CloseOptions = {}): Promise<void> {
+    this.#beginExit("close", options);
+    await this.stopped;
+  }
+
+  #beginExit(kind: Exit["kind"], options: CloseOptions): void {
+    if (this.#exit?.kind === "close") return;
+    const { clock } = this.#world;
+    const exit = (this.#exit = nextExit(this.#self, kind, options, clock.now()));
+    for (const at of [exit.deadline, exit.uploadDeadline]) clock.after(Math.max(0, at - clock.now()), this.#wake);
+    this.#update();
+  }
+
+  stopNow(error?: StoreError): void {
+    this.#exit = immediateExit(this.#exit?.error ?? error, this.#world.clock.now());
+    this.#update();
+  }
+
+  /** For the simulator: stops like a killed process. */
+  kill(): void {
+    this.#state = { kind: "stopped", from: this.#state! };
+    this.#world.clock.end();
+    this.#host.server?.kill();
+    this.#stopped.resolve(undefined);
+  }
+
+  // --- the state machine ---
+
+  readonly #wake = (): void => {
+    if (this.#isUpdateDue) return;
+    this.#isUpdateDue = true;
+    this.#world.clock.defer(() => {
+      this.#isUpdateDue = false;
+      this.#update();
+    });
+  };
+
+  /** An error here stops the replica, never the embedding process. */
+  #update(): void {
+    if (this.#state === undefined || this.#state.kind === "stopped") return;
+    try {
+      let situation = this.#look();
+      for (let count = 0; isResting(situation.state); count++) {
+        if (count === TRANSITIONS_MAX) fail("lifecycle", `the state ${situation.state.kind} does not settle`);
+        const next = nextState(situation.state, situation, this.#search);
+        if (next === situation.state) break;
+        // A leader that stops has no plan any more. But the others must hear its last one, which releases them.
+        this.#report(situation);
+        this.#enter(next);
+        situation = this.#look();
+      }
+      this.#act(situation);
+    } catch (cause) {
+      // A state with work in flight stops when that is done.
+      this.#exit = immediateExit(this.#exit?.error ?? toStoreError(cause), this.#world.clock.now());
+      if (isResting(this.#state)) this.#enter(failed(this.#state, this.#exit.error!));
+    }
+  }
+
+  #look(): Situation {
+    const self = this.#self;
+    const { found, tried, problem } = this.#links;
+    const reports = this.#links.takeReports();
+    const situation = situationOf({
+      ...self,
+      now: this.#world.clock.now(),
+      reports,
+      found,
+      tried,
+      problem,
+      discovery: this.#discovery,
+      target: this.#founder.lastRead,
+      claim: this.#founder.claim,
+      claimFailure: this.#founder.failure,
+      member: this.#hasMember ? this.#host.observe(self, reports) : undefined,
+    });
+    const { addresses } = this.#search;
+    this.#situation = situation;
+    this.#search = nextSearch(this.#search, situation);
+    if ([...this.#search.addresses].some(([id, url]) => addresses.get(id) !== url)) this.member?.replica.updatePeers();
+    return situation;
+  }
+
+  #enter(state: State): void {
+    if (this.#state !== undefined) assertTransition(this.#state, state);
+    this.#state = state;
+    if (isResting(state) || state.kind === "stopped") return;
+    const finish = (next: State): void => {
+      // The simulator may have killed the replica.
+      if (this.#state !== state) return;
+      this.#enter(next);
+      this.#update();
+    };
+    this.#work(state)
+      .then(finish)
+      .catch((cause) => finish(failed(state, toStoreError(cause))));
+  }
+
+  /** Returns the next state. An error is fatal. */
+  async #work(state: Working): Promise<State> {
+    switch (state.kind) {
+      case "adopting":
+        await writeCluster(this.#world.disk, state.cluster);
+        return { kind: "spare", id: state.id, cluster: state.cluster };
+      case "claiming":
+        return this.#claim(state);
+      case "opening":
+        return this.#host.open(state);
+      case "starting":
+        return this.#start(state);
+      case "retiring":
+        await this.#host.retire(state);
+        return { kind: "spare", id: this.#config.drawId(), cluster: state.cluster };
+      case "stopping":
+        return this.#stop(state);
+    }
+  }
+
+  async #claim({ founding, from }: Claiming): Promise<State> {
+    try {
+      const won = await this.#founder.found(founding, this.#host.data);
+      const { id, generation, recovery } = founding;
+      const fields = { cluster: formatId(id), generation, ...(recovery && describe(founding)) };
+      this.#world.log.info(fields, recovery ? "recovered the cluster" : "founded a generation of the cluster");
+      return won;
+    } catch (error) {
+      const command = this.#command;
+      this.#command = undefined;
+      command?.reject(error);
+      // The target is unsafe, so a retry cannot help.
+      if (command === undefined && StoreError.is(error, "BAD_CONFIG")) throw error;
+      return from;
+    }
+  }
+
+  async #start({ id, cluster, isFounder }: Starting): Promise<State> {
+    const { clock } = this.#world;
+    // Old disks may return after a recovery, with a quorum. They should not serve again, not even for a moment.
+    const deadline = clock.now() + TARGET_WAIT_MS;
+    while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
+    this.#look();
+    await this.#host.start();
+    return { kind: "running", id, cluster, isRemoved: false, formingSince: isFounder ? clock.now() : undefined };
+  }
+
+  async #stop(state: Stopping): Promise<State> {
+    const { log } = this.#world;
+    const pending = this.#situation?.plan?.status.pending;
+    if (state.isOverdue) log.warn({ pending }, "closing before another replica has taken over");
+    const hasMember = this.member !== undefined;
+    const closeError = await this.#host.stop(state).catch(toStoreError);
+    const error = state.error ?? closeError;
+    // A member logs the error with which it fails.
+    if (error !== undefined && (!hasMember || error.code === "BACKUP_INCOMPLETE")) {
+      log.error({ code: error.code, error: error.message }, "the member is stopping");
+    }
+    await this.#release();
+    const stopped: State = { kind: "stopped", from: state };
+    this.#enter(stopped);
+    this.#command?.reject(new StoreError("STOPPED", { outcome: "unknown", cause: error }));
+    this.#publish({ ...this.state, isReady: false, reason: error?.message ?? "closed", leader: undefined }, undefined);
+    this.#stopped.resolve(error);
+    return stopped;
+  }
+
+  /** Does what the situation asks for, in any state. */
+  #act(situation: Situation): void {
+    const { state, plan, member } = situation;
+    const search = this.#search;
+    const readiness = (this.#readiness = nextReadiness(this.#readiness, situation, search));
+    if (readiness.holdsClients) this.#formed ??= deferred();
+    else {
+      this.#formed?.resolve();
+      this.#formed = undefined;
+    }
+    if (state.kind !== "stopping") {
+      const intervalMs = discoveryIntervalMs(situation);
+      if (intervalMs !== undefined) this.#discovery?.refresh(undefined, intervalMs);
+      const call = targetCall(situation);
+      if (call !== undefined) this.#founder.refresh(call.lists, call.intervalMs);
+    }
+    const objection = state.kind === "claiming" ? objectionToFounding(state.founding, situation) : undefined;
+    if (objection !== undefined) this.#founder.cancel(objection);
+    if (plan !== undefined) this.#host.follow(plan);
+    this.#links.setTargets(search.urls);
+    this.#report(situation);
+    this.#publish(readiness.state, readiness.usesMember ? this.member : undefined);
+    // After the clients have got the member, so that the caller's next call finds it.
+    if (state.kind === "running" && member?.cluster !== undefined) {
+      this.#command?.resolve();
+      this.#command = undefined;
+    }
+  }
+
+  #report(situation: Situation): void {
+    if (this.#config.peerUrl !== undefined) this.#links.publish(reportOf(situation, this.#search));
+  }
+
+  #publish(state: ReplicaState, server: Server | undefined): void {
+    const { log, clock } = this.#world;
+    const before = this.state;
+    const isEnding = this.#exit?.kind === "close" || this.#state?.kind === "stopped";
+    if (state.isReady || isEnding) this.#notReady = undefined;
+    else this.#notReady ??= { since: clock.now() };
+    const notReady = this.#notReady;
+    if (notReady !== undefined && clock.now() - notReady.since >= WARN_AFTER_MS && state.reason !== notReady.logged) {
+      notReady.logged = state.reason;
+      log.warn({ reason: state.reason }, NOT_READY);
+    }
+    if (server === this.server && textOf(state) === textOf(before)) return;
+    if (state.role !== before.role) log.info({ role: state.role }, "the replica has a new role");
+    const other = state.autopilot?.otherClusters[0];
+    if (other !== undefined && other.clusterId !== before.autopilot?.otherClusters[0]?.clusterId) {
+      log.error({ replica: other.name, cluster: formatId(other.clusterId) }, SECOND_CLUSTER);
+    }
+    this.state = state;
+    this.server = server;
+    this.#listeners.notify();
+  }
+
+  // --- the directory and the peer port ---
+
+  /** Returns the first state. */
+  async #open(process: ReplicaWorld, options: LifecycleOptions, instance: string, metrics: Metrics): Promise<State> {
+    const world = this.#world;
+    const { disk } = world;
+    const { peers = [], clusterToken, autopilot, ...server } = options;
+    const { listenPeerUrl, advertisePeerUrl, allowedOrigins = [], backup } = server;
+    this.#lock = await disk.lock();
+    await finishRetiring(disk);
+    await finishFounding(disk);
+    const hasData = (await probeDataDir(disk)) === "present";
+    const cluster = await readCluster(disk);
+    const claim = await readClaim(disk);
+    const id = memberId(randomId(world.random));
+    const seeds = peers.map((peer) => peer.peerUrl);
+    let peerUrl: string | undefined;
+    if (listenPeerUrl !== undefined) {
+      const listening = await this.#links.listen(listenPeerUrl, allowedOrigins, advertisePeerUrl);
+      const url = (peerUrl = advertisePeerUrl ?? listening);
+      // The leader could never add this replica, and would keep trying instead of adding another one.
+      if (!hasPort(url)) throw badConfig(`the peer address ${url} needs a port`);
+      const { discovery = [] } = autopilot;
+      if (typeof discovery !== "function") seeds.push(...discovery.map((address) => peerUrlOf(address, url)));
+      else this.#discovery = discoveryOf({ ...world, onChange: this.#wake }, discovery, url);
+    } else if (!hasData && cluster !== undefined && backup === undefined) {
+      throw badConfig("the data directory belongs to a spare of a cluster, which needs a peer address (listenPeerUrl)");
+    }
+    const config = (this.#config = configOf(world, options, { instance, peerUrl, seeds }));
+    this.#founder = new Founder({ ...world, config, claim, target: backup?.target, onChange: this.#wake });
+    this.#host = new MemberHost({
+      world,
+      processClock: process.clock,
+      network: this.#links.memberNetwork,
+      config,
+      server,
+      metrics,
+      wake: this.#wake,
+      addressOf: (id) => this.#search.addresses.get(id),
+      isSuperseded: () => this.#situation?.isSuperseded === true,
+      status: () => this.state.autopilot,
+      formed: () => this.#formed?.promise,
+    });
+    this.state = waitingState(config.name, id, "starting");
+    if (hasData) return { kind: "opening", id, cluster, isFounder: false, source: { kind: "disk" } };
+    return cluster === undefined ? { kind: "waiting", id, cluster } : { kind: "spare", id, cluster };
+  }
+
+  /** Also after an `#open` that has failed. */
+  async #release(): Promise<void> {
+    this.#founder?.close();
+    await this.#links.close();
+    this.#world.clock.end();
+    // Last, because a process that waits for the directory needs the port too.
+    await this.#lock?.close().catch((error) => this.#world.log.warn({ error: String(error) }, "close failed"));
+  }
+}
+
+/** Throws `BAD_CONFIG`. */
+function checkOptions({ peers, clusterToken, autopilot, ...options }: LifecycleOptions): void {
+  check(AUTOPILOT_OPTIONS, autopilot, "autopilot", "BAD_CONFIG");
+  checkedOptions({ ...options, bootstrap: { kind: "alone" } });
+  if (options.secret === "") throw badConfig("the cluster secret is empty");
+  if (options.listenPeerUrl === undefined) requireAlone(autopilot, peers !== undefined);
+  const names = peers?.map(({ name }) => name).sort();
+  if (names !== undefined && (names.length === 0 || new Set(names).size < names.length)) {
+    throw badConfig(`peers must list at least one replica, and each name once: ${names.join(", ")}`);
+  }
+}
+
+function configOf(
+  { clock, random, ownCommand = "quorate", recoverCommand }: ReplicaWorld,
+  options: LifecycleOptions,
+  known: Pick<Config, "instance" | "peerUrl" | "seeds">,
+): Config {
+  const { name, peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot, secret, backup } = options;
+  const { peerUrl } = known;
+  const listed = autopilot.bootstrap === undefined ? peers?.map((peer) => peer.name).sort() : undefined;
+  let authority: Authority = { kind: "manual" };
+  if (listed !== undefined) authority = { kind: "list", names: listed, list: JSON.stringify(listed) };
+  else if (peerUrl === undefined) authority = { kind: "alone" };
+  else if (backup !== undefined && autopilot.bootstrap === undefined) authority = { kind: "target" };
+  const run = (verb: string): string =>
+    `run \`${ownCommand} ${verb} ${peerUrl}${secret ? " --secret-file FILE" : ""}\``;
+  const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
+  const recover = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
+  const offline = `stop this replica, and run \`${recoverCommand?.replace("quorate", () => ownCommand)}\``;
+  return {
+    ...known,
+    name,
+    clusterToken,
+    zone: autopilot.zone,
+    startedAt: Math.round(clock.wallNow()),
+    candidate: clusterId(randomId(random)),
+    authority,
+    policy: {
+      listed,
+      voters: autopilot.voters ?? AUTOPILOT_DEFAULTS.voters,
+      standbys: autopilot.standbys ?? AUTOPILOT_DEFAULTS.standbys,
+      swapAfterMs: autopilot.swapAfterMs ?? AUTOPILOT_DEFAULTS.swapAfterMs,
+      stabilizationMs: autopilot.stabilizationMs ?? AUTOPILOT_DEFAULTS.stabilizationMs,
+    },
+    closeTimeoutMs: autopilot.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs,
+    hasBackup: backup !== undefined,
+    advice: { bootstrap: run("bootstrap"), recover, unseal: recoverCommand === undefined ? recover : offline },
+    drawId: () => memberId(randomId(random)),
+  };
+}
+
+function toStoreError(cause: unknown): StoreError {
+  if (StoreError.is(cause)) return cause;
+  return new StoreError("INTERNAL", { outcome: "unknown", cause, message: `quorate: ${messageOf(cause)}` });
+}
+
+function textOf(state: ReplicaState): string {
+  return JSON.stringify(state, (_, value) => (typeof value === "bigint" ? String(value) : value));
+}

@@ -1,0 +1,291 @@
+/** The member in a replica's directory. It is absent, loaded or running, and the states of the replica say which (state.ts). */
+import { Executor } from "../autopilot/executor.ts";
+import { type ClusterIdentity, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
+import { fail } from "../base/assert.ts";
+import { StoreError } from "../base/errors.ts";
+import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
+import type { Clock } from "../platform/clock.ts";
+import type { Logger } from "../platform/log.ts";
+import type { AutopilotStatus } from "../protocol/responses.ts";
+import { initialStateOf, joinState } from "../replica/bootstrap.ts";
+import { restartInPlace } from "../replica/founding.ts";
+import { createMember, type OpenedMember, type OwnedWorld, openMember } from "../replica/opening.ts";
+import { targetIdOf } from "../server/background/target-guard.ts";
+import { checkedOptions } from "../server/checked-options.ts";
+import type { ServerOptions } from "../server/options.ts";
+import { Server } from "../server/server.ts";
+import type { StateMachine } from "../state-machine/state-machine.ts";
+import type { Network } from "../transport/network.ts";
+import { finishFounding, forgetMember, removeClaim, retireData, withoutLock, writeCluster } from "./directory.ts";
+import { type OwnData, sealedPosition } from "./founder.ts";
+import { UPLOAD_SHARE } from "./shutdown.ts";
+import { type Config, isForming, ownReport, type RunningMember, type Self } from "./situation.ts";
+import type { Opening, Retiring, Sealed, Starting, Stopping } from "./state.ts";
+
+export type Metrics = Parameters<typeof Server.open>[2];
+
+export interface MemberHostOptions {
+  /** That of the replica, which holds the lock of the disk. */
+  readonly world: OwnedWorld;
+  /** The clock of the process. A member's timers end with the member. */
+  readonly processClock: Clock;
+  readonly network: Network;
+  readonly config: Config;
+  readonly server: Omit<ServerOptions, "bootstrap">;
+  readonly metrics: Metrics;
+  readonly wake: () => void;
+  readonly addressOf: (id: MemberId) => string | undefined;
+  /** See `AutopilotHooks`. */
+  readonly isSuperseded: () => boolean;
+  readonly status: () => AutopilotStatus | undefined;
+  readonly formed: () => Promise<void> | undefined;
+}
+
+interface Started {
+  readonly kind: "running";
+  readonly server: Server;
+  readonly executor: Executor;
+  readonly origin: OpenedMember["origin"];
+  /** When the member last had a leader, as Unix time in milliseconds. 0 if it has had none. */
+  currentAt: number;
+  /** Set once the member has failed, and released its files. */
+  error: StoreError | undefined;
+}
+
+type Hosted = { readonly kind: "absent" } | { readonly kind: "loaded"; readonly opened: OpenedMember } | Started;
+
+export class MemberHost {
+  readonly #o: MemberHostOptions;
+  readonly #world: OwnedWorld;
+  readonly #options: ServerOptions;
+  #hosted: Hosted = { kind: "absent" };
+
+  constructor(options: MemberHostOptions) {
+    const { world, network, config, addressOf } = options;
+    this.#o = options;
+    this.#world = { ...world, network, addressOf, log: withoutRemovalError(world.log), disk: withoutLock(world.disk) };
+    // The directory exists, so this option bootstraps nothing. Only a listed name is tied to its directory.
+    const bootstrap = { kind: "alone", hasJoined: config.policy.listed !== undefined } as const;
+    this.#options = { ...options.server, advertisePeerUrl: config.peerUrl, bootstrap };
+  }
+
+  get server(): Server | undefined {
+    return this.#hosted.kind === "running" ? this.#hosted.server : undefined;
+  }
+
+  /** What a founder can take its data from. */
+  get data(): OwnData | undefined {
+    const hosted = this.#hosted;
+    if (hosted.kind === "loaded") return { kind: "sealed", machine: hosted.opened.machine };
+    return hosted.kind === "running" ? { kind: "running", replica: hosted.server.replica } : undefined;
+  }
+
+  get #loaded(): OpenedMember {
+    return this.#hosted.kind === "loaded"
+      ? this.#hosted.opened
+      : fail("lifecycle", `the member is ${this.#hosted.kind}`);
+  }
+
+  /** The work of the state "opening". */
+  async open({ id, cluster, isFounder, source }: Opening): Promise<Starting | Sealed> {
+    const { config } = this.#o;
+    const world = this.#world;
+    const { disk, clock, log } = world;
+    switch (source.kind) {
+      case "disk": {
+        const error = await this.#close(false);
+        if (error !== undefined) throw error;
+        break;
+      }
+      case "bootstrap": {
+        log.info({ cluster: formatId(config.candidate) }, "bootstrapping a new cluster");
+        const alone = initialStateOf(world, { name: config.name, bootstrap: { kind: "alone" } }, config.peerUrl);
+        await createMember(world, alone, config.candidate);
+        break;
+      }
+      case "join":
+        await createMember(world, joinState({ id, clusterId: cluster!.peerId, members: source.members }));
+        break;
+      case "copy":
+        await this.#discard();
+        await finishFounding(disk);
+        break;
+      case "in place": {
+        await forgetMember(disk);
+        const opened = await restartInPlace(
+          this.#loaded,
+          { memberId: id, peerId: cluster!.peerId },
+          source.origin,
+          clock,
+        );
+        this.#hosted = { kind: "loaded", opened };
+        await writeCluster(disk, cluster!);
+        log.info({ generation: cluster!.generation }, "going on with the sealed data on this disk");
+        break;
+      }
+    }
+    if (source.kind !== "in place") {
+      this.#hosted = { kind: "loaded", opened: await openMember(world, this.#options, new Promise(() => {})) };
+    }
+    const { dir, machine } = this.#loaded;
+    const { memberId, clusterId: peerId } = dir.identity;
+    // A member that has just been created gets its cluster from the log.
+    const known = identityOf(machine, peerId) ?? (cluster?.peerId === peerId ? cluster : undefined);
+    if (!machine.generation.isSealed) {
+      // The claim is won or lost. A later copy of the directory must not take it for its own.
+      if (source.kind !== "disk") await removeClaim(disk);
+      return { kind: "starting", id: memberId, cluster: known, isFounder };
+    }
+    return {
+      kind: "sealed",
+      id: config.drawId(),
+      cluster: known!,
+      position: sealedPosition(machine),
+      stateHash: machine.stateHash,
+      members: machine.members(),
+      markerTime: machine.generation.markerTime,
+      hasUsedTarget: machine.generation.targetId === targetIdOf(world),
+    };
+  }
+
+  /** Starts the loaded member. */
+  async start(): Promise<void> {
+    const { processClock, config, metrics, wake, isSuperseded, status, formed } = this.#o;
+    const { clock, log } = this.#o.world;
+    const opened = this.#loaded;
+    const observer = { onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake, onFailure: wake };
+    const autopilot = { opened, observer, isSuperseded, status, formed, onTargetRead: wake };
+    this.#hosted = { kind: "absent" };
+    const server = await Server.open({ ...this.#world, clock: processClock, autopilot }, this.#options, metrics);
+    const { replica, backups } = server;
+    const { electionTimeoutMs } = checkedOptions(this.#options);
+    const drainMs = UPLOAD_SHARE * config.closeTimeoutMs;
+    const executor = new Executor({ replica, backups, drainMs, clock, log, electionTimeoutMs, wake });
+    const started: Started = {
+      kind: "running",
+      server,
+      executor,
+      origin: opened.origin,
+      currentAt: 0,
+      error: undefined,
+    };
+    this.#hosted = started;
+    void server.stopped.then((error) => {
+      started.error = error;
+      wake();
+    });
+  }
+
+  /** Describes the running member. If it leads, this also lets the autopilot take its next step. */
+  observe(self: Self, reports: readonly Report[]): RunningMember {
+    const started = this.#hosted.kind === "running" ? this.#hosted : fail("lifecycle", "no member runs");
+    const { server, executor, origin, error } = started;
+    const { id, replica, clientUrl, localUrl } = server;
+    const { term, leader } = replica.soft;
+    const { number: generation, isSealed } = replica.machine.generation;
+    const cluster = identityOf(replica.machine, server.peerClusterId);
+    if (leader !== undefined && !isSealed && !server.isSuperseded)
+      started.currentAt = Math.round(this.#world.clock.wallNow());
+    let plan: RunningMember["plan"];
+    if (cluster !== undefined && !server.isSuperseded) {
+      const { policy } = self.config;
+      const peers = reports.filter((report) => isSameCluster(report.cluster, cluster));
+      const transfers = self.exit?.transferLeadership === true;
+      plan = executor.run(
+        isForming(self) ? { ...policy, stabilizationMs: 0 } : policy,
+        [ownReport(self), ...peers],
+        transfers,
+      );
+    }
+    let phase: RunningMember["phase"] = replica.isRunning ? "running" : "closing";
+    if (replica.isStopped) phase = "stopped";
+    return {
+      id,
+      term,
+      leader,
+      members: server.members(),
+      origin,
+      cluster,
+      phase,
+      error,
+      conf: replica.conf,
+      clientUrl,
+      localUrl,
+      plan,
+      position: {
+        ...replica.lastEntry,
+        generation,
+        isSealed,
+        revision: replica.machine.revision,
+        time: started.currentAt,
+      },
+      isSuperseded: server.targetGuard?.ownership?.kind === "superseded",
+      waitReason: server.targetGuard?.waitReason,
+      isUploadingSeal: server.backups?.isUploadingSeal === true,
+      isConnectedTo: (other) => replica.connectedSince(other) !== undefined,
+      hasPersistedRemovalOf: (other) => replica.rejects(other),
+    };
+  }
+
+  /** Passes the leader's plan on, in case that this member is the next leader. */
+  follow(plan: Plan): void {
+    if (this.#hosted.kind === "running") this.#hosted.executor.follow(plan);
+  }
+
+  /** The work of the state "retiring". */
+  async retire({ id, cluster, why }: Retiring): Promise<void> {
+    await this.#discard();
+    this.#world.log.info({ id: formatId(id) }, `${why}: moving its data aside`);
+    await retireData(this.#world.disk, cluster);
+  }
+
+  /** Closes the member for the state "stopping". Returns the member's own error, or else `BACKUP_INCOMPLETE`. */
+  async stop({ error, transferLeadership, isLast }: Stopping): Promise<StoreError | undefined> {
+    const backups = this.server?.backups;
+    // The close may transfer the leadership.
+    const answersForBackup = isLast && backups?.hasLedLast === true;
+    if (error !== undefined) this.server?.fail(error);
+    const failure = await this.#close(transferLeadership);
+    if (failure !== undefined && failure.code !== "MEMBER_REMOVED") return failure;
+    const why = answersForBackup ? backups.whyIncomplete : undefined;
+    if (why === undefined) return undefined;
+    const message = `quorate: all replicas have stopped, and the last writes are in no backup that the leader knows of (${why}). They are only in the data directories: keep these, and start again with them`;
+    return new StoreError("BACKUP_INCOMPLETE", { message });
+  }
+
+  /** Returns the error with which the member has stopped, if any. */
+  async #close(transferLeadership: boolean): Promise<StoreError | undefined> {
+    const hosted = this.#hosted;
+    if (hosted.kind === "loaded") await hosted.opened.dir.close();
+    if (hosted.kind === "running") await hosted.server.close({ transferLeadership });
+    // A running member stays visible: the state "stopping" still reports it.
+    if (hosted.kind === "loaded") this.#hosted = { kind: "absent" };
+    return hosted.kind === "running" ? hosted.server.stopped : undefined;
+  }
+
+  /** A graceful close would wait for the calls in flight, which get no response any more. */
+  async #discard(): Promise<void> {
+    this.server?.fail(new StoreError("MEMBER_REMOVED"));
+    await this.#close(false);
+    this.#hosted = { kind: "absent" };
+  }
+}
+
+function identityOf({ clusterId: id, generation }: StateMachine, peerId: ClusterId): ClusterIdentity | undefined {
+  if (id === NO_CLUSTER) return undefined;
+  return { id, peerId, generation: generation.number, recoveryRevision: generation.recoveryRevision };
+}
+
+/** With the autopilot, a removal is routine. */
+function withoutRemovalError(log: Logger): Logger {
+  const at =
+    (level: keyof Logger): Logger["warn"] =>
+    (fields, message) =>
+      log["code" in fields && fields.code === "MEMBER_REMOVED" ? "info" : level](fields, message);
+  return {
+    debug: (fields, message) => log.debug(fields, message),
+    info: at("info"),
+    warn: at("warn"),
+    error: at("error"),
+  };
+}

@@ -1,0 +1,135 @@
+/** What the application sees of its replica: the role, the readiness, and where its calls go. It is pure. */
+import { type ClusterIdentity, isSameCluster } from "../autopilot/report.ts";
+import type { MemberId } from "../base/ids.ts";
+import { isVoter } from "../raft/membership.ts";
+import type { ReplicaState } from "./local-replica.ts";
+import { endedReason, foundingReason, leaderlessReason } from "./reasons.ts";
+import { type Search, urlsOf } from "./search.ts";
+import { isHandedOver } from "./shutdown.ts";
+import { isGathering, quorumLoss, type RunningMember, type Situation } from "./situation.ts";
+import { directoryOf } from "./state.ts";
+import type { Role } from "./status.ts";
+
+export interface Readiness {
+  readonly cluster: ClusterIdentity | undefined;
+  /** The leader has once said that this replica has all the data that it should have. */
+  readonly hasSettled: boolean;
+  /** A new cluster serves no clients yet. */
+  readonly holdsClients: boolean;
+  /** The calls of this process should use its member. */
+  readonly usesMember: boolean;
+  readonly state: ReplicaState;
+}
+
+/** The state of a replica that knows no cluster. */
+export function waitingState(name: string, id: MemberId, reason: string): ReplicaState {
+  return {
+    name,
+    id,
+    role: "waiting",
+    isReady: false,
+    reason,
+    clusterId: undefined,
+    leader: undefined,
+    members: [],
+    voterUrls: [],
+    peerUrl: undefined,
+    clientUrl: undefined,
+    autopilot: undefined,
+  };
+}
+
+export function nextReadiness(before: Readiness | undefined, situation: Situation, search: Search): Readiness {
+  const { config, state, exit, id, cluster, peers, view, plan } = situation;
+  const last = isSameCluster(before?.cluster, cluster) ? before : undefined;
+  const directory = directoryOf(state);
+  const member = directory.kind === "running" && !directory.isRemoved ? situation.member : undefined;
+  const running = member?.phase === "running" ? member : undefined;
+  const votes = member !== undefined && isVoter(member.conf, id);
+  const hasSettled = last?.hasSettled === true || votes || plan?.settled.includes(id) === true;
+  // Between two plans of a leader, the last one counts.
+  const isHeld = plan === undefined ? view?.leader !== undefined && last?.holdsClients === true : plan.isForming;
+  const holdsClients = isHeld || isGathering(situation);
+
+  const voters = search.members
+    .filter((each) => !each.isLearner && each.id !== id)
+    .sort((a, b) => Number(b.id === view?.leader) - Number(a.id === view?.leader));
+  const staying = voters.filter(
+    ({ id }) => peers.some((peer) => peer.id === id && peer.shutdown === "no") && !plan?.stalled.includes(id),
+  );
+  const usable = staying.length > 0 ? staying : voters;
+  const isImpaired = exit !== undefined || plan?.stalled.includes(id) === true || member?.waitReason !== undefined;
+  const mayServe = running?.cluster !== undefined && !holdsClients && !situation.isOver;
+
+  const reason = whyNotReady(situation, search, { hasSettled, holdsClients, voter: votes ? member : undefined });
+  return {
+    cluster,
+    hasSettled,
+    holdsClients,
+    usesMember: mayServe && !(isImpaired && staying.length > 0),
+    state: {
+      name: config.name,
+      id,
+      role: roleOf(situation, votes, before?.state),
+      isReady: reason === undefined,
+      reason,
+      members: search.members,
+      clusterId: cluster?.id,
+      leader: view?.leader,
+      voterUrls: holdsClients ? [] : usable.flatMap((each) => urlsOf(each, search.addresses)),
+      peerUrl: config.peerUrl,
+      clientUrl: running?.clientUrl,
+      localUrl: running?.localUrl,
+      autopilot: plan?.status ?? lastStatus(last?.state.autopilot, situation),
+      recoveryRevision: cluster?.recoveryRevision,
+      isHandedOver: isHandedOver(situation, search),
+      isBlocked: isBlocked(situation),
+    },
+  };
+}
+
+function roleOf(
+  { state, id, cluster, member, plan }: Situation,
+  votes: boolean,
+  before: ReplicaState | undefined,
+): Role {
+  const directory = directoryOf(state);
+  if (directory.kind === "opening" || directory.kind === "starting" || directory.kind === "sealed") return "joining";
+  if (directory.kind !== "running" || directory.isRemoved) return cluster === undefined ? "waiting" : "spare";
+  // A member that stops keeps its role, because it keeps its data.
+  const role = before?.id === id ? before.role : undefined;
+  if (votes || role === "voter") return "voter";
+  return role === "standby" || (member?.cluster !== undefined && plan?.settled.includes(id)) ? "standby" : "joining";
+}
+
+function whyNotReady(
+  situation: Situation,
+  search: Search,
+  { hasSettled, holdsClients, voter }: { hasSettled: boolean; holdsClients: boolean; voter: RunningMember | undefined },
+): string | undefined {
+  const { state, exit, id, cluster, member, view, plan, claimFailure, isOver } = situation;
+  if (exit?.kind === "close") return "closing";
+  if (state.kind === "claiming") return foundingReason(state.founding.generation);
+  if (state.kind === "opening" && state.isFounder) return foundingReason(cluster?.generation ?? 1);
+  if (voter !== undefined && voter.phase !== "running") return "the member is stopping";
+  if (isOver) return claimFailure ?? endedReason(situation, search);
+  if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
+  if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(situation, search);
+  if (plan?.stalled.includes(id)) return "this voter does not keep up with the log: its disk may hang";
+  if (holdsClients) return "the new cluster is adding its voters";
+  return hasSettled && (voter === undefined || voter.cluster !== undefined) ? undefined : "joining the cluster";
+}
+
+/** Whether the replica has asked the backup target, and cannot go on by itself now. */
+function isBlocked({ state, target, member, isOver }: Situation): boolean {
+  if (target?.hasEnded !== true) return false;
+  if (state.kind === "running") return isOver || (member?.waitReason !== undefined && target.failure !== undefined);
+  return state.kind === "waiting" || state.kind === "spare" || state.kind === "sealed";
+}
+
+/** Without a quorum, no leader can report that the tolerance is gone. */
+function lastStatus(status: ReplicaState["autopilot"], situation: Situation): ReplicaState["autopilot"] {
+  const { view } = situation;
+  if (status === undefined || (view !== undefined && quorumLoss(view, situation) === undefined)) return status;
+  return { ...status, failureTolerance: 0, zoneFailureTolerance: status.zoneFailureTolerance && 0 };
+}

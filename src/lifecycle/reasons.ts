@@ -1,0 +1,77 @@
+/** The texts of a replica's status: why it is not ready, and what to do. They decide nothing else. */
+import { isSameCluster } from "../autopilot/report.ts";
+import { isEmpty } from "../backup/catalog.ts";
+import { isSealedElsewhere } from "../backup/names.ts";
+import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
+import { formatId } from "../base/ids.ts";
+import { waitingForTarget } from "../server/background/target-guard.ts";
+import { type Search, startupOf, turnsOver } from "./search.ts";
+import { quorumLoss, type Situation } from "./situation.ts";
+import { startupStep } from "./startup.ts";
+import { hasData } from "./state.ts";
+
+/** For a replica that is founding a generation. */
+export function foundingReason(generation: number): string {
+  return generation === 1 ? "bootstrapping the cluster" : `founding generation ${generation}`;
+}
+
+/** For a replica whose generation is sealed or superseded. */
+export function endedReason(situation: Situation, search: Search): string {
+  const { config, state, cluster, target } = situation;
+  if (situation.isSuperseded) {
+    return `a later generation has replaced this one, and none of its members responds${adviceOf(situation, search)}`;
+  }
+  if (target === undefined) return `the data is sealed: set the option backup again, or ${config.advice.unseal}`;
+  if (target.value === undefined || target.failure !== undefined)
+    return `the data is sealed: ${waitingForTarget(target.failure)}`;
+  const sealed = state.kind === "sealed" ? state : undefined;
+  const own = { ...cluster!, clusterToken: config.clusterToken, hasUsedTarget: sealed?.hasUsedTarget ?? true };
+  const ownership = ownershipOf(own, target.value);
+  if (ownership.kind === "foreign") return `the data is sealed, and the backup target ${ownership.why}: ${OWN_TARGET}`;
+  if (isSealedElsewhere(sealed?.markerTime ?? 0, target.value.marker)) {
+    return `the data was sealed with another backup target. Give all replicas that one, or ${config.advice.recover}`;
+  }
+  return `the data is sealed: waiting for the next generation${adviceOf(situation, search)}`;
+}
+
+/** For a replica that knows no leader. */
+export function leaderlessReason(situation: Situation, search: Search): string {
+  const { state, cluster, view, member, reports, discovery } = situation;
+  if (hasData(state) && member === undefined) return "opening the data directory";
+  const problem = search.failure ?? (discovery?.value?.length === 0 ? "discovery returns no address" : undefined);
+  const detail = problem === undefined ? "" : ` (${problem})`;
+  if (cluster === undefined) {
+    const reason = hasData(state) ? "there is no leader" : waitingReason(situation, search);
+    return reason === problem ? problem : reason + detail;
+  }
+  if (view === undefined) {
+    const other = reports.find((peer) => peer.view !== undefined && !isSameCluster(peer.cluster, cluster))?.cluster;
+    const text = `no member of cluster ${formatId(cluster.id)} responds${detail}`;
+    if (other === undefined || other.id === cluster.id) return text + adviceOf(situation, search);
+    return `${text}. To join cluster ${formatId(other.id)} instead, start this replica with an empty directory`;
+  }
+  const lost = quorumLoss(view, situation);
+  return lost === undefined ? "there is no leader" : lost + detail + adviceOf(situation, search);
+}
+
+function waitingReason(situation: Situation, search: Search): string {
+  const step = startupStep(...startupOf(situation, search));
+  return (
+    objectionOfTarget(situation, turnsOver(search, situation) > 0) ?? (step.kind === "wait" ? step.reason : "starting")
+  );
+}
+
+/** Why no empty cluster may begin with the backup target. */
+export function objectionOfTarget({ config, target }: Situation, advises: boolean): string | undefined {
+  if (target === undefined) return undefined;
+  const { value, failure } = target;
+  if (failure !== undefined || value === undefined) return waitingForTarget(failure);
+  if (isEmpty(value)) return undefined;
+  if (hasOtherToken(config.clusterToken, value)) return `the backup target ${OTHER_TOKEN}: ${OWN_TARGET}`;
+  const text = "the backup target belongs to a cluster that has not stopped cleanly, or still runs";
+  return advises ? `${text}. If its voters are lost, ${config.advice.recover}` : text;
+}
+
+function adviceOf(situation: Situation, search: Search): string {
+  return turnsOver(search, situation) > 0 ? `. If their data is lost, ${situation.config.advice.recover}` : "";
+}

@@ -1,0 +1,84 @@
+/** What a replica makes of the operator's commands `bootstrap` and `recover`, as pure functions. */
+import { mayVote } from "../autopilot/decide.ts";
+import { type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
+import type { Contents } from "../backup/catalog.ts";
+import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
+import { type Remains, type Source, supersedes } from "./generations.ts";
+import { objectionOfTarget } from "./reasons.ts";
+import type { Search } from "./search.ts";
+import { ownReport, quorumLoss, type Situation } from "./situation.ts";
+import { objectionTo } from "./startup.ts";
+import { isResting } from "./state.ts";
+
+/** For `bootstrap`: why the replica must not obey it. Undefined while the replica does not know yet. */
+export function objectionToBootstrap(
+  situation: Situation,
+  search: Search,
+): { readonly objection: string | undefined } | undefined {
+  const { config, state, reports, target } = situation;
+  const known = objectionTo([ownReport(situation), ...reports]);
+  if (known !== undefined) return { objection: known };
+  if (state.kind === "claiming") return { objection: `${config.name} is bootstrapping one` };
+  if (target?.hasEnded === false) return undefined;
+  const byTarget = objectionOfTarget(situation, true);
+  if (byTarget !== undefined) return { objection: byTarget };
+  if (!search.isComplete) return undefined;
+  return { objection: mayVote(config.policy, config.name) ? undefined : `${config.name} is not in the list of peers` };
+}
+
+/** For `recover`: why the replica must not obey it, or else what is left of the cluster. */
+export function remainsOf(situation: Situation, search: Search, contents: Contents | undefined): Remains | string {
+  const { config, state, cluster, reports, discovery } = situation;
+  const own = ownReport(situation);
+  if (!isResting(state)) return `${config.name} is ${busyWith(own)}`;
+  if (discovery?.value === undefined && discovery?.failure !== undefined) return search.failure!;
+  if (!search.isComplete) return "not all replicas have been asked yet";
+  // Backups that were copied to a new target have no marker.
+  const id = cluster?.id ?? contents?.marker?.id ?? (contents?.backups.length ? config.candidate : undefined);
+  if (id === undefined) return "no replica has data, and there is no backup";
+  if ((contents?.marker?.id ?? id) !== id) return "the backup target belongs to another cluster";
+  if (contents !== undefined && hasOtherToken(config.clusterToken, contents)) return `the backup target ${OTHER_TOKEN}`;
+  const isRelated = ({ cluster: other }: Report): boolean => {
+    if (other === undefined || cluster === undefined) return other === undefined || other.id === id;
+    return isSameCluster(other, cluster) || supersedes(cluster, other) || supersedes(other, cluster);
+  };
+  const related = reports.filter(isRelated);
+  const busy = related.find((report) => report.isFounding === true || (report.hasData && report.id === undefined));
+  if (busy !== undefined) return `${busy.name} is ${busyWith(busy)}`;
+  const objection =
+    objectionToRecovery(situation) ??
+    (cluster === undefined ? objectionTo(related.filter(({ view }) => view)) : undefined);
+  if (objection !== undefined) return objection;
+  if (state.kind === "rejoining")
+    return `generation ${state.cluster.generation} has begun: recover on one of its members`;
+  const clusters = [cluster, ...related.map((report) => report.cluster)].flatMap((each) => each ?? []);
+  return {
+    id,
+    contents,
+    survivors: [ownSource(situation), ...related.map(sourceOf)].flatMap((each) => each ?? []),
+    generation: Math.max(0, ...clusters.map((each) => each.generation)),
+    revision: Math.max(0, ...clusters.map((each) => each.recoveryRevision)),
+  };
+}
+
+const busyWith = ({ isFounding }: Report): string => (isFounding ? "founding the next generation" : "opening its data");
+
+/** A leader counts even if this replica cannot reach its followers, because it steps down without a quorum. */
+export function objectionToRecovery(situation: Situation): string | undefined {
+  const { views, isOver, successor } = situation;
+  if (successor !== undefined) return `generation ${successor.generation} exists already`;
+  const serves = (view: ClusterView): boolean => view.leader !== undefined || quorumLoss(view, situation) === undefined;
+  return !isOver && views.some(serves) ? "the cluster has a quorum" : undefined;
+}
+
+/** This replica's own data, once its cluster has stopped. */
+export function ownSource(situation: Situation): Source | undefined {
+  const { member, ownView } = situation;
+  return member !== undefined && member.phase !== "running"
+    ? undefined
+    : sourceOf({ ...ownReport(situation), view: ownView });
+}
+
+function sourceOf({ name, instance, peerUrl, view }: Report): Source | undefined {
+  return view?.position && { position: view.position, replica: { name, instance, peerUrl } };
+}

@@ -1,0 +1,143 @@
+/** How a replica looks for the others: which addresses it dials, and how often it asks discovery and the backup target. It is pure. */
+import { type ClusterIdentity, isSameCluster, type Report } from "../autopilot/report.ts";
+import type { MemberId } from "../base/ids.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { isSameAddress } from "../transport/address.ts";
+import { ownReport, type Situation } from "./situation.ts";
+import { confirmedBy, type EmptyReplica, objectionTo, type Peer } from "./startup.ts";
+
+/** Milliseconds between two calls of discovery or the target, while their result is needed. */
+const SEARCH_INTERVAL_MS = 1_000;
+/** The same for a leader that looks for a second cluster. */
+const RECHECK_INTERVAL_MS = 10_000;
+/** The same for a leader that looks for a later generation in the backup target. */
+const GENERATION_INTERVAL_MS = 5_000;
+/** A replica waits this long for another one to act, and before it suggests a recovery, which replaces a cluster. */
+const TURN_MS = 10_000;
+
+/** What a replica remembers of the others. */
+export interface Search {
+  /** The last member list of this cluster. */
+  readonly cluster: ClusterIdentity | undefined;
+  readonly members: readonly Member[];
+  /** The addresses that members have reported. They may be newer than the recorded ones. */
+  readonly addresses: ReadonlyMap<MemberId, string>;
+  /** The other members whose last report said that they stay. */
+  readonly staying: ReadonlySet<MemberId>;
+  /** The replica keeps a link to each of these addresses. */
+  readonly urls: ReadonlySet<string>;
+  /** Discovery and each of `urls` have responded or failed once. */
+  readonly isComplete: boolean;
+  /** Why the search may have missed a replica. */
+  readonly failure: string | undefined;
+  /** When a search first succeeded, since the replica has last had a leader. */
+  readonly succeededAt: number | undefined;
+  /** See `EmptyReplica`. */
+  readonly earlierObjection: string | undefined;
+}
+
+export const NO_SEARCH: Search = {
+  cluster: undefined,
+  members: [],
+  addresses: new Map(),
+  staying: new Set(),
+  urls: new Set(),
+  isComplete: false,
+  failure: undefined,
+  succeededAt: undefined,
+  earlierObjection: undefined,
+};
+
+/** Keeps links to all members. Without a leader, and as the leader, also to all that discovery finds. */
+export function nextSearch(last: Search, situation: Situation): Search {
+  const { config, cluster, peers, view, member, reports, found, tried, discovery, target, problem } = situation;
+  const members = view?.members ?? member?.members ?? (isSameCluster(cluster, last.cluster) ? last.members : []);
+  const addresses = new Map<MemberId, string>();
+  const staying = new Set<MemberId>();
+  for (const { id } of members) {
+    const report = peers.find((peer) => peer.id === id);
+    const url = report?.peerUrl ?? last.addresses.get(id);
+    if (url !== undefined) addresses.set(id, url);
+    if (report === undefined ? last.staying.has(id) : report.shutdown === "no") staying.add(id);
+  }
+
+  const all = members.flatMap((each) => (each.id === situation.id ? [] : urlsOf(each, addresses)));
+  if (discoveryIntervalMs(situation) !== undefined) all.push(...config.seeds, ...(discovery?.value ?? []));
+  if (!hasPlan(situation)) {
+    const informants = cluster === undefined ? reports.filter(({ instance }) => found.has(instance)) : peers;
+    all.push(...informants.flatMap(({ memberUrls }) => memberUrls));
+  }
+  const { peerUrl } = config;
+  const urls = new Set(peerUrl === undefined ? [] : all.filter((url) => !isSameAddress(url, peerUrl)));
+
+  const isComplete = discovery?.hasEnded !== false && [...urls].every((url) => tried.has(url));
+  const failure =
+    problem ?? (discovery?.failure === undefined ? undefined : `discovery has failed: ${discovery.failure}`);
+  // An empty replica cannot take its turn while the target is down, so that time does not count either.
+  const needsTarget = cluster === undefined && target !== undefined && target.value === undefined;
+  let { succeededAt, earlierObjection } = last;
+  if (view?.leader !== undefined && !situation.isOver) succeededAt = undefined;
+  else if (isComplete && failure === undefined && !needsTarget) succeededAt ??= situation.now;
+  if (cluster === undefined) {
+    earlierObjection = objectionTo(reports.filter((report) => report.cluster !== undefined)) ?? earlierObjection;
+  }
+  return { cluster, members, addresses, staying, urls, isComplete, failure, succeededAt, earlierObjection };
+}
+
+export function urlsOf({ id, peerUrls }: Member, addresses: Search["addresses"]): readonly string[] {
+  const reported = addresses.get(id);
+  return reported === undefined ? peerUrls : [reported];
+}
+
+/** How many times the replica has searched for `TURN_MS` in vain. 0 while the search fails. */
+export function turnsOver({ isComplete, failure, succeededAt }: Search, { now }: Situation): number {
+  return isComplete && failure === undefined && succeededAt !== undefined
+    ? Math.floor((now - succeededAt) / TURN_MS)
+    : 0;
+}
+
+const hasPlan = ({ plan, isOver }: Situation): boolean => plan !== undefined && !isOver;
+const isLeader = ({ member, view, isOver }: Situation): boolean =>
+  member !== undefined && view?.leader === member.id && !isOver;
+
+/** Undefined if the replica needs no discovery now. */
+export function discoveryIntervalMs(situation: Situation): number | undefined {
+  if (isLeader(situation)) return RECHECK_INTERVAL_MS;
+  return hasPlan(situation) ? undefined : SEARCH_INTERVAL_MS;
+}
+
+/** How often to read the backup target, and whether its backups are needed too. Undefined if the replica need not read it. */
+export function targetCall(situation: Situation): { readonly lists: boolean; readonly intervalMs: number } | undefined {
+  if (!hasPlan(situation)) return { lists: true, intervalMs: SEARCH_INTERVAL_MS };
+  // A superseded leader has no plan, so the others then look too.
+  return isLeader(situation) ? { lists: false, intervalMs: GENERATION_INTERVAL_MS } : undefined;
+}
+
+/** The arguments of `startupStep`, for a replica that knows no cluster. */
+export function startupOf(situation: Situation, search: Search): [EmptyReplica, readonly Peer[]] {
+  const { config, reports, found } = situation;
+  const self: EmptyReplica = {
+    instance: config.instance,
+    name: config.name,
+    authority: config.authority,
+    advice: config.advice,
+    obstacle: search.failure ?? (search.isComplete ? undefined : "looking for the other replicas"),
+    earlierObjection: search.earlierObjection,
+    turnsOver: turnsOver(search, situation),
+  };
+  return [self, reports.map((report) => ({ ...report, hasOnlyDialledIn: !found.has(report.instance) }))];
+}
+
+/** What this replica tells the others. */
+export function reportOf(situation: Situation, search: Search): Report {
+  const { state, exit, peers, ownView } = situation;
+  const isEmpty =
+    (state.kind === "waiting" || (state.kind === "claiming" && state.from.kind === "waiting")) &&
+    exit?.kind !== "close";
+  return {
+    ...ownReport(situation),
+    confirms: isEmpty ? confirmedBy(...startupOf(situation, search)) : undefined,
+    memberUrls: peers.filter((peer) => peer.view !== undefined).map(({ peerUrl }) => peerUrl),
+    view: ownView,
+  };
+}

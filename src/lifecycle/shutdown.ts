@@ -1,0 +1,82 @@
+/** How long a replica waits after `handover()` or `close()`. It is pure. The leader decides what happens meanwhile (autopilot/executor.ts). */
+import type { StoreError } from "../base/errors.ts";
+import type { CloseOptions } from "./local-replica.ts";
+import type { Search } from "./search.ts";
+import { type Exit, quorumLoss, type Self, type Situation } from "./situation.ts";
+import { directoryOf, type State, type Stopping } from "./state.ts";
+
+/** With a backup target, this part of `closeTimeoutMs` is reserved for the seal and its upload. Requests drain for as long. */
+export const UPLOAD_SHARE = 1 / 4;
+
+/** All calls share one timeout, which begins with the first. So the whole shutdown fits into one grace period. */
+export function nextExit({ config, state, exit }: Self, kind: Exit["kind"], options: CloseOptions, now: number): Exit {
+  const { transferLeadership = true, leave = false } = options;
+  const directory = directoryOf(state);
+  // No replica has to take over from a member that was removed before.
+  const isRemoved = directory.kind === "retiring" || (directory.kind === "running" && directory.isRemoved);
+  const timeoutMs = exit?.timeoutMs ?? (isRemoved ? 0 : config.closeTimeoutMs);
+  const reserveMs = UPLOAD_SHARE * timeoutMs;
+  let deadline = exit?.deadline ?? now + timeoutMs - (config.hasBackup ? reserveMs : 0);
+  // `close()` may come long after `handover()`. The seal and a request to leave still get some time.
+  if (leave && exit?.leave === false) deadline = Math.max(deadline, now + reserveMs);
+  const uploadDeadline = Math.max(exit?.uploadDeadline ?? now + timeoutMs, now + reserveMs);
+  return { kind, transferLeadership, leave, timeoutMs, deadline, uploadDeadline };
+}
+
+/** For a fatal error, and for the exit of the process. */
+export function immediateExit(error: StoreError | undefined, now: number): Exit {
+  return {
+    kind: "close",
+    transferLeadership: false,
+    leave: false,
+    timeoutMs: 0,
+    deadline: now,
+    uploadDeadline: now,
+    error,
+  };
+}
+
+export function failed(from: State, error: StoreError): Stopping {
+  return { kind: "stopping", from, error, transferLeadership: false, isOverdue: false, isLast: false };
+}
+
+/** For a resting replica. Undefined while it stays. */
+export function stoppingOf(situation: Situation, search: Search): Stopping | undefined {
+  const { state, exit, member, plan, peers, now } = situation;
+  if (exit?.kind !== "close") return undefined;
+  if (exit.error !== undefined) return failed(state, exit.error);
+  const isSealing = plan?.isSealing === true || member?.isUploadingSeal === true;
+  const isNeeded = !isFree(situation, search);
+  if (isNeeded && now < (isSealing ? exit.uploadDeadline : exit.deadline)) return undefined;
+  const hasEnded = member?.position.isSealed === true || peers.every(({ shutdown }) => shutdown !== "no");
+  return {
+    kind: "stopping",
+    from: state,
+    error: undefined,
+    // The executor has already tried to transfer the leadership, unless there was no time.
+    transferLeadership: exit.transferLeadership && exit.timeoutMs === 0,
+    isOverdue: isNeeded && exit.timeoutMs > 0,
+    isLast: hasEnded && !situation.isSuperseded,
+  };
+}
+
+/** Whether `handover()` resolves. */
+export function isHandedOver(situation: Situation, search: Search): boolean {
+  const { exit, plan, now } = situation;
+  // Before a seal, there is nobody to hand over to. The application should drain its requests now.
+  return exit !== undefined && (isFree(situation, search) || plan?.isSealing === true || now >= exit.deadline);
+}
+
+/** Whether a replica that wants to exit gains nothing by waiting. */
+function isFree(situation: Situation, search: Search): boolean {
+  const { config, state, exit, id, member, peers, view, plan } = situation;
+  if (member === undefined) return state.kind !== "opening" && state.kind !== "starting";
+  if (member.isUploadingSeal) return false;
+  if (situation.isSuperseded) return true;
+  // A release after `handover()` was decided without knowing that this replica leaves.
+  if (plan?.released.includes(id) && (exit?.leave !== true || plan.leaving.includes(id))) return true;
+  if (view?.leader !== undefined || quorumLoss(view ?? member, situation) === undefined) return false;
+  if (config.policy.listed !== undefined || member.cluster === undefined) return true;
+  // The quorum may come back, and need this vote to go on with the replicas that stay.
+  return search.isComplete && search.staying.size === 0 && peers.every(({ shutdown }) => shutdown !== "no");
+}

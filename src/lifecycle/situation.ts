@@ -1,0 +1,247 @@
+/** What a replica knows at one moment. The shell collects the `Input`, and all decisions are pure functions of the result. */
+import type { Policy } from "../autopilot/decide.ts";
+import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
+import type { Contents } from "../backup/catalog.ts";
+import type { Position } from "../backup/names.ts";
+import type { StoreError } from "../base/errors.ts";
+import { type ClusterId, type MemberId, term } from "../base/ids.ts";
+import { isJoint, isMember } from "../raft/membership.ts";
+import type { ConfState } from "../raft/membership-types.ts";
+import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
+import { isSuperseded, supersedes } from "./generations.ts";
+import type { Authority } from "./startup.ts";
+import { directoryOf, hasData, type State } from "./state.ts";
+
+/** What never changes in a process. */
+export interface Config {
+  readonly name: string;
+  readonly clusterToken: string;
+  readonly zone: string | undefined;
+  /** Random for each start. */
+  readonly instance: string;
+  /** Unix time in milliseconds. */
+  readonly startedAt: number;
+  /** The id of the cluster that this replica would bootstrap. */
+  readonly candidate: ClusterId;
+  /** Undefined without a peer port. */
+  readonly peerUrl: string | undefined;
+  /** The addresses from the options. */
+  readonly seeds: readonly string[];
+  readonly authority: Authority;
+  readonly policy: Policy;
+  readonly closeTimeoutMs: number;
+  readonly hasBackup: boolean;
+  /** What an operator should do, in words: to bootstrap, after a quorum loss, and for sealed data without its target. */
+  readonly advice: Readonly<Record<"bootstrap" | "recover" | "unseal", string>>;
+  readonly drawId: () => MemberId;
+}
+
+/** Set once the application has called `handover()` or `close()`. The replica then never takes a vote again. */
+export interface Exit {
+  /** After "close", the replica stops as soon as the cluster does not need it. */
+  readonly kind: "handover" | "close";
+  readonly transferLeadership: boolean;
+  readonly leave: boolean;
+  /** 0 if the replica does not wait at all. */
+  readonly timeoutMs: number;
+  /** Until when it waits for a successor. */
+  readonly deadline: number;
+  /** Until when it waits for the seal and its upload. */
+  readonly uploadDeadline: number;
+  /** The fatal error, if that is why it closes. */
+  readonly error?: StoreError | undefined;
+}
+
+/** The last call of discovery, or of the backup target. */
+export interface LastCall<T> {
+  readonly hasEnded: boolean;
+  readonly value: T | undefined;
+  readonly failure: string | undefined;
+}
+
+/** The member that runs in this replica. */
+export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "members" | "origin"> {
+  readonly id: MemberId;
+  /** Undefined until it has the state of the cluster. */
+  readonly cluster: ClusterIdentity | undefined;
+  readonly phase: "running" | "closing" | "stopped";
+  /** Set once it has failed, and has released its files. */
+  readonly error: StoreError | undefined;
+  readonly conf: ConfState;
+  readonly clientUrl: string | undefined;
+  readonly localUrl: string | undefined;
+  /** The decision of the autopilot, while this member leads. */
+  readonly plan: Omit<Plan, "isForming"> | undefined;
+  /** The end of its log. */
+  readonly position: Position;
+  /** The member itself has seen another generation in the backup target. */
+  readonly isSuperseded: boolean;
+  /** Why it waits for the backup target. */
+  readonly waitReason: string | undefined;
+  readonly isUploadingSeal: boolean;
+  isConnectedTo(id: MemberId): boolean;
+  hasPersistedRemovalOf(id: MemberId): boolean;
+}
+
+/** What the replica itself is. */
+export interface Self {
+  readonly config: Config;
+  readonly state: State;
+  readonly exit: Exit | undefined;
+}
+
+export interface Input extends Self {
+  readonly now: number;
+  /** Those of all linked replicas. */
+  readonly reports: readonly Report[];
+  /** The instances among them that this replica has dialled. */
+  readonly found: ReadonlySet<string>;
+  /** The dialled addresses that have responded or failed once. */
+  readonly tried: ReadonlySet<string>;
+  /** Why there is no link to one of them, although it responds. */
+  readonly problem: string | undefined;
+  readonly discovery: LastCall<readonly string[]> | undefined;
+  /** Without the backups that are known to be corrupt. */
+  readonly target: LastCall<Contents> | undefined;
+  /** See `Knowledge`. */
+  readonly claim: ClusterId | undefined;
+  /** Why the last claim has failed, until it is time to try again. */
+  readonly claimFailure: string | undefined;
+  /** Set exactly while `directoryOf(state)` is "running". */
+  readonly member: RunningMember | undefined;
+}
+
+/** The input, and the cluster as its reports show it. */
+export interface Situation extends Input {
+  readonly id: MemberId;
+  readonly cluster: ClusterIdentity | undefined;
+  /** The other replicas of this generation. */
+  readonly peers: readonly Report[];
+  /** This replica's own view. Undefined until it has the state of the cluster. */
+  readonly ownView: ClusterView | undefined;
+  /** Those of all replicas of this generation that have one. */
+  readonly views: readonly ClusterView[];
+  /** The newest of them. */
+  readonly view: ClusterView | undefined;
+  /** The newest plan of a leader. */
+  readonly plan: Plan | undefined;
+  /** The newest later generation that a linked replica belongs to. */
+  readonly successor: ClusterIdentity | undefined;
+  /** Another generation may serve, so this one must not. */
+  readonly isSuperseded: boolean;
+  /** The generation is sealed or superseded. */
+  readonly isOver: boolean;
+}
+
+export function situationOf(input: Input): Situation {
+  const { config, reports, target, member } = input;
+  const directory = directoryOf(input.state);
+  const { id, cluster } = directory;
+  const peers = reports.filter((report) => isSameCluster(report.cluster, cluster));
+  // Sealed data may be the last copy. So only a replica that has the data of a later generation replaces it.
+  const later = reports.filter(
+    (each) => supersedes(each.cluster, cluster) && (each.hasData || directory.kind !== "sealed"),
+  );
+  const [successor] = later.map((each) => each.cluster!).sort((a, b) => b.generation - a.generation);
+  const hasUsedTarget = directory.kind !== "sealed" || directory.hasUsedTarget;
+  const known = { cluster, clusterToken: config.clusterToken, hasUsedTarget, contents: target?.value };
+  const superseded = successor !== undefined || member?.isSuperseded === true || isSuperseded(known);
+  const ownView = ownViewOf(input, peers, superseded);
+  const views = [ownView, ...peers.map((peer) => peer.view)].filter((each) => each !== undefined);
+  const view = newestView(views);
+  const isOver = superseded || views.some(({ position }) => position?.isSealed);
+  return {
+    ...input,
+    id,
+    cluster,
+    peers,
+    ownView,
+    views,
+    view,
+    plan: view?.plan,
+    successor,
+    isSuperseded: superseded,
+    isOver,
+  };
+}
+
+function ownViewOf(input: Input, peers: readonly Report[], isSuperseded: boolean): ClusterView | undefined {
+  const { member, reports } = input;
+  const directory = directoryOf(input.state);
+  if (directory.kind === "sealed") {
+    const { position, members } = directory;
+    return { term: term(position.term), members, removed: [], position };
+  }
+  if (member?.cluster === undefined || member.phase === "stopped") return undefined;
+  const { leader, conf, plan, position } = member;
+  const otherClusters = reports.flatMap(({ view, cluster, name }) => {
+    // Sealed data serves nobody.
+    const mayServe = view !== undefined && view.position?.isSealed !== true;
+    return mayServe && cluster !== undefined && !isSameCluster(cluster, member.cluster)
+      ? [{ name, clusterId: cluster.id }]
+      : [];
+  });
+  const isRemoved = (id: MemberId): boolean => member.hasPersistedRemovalOf(id) && !isMember(conf, id);
+  return {
+    term: member.term,
+    leader,
+    members: member.members,
+    removed: peers.flatMap(({ id }) => id ?? []).filter(isRemoved),
+    plan: plan && { ...plan, isForming: isGathering(input), status: { ...plan.status, otherClusters } },
+    votersOutgoing: isJoint(conf) ? conf.votersOutgoing : undefined,
+    position: leader === undefined || position.isSealed || isSuperseded ? position : undefined,
+    origin: member.origin,
+  };
+}
+
+/** The view of the highest term counts. Within a term, the leader's is the newest. */
+function newestView(views: readonly ClusterView[]): ClusterView | undefined {
+  const rank = ({ leader, plan }: ClusterView): number => (plan !== undefined ? 2 : Number(leader !== undefined));
+  return views.toSorted((a, b) => b.term - a.term || rank(b) - rank(a))[0];
+}
+
+/** Whether this replica has founded the generation, and the cluster has not grown yet. */
+export function isForming({ state }: Self): boolean {
+  const directory = directoryOf(state);
+  return directory.kind === "starting"
+    ? directory.isFounder
+    : directory.kind === "running" && directory.formingSince !== undefined;
+}
+
+/** Whether a new cluster waits for its voters. With a list they are all there, so no write needs to have one copy. */
+export function isGathering(self: Self): boolean {
+  const { voters, listed = [] } = self.config.policy;
+  return isForming(self) && Math.min(voters, listed.length) >= 3;
+}
+
+/** Says which voters are missing. Undefined if this replica reaches a quorum. */
+export function quorumLoss(configuration: Configuration, { member, peers }: Situation): string | undefined {
+  const isUp = (id: MemberId): boolean =>
+    id === member?.id || member?.isConnectedTo(id) === true || peers.some((peer) => peer.id === id);
+  return lostQuorum(configuration, isUp)?.text;
+}
+
+/** The part of this replica's report that depends on no other replica. */
+export function ownReport({ config, state, exit }: Self): Report {
+  const { instance, name, peerUrl = "", authority, clusterToken, zone, startedAt } = config;
+  const directory = directoryOf(state);
+  const knowsId = directory.kind !== "opening" || ["join", "in place"].includes(directory.source.kind);
+  const shutdown = exit?.leave === true ? "leaving" : "closing";
+  return {
+    instance,
+    name,
+    peerUrl,
+    clusterToken,
+    zone,
+    startedAt,
+    id: knowsId ? directory.id : undefined,
+    hasData: hasData(state),
+    shutdown: exit === undefined ? "no" : shutdown,
+    cluster: directory.cluster,
+    list: authority.kind === "list" ? authority.list : undefined,
+    memberUrls: [],
+    isDrained: exit?.kind === "close",
+    isFounding: state.kind === "claiming" || (state.kind === "opening" && state.isFounder),
+    needsNoSnapshot: directory.kind === "rejoining",
+  };
+}

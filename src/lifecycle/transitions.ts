@@ -1,0 +1,195 @@
+/** When a resting replica leaves its state (state.ts), as pure functions. There is one for each state. */
+import { mayVote } from "../autopilot/decide.ts";
+import { type ClusterIdentity, type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
+import { isEmpty } from "../backup/catalog.ts";
+import type { MemberId } from "../base/ids.ts";
+import type { Member } from "../protocol/key-value.ts";
+import { isJoint } from "../raft/membership.ts";
+import { fitsOrigin } from "../replica/founding.ts";
+import { isRemovalDurable } from "../replica/removal.ts";
+import { type Founding, hasLaterBackup, type Knowledge, successorOf } from "./generations.ts";
+import { objectionToRecovery, ownSource } from "./recovery.ts";
+import { type Search, startupOf, turnsOver } from "./search.ts";
+import { failed, stoppingOf } from "./shutdown.ts";
+import type { RunningMember, Situation } from "./situation.ts";
+import { startupStep } from "./startup.ts";
+import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
+
+/** For this long, a new cluster grows without stabilization. One from a list serves no clients until it has grown. */
+const FORMING_MS = 10_000;
+
+/** Returns `state` itself if the replica stays in it. */
+export function nextState(state: Resting, situation: Situation, search: Search): State {
+  if (state.kind === "running") return fromRunning(state, situation, search);
+  const stopping = stoppingOf(situation, search);
+  if (stopping !== undefined) return stopping;
+  switch (state.kind) {
+    case "waiting":
+      return fromWaiting(state, situation, search);
+    case "spare":
+      return fromSpare(state, situation, search);
+    case "sealed":
+      return fromSealed(state, situation, search);
+    case "rejoining":
+      return fromRejoining(state, situation);
+  }
+}
+
+function fromWaiting(state: Waiting, situation: Situation, search: Search): State {
+  const { target, reports } = situation;
+  const step = startupStep(...startupOf(situation, search));
+  if (step.kind === "adopt") return { kind: "adopting", id: state.id, cluster: step.cluster };
+  if (target === undefined) return step.kind === "bootstrap" ? bootstrapping(state, situation) : state;
+  if (target.value === undefined || !mayClaim(situation)) return state;
+  if (isEmpty(target.value)) return step.kind === "bootstrap" ? bootstrapping(state, situation) : state;
+  const owner = target.value.marker?.id;
+  const seesOtherCluster = reports.some(({ cluster }) => cluster !== undefined && cluster.id !== owner);
+  return search.isComplete && !seesOtherCluster ? continueAfterSeal(state, situation, search) : state;
+}
+
+/** The first step of a new, empty cluster. With a target, its first generation is founded like any other. */
+export function bootstrapping(from: Waiting, { config, target }: Situation): State {
+  if (target !== undefined)
+    return { kind: "claiming", from, founding: { id: config.candidate, generation: 1, source: undefined } };
+  return { kind: "opening", id: from.id, cluster: undefined, isFounder: true, source: { kind: "bootstrap" } };
+}
+
+function fromSpare(state: Spare, situation: Situation, search: Search): State {
+  const { id, cluster } = state;
+  const { config, successor, isOver } = situation;
+  if (successor !== undefined) return { kind: "adopting", id, cluster: successor };
+  if (isOver) return continueAfterSeal(state, situation, search);
+  if (wasRemoved(situation)) return { ...state, id: config.drawId() };
+  const members = membersWithSelf(situation);
+  if (members === undefined) return continueAfterSeal(state, situation, search);
+  return { kind: "opening", id, cluster, isFounder: false, source: { kind: "join", members } };
+}
+
+function fromRunning(state: Running, situation: Situation, search: Search): State {
+  const { exit, successor, peers } = situation;
+  const member = situation.member!;
+  const { id, cluster } = state;
+  if (member.cluster !== undefined && !isSameCluster(member.cluster, cluster))
+    return { ...state, cluster: member.cluster };
+  const retiring = (why: string): State => ({ kind: "retiring", id, cluster: cluster!, why });
+  if (member.error !== undefined) {
+    return member.error.code === "MEMBER_REMOVED" && cluster !== undefined
+      ? retiring(REMOVED)
+      : failed(state, member.error);
+  }
+  if (member.position.isSealed) {
+    // Replicas that close keep their members until the leader has uploaded the seal.
+    const isDone = exit === undefined || (exit.kind === "handover" && successor !== undefined);
+    if (isDone) return { kind: "opening", id, cluster, isFounder: false, source: { kind: "disk" } };
+    return stoppingOf(situation, search) ?? state;
+  }
+  if (successor !== undefined || hasLaterBackup(knowledgeOf(situation))) return retiring(REPLACED);
+  const reporters = peers.filter((peer) => peer.view?.removed.includes(id));
+  const ids = new Set(reporters.flatMap((peer) => peer.id ?? []));
+  // The voters that the member knows may all have been replaced, so use those that the reporters know.
+  if (reporters.some(({ view }) => isRemovalDurable(votersOf(view!), ids))) return retiring(REMOVED);
+  if (reporters.length > 0 && !state.isRemoved) return { ...state, isRemoved: true };
+  if (state.formingSince !== undefined && isFormed(state.formingSince, member, situation))
+    return { ...state, formingSince: undefined };
+  return stoppingOf(situation, search) ?? continueAfterSeal(state, situation, search);
+}
+
+function fromSealed(state: Sealed, situation: Situation, search: Search): State {
+  const { successor, reports } = situation;
+  if (successor === undefined) return continueAfterSeal(state, situation, search);
+  const views = viewsOf(successor, reports);
+  const own = { index: state.position.index, stateHash: state.stateHash };
+  const origin = views.find((view) => view.origin !== undefined && fitsOrigin(view.origin, own))?.origin;
+  if (origin !== undefined) return { kind: "rejoining", id: state.id, cluster: successor, origin, sealed: state };
+  // A member that has joined with a snapshot does not know the origin. So hear the leader first.
+  const hasHeard =
+    views.some(({ plan, position }) => plan !== undefined || position?.isSealed) ||
+    (views.length > 0 && turnsOver(search, situation) > 0);
+  return hasHeard ? { kind: "retiring", id: state.id, cluster: state.cluster, why: REPLACED } : state;
+}
+
+function fromRejoining(state: Rejoining, situation: Situation): State {
+  const { id, cluster, origin } = state;
+  const { config, view, plan, isOver } = situation;
+  // The founder may have died with its disk. A recovery then needs the sealed data.
+  if (view === undefined) return state.sealed;
+  if (isOver) return { kind: "retiring", id, cluster, why: REPLACED };
+  if (wasRemoved(situation)) {
+    const drawn = config.drawId();
+    return { ...state, id: drawn, sealed: { ...state.sealed, id: drawn } };
+  }
+  if (membersWithSelf(situation) !== undefined) {
+    return { kind: "opening", id, cluster, isFounder: false, source: { kind: "in place", origin } };
+  }
+  return plan?.settled.includes(id) ? { kind: "retiring", id, cluster, why: "the cluster needs no data here" } : state;
+}
+
+const REMOVED = "this member was removed";
+const REPLACED = "a later generation has replaced this member";
+
+/** Claims the next generation if the newest one is sealed, and its state is on this disk or in the target. */
+function continueAfterSeal(from: Claiming["from"], situation: Situation, search: Search): State {
+  if (!mayClaim(situation) || (from.kind === "running" && situation.member?.phase !== "running")) return from;
+  const founding = successorOf(knowledgeOf(situation));
+  if (founding === undefined) return from;
+  const isDownload = founding.source !== undefined && founding.source.replica === undefined;
+  const mayRestartInPlace = ({ hasData, id, view, shutdown }: Report): boolean =>
+    hasData &&
+    shutdown === "no" &&
+    (id === undefined || (view?.position?.isSealed === true && view.position.generation === founding.generation - 1));
+  if (isDownload && situation.reports.some(mayRestartInPlace) && turnsOver(search, situation) === 0) return from;
+  return { kind: "claiming", from, founding };
+}
+
+function mayClaim({ config, exit, target, claimFailure }: Situation): boolean {
+  const hasRead = target?.value !== undefined && target.failure === undefined;
+  return hasRead && claimFailure === undefined && exit === undefined && mayVote(config.policy, config.name);
+}
+
+/** Why a replica should give its founding up, if it has not sent its claim yet. */
+export function objectionToFounding(founding: Founding, situation: Situation): string | undefined {
+  const { config, exit, reports, successor } = situation;
+  if (exit?.kind === "close") return `${config.name} is closing`;
+  const hasWon = ({ cluster }: Report): boolean =>
+    cluster?.id === founding.id && cluster.generation === founding.generation;
+  if (successor !== undefined || reports.some(hasWon)) return "another replica has founded the generation";
+  return founding.recovery === undefined ? undefined : objectionToRecovery(situation);
+}
+
+function knowledgeOf(situation: Situation): Knowledge {
+  const { config, state, cluster, claim, target } = situation;
+  const sealed = state.kind === "sealed" ? state : undefined;
+  return {
+    cluster,
+    clusterToken: config.clusterToken,
+    own: sealed && ownSource(situation),
+    markerTime: sealed?.markerTime,
+    hasUsedTarget: sealed?.hasUsedTarget ?? true,
+    claim,
+    contents: target?.value,
+  };
+}
+
+function isFormed(since: number, { conf, cluster }: RunningMember, { config, now }: Situation): boolean {
+  const most = Math.min(config.policy.voters, config.policy.listed?.length ?? Infinity);
+  const hasGrown = !isJoint(conf) && conf.voters.length >= most - 1 + (most % 2);
+  return cluster !== undefined && (hasGrown || now - since >= FORMING_MS);
+}
+
+/** The member list, once the leader has added this replica. */
+function membersWithSelf({ id, peers }: Situation): readonly Member[] | undefined {
+  return peers.find(({ view }) => view?.members.some((member) => member.id === id))?.view?.members;
+}
+
+/** The leader has added this replica, and has given up before it has joined. */
+function wasRemoved({ id, peers }: Situation): boolean {
+  return peers.some(({ view }) => view?.removed.includes(id));
+}
+
+function viewsOf(cluster: ClusterIdentity, reports: readonly Report[]): readonly ClusterView[] {
+  return reports.flatMap((report) => (isSameCluster(report.cluster, cluster) ? (report.view ?? []) : []));
+}
+
+function votersOf({ members }: ClusterView): readonly MemberId[] {
+  return members.flatMap(({ id, isLearner }) => (isLearner ? [] : [id]));
+}

@@ -1,0 +1,155 @@
+/**
+ * Keeps a member from serving with a backup target that is not its cluster's (docs/internals/decisions/0056). Its writes
+ * would be in no backup, and the next start on an empty disk would go on with the other data.
+ */
+import { Catalog, type Contents } from "../../backup/catalog.ts";
+import type { Marker } from "../../backup/names.ts";
+import type { BackupOptions } from "../../backup/options.ts";
+import { OWN_TARGET, type Ownership, ownershipOf } from "../../backup/ownership.ts";
+import { encodeUtf8 } from "../../base/bytes.ts";
+import { deferred } from "../../base/deferred.ts";
+import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
+import { NO_CLUSTER } from "../../base/ids.ts";
+import { sleep } from "../../platform/clock.ts";
+import type { ReplicaObserver } from "../../replica/observer.ts";
+import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld } from "../../replica/options.ts";
+import type { Replica } from "../../replica/replica.ts";
+
+/** The message of the warning. */
+export const BACKUP_FAILED = "the backup has failed";
+/** A member with data waits this long for a target that it has used, which may name a later generation. */
+export const TARGET_WAIT_MS = 2_000;
+const RETRY_MS = 1_000;
+const PROPOSE_TIMEOUT_MS = 5_000;
+
+export interface TargetGuardOptions
+  extends Pick<ReplicaWorld, "clock" | "random" | "checksum" | "log" | "backupUrl" | "clusterToken"> {
+  readonly replica: Replica;
+  /** With a `target`. */
+  readonly backup: BackupOptions;
+  /** Called when `ownership` or `waitReason` may have changed. */
+  readonly onChange: () => void;
+}
+
+export class TargetGuard implements ReplicaObserver {
+  readonly catalog: Catalog;
+  /** As of the last read. Undefined until the target has responded, and the member knows its cluster. */
+  ownership: Ownership | undefined;
+  /** The last read. */
+  contents: Contents | undefined;
+  readonly #o: TargetGuardOptions;
+  readonly #targetId: number;
+  readonly #responded = deferred<void>();
+  /** During a rolling deploy to another URL, the state may name that one by now. */
+  #hasUsedTarget: boolean;
+  #failure: string | undefined;
+
+  constructor(options: TargetGuardOptions) {
+    this.#o = options;
+    this.catalog = new Catalog(options, options.backup.target!);
+    this.#targetId = targetIdOf(options);
+    this.#hasUsedTarget = options.replica.machine.generation.targetId === this.#targetId;
+  }
+
+  /** Why the member must not serve yet. A cluster that has used the target does not wait for it. */
+  get waitReason(): string | undefined {
+    return this.#hasUsedTarget || this.contents !== undefined ? undefined : waitingForTarget(this.#failure);
+  }
+
+  start(): void {
+    void this.#readFirst();
+  }
+
+  stop(): void {
+    this.catalog.abort();
+  }
+
+  onMembersChanged(): void {
+    this.#judge();
+  }
+
+  /** Resolves when the target has responded, or when the member need not wait for it any longer. */
+  async checked(): Promise<void> {
+    const { clock, replica } = this.#o;
+    do await Promise.race([this.#responded.promise, sleep(clock, TARGET_WAIT_MS), replica.stopped]);
+    while (this.waitReason !== undefined && replica.isRunning);
+  }
+
+  /**
+   * For the leader: reads the target, and claims it if the cluster is older than the target. Throws `CLUSTER_MISMATCH` if
+   * the cluster must not write there, and the errors of `Catalog`.
+   */
+  async requireOwn(): Promise<Contents & { readonly marker: Marker }> {
+    const { clock, replica, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#o;
+    let contents = this.#accept(await this.catalog.contents());
+    if (this.ownership?.kind === "unclaimed") {
+      const { clusterId: id, revision, generation } = replica.machine;
+      const time = Math.round(clock.wallNow());
+      const own = { id, peerId: replica.peerClusterId, clusterToken, generation: generation.number, revision, time };
+      contents = this.#accept({ ...contents, marker: await this.catalog.claim(own) });
+    }
+    const { ownership } = this;
+    if (ownership?.kind === "foreign") throw targetNotUsed(`it ${ownership.why}: ${OWN_TARGET}`);
+    if (ownership?.kind !== "own") throw targetNotUsed("another generation has replaced this cluster");
+    const { targetId, isSealed } = replica.machine.generation;
+    if (targetId !== this.#targetId && !isSealed) {
+      await replica.propose({ kind: "clusterTarget", targetId: this.#targetId }, clock.now() + PROPOSE_TIMEOUT_MS);
+    }
+    return { marker: contents.marker!, backups: contents.backups };
+  }
+
+  async #readFirst(): Promise<void> {
+    const { clock, log, replica } = this.#o;
+    do {
+      try {
+        const contents = await this.catalog.contents();
+        // The leader may have read newer ones meanwhile.
+        if (this.contents === undefined) this.#accept(contents);
+      } catch (cause) {
+        if (this.waitReason === undefined || !replica.isRunning) return;
+        const error = messageOf(cause);
+        if (error !== this.#failure) log.warn({ error }, BACKUP_FAILED);
+        this.#failure = error;
+        await sleep(clock, RETRY_MS);
+      }
+    } while (this.waitReason !== undefined && replica.isRunning);
+  }
+
+  #accept(contents: Contents): Contents {
+    this.contents = contents;
+    this.#judge();
+    this.#responded.resolve();
+    return contents;
+  }
+
+  #judge(): void {
+    const { replica, clusterToken, onChange } = this.#o;
+    const { clusterId: id, generation } = replica.machine;
+    this.#hasUsedTarget ||= generation.targetId === this.#targetId;
+    if (this.contents === undefined || id === NO_CLUSTER || this.ownership?.kind === "superseded") return;
+    const own = { id, peerId: replica.peerClusterId, generation: generation.number, clusterToken };
+    const ownership = ownershipOf({ ...own, hasUsedTarget: this.#hasUsedTarget }, this.contents);
+    this.ownership = ownership;
+    if (ownership.kind === "foreign" && !this.#hasUsedTarget) replica.fail(foreignTarget(ownership.why));
+    onChange();
+  }
+}
+
+/** See `Generation.targetId`. All targets without a URL have the same one. */
+export function targetIdOf({ checksum, backupUrl = "" }: Pick<ReplicaWorld, "checksum" | "backupUrl">): number {
+  return checksum(encodeUtf8(backupUrl)) + 1;
+}
+
+export function waitingForTarget(failure: string | undefined): string {
+  return `waiting for the backup target${failure === undefined ? "" : ` (${failure.replace(/^quorate: /, "")})`}`;
+}
+
+export function targetNotUsed(why: string): StoreError {
+  return new StoreError("CLUSTER_MISMATCH", { message: `quorate: the backup target is not used, because ${why}` });
+}
+
+function foreignTarget(why: string): StoreError {
+  return badConfig(
+    `the backup target ${why}, so this cluster's writes would be in no backup. Give it a backup URL of its own: a restored cluster needs a new one too. To go on with the data in the target instead, start with an empty directory (docs/operations/backup-and-restore.md#a-target-belongs-to-one-cluster)`,
+  );
+}

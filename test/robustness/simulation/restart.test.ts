@@ -1,0 +1,516 @@
+/** A start after a clean stop, the owner of a backup target, and the end of a shutdown, on virtual time (decision 56). */
+import { describe, expect, test } from "vitest";
+import { BACKUPS, MARKERS, nameOf } from "../../../src/backup/names.ts";
+import { messageOf } from "../../../src/base/errors.ts";
+import { acquireLock } from "../../../src/concurrency/lock.ts";
+import { recoverDirectory } from "../../../src/lifecycle/commands.ts";
+import { handOver } from "../../../src/lifecycle/local-replica.ts";
+import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { Server } from "../../../src/server/server.ts";
+import { MemoryTarget } from "../../../src/testing/memory-target.ts";
+import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { budget } from "../../support/budget.ts";
+import { FIVE, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
+import { listOf, peerUrlOf, type ReplicaOptions } from "../../support/simulated-replicas.ts";
+
+const LARGE = "large".repeat(10_000);
+const hostsOf = ({ replicas }: Rig) => [...replicas.running.keys()];
+const closeAll = (rig: Rig, limitMs = 2_000) =>
+  rig.world.settle(Promise.all(hostsOf(rig).map((host) => rig.replicas.close(host))), limitMs);
+const killAll = (rig: Rig) => hostsOf(rig).map((host) => rig.replicas.kill(host, "power loss"));
+const memberOf = ({ replicas }: Rig, host: string) => replicas.get(host).autopilot.member!;
+const filesOf = ({ world }: Rig, host: string) => world.settle(world.host(host).disk.list(""));
+const markersOf = ({ world }: Rig) => [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(MARKERS));
+const copyDisk = ({ world }: Rig, from: string, to: string) => world.host(from).disk.checkpoint()(world.host(to).disk);
+const serving = (rig: Rig) => hostsOf(rig).filter((host) => rig.stateOf(host).isReady);
+const asList = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names), backup: {} });
+
+async function whole(rig: Rig, limitMs = 3_000): Promise<void> {
+  const voters = hostsOf(rig).length >= 3 ? 3 : 1;
+  await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === voters, limitMs);
+}
+
+/** A cluster with a large value, which is only in the value log, after a clean stop. */
+async function stopped(seed: number, hosts: readonly string[], options: Parameters<typeof setUp>[1] = withBackup()) {
+  const rig = setUp(seed, options);
+  await rig.start(hosts);
+  await whole(rig);
+  await rig.world.settle(rig.replicas.get("a").client.put("large", LARGE));
+  await rig.put("a", "1");
+  await closeAll(rig);
+  return rig;
+}
+
+async function expectAgreement(rig: Rig, value: string): Promise<void> {
+  await rig.put(hostsOf(rig)[0]!, value);
+  await rig.world.runFor(500);
+  expect(new Set(hostsOf(rig).map((host) => memberOf(rig, host).status().stateHash)).size).toBe(1);
+  for (const host of hostsOf(rig)) {
+    const { kvs } = await rig.world.settle(rig.replicas.get(host).client.get("large", { serializable: true }));
+    expect([kvs[0]?.text() === LARGE, await rig.get(host)]).toEqual([true, value]);
+  }
+  expect(rig.replicas.failures).toEqual([]);
+}
+
+/** The world's target, with a list of the backups that were moved and of the prefixes that were listed. */
+function observed({ world }: Rig) {
+  const inner = world.backupTarget.through(world.clock);
+  const [moved, listed]: [string[], string[]] = [[], []];
+  const note = (name: string): string => (name.startsWith(BACKUPS) && moved.push(name), name);
+  const target: BackupTarget = {
+    ...inner,
+    put: (name, chunks, signal) => inner.put(note(name), chunks, signal),
+    get: (name, signal) => inner.get(note(name), signal),
+    list: (prefix, signal) => (listed.push(prefix), inner.list(prefix, signal)),
+  };
+  return { moved, listed, options: { backup: { target, intervalMs: INTERVAL_MS } } };
+}
+
+async function expectNoCopy(rig: Rig, hosts = hostsOf(rig)): Promise<void> {
+  for (const host of hosts) expect((await filesOf(rig, host)).join(), host).not.toMatch(/removed|state-[2-9]|claim/);
+}
+
+/** The name of the state database changes with each snapshot that a member gets. */
+const statesOf = (rig: Rig, hosts: readonly string[]) =>
+  Promise.all(
+    hosts.map(async (host) => (await filesOf(rig, host)).filter((name) => /^(state|removed|claim)/.test(name))),
+  );
+
+describe("a restart with the disks", () => {
+  test.each<[string, readonly string[], Parameters<typeof setUp>[1]]>([
+    ["one replica", ["a"], withBackup()],
+    ["three", THREE, withBackup()],
+    ["five", FIVE, withBackup()],
+    ["a list", THREE, asList(THREE)],
+  ])("of %s copies, downloads and uploads nothing, ten times", async (_, hosts, options) => {
+    const rig = await stopped(1, hosts, options);
+    const before = await statesOf(rig, hosts);
+    for (let restart = 0; restart < 10; restart++) {
+      const { moved, listed, options } = observed(rig);
+      await rig.start(hosts, options);
+      await whole(rig, 1_000);
+      await rig.world.runFor(3 * INTERVAL_MS);
+      expect({ moved, listsMarkers: listed.includes(MARKERS) }).toEqual({ moved: [], listsMarkers: false });
+      await expectAgreement(rig, `restart ${restart}`);
+      await closeAll(rig);
+    }
+    expect(await statesOf(rig, hosts)).toEqual(before);
+    expect(rig.warnings.filter((line) => !/not connected|rejected/.test(line))).toEqual([]);
+  });
+
+  test("one after the other copies nothing either, although the first has gone on alone", async () => {
+    const rig = await stopped(2, THREE);
+    const before = await statesOf(rig, THREE);
+    for (const host of THREE) {
+      await rig.start([host]);
+      await rig.ready();
+      await rig.put(host, host);
+      await rig.world.runFor(3 * INTERVAL_MS);
+    }
+    await whole(rig);
+    await expectAgreement(rig, "2");
+    expect(await statesOf(rig, THREE)).toEqual(before);
+  });
+
+  test("uploads the first write, and the data if the upload of the seal is missing", async () => {
+    const rig = await stopped(3, ["a"]);
+    await rig.start(["a"]);
+    const { header } = await rig.put("a", "2");
+    await rig.until(() => backupsOf(rig)[0]!.revision === header.revision, INTERVAL_MS + 1_100);
+    await closeAll(rig);
+    rig.world.backupTarget.objects.delete(nameOf(backupsOf(rig)[0]!));
+    await rig.start(["a"]);
+    await rig.until(() => backupsOf(rig)[0]!.generation === 3, 1_000);
+  });
+
+  test("an empty replica leaves the founding to a disk", async () => {
+    const rig = await stopped(4, THREE);
+    const { moved, options } = observed(rig);
+    await rig.start(["a"], options);
+    rig.world.host("a").disk.stall(2_000);
+    await rig.start(["x"], options);
+    await rig.ready(10_000);
+    expect([moved, rig.replicas.voters]).toEqual([[], ["a"]]);
+  });
+
+  test("a disk joins in place if an empty replica has founded the generation from the backup", async () => {
+    const rig = await stopped(5, THREE);
+    const before = await statesOf(rig, ["a", "b"]);
+    await rig.start(["x"]);
+    await rig.ready();
+    await rig.start(["a", "b"]);
+    await whole(rig);
+    await expectAgreement(rig, "2");
+    expect(await statesOf(rig, ["a", "b"])).toEqual(before);
+  });
+
+  test("a disk that has missed a generation moves its data aside", async () => {
+    const rig = await stopped(6, THREE);
+    await rig.start(["a"]);
+    await rig.put("a", "2");
+    await closeAll(rig);
+    await rig.start(["b"]);
+    await rig.ready();
+    expect(await rig.get("b")).toBe("2");
+    await rig.start(["a", "c"]);
+    await whole(rig);
+    await expectAgreement(rig, "3");
+    expect(await filesOf(rig, "c")).toContain("removed");
+  });
+
+  test("a disk that the cluster does not need moves its data aside", async () => {
+    const rig = await stopped(7, THREE);
+    await rig.start(THREE, { autopilot: { ...rig.replicas.platform, voters: 1, standbys: 0 } });
+    await rig.ready();
+    await rig.world.runFor(500);
+    expect(rig.replicas.withRole("spare")).toHaveLength(2);
+    for (const host of rig.replicas.withRole("spare")) expect(await filesOf(rig, host)).not.toContain("wal");
+  });
+
+  test("a corrupt disk claims nothing, so the others go on", async () => {
+    const rig = await stopped(8, THREE);
+    await rig.world.settle(rig.world.host("a").disk.remove("tail"));
+    await rig.start(["a"]);
+    await rig.world.runFor(1_000);
+    expect([rig.replicas.failures.join(), markersOf(rig).length]).toEqual([expect.stringContaining("WAL_CORRUPT"), 1]);
+    await rig.start(["b", "c"]);
+    await rig.ready();
+    expect(await rig.get("b")).toBe("1");
+  });
+
+  test("the sealed disks are still there for a recovery if the founder dies with its own", async () => {
+    const rig = await stopped(9, THREE);
+    for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
+    await rig.start(THREE);
+    await rig.until(() => rig.replicas.withRole("spare").length > 0, 1_000);
+    const founder = THREE.find((host) => rig.replicas.get(host).autopilot.member !== undefined)!;
+    rig.wipe(founder);
+    for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
+    const [survivor] = hostsOf(rig) as [string];
+    const recovery = await rig.world.settle(rig.replicas.get(survivor).autopilot.recover({}), 30_000);
+    expect(recovery).toMatchObject({ source: { kind: "replica" }, generation: 3 });
+    await rig.ready(5_000);
+    await expectAgreement(rig, "2");
+  });
+
+  test.each([
+    ["one replica", ["a"], 1],
+    ["three", THREE, budget(23, 1)],
+  ] as const)("of %s survives a power loss at each step", async (_, hosts, stride) => {
+    let crashes = 0;
+    for (let steps = 0, isDone = false; !isDone; steps += stride) {
+      const rig = await stopped(10, hosts);
+      await rig.start(hosts);
+      for (let i = 0; i < steps; i++) await rig.world.step();
+      isDone = rig.replicas.areReady && rig.replicas.voters.length === hosts.length;
+      for (const host of hosts) rig.replicas.kill(host, steps % 2 === 0 ? "power loss" : "torn write");
+      await rig.start(hosts);
+      await whole(rig, 30_000);
+      expect(await rig.get("a")).toBe("1");
+      await expectAgreement(rig, "2");
+      expect(markersOf(rig)).toHaveLength(2);
+      crashes += 1;
+    }
+    expect(crashes).toBeGreaterThan(20);
+  });
+
+  test("a crash between the seal and its flush costs no write", async () => {
+    const rig = await started(11, THREE, withBackup());
+    for (const host of THREE) void rig.replicas.close(host);
+    await rig.until(() => THREE.some((host) => memberOf(rig, host).replica.machine.generation.isSealed), 5_000);
+    killAll(rig);
+    await rig.start(THREE);
+    await whole(rig, 15_000);
+    expect([await rig.get("a"), markersOf(rig).length]).toEqual(["1", 2]);
+  });
+});
+
+describe("copies of a sealed directory", () => {
+  test("that cannot reach each other: one serves", async () => {
+    const rig = await stopped(20, ["a"]);
+    copyDisk(rig, "a", "x");
+    const heal = partition(rig, ["a"], ["x"]);
+    await rig.start(["a", "x"]);
+    await rig.world.runFor(15_000);
+    expect(serving(rig)).toHaveLength(1);
+    heal();
+    await rig.ready(5_000);
+    await expectAgreement(rig, "2");
+    await expectNoCopy(rig);
+  });
+
+  test("of a whole cluster become different members of one", async () => {
+    const rig = await stopped(21, THREE);
+    for (const host of ["a", "b"]) copyDisk(rig, host, `${host}2`);
+    await rig.start([...THREE, "a2", "b2"]);
+    await whole(rig);
+    await expectAgreement(rig, "2");
+    expect(new Set(hostsOf(rig).map((host) => memberOf(rig, host).id)).size).toBe(5);
+  });
+
+  test("from after a claim that has not reached the target: one serves", async () => {
+    const rig = await stopped(22, ["a"]);
+    rig.world.backupTarget.fault = "full";
+    await rig.start(["a"]);
+    await rig.until(() => /cannot found/.test(rig.stateOf("a").reason!), 1_000);
+    await closeAll(rig);
+    expect(await filesOf(rig, "a")).toContain("claim");
+    rig.world.backupTarget.fault = undefined;
+    copyDisk(rig, "a", "x");
+    partition(rig, ["a"], ["x"]);
+    await rig.start(["a", "x"]);
+    await rig.world.runFor(15_000);
+    expect(serving(rig)).toHaveLength(1);
+  });
+});
+
+describe("replicas with a target each take turns", () => {
+  async function expectOneCluster(seed: number, isLate: "discovery" | "target") {
+    const rig = setUp(seed);
+    const isEarly = (): boolean => rig.world.clock.now() < 25_000;
+    const discovery = async () => {
+      if (isLate === "discovery" && isEarly()) throw new Error("no record");
+      return THREE.map(peerUrlOf);
+    };
+    for (const host of THREE) {
+      const target = new MemoryTarget().through(rig.world.clock, () => isLate === "target" && isEarly());
+      await rig.start([host], { autopilot: { discovery }, backup: { target } });
+    }
+    await whole(rig, 30_000);
+    await rig.put("a", "1");
+    expect([await rig.get("b"), await rig.get("c")]).toEqual(["1", "1"]);
+  }
+
+  test.each([30, 31, 32])("if discovery works late (seed %i)", (seed) => expectOneCluster(seed, "discovery"));
+  test.each([30, 31, 32])("if the targets work late (seed %i)", (seed) => expectOneCluster(seed, "target"));
+
+  test.each(THREE)("if the target of %s is down", async (broken) => {
+    const rig = setUp(33);
+    for (const host of THREE) {
+      const target = new MemoryTarget().through(rig.world.clock, () => host === broken);
+      await rig.start([host], { autopilot: { discovery: THREE.map(peerUrlOf) }, backup: { target } });
+    }
+    await rig.world.runFor(30_000);
+    expect(new Set(THREE.map((host) => rig.stateOf(host).clusterId)).size).toBe(1);
+    expect(serving(rig).length).toBeGreaterThan(0);
+  });
+});
+
+describe("a target", () => {
+  /** Replaces the contents of the target with those of another cluster. */
+  async function giveAway({ world }: Rig): Promise<void> {
+    const other = await stopped(49, ["a"]);
+    world.backupTarget.objects.clear();
+    for (const entry of other.world.backupTarget.objects) world.backupTarget.objects.set(...entry);
+  }
+
+  test.each(["sealed", "running"])("without its markers still stops an old disk that was %s", async (how) => {
+    const rig = await started(40, ["a"], withBackup());
+    if (how === "sealed") await closeAll(rig);
+    else {
+      await rig.world.runFor(2_000);
+      killAll(rig);
+    }
+    await rig.start(["x"]);
+    if (how === "running") await rig.world.settle(rig.replicas.get("x").autopilot.recover({}));
+    await rig.put("x", "2");
+    await closeAll(rig);
+    for (const name of markersOf(rig)) rig.world.backupTarget.objects.delete(name);
+    await rig.start(["a"]);
+    await expect(rig.get("a")).rejects.toThrow();
+    expect([rig.stateOf("a").reason, markersOf(rig)]).toEqual([expect.stringContaining("a later generation"), []]);
+    expect(await filesOf(rig, "a")).toContain("wal");
+  });
+
+  test.each(["an empty disk", "a copy of the disk"])("is not for another cluster token, with %s", async (disk) => {
+    const rig = await stopped(41, ["a"]);
+    if (disk !== "an empty disk") copyDisk(rig, "a", "x");
+    const before = new Map(rig.world.backupTarget.objects);
+    await rig.start(["x"], { clusterToken: "preview" });
+    await rig.world.runFor(15_000);
+    expect(rig.stateOf("x").reason).toContain("belongs to another clusterToken");
+    const refusal = await rig.world.settle(rig.replicas.get("x").autopilot.recover({})).catch(messageOf);
+    expect([refusal, rig.world.backupTarget.objects]).toEqual([
+      expect.stringContaining("another clusterToken"),
+      before,
+    ]);
+    await rig.start(["a"]);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test.each(["responds", "is down at first", "has no markers"])(
+    "of another cluster, which %s, is refused by a cluster that has never used it",
+    async (how) => {
+      const rig = await started(42, ["a"], () => ({ listenPeerUrl: undefined }));
+      await closeAll(rig);
+      await giveAway(rig);
+      const { backupTarget } = rig.world;
+      if (how === "has no markers") for (const name of markersOf(rig)) backupTarget.objects.delete(name);
+      if (how === "is down at first") backupTarget.fault = "down";
+      const before = new Map(backupTarget.objects);
+      const [{ client }] = (await rig.start(["a"], { backup: {} })) as [ReturnType<Rig["replicas"]["get"]>];
+      let hasWritten = false;
+      client.put("key", "lost", { timeoutMs: 60_000 }).then(
+        () => (hasWritten = true),
+        () => {},
+      );
+      await rig.world.runFor(20_000);
+      if (how === "is down at first") expect(rig.stateOf("a").reason).toContain("waiting for the backup target");
+      backupTarget.fault = undefined;
+      await rig.world.runFor(2_000);
+      expect(rig.replicas.failures.join()).toMatch(/BAD_CONFIG.*a backup URL of its own/);
+      expect([hasWritten, backupTarget.objects]).toEqual([false, before]);
+    },
+  );
+
+  test("of another cluster stops a new replica of a rolling deploy, and not the cluster", async () => {
+    const rig = await started(43, THREE);
+    await giveAway(rig);
+    await rig.start(["x"], { backup: {} });
+    await rig.until(() => rig.replicas.failures.length > 0 || rig.stateOf("x").isReady, 5_000);
+    expect(rig.replicas.failures.join()).toMatch(/^x: BAD_CONFIG.*backup target belongs to cluster/);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test("that another cluster has taken stops no member, not even at a restart, and delays no stop", async () => {
+    const rig = await started(44, THREE, withBackup());
+    await rig.world.runFor(2_000);
+    await giveAway(rig);
+    killAll(rig);
+    await rig.start(THREE);
+    await whole(rig, 5_000);
+    await rig.put("a", "2");
+    await closeAll(rig, 1_000);
+    expect(rig.replicas.failures).toEqual([expect.stringMatching(/BACKUP_INCOMPLETE.*belongs to cluster/)]);
+  });
+
+  test("that names another founder of the same generation stops this one, and leaves its data", async () => {
+    const rig = await stopped(45, ["a"]);
+    copyDisk(rig, "a", "x");
+    await rig.world.settle(recoverDirectory(rig.world.host("x").boot(), { lockDelayMs: 0 }));
+    rig.world.host("x").kill("process");
+    await rig.start(["a"]);
+    await rig.ready();
+    rig.replicas.withoutTarget.add("x");
+    await rig.start(["x"]);
+    await rig.put("x", "fork");
+    rig.replicas.withoutTarget.clear();
+    await rig.world.runFor(6_500);
+    expect([serving(rig), await rig.get("a")]).toEqual([["a"], "1"]);
+    await expect(rig.put("x", "again")).rejects.toMatchObject({ outcome: "rejected" });
+    expect(await filesOf(rig, "x")).toContain("wal");
+  });
+
+  test.each(["a later generation", "another cluster"])("with %s stops a member without the autopilot", async (what) => {
+    const rig = await started(
+      46,
+      ["a"],
+      what === "another cluster" ? () => ({ listenPeerUrl: undefined }) : withBackup(),
+    );
+    const { world } = rig;
+    await world.runFor(2_000);
+    killAll(rig);
+    if (what === "another cluster") await giveAway(rig);
+    else {
+      await rig.start(["x"]);
+      await world.settle(rig.replicas.get("x").autopilot.recover({}));
+    }
+    const process = world.host("a").boot();
+    const backup = { target: world.backupTarget.through(process.clock) };
+    const opening = Server.open(process, { name: "a", bootstrap: { kind: "alone" }, backup });
+    await expect(world.settle(opening)).rejects.toThrow(
+      what === "another cluster" ? "belongs to cluster" : "a later generation",
+    );
+  });
+});
+
+describe("a stop of all replicas", () => {
+  test.each(["is down", "is too slow", "fails after the seal"])("says so if the target %s", async (how) => {
+    const rig = await started(50, THREE, withBackup({ intervalMs: 60_000 }));
+    const { backupTarget } = rig.world;
+    if (how === "is down") backupTarget.fault = "down";
+    if (how === "is too slow") backupTarget.latencyMs = 1_500;
+    const leader = rig.replicas.leader!;
+    const closing = Promise.all(THREE.map((host) => rig.replicas.close(host)));
+    if (how === "fails after the seal") {
+      await rig.until(() => THREE.some((host) => memberOf(rig, host).replica.machine.generation.isSealed), 5_000);
+      backupTarget.fault = "hanging";
+    }
+    await rig.world.settle(closing, 21_000);
+    expect(rig.replicas.failures, leader).toEqual([expect.stringMatching(/BACKUP_INCOMPLETE.*in no backup/)]);
+    backupTarget.fault = undefined;
+    backupTarget.latencyMs = 5;
+    await rig.start(THREE);
+    await whole(rig, 5_000);
+    expect(await rig.get("a")).toBe("1");
+  });
+
+  test("of a list, one after the other, says so although the last has no quorum", async () => {
+    const rig = await started(51, THREE, asList(THREE));
+    for (const host of THREE) {
+      await rig.close(host);
+      await rig.world.runFor(3_000);
+    }
+    expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: BACKUP_INCOMPLETE/)]);
+  });
+
+  test("has no error if a backup has all writes, although the target is down", async () => {
+    const rig = await started(52, ["a"], withBackup());
+    await rig.world.runFor(2 * INTERVAL_MS);
+    rig.world.backupTarget.fault = "down";
+    await closeAll(rig, 21_000);
+    expect(rig.replicas.failures).toEqual([]);
+  });
+
+  test("a rolling deploy has no error, although the target is down", async () => {
+    const rig = await started(53, THREE, withBackup());
+    rig.world.backupTarget.fault = "down";
+    for (const host of THREE) {
+      await rig.put(host, host);
+      await rig.start([`${host}2`]);
+      await rig.ready(10_000);
+      await rig.close(host);
+    }
+    expect(rig.replicas.failures).toEqual([]);
+  });
+
+  test.each(["no successor", "no quorum", "no target"])(
+    "handover() and close() fit into 30 s with %s",
+    async (what) => {
+      const rig = await started(54, THREE, withBackup());
+      const { world, replicas } = rig;
+      const host = replicas.leader!;
+      const others = THREE.filter((each) => each !== host);
+      await world.settle(acquireLock(replicas.get(host).client, "lock"));
+      if (what === "no target") {
+        world.backupTarget.fault = "hanging";
+        for (const other of others) void replicas.close(other);
+      } else if (what === "no quorum") for (const other of others) replicas.kill(other);
+      else {
+        await rig.start(["x"]);
+        await rig.until(() => rig.stateOf("x").role === "joining", 1_000);
+        world.host("x").disk.stall(true);
+      }
+      await world.settle(
+        handOver(replicas.get(host).autopilot).then(() => replicas.close(host)),
+        28_000,
+      );
+    },
+  );
+
+  test("has time for the upload after a handover that has found no successor", async () => {
+    const rig = await started(55, ["a"], withBackup({ intervalMs: 60_000 }));
+    const { world, replicas } = rig;
+    await rig.start(["x"]);
+    await rig.until(() => rig.stateOf("x").role === "joining", 1_000);
+    world.host("x").disk.stall(true);
+    const startedAt = world.clock.now();
+    await world.settle(handOver(replicas.get("a").autopilot));
+    expect(world.clock.now() - startedAt).toBeGreaterThan(10_000);
+    replicas.kill("x");
+    await world.runFor(100);
+    world.backupTarget.latencyMs = 100;
+    await world.settle(replicas.close("a"), 20_500 - (world.clock.now() - startedAt));
+    expect([backupsOf(rig)[0]!.isSealed, replicas.failures]).toEqual([true, []]);
+  });
+});
