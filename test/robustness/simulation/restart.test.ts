@@ -56,12 +56,18 @@ async function expectAgreement(rig: Rig, value: string): Promise<void> {
 function observed({ world }: Rig) {
   const inner = world.backupTarget.through(world.clock);
   const [moved, listed]: [string[], string[]] = [[], []];
-  const note = (name: string): string => (name.startsWith(BACKUPS) && moved.push(name), name);
+  const note = (name: string): string => {
+    if (name.startsWith(BACKUPS)) moved.push(name);
+    return name;
+  };
   const target: BackupTarget = {
     ...inner,
     put: (name, chunks, signal) => inner.put(note(name), chunks, signal),
     get: (name, signal) => inner.get(note(name), signal),
-    list: (prefix, signal) => (listed.push(prefix), inner.list(prefix, signal)),
+    list(prefix, signal) {
+      listed.push(prefix);
+      return inner.list(prefix, signal);
+    },
   };
   return { moved, listed, options: { backup: { target, intervalMs: INTERVAL_MS } } };
 }
