@@ -340,7 +340,7 @@ export class Lifecycle implements Stage {
     const deadline = clock.now() + TARGET_WAIT_MS;
     while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
     this.#look();
-    await this.#host.start();
+    await this.#host.start(isFounder);
     return { kind: "running", id, cluster, isRemoved: false, formingSince: isFounder ? clock.now() : undefined };
   }
 

@@ -149,12 +149,12 @@ export class MemberHost {
   }
 
   /** Starts the loaded member. */
-  async start(): Promise<void> {
+  async start(isFounder: boolean): Promise<void> {
     const { processClock, config, metrics, wake, isSuperseded, status, formed } = this.#o;
     const { clock, log } = this.#o.world;
     const opened = this.#loaded;
     const observer = { onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake, onFailure: wake };
-    const autopilot = { opened, observer, isSuperseded, status, formed, onTargetRead: wake };
+    const autopilot = { opened, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
     this.#hosted = { kind: "absent" };
     const server = await Server.open({ ...this.#world, clock: processClock, autopilot }, this.#options, metrics);
     const { replica, backups } = server;

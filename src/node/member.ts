@@ -97,15 +97,8 @@ async function withTarget({ url, ...backup }: BackupOptions): Promise<BackupOpti
   return url === undefined ? backup : { ...backup, target: await openBackupUrl(url) };
 }
 
-/**
- * Opens a member in this thread. Throws the errors of `Node.open`. A sealed member serves only snapshots, so it is an error
- * without `mayBeSealed`.
- */
-export async function openMember(
-  options: MemberOptions,
-  { log, signal }: MemberHooks,
-  mayBeSealed: boolean = false,
-): Promise<Server> {
+/** Opens a member in this thread. Throws the errors of `Node.open`. */
+export async function openMember(options: MemberOptions, { log, signal }: MemberHooks): Promise<Server> {
   const { peers, clusterToken, skipWaitForPeers, join } = options;
   const throwIfAborted = (): void => {
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
@@ -136,7 +129,7 @@ export async function openMember(
     const server = await Server.open(world, { ...serverOptions, bootstrap }, metrics, aborted.promise);
     if (signal?.aborted === true) await server.close({ transferLeadership: false });
     throwIfAborted();
-    if (!mayBeSealed) await stopIfSealed(server, world);
+    await stopIfSealed(server, world);
     // A member may also stop by itself, after a fatal error.
     void server.stopped.then(() => metrics.close());
     return server;

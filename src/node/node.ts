@@ -282,7 +282,10 @@ export class Node implements AsyncDisposable {
     return this.#replica.recover({ dryRun: options.dryRun, lockDelayMs: options.lockDelayMs });
   }
 
-  /** Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. */
+  /**
+   * Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. If all replicas
+   * stop while writes are in no backup, the leader's has `BACKUP_INCOMPLETE`.
+   */
   get closed(): Promise<StoreError | undefined> {
     return this.#replica.stopped;
   }
@@ -306,7 +309,7 @@ export class Node implements AsyncDisposable {
    *
    * A standby takes over. If there are too few, and the exits would take the quorum, the replicas that stay become the
    * only voters. Otherwise, without a successor, the replica keeps its vote and its data. Resolves when the cluster does
-   * not need this replica any more, and after `closeTimeoutMs` at the latest. Throws `BAD_CONFIG` without the autopilot.
+   * not need this replica any more, and after `closeTimeoutMs` at the latest. `close()` shares that time. Throws `BAD_CONFIG` without the autopilot.
    */
   async handover(): Promise<void> {
     if (!this.#hasAutopilot) throw badConfig("handover() needs the autopilot");

@@ -8,7 +8,6 @@ import { check, count, firstArgument, flag, func, object, type Schema, text } fr
 import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
-import { silent } from "../platform/log.ts";
 import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { nodeChecksum } from "../platform/node/checksum.ts";
 import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
@@ -19,8 +18,7 @@ import { requireEmpty, restoreDataDir } from "../replica/restore.ts";
 import { decodeMember, memberKey } from "../state-machine/records.ts";
 import { openDataDir, probeDataDir } from "../storage/data-dir.ts";
 import { inspectSnapshot, type SnapshotSummary } from "../storage/snapshot-file.ts";
-import { openMember } from "./member.ts";
-import { openRouter } from "./router.ts";
+import { Node } from "./node.ts";
 
 export type { SnapshotSummary } from "../storage/snapshot-file.ts";
 
@@ -87,20 +85,12 @@ export async function saveStoppedSnapshot(dir: string, file: string, options: Sa
   if ((await probeDataDir(world.disk)) === "empty") {
     throw badConfig(`there is no member in ${dir}`);
   }
-  // This member has no address, so it cannot reach other members. In a multi-member cluster, it commits nothing.
-  const member = { dir, name: await nameIn(world) };
-  const router = await openRouter(member, false, undefined);
-  const server = await openMember(member, { log: silent }, true);
-  try {
-    router.setMember(server);
-    await saveSnapshot(router.client(), file, options);
-  } finally {
-    await router.close();
-    await server.close({ transferLeadership: false });
-  }
+  // This node has no address, so it cannot reach other members. In a multi-member cluster, it commits nothing.
+  await using node = await Node.open({ dir, name: await nameIn(world) });
+  await saveSnapshot(node.client(), file, options);
 }
 
-/** Reads the member's stored name. Without it, a start would rename the member. */
+/** Reads the member's stored name. Without it, `Node.open` would rename the member. */
 async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
   const { identity, state, close } = await openDataDir(disk, { checksum });
   try {

@@ -60,6 +60,8 @@ interface AutopilotHooks {
   readonly opened: OpenedMember;
   /** Whether the replica knows of a later generation. The member then serves nobody. */
   isSuperseded(): boolean;
+  /** The replica has just founded the generation of this member. */
+  readonly isFounder: boolean;
   onTargetRead(): void;
   readonly observer: ReplicaObserver;
   status(): AutopilotStatus | undefined;
@@ -177,7 +179,7 @@ export class Server implements Service {
       else if (this.isSuperseded)
         replica.fail(new StoreError("CLUSTER_MISMATCH", { message: `${SUPERSEDED}. ${REJOIN}` }));
     };
-    const guard = (this.targetGuard = backup && new TargetGuard({ ...deps, backup, onChange }));
+    const guard = (this.targetGuard = backup && new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget: autopilot?.isFounder === true }));
     const backups = (this.backups = guard && new Backups({ ...deps, backup: backup!, guard }));
     if (guard !== undefined || autopilot !== undefined) replica.fence = () => this.#fence();
     this.#listeners = new Listeners(this, deps);

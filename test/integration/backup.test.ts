@@ -1,5 +1,5 @@
 /** Automatic backups of real members, to a directory. */
-import { cpSync } from "node:fs";
+import { cpSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { listBackups, Node, type NodeOptions, restoreSnapshot, snapshotStatus, withLock } from "../../src/index.ts";
@@ -58,7 +58,37 @@ test.each([false, true])("after a crash, it waits for recover() (thread: %s)", a
   await using node = await Node.open({ dir: join(root, "data"), thread, backup: { url: `file:${root}/copy` } });
   expect(node.status).toMatchObject({ isReady: false, reason: expect.stringContaining("has not stopped cleanly") });
   expect(await node.recover({ lockDelayMs: 0 })).toMatchObject({ source: { kind: "backup", revision }, generation: 2 });
+  expect(node.isReady).toBe(true);
   expect(await node.client().getText("key")).toBe("1");
+});
+
+test("a restored cluster does not start with the old URL, and starts with a new one", async () => {
+  const root = temporaryDir();
+  const [url, dir] = [`file:${root}/target`, join(root, "restored")];
+  await using first = await Node.open({ backup: { url, intervalMs: 50 } });
+  await backedUp(first, url, "1");
+  await restoreSnapshot({ file: url, dir });
+  for (const autopilot of [undefined, false]) {
+    const rejection = { code: "BAD_CONFIG", message: expect.stringContaining("a backup URL of its own") };
+    await expect(Node.open({ dir, autopilot, log: silent, backup: { url } })).rejects.toMatchObject(rejection);
+  }
+  await using restored = await Node.open({ dir, backup: { url: `file:${root}/new` } });
+  expect(await restored.client().getText("key")).toBe("1");
+});
+
+test.each([false, true])("a stop says so if its writes are in no backup (thread: %s)", async (thread) => {
+  const root = temporaryDir();
+  const options = { dir: join(root, "data"), thread, log: silent, backup: { url: `file:${root}/volume/target` } };
+  const node = await Node.open({ ...options, autopilot: { closeTimeoutMs: 500 } });
+  await node.ready();
+  await expect.poll(() => listBackups(options.backup.url), POLL).not.toEqual([]);
+  renameSync(`${root}/volume`, `${root}/unmounted`);
+  writeFileSync(`${root}/volume`, "");
+  await node.client().put("key", "1");
+  await node.close();
+  expect(await node.closed).toMatchObject({ code: "BACKUP_INCOMPLETE" });
+  await using next = await Node.open(options);
+  expect(await next.client().getText("key")).toBe("1");
 });
 
 test("a seal and a recovery go on with the data of a member that has started from a checkpoint", async () => {

@@ -27,6 +27,8 @@ export interface TargetGuardOptions
   readonly replica: Replica;
   /** With a `target`. */
   readonly backup: BackupOptions;
+  /** The member's replica has just won the marker of its generation there. */
+  readonly hasClaimedTarget: boolean;
   /** Called when `ownership` or `waitReason` may have changed. */
   readonly onChange: () => void;
 }
@@ -48,7 +50,7 @@ export class TargetGuard implements ReplicaObserver {
     this.#o = options;
     this.catalog = new Catalog(options, options.backup.target!);
     this.#targetId = targetIdOf(options);
-    this.#hasUsedTarget = options.replica.machine.generation.targetId === this.#targetId;
+    this.#hasUsedTarget = options.hasClaimedTarget || options.replica.machine.generation.targetId === this.#targetId;
   }
 
   /** Why the member must not serve yet. A cluster that has used the target does not wait for it. */

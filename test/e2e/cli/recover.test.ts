@@ -1,6 +1,8 @@
 /** `quorate recover`, on replicas with worker threads. */
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { Node, withLock } from "../../../src/index.ts";
+import { silent } from "../../../src/platform/log.ts";
 import { quorate } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { openNode } from "../../support/node.ts";
@@ -32,3 +34,30 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   const { kvs, header } = await empty.client().get("key");
   expect([kvs[0]?.text(), header.revision]).toEqual(["kept", result.revision]);
 });
+
+test.each([false, true])(
+  "a sealed directory without its target names a command that needs no port (autopilot: %s)",
+  async (autopilot) => {
+    const root = temporaryDir();
+    const dir = join(root, "data");
+    {
+      await using node = await Node.open({ dir, name: "mine", backup: { url: `file:${root}/target` } });
+      await node.client().put("key", "kept");
+    }
+    const command = `quorate recover --data-dir ${dir}`;
+    if (autopilot) {
+      await using node = await Node.open({ dir, autopilot, log: silent });
+      await expect.poll(() => node.status.reason).toContain(command);
+    } else await expect(Node.open({ dir, log: silent })).rejects.toThrow(command);
+
+    const recover = (...flags: string[]) => quorate(["recover", "--data-dir", dir, ...flags]);
+    expect((await recover("--dry-run")).stdout).toMatch(
+      /^source: replica mine.*\nmay be lost: nothing\nNothing was changed/,
+    );
+    const { revision } = JSON.parse((await recover("--lock-delay", "0s", "-w", "json")).stdout);
+    expect((await recover()).stderr).toContain("is not sealed");
+    await using node = await Node.open({ dir, autopilot });
+    expect(await node.client().getText("key")).toBe("kept");
+    expect(await withLock(node.client(), "lock", (lock) => lock.fencingToken)).toBeGreaterThan(revision);
+  },
+);

@@ -93,3 +93,18 @@ test("a report above 1 MiB is not accepted", async () => {
   await world.runFor(500);
   expect(voter!.takeReports()).toHaveLength(0);
 });
+
+test("the last report of a replica that has closed is returned once more", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const commands = { onBootstrap: async () => {}, onRecover: () => Promise.reject(new Error("no recovery")) };
+  const [voter, spare] = ["voter", "spare"].map(
+    (instance) => new Links({ ...world.host(instance).boot(), ...commands, instance, clusterToken: "", onChange() {} }),
+  );
+  spare!.setTargets(new Set([await world.settle(voter!.listen("ws://voter:1", []))]));
+  await world.runFor(50);
+  const own = { instance: "spare", name: "spare", peerUrl: "ws://spare:1", clusterToken: "", startedAt: 0 };
+  spare!.publish({ ...own, hasData: false, shutdown: "closing", isDrained: true, memberUrls: [] });
+  await world.settle(spare!.close());
+  await world.runFor(50);
+  expect([voter!.takeReports(), voter!.takeReports()]).toMatchObject([[{ shutdown: "closing" }], []]);
+});

@@ -425,14 +425,14 @@ describe("the checkpointer", () => {
     expect(store.logged.filter((line) => line.startsWith("wrote"))).toEqual([]);
   });
 
-  test.each(["removed", "sealed"])("of a %s member writes nothing", async (kind) => {
+  test.each(["removed", "sealed"])("of a %s member writes one only if the next start uses the state", async (kind) => {
     const disk = await newDisk();
     const store = await CheckpointedStore.open(disk, 1);
     fill(store, 0, 10);
     if (kind === "removed") store.isRemoved = true;
     else store.apply({ kind: "clusterSeal", markerTime: 0 });
     await store.close();
-    expect(await disk.exists(CHECKPOINT)).toBe(false);
+    expect(await disk.exists(CHECKPOINT)).toBe(kind === "sealed");
   });
 
   test("only warns if the disk is full, and frees the space", async () => {
