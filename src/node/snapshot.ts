@@ -179,10 +179,11 @@ export interface RestoreSnapshotOptions {
   readonly clusterToken?: string | undefined;
   /**
    * Added to the snapshot's revision, so that existing clients notice the restore, and fencing tokens do not go back.
-   * With 0, the revision and the history are kept. By default, the new revision is the Unix time in microseconds.
+   * With 0, the revision and the history are kept. By default, the new revision is the time since 2026, in units of 10 µs.
    *
    * With `peers`, all members need the same number, so the default is 1,000,000,000. A second restore would then repeat
-   * the fencing tokens of the first: pass `Date.now() * 1000 - revision`, computed once for all members.
+   * the fencing tokens of the first: pass `(Date.now() - Date.UTC(2026, 0)) * 100 - revision`, computed once
+   * for all members.
    */
   readonly bumpRevision?: number | undefined;
   /**

@@ -38,14 +38,18 @@ const BUMP_REVISION = 1_000_000_000;
 /** The maximum bump. It leaves enough safe integers for the revisions of the new cluster. */
 const BUMP_MAX = 2 ** 52;
 
+/** The clock of revisions ticks each 10 µs since 2026. So they have at most 14 digits until 2057: Lua prints no more. */
+const EPOCH_MS = Date.UTC(2026, 0, 1);
+const TICKS_PER_MS = 100;
+
 /**
- * The first revision of a cluster that replaces another, of which `known` is the highest known revision. No cluster
- * writes a revision per microsecond. So the clock is above all revisions that were given out, even those of lost writes.
+ * The first revision of a cluster that replaces another, of which `known` is the highest known revision. On average, no
+ * cluster writes a revision per tick. So the clock is above all revisions that were given out, even those of lost writes.
  */
 export function revisionAbove(known: number, wallNow: number): number {
-  const micros = Math.floor(wallNow) * 1_000;
+  const ticks = (Math.floor(wallNow) - EPOCH_MS) * TICKS_PER_MS;
   // Otherwise a clock is wrong. Always adding the bump would let the revisions run ahead of the clocks.
-  return micros > known ? micros : known + BUMP_REVISION;
+  return ticks > known ? ticks : known + BUMP_REVISION;
 }
 
 export interface RestoreOptions {

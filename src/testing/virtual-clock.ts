@@ -10,8 +10,8 @@ interface Event {
 
 const before = (a: Event, b: Event): boolean => a.time < b.time || (a.time === b.time && a.sequence < b.sequence);
 
-/** A fixed date, so that no run depends on the real one. */
-const WALL_ORIGIN = 1_700_000_000_000;
+/** A fixed date, so that no run depends on the real one. It is after 2026, when the clock of revisions begins. */
+const WALL_ORIGIN = Date.UTC(2028, 10, 14, 22, 13, 20);
 
 export class VirtualClock implements Clock {
   /** The Unix time at which `now()` is 0, in milliseconds. */

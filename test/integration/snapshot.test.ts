@@ -49,9 +49,10 @@ test("restoring a single member keeps the keys, resets the lease to its full TTL
   expect(await readdir(root)).toEqual(["a.snap"]);
 
   const dir = join(root, "restored");
-  const micros = Date.now() * 1_000;
+  const ticks = (Date.now() - Date.UTC(2026, 0)) * 100;
   const restored = await restoreSnapshot({ file, dir });
-  expect(restored.revision).toBeGreaterThanOrEqual(micros);
+  expect(restored.revision).toBeGreaterThanOrEqual(ticks);
+  expect(restored.revision).toBeLessThan(1e14);
   const again = await open({ dir });
   expect(again.node.id).toBe(restored.memberId);
   const after = await again.client.get("", { prefix: true });

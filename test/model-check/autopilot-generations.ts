@@ -121,7 +121,8 @@ export class GenerationsModel extends ActionModel<State> {
     const survivors = reached.flatMap((each) => knowledgeOf(machines[each]!, each).own ?? []);
     const generation = Math.max(0, ...reached.map((each) => machines[each]!.generation ?? 0));
     if (this.#o.clock !== "stuck") state.clock += 1;
-    const { id, ...founding } = recoveryOf({ id: ID, contents, survivors, generation, revision: 0 }, state.clock, 0);
+    const wallNow = Date.UTC(2026, 0) + state.clock;
+    const { id, ...founding } = recoveryOf({ id: ID, contents, survivors, generation, revision: 0 }, wallNow, 0);
     const { source } = founding;
     const rank = ({ generation, index }: Position): number => 1_000 * generation + index;
     const newest = Math.max(0, ...[...survivors.map(({ position }) => position), ...contents.backups].map(rank));

@@ -2223,7 +2223,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "ignores-clock",
     "a cluster that replaces an unknown one ignores the clock",
-    { in: "revisionAbove", find: "micros > known ? micros : known + BUMP_REVISION", replace: "known + 1" },
+    { in: "revisionAbove", find: "ticks > known ? ticks : known + BUMP_REVISION", replace: "known + 1" },
     "replaces the one in the hook",
   ),
   generation(

@@ -82,11 +82,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .option("--initial-cluster-token <text>", "token of the new cluster; must differ from the token of the old one")
     .option("--initial-advertise-peer-urls <url>", "this member's address in --initial-cluster")
     .setting("config", "<file>", "cluster.config.json of the new cluster, instead of the flags")
-    .option(
-      "--bump-revision <n>",
-      "add this to the revision (up to the time in microseconds); 0 keeps it",
-      wholeNumber(0),
-    )
+    .option("--bump-revision <n>", "add this to the revision (default: from the clock); 0 keeps it", wholeNumber(0))
     .option("--mark-compacted", "mark all older revisions as compacted; --bump-revision always does this")
     .option("--without-users", "restore no users and roles, for example because the root password is lost")
     .examples(

@@ -43,7 +43,7 @@ export interface SimulateOptions {
   readonly durationMs?: number | undefined;
   /**
    * The time at which the programs start: a text such as "2030-01-01T02:59:50Z", or a Unix time in milliseconds.
-   * Default: 14 November 2023, or with random faults shortly before a timer that waits for a time of day.
+   * Default: 14 November 2028, or with random faults shortly before a timer that waits for a time of day.
    */
   readonly startTime?: string | number | undefined;
   /**

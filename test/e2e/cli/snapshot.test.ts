@@ -123,7 +123,8 @@ test("a snapshot saved under load is inspected, restored as three members, and h
   const anew = await openClient({ endpoints: urls });
   const found = await anew.get("", { prefix: true, timeoutMs: 20_000 });
   expect(found.kvs).toEqual(then.kvs);
-  expect(found.header.revision).toBeGreaterThan((Date.now() - 3_600_000) * 1_000);
+  expect(found.header.revision).toBeGreaterThan((Date.now() - 3_600_000 - Date.UTC(2026, 0)) * 100);
+  expect(found.header.revision).toBeLessThan(1e14);
   expect(found.header.revision).toBeGreaterThan(after.header.revision);
   const { ttl, grantedTtl } = await anew.lease.timeToLive(lease);
   expect(grantedTtl).toBe(3_000);

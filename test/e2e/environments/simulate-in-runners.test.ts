@@ -79,7 +79,7 @@ let reference: Promise<string> | undefined;
 const expected = (): Promise<string> => (reference ??= inNodeTest(process.execPath));
 
 test("node:test runs concurrent simulations in simulated time", async () => {
-  expect(await expected()).toContain('"2023-11-14T');
+  expect(await expected()).toContain('"2028-11-14T');
 });
 
 const OTHER_RELEASES = ["20.19.5", "24.24.0", "26.15.1"].filter(

@@ -341,7 +341,7 @@ describe("a pass that would have tested nothing", () => {
       [expect.stringMatching(/never fired: +the timer of app at test\S+checks.test.ts:\d+ \(waits 1.0 h\)$/)],
     ]);
     await run({ faults: [], startTime: "2030-01-01T02:59:59Z" });
-    expect(fired).toEqual(["2023-11-15T03:00", "2023-11-15T03:00", "2030-01-01T03:00"]);
+    expect(fired).toEqual(["2028-11-15T03:00", "2028-11-15T03:00", "2030-01-01T03:00"]);
   });
 
   test("so is each job that a scheduler starts from one line", async () => {

@@ -150,7 +150,7 @@ test("outside a machine, time is real during a simulation, and afterwards the gl
   await immediate();
   expect(new Date().getFullYear()).toBe(year);
   await simulation;
-  expect(simulatedYear).toBe(2023);
+  expect(simulatedYear).toBe(2028);
   expect(globals()).toEqual(before);
 });
 
@@ -328,7 +328,7 @@ describe("faults", () => {
     await runOne(holder, {
       faults: [{ kind: "partition", machines: ["app"], atMs: 0, on: "lock acquired", durationMs: 11_000 }],
     });
-    expect(year).toBe(2023);
+    expect(year).toBe(2028);
   });
 
   test("the faults of a random run, as a schedule, reproduce the run", async () => {
