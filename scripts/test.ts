@@ -44,6 +44,7 @@ const NIGHTLY_RUNS = [
   "jepsen -- --seconds 300 --faults all",
   "test:applications",
   "test:replicas",
+  "test:replicas -- --store seaweedfs",
   "test:mutation",
 ];
 /** How many of the slowest files are named. */

@@ -20,7 +20,10 @@ import {
 const CALL_TIMEOUT_MS = 8_000;
 /** An upload or a download fails after this long without progress. */
 const STALL_TIMEOUT_MS = 60_000;
-const PROBE = "create-if-absent";
+const PROBES = "probes/";
+const OVERLAPPING_CREATES = 4;
+/** A probe of this age was left by a killed process. To delete one that is in use would make the target look unsafe. */
+const ABANDONED_MS = 3_600_000;
 const WRITE_PROBE = "writable";
 
 /** All that a target holds, except for older markers. */
@@ -69,16 +72,52 @@ export class Catalog {
 
   /**
    * Creates the marker unless its generation has one, and returns the stored one. So a retry after a lost response still
-   * says who has won. Throws `BAD_CONFIG` if the target would overwrite a marker.
+   * says who has won. Throws `BAD_CONFIG` if the target has no safe create-if-absent.
    */
   async claim(marker: Marker): Promise<Marker> {
-    if (!this.#honoursCondition) {
-      const probe = (): Promise<string> => this.#create(PROBE, toHex(this.#world.random.bytes(8)));
-      const first = await probe();
-      this.#honoursCondition = (await probe()) === first;
-    }
-    if (!this.#honoursCondition) throw badConfig("the backup target is unsafe: it ignores create-if-absent");
+    if (!this.#honoursCondition) await this.#probe();
+    this.#honoursCondition = true;
     return decodeMarker(await this.#create(MARKERS + marker.generation, encodeMarker(marker)), marker.generation);
+  }
+
+  /** Tests create-if-absent on a new object. Each start after a clean stop waits for these four round trips. */
+  async #probe(): Promise<void> {
+    const { clock, random } = this.#world;
+    const now = Math.round(clock.wallNow());
+    const name = `${PROBES}${now}-${toHex(random.bytes(8))}`;
+    const litter = [name];
+    const removeLitter = async (): Promise<void> => {
+      for (const each of litter) await this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(each, signal));
+    };
+    try {
+      const winners = await this.#createOverlapping(name);
+      const [stored, probes] = await Promise.all([this.#create(name, "late"), this.#list(PROBES)]);
+      litter.push(...probes.filter((each) => now - Number.parseInt(each.slice(PROBES.length), 10) > ABANDONED_MS));
+      if (stored === "late") throw badConfig("the backup target is unsafe: it ignores create-if-absent");
+      if (winners > 1) throw badConfig("the backup target is unsafe: its create-if-absent is not atomic");
+    } catch (error) {
+      if (!StoreError.is(error, "CANCELLED")) await removeLitter().catch(() => {});
+      throw error;
+    }
+    // A later probe removes what this one leaves.
+    await removeLitter().catch((error: unknown) => {
+      if (StoreError.is(error, "CANCELLED")) throw error;
+    });
+  }
+
+  /** Returns how many calls say that they have created the object. It exists afterwards. */
+  async #createOverlapping(name: string): Promise<number> {
+    const create = (i: number): Promise<boolean> =>
+      this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.create(name, encodeUtf8(`${i}`), signal));
+    const results = await Promise.allSettled(Array.from({ length: OVERLAPPING_CREATES }, (_, i) => create(i)));
+    const responses: boolean[] = [];
+    for (const result of results) {
+      if (result.status === "fulfilled") responses.push(result.value);
+      else if (!StoreError.is(result.reason, "UNAVAILABLE")) throw result.reason;
+    }
+    // A safe store may reject calls because they overlap, as S3 does with status 409. Only a lone call shows an outage.
+    if (responses.length === 0) await create(OVERLAPPING_CREATES);
+    return responses.filter((isCreated) => isCreated === true).length;
   }
 
   /** A target that is full or read-only still responds to reads. */

@@ -5,8 +5,11 @@ import { type Clock, sleep } from "../platform/clock.ts";
 export class MemoryTarget {
   /** The chunks of each object. */
   readonly objects: Map<string, readonly Uint8Array[]> = new Map();
-  /** "down": calls fail. "lossy": they take effect, and then fail. "full": writes fail. "careless": `create` overwrites. */
-  fault: "down" | "hanging" | "lossy" | "full" | "careless" | undefined;
+  /**
+   * "down": calls fail. "lossy": they take effect, and then fail. "full": writes fail. "careless": `create` overwrites.
+   * "racy": `create` checks first, and writes later.
+   */
+  fault: "down" | "hanging" | "lossy" | "full" | "careless" | "racy" | undefined;
   /** The time that a request takes, and its response too. */
   latencyMs = 5;
 
@@ -36,8 +39,14 @@ export class MemoryTarget {
         for await (const chunk of source) chunks.push(chunk.slice());
         await call(() => store(name, chunks));
       },
-      create: (name, bytes) =>
-        call(() => (objects.has(name) && this.fault !== "careless" ? undefined : store(name, [bytes]))),
+      create: (name, bytes) => {
+        const wasAbsent = !objects.has(name);
+        return call(() => {
+          const creates = this.fault === "careless" || (this.fault === "racy" ? wasAbsent : !objects.has(name));
+          if (creates) store(name, [bytes]);
+          return creates;
+        });
+      },
       get: (name) => call(() => (objects.has(name) ? streamOf(objects.get(name)!) : undefined)),
       list: (prefix) => call(() => [...objects.keys()].filter((name) => name.startsWith(prefix))),
       delete: (name) => call(() => void objects.delete(name)),

@@ -71,6 +71,14 @@ const generation = (id: string, what: string, edit: Edit, name: string): Mutant 
   pilot(id, what, edit, name, "generations");
 const backup = (id: string, what: string, edit: Edit, name: string): Mutant => pilot(id, what, edit, name, "backups");
 
+/** The same, for a unit test of backup targets. */
+const target = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
+  id: `pilot-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/unit/backup/${file}.test.ts`, name },
+});
+
 /** The same, for a model checking case of the autopilot. */
 const modelled = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   ...{ id: `pilot-${id}`, what, edits: [edit] },
@@ -2229,8 +2237,36 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "careless-target",
     "a target that ignores create-if-absent is used",
-    { in: "Catalog.claim", find: "(await probe()) === first", replace: "true" },
+    { in: "Catalog.#probe", find: 'stored === "late"', replace: "false" },
     "ignores create-if-absent",
+  ),
+  target(
+    "racy-target",
+    "a target whose create-if-absent is not atomic is used",
+    { in: "Catalog.#probe", find: "winners > 1", replace: "false" },
+    "probe",
+    "a racy target",
+  ),
+  target(
+    "deletes-live-probe",
+    "a probe deletes that of another process, whose target then looks unsafe",
+    { in: "Catalog.#probe", find: "> ABANDONED_MS", replace: "> -1" },
+    "probe",
+    "not while it may be in use",
+  ),
+  target(
+    "copy-fails-request",
+    "the rejection of a copy fails a request that is only slow",
+    { in: "hedged", find: "copy === 0 && reject(error)", replace: "reject(error)" },
+    "s3-faults",
+    "although its copy is rejected",
+  ),
+  target(
+    "keeps-credentials",
+    "rotated credentials are never read",
+    { in: "s3Target", find: "ignoreCache: true", replace: "ignoreCache: false" },
+    "s3-faults",
+    "the credentials are read again",
   ),
   generation(
     "founds-with-any-target",

@@ -2,6 +2,7 @@ import { isAbsolute, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { badConfig } from "../../base/errors.ts";
 import type { BackupTarget } from "../backup-target.ts";
+import { NodeClock } from "./clock.ts";
 import { fileTarget } from "./file-target.ts";
 import { s3Target } from "./s3-target.ts";
 
@@ -29,7 +30,7 @@ export async function openBackupUrl(text: string, givenEndpoint?: string): Promi
     throw badConfig("the endpoint of the backup must be an http: or https: URL, without credentials");
   }
   const prefix = url.pathname.replace(/\/*$/, "/").slice(1);
-  return s3Target({ bucket: url.host, prefix, endpoint, region });
+  return s3Target({ bucket: url.host, prefix, endpoint, region }, new NodeClock());
 }
 
 const hasUser = ({ username, password }: URL): boolean => username + password !== "";

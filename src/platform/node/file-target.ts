@@ -22,6 +22,7 @@ const unless =
 export function fileTarget(root: string): BackupTarget {
   const target = unguarded(root);
   const calls = new Set<{ readonly signal: AbortSignal }>();
+  let lastCreate = Promise.resolve();
   const begin = (signal: AbortSignal): (() => void) => {
     if ([...calls].some((call) => StoreError.is(call.signal.reason, "UNAVAILABLE"))) {
       throw new Error(`an earlier call to ${root} still hangs`);
@@ -44,7 +45,16 @@ export function fileTarget(root: string): BackupTarget {
   }
   return {
     put: (name, chunks, signal) => guarded(signal, () => target.put(name, chunks, signal)),
-    create: (name, bytes, signal) => guarded(signal, () => target.create(name, bytes, signal)),
+    // One at a time, or the overlapping calls of a probe could block all four threads.
+    create(name, bytes, signal) {
+      const created = guarded(signal, async () => {
+        await lastCreate;
+        signal.throwIfAborted();
+        return target.create(name, bytes, signal);
+      });
+      lastCreate = Promise.allSettled([lastCreate, created]).then(() => {});
+      return created;
+    },
     get: (name, signal) =>
       guarded(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
     list: (prefix, signal) => guarded(signal, () => target.list(prefix, signal)),
@@ -69,10 +79,11 @@ function unguarded(root: string): BackupTarget {
       const part = `${path}.${randomUUID()}.part`;
       await write(part, chunksOf(bytes));
       // Unlike a rename, a link never replaces a file, also on NFS.
-      await link(part, path)
-        .catch(unless("EEXIST"))
+      const isCreated = await link(part, path)
+        .then(() => true, unless("EEXIST"))
         .finally(() => rm(part, { force: true }));
       await syncDirectory(dirname(path));
+      return isCreated === true;
     },
     get: async (name) => (await stat(join(root, name)).catch(unless("ENOENT"))) && readFileChunks(join(root, name)),
     async list(prefix) {

@@ -5,7 +5,7 @@ import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { listBackups } from "../../../src/index.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
-import type { S3Server } from "../../support/s3-server.ts";
+import type { S3Server, S3Store } from "../../support/s3-server.ts";
 import { keepBusy, startMore, stopAll } from "./events.ts";
 import { Load } from "./load.ts";
 import { BACKUP_INTERVAL_MS, type Platform, type Replica } from "./platform.ts";
@@ -16,10 +16,10 @@ const UPLOAD_MS = 500;
 
 const scenario =
   (replicas: number, act: (run: Run, s3: S3Server) => Promise<void>, prepare?: (platform: Platform) => void) =>
-  async (run: Run): Promise<void> => {
+  async (run: Run, store: S3Store): Promise<void> => {
     const { platform, step } = run;
     prepare?.(platform);
-    const s3 = await platform.useBackups();
+    const s3 = await platform.useBackups(store);
     Object.assign(process.env, s3.env);
     await step(`${replicas} replicas start, without a bootstrap hook`, async () => {
       await startMore(platform, replicas);
@@ -88,7 +88,7 @@ async function killAndRecover(run: Run, intervals: number, meanwhile?: () => Pro
   return output;
 }
 
-export const DISASTERS: Readonly<Record<string, (run: Run) => Promise<void>>> = {
+export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Promise<void>>> = {
   "scale-to-zero": scenario(4, async (run) => {
     const { platform, load, step } = run;
     load.mayFail = true;

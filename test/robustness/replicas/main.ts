@@ -2,11 +2,12 @@
  * `npm run test:replicas`: runs examples/web-service as real processes, under load. Nothing changes the membership but
  * the autopilot. A scenario fails if an acknowledged write is lost, if a lock has two holders, if the cluster does not
  * serve afterwards, or if a call fails although no replica has crashed. It needs Linux, and a machine that is otherwise
- * idle. The scenarios with backups install MinIO.
+ * idle. The scenarios with backups install an S3 server.
  *
- * usage: npm run test:replicas -- [SCENARIO...] [--repeat N]
+ * usage: npm run test:replicas -- [SCENARIO...] [--repeat N] [--store NAME]
  *   SCENARIO    "life" (life.ts), or a name in events.ts or disasters.ts. Default: all
  *   --repeat N  runs each scenario N times
+ *   --store     "minio" (the default) or "seaweedfs". With this flag, the default scenarios are those with backups
  */
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
@@ -15,18 +16,26 @@ import { join, resolve } from "node:path";
 import { count, flags } from "../../../scripts/arguments.ts";
 import { built } from "../../support/build.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { S3_STORES, type S3Store } from "../../support/s3-server.ts";
 import { DISASTERS } from "./disasters.ts";
 import { EVENTS } from "./events.ts";
 import { life } from "./life.ts";
 import { Platform } from "./platform.ts";
 import { Run, secondsSince } from "./run.ts";
 
-const SCENARIOS: Readonly<Record<string, (run: Run) => Promise<void>>> = { life, ...EVENTS, ...DISASTERS };
+const SCENARIOS: Readonly<Record<string, (run: Run, store: S3Store) => Promise<void>>> = {
+  life,
+  ...EVENTS,
+  ...DISASTERS,
+};
 const { values, positionals } = flags({
   allowPositionals: true,
-  options: { repeat: { type: "string", default: "1" } },
+  options: { repeat: { type: "string", default: "1" }, store: { type: "string" } },
 });
 const repeat = count(values.repeat, "repeat");
+const store = S3_STORES.find((name) => name === (values.store ?? "minio"));
+if (store === undefined) throw new Error(`unknown store "${values.store}". Choose from: ${S3_STORES.join(", ")}`);
+const defaults = Object.keys(values.store === undefined ? SCENARIOS : DISASTERS);
 const unknown = positionals.find((name) => !Object.hasOwn(SCENARIOS, name));
 if (unknown !== undefined)
   throw new Error(`unknown scenario "${unknown}". Choose from: ${Object.keys(SCENARIOS).join(", ")}`);
@@ -48,7 +57,7 @@ async function passes(name: string): Promise<boolean> {
     }
   }, 500);
   console.log(name);
-  const error = await SCENARIOS[name]!(run).catch((cause: Error) => cause);
+  const error = await SCENARIOS[name]!(run, store!).catch((cause: Error) => cause);
   clearInterval(probe);
   await platform.killAll();
   await run.load.stop();
@@ -68,7 +77,7 @@ async function passes(name: string): Promise<boolean> {
 }
 
 const results: boolean[] = [];
-for (const name of positionals.length > 0 ? positionals : Object.keys(SCENARIOS)) {
+for (const name of positionals.length > 0 ? positionals : defaults) {
   for (let i = 0; i < repeat; i++) results.push(await passes(name));
 }
 const failed = results.filter((passed) => !passed).length;

@@ -14,7 +14,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import type { Role } from "../../../src/index.ts";
-import { S3Server } from "../../support/s3-server.ts";
+import { S3Server, type S3Store } from "../../support/s3-server.ts";
 
 const SERVICE = fileURLToPath(new URL("../../../examples/web-service/server.js", import.meta.url));
 const MACHINE = fileURLToPath(new URL("./machine.cjs", import.meta.url));
@@ -128,8 +128,8 @@ export class Platform {
   }
 
   /** Call this before the first replica starts, and after `useProxies`. The replicas then have no bootstrap hook. */
-  async useBackups(): Promise<S3Server> {
-    this.#s3 = await S3Server.start(join(this.#root, "s3"));
+  async useBackups(store: S3Store): Promise<S3Server> {
+    this.#s3 = await S3Server.start(join(this.#root, "s3"), store);
     this.#proxies?.push(this.#proxyFor("127.0.0.1", this.#s3.port));
     return this.#s3;
   }

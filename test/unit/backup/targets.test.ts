@@ -12,7 +12,7 @@ import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { exposedPaths, temporaryDir } from "../../support/directory.ts";
-import { S3Server } from "../../support/s3-server.ts";
+import { S3_STORES, S3Server } from "../../support/s3-server.ts";
 
 const { signal } = new AbortController();
 
@@ -47,15 +47,17 @@ function conforms(open: () => Promise<BackupTarget>, largeBytes: number): void {
     expect(await target.list("a/", signal)).toEqual([]);
   });
 
-  test("of concurrent creations, all see the same one", async () => {
+  test("of concurrent creations, one wins, and all see it", async () => {
     const target = await open();
+    const winners: number[] = [];
     const seen = await Promise.all(
       Array.from({ length: 8 }, async (_, i) => {
-        await target.create("a/1", Buffer.from([i]), signal);
+        if (await target.create("a/1", Buffer.from([i]), signal)) winners.push(i);
         return (await read(target, "a/1"))![0];
       }),
     );
-    expect(new Set(seen).size).toBe(1);
+    expect([...new Set(seen)]).toEqual(winners);
+    expect(winners).toHaveLength(1);
     expect(await target.list("a/", signal)).toEqual(["a/1"]);
   });
 }
@@ -76,6 +78,16 @@ describe("file:", () => {
     expect(exposedPaths(root)).toEqual([]);
   });
 
+  test("creations take turns, so that a volume that hangs blocks only one thread", async () => {
+    const target = await openBackupUrl(`file:${temporaryDir()}`);
+    const second = new AbortController();
+    const calls = [target.create("a/1", randomBytes(1), signal), target.create("a/2", randomBytes(1), second.signal)];
+    await new Promise(setImmediate);
+    second.abort();
+    await Promise.allSettled(calls);
+    expect(await target.list("a/", signal)).toEqual(["a/1"]);
+  });
+
   test.each([
     ["UNAVAILABLE", "rejected"],
     ["CANCELLED", "fulfilled"],
@@ -92,12 +104,12 @@ describe("file:", () => {
   });
 });
 
-describe("s3:", { tags: ["nightly"] }, () => {
+describe.each(S3_STORES)("s3: on %s", { tags: ["nightly"] }, (store) => {
   const dir = temporaryDir(afterAll);
   let server: S3Server;
   let prefixes = 0;
   beforeAll(async () => {
-    server = await S3Server.start(dir);
+    server = await S3Server.start(dir, store);
     for (const [name, value] of Object.entries(server.env)) vi.stubEnv(name, value);
     return async () => {
       vi.unstubAllEnvs();
