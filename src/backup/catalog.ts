@@ -21,7 +21,6 @@ const CALL_TIMEOUT_MS = 8_000;
 /** An upload or a download fails after this long without progress. */
 const STALL_TIMEOUT_MS = 60_000;
 const PROBES = "probes/";
-const OVERLAPPING_CREATES = 4;
 /** A probe of this age was left by a killed process. To delete one that is in use would make the target look unsafe. */
 const ABANDONED_MS = 3_600_000;
 const WRITE_PROBE = "writable";
@@ -75,49 +74,59 @@ export class Catalog {
    * says who has won. Throws `BAD_CONFIG` if the target has no safe create-if-absent.
    */
   async claim(marker: Marker): Promise<Marker> {
-    if (!this.#honoursCondition) await this.#probe();
+    const litter = this.#honoursCondition ? [] : await this.#probe();
     this.#honoursCondition = true;
-    return decodeMarker(await this.#create(MARKERS + marker.generation, encodeMarker(marker)), marker.generation);
+    const created = this.#create(MARKERS + marker.generation, encodeMarker(marker));
+    const [stored] = await Promise.all([created, this.#removeProbes(litter)]);
+    return decodeMarker(stored, marker.generation);
   }
 
-  /** Tests create-if-absent on a new object. Each start after a clean stop waits for these four round trips. */
-  async #probe(): Promise<void> {
+  /**
+   * Tests create-if-absent on a new object, and returns the probes to remove. Each start after a clean stop waits for
+   * these four round trips.
+   */
+  async #probe(): Promise<readonly string[]> {
     const { clock, random } = this.#world;
     const now = Math.round(clock.wallNow());
     const name = `${PROBES}${now}-${toHex(random.bytes(8))}`;
-    const litter = [name];
-    const removeLitter = async (): Promise<void> => {
-      for (const each of litter) await this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(each, signal));
-    };
+    // The second call only opens a second connection. Otherwise its handshake would keep the creations from overlapping.
+    const [probes] = await Promise.all([this.#list(PROBES), this.#text(name)]);
+    const abandoned = probes.filter((each) => now - Number.parseInt(each.slice(PROBES.length), 10) > ABANDONED_MS);
+    const litter = [name, ...abandoned];
     try {
-      const winners = await this.#createOverlapping(name);
-      const [stored, probes] = await Promise.all([this.#create(name, "late"), this.#list(PROBES)]);
-      litter.push(...probes.filter((each) => now - Number.parseInt(each.slice(PROBES.length), 10) > ABANDONED_MS));
+      const winners = await this.#createTwice(name);
+      const stored = await this.#create(name, "late");
       if (stored === "late") throw badConfig("the backup target is unsafe: it ignores create-if-absent");
       if (winners > 1) throw badConfig("the backup target is unsafe: its create-if-absent is not atomic");
+      return litter;
     } catch (error) {
-      if (!StoreError.is(error, "CANCELLED")) await removeLitter().catch(() => {});
+      if (!StoreError.is(error, "CANCELLED")) await this.#removeProbes(litter);
       throw error;
     }
-    // A later probe removes what this one leaves.
-    await removeLitter().catch((error: unknown) => {
-      if (StoreError.is(error, "CANCELLED")) throw error;
-    });
   }
 
-  /** Returns how many calls say that they have created the object. It exists afterwards. */
-  async #createOverlapping(name: string): Promise<number> {
-    const create = (i: number): Promise<boolean> =>
-      this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.create(name, encodeUtf8(`${i}`), signal));
-    const results = await Promise.allSettled(Array.from({ length: OVERLAPPING_CREATES }, (_, i) => create(i)));
+  /**
+   * Returns how many of two overlapping calls say that they have created the object. It exists afterwards. With more calls,
+   * SeaweedFS would often make one of them wait for two seconds.
+   */
+  async #createTwice(name: string): Promise<number> {
+    const create = (text: string): Promise<boolean> =>
+      this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.create(name, encodeUtf8(text), signal));
     const responses: boolean[] = [];
-    for (const result of results) {
+    for (const result of await Promise.allSettled([create("one"), create("two")])) {
       if (result.status === "fulfilled") responses.push(result.value);
       else if (!StoreError.is(result.reason, "UNAVAILABLE")) throw result.reason;
     }
     // A safe store may reject calls because they overlap, as S3 does with status 409. Only a lone call shows an outage.
-    if (responses.length === 0) await create(OVERLAPPING_CREATES);
+    if (responses.length === 0) await create("alone");
     return responses.filter((isCreated) => isCreated === true).length;
+  }
+
+  /** Never throws, because a later probe removes what is left. */
+  async #removeProbes(names: readonly string[]): Promise<void> {
+    try {
+      for (const name of names) await this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(name, signal));
+    } catch {}
   }
 
   /** A target that is full or read-only still responds to reads. */

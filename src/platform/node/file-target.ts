@@ -22,7 +22,6 @@ const unless =
 export function fileTarget(root: string): BackupTarget {
   const target = unguarded(root);
   const calls = new Set<{ readonly signal: AbortSignal }>();
-  let lastCreate = Promise.resolve();
   const begin = (signal: AbortSignal): (() => void) => {
     if ([...calls].some((call) => StoreError.is(call.signal.reason, "UNAVAILABLE"))) {
       throw new Error(`an earlier call to ${root} still hangs`);
@@ -35,6 +34,14 @@ export function fileTarget(root: string): BackupTarget {
     const end = begin(signal);
     return work().finally(end);
   };
+  let lastTurn = Promise.resolve();
+  /** Short calls take turns. Otherwise each of the overlapping calls of a probe could block a thread. */
+  const inTurn = <T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> =>
+    guarded(signal, () => {
+      const result = lastTurn.then(() => signal.throwIfAborted()).then(work);
+      lastTurn = Promise.allSettled([result]).then(() => {});
+      return result;
+    });
   async function* read(signal: AbortSignal, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     const end = begin(signal);
     try {
@@ -45,20 +52,10 @@ export function fileTarget(root: string): BackupTarget {
   }
   return {
     put: (name, chunks, signal) => guarded(signal, () => target.put(name, chunks, signal)),
-    // One at a time, or the overlapping calls of a probe could block all four threads.
-    create(name, bytes, signal) {
-      const created = guarded(signal, async () => {
-        await lastCreate;
-        signal.throwIfAborted();
-        return target.create(name, bytes, signal);
-      });
-      lastCreate = Promise.allSettled([lastCreate, created]).then(() => {});
-      return created;
-    },
-    get: (name, signal) =>
-      guarded(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
-    list: (prefix, signal) => guarded(signal, () => target.list(prefix, signal)),
-    delete: (name, signal) => guarded(signal, () => target.delete(name, signal)),
+    create: (name, bytes, signal) => inTurn(signal, () => target.create(name, bytes, signal)),
+    get: (name, signal) => inTurn(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
+    list: (prefix, signal) => inTurn(signal, () => target.list(prefix, signal)),
+    delete: (name, signal) => inTurn(signal, () => target.delete(name, signal)),
   };
 }
 

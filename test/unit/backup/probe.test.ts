@@ -40,7 +40,7 @@ test.each([
   expect(names()).toEqual([]);
 });
 
-test.each([1, 4])("a target that rejects %i of the overlapping calls is used", async (conflicts) => {
+test.each([1, 2])("a target that rejects %i of the overlapping calls is used", async (conflicts) => {
   let calls = 0;
   const { claim } = setUp((target) => ({
     create: (...args) => (calls++ < conflicts ? Promise.reject(new Error("conflict")) : target.create(...args)),

@@ -78,7 +78,7 @@ describe("file:", () => {
     expect(exposedPaths(root)).toEqual([]);
   });
 
-  test("creations take turns, so that a volume that hangs blocks only one thread", async () => {
+  test("short calls take turns, so that a volume that hangs blocks only one thread", async () => {
     const target = await openBackupUrl(`file:${temporaryDir()}`);
     const second = new AbortController();
     const calls = [target.create("a/1", randomBytes(1), signal), target.create("a/2", randomBytes(1), second.signal)];
