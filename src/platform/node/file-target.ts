@@ -34,6 +34,14 @@ export function fileTarget(root: string): BackupTarget {
     const end = begin(signal);
     return work().finally(end);
   };
+  let lastTurn = Promise.resolve();
+  /** Short calls take turns. Otherwise each of the overlapping calls of a probe could block a thread. */
+  const inTurn = <T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> =>
+    guarded(signal, () => {
+      const result = lastTurn.then(() => signal.throwIfAborted()).then(work);
+      lastTurn = Promise.allSettled([result]).then(() => {});
+      return result;
+    });
   async function* read(signal: AbortSignal, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     const end = begin(signal);
     try {
@@ -44,11 +52,10 @@ export function fileTarget(root: string): BackupTarget {
   }
   return {
     put: (name, chunks, signal) => guarded(signal, () => target.put(name, chunks, signal)),
-    create: (name, bytes, signal) => guarded(signal, () => target.create(name, bytes, signal)),
-    get: (name, signal) =>
-      guarded(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
-    list: (prefix, signal) => guarded(signal, () => target.list(prefix, signal)),
-    delete: (name, signal) => guarded(signal, () => target.delete(name, signal)),
+    create: (name, bytes, signal) => inTurn(signal, () => target.create(name, bytes, signal)),
+    get: (name, signal) => inTurn(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
+    list: (prefix, signal) => inTurn(signal, () => target.list(prefix, signal)),
+    delete: (name, signal) => inTurn(signal, () => target.delete(name, signal)),
   };
 }
 
@@ -69,10 +76,11 @@ function unguarded(root: string): BackupTarget {
       const part = `${path}.${randomUUID()}.part`;
       await write(part, chunksOf(bytes));
       // Unlike a rename, a link never replaces a file, also on NFS.
-      await link(part, path)
-        .catch(unless("EEXIST"))
+      const isCreated = await link(part, path)
+        .then(() => true, unless("EEXIST"))
         .finally(() => rm(part, { force: true }));
       await syncDirectory(dirname(path));
+      return isCreated === true;
     },
     get: async (name) => (await stat(join(root, name)).catch(unless("ENOENT"))) && readFileChunks(join(root, name)),
     async list(prefix) {
