@@ -81,7 +81,7 @@ export interface RequestKind<Q extends Request> {
   readonly adds: Rule<Q, number>;
   /** Whether any other member would have to contact the leader. If so, the client connects to the leader. */
   readonly needsLeader: Rule<Q, boolean>;
-  /** Whether a learner may serve the request. */
+  /** Whether a learner without the autopilot may serve the request. */
   readonly allowedOnLearner: Rule<Q, boolean>;
   /**
    * Whether the request may block on other clients for a long time. The member cancels it when its caller gives up or

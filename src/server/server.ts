@@ -19,6 +19,7 @@ import type {
 import { REQUEST_OVERHEAD } from "../protocol/codec.ts";
 import { ANONYMOUS, type Identity, SYSTEM_USER, unauthenticated } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
+import { ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { Alarm, AutopilotStatus, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
 import type { SoftState } from "../raft/ready.ts";
@@ -284,6 +285,8 @@ export class Server implements Service {
     try {
       // A removed member still serves snapshots: if the others are lost, its state may be the last copy.
       this.#replica.requireRunning(request.kind === "snapshot");
+      if (this.isRestrictedLearner && !ruleOf(request, "allowedOnLearner"))
+        throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
     } catch (error) {
       caller.reject(error);
       return;
@@ -298,7 +301,8 @@ export class Server implements Service {
   }
 
   watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {
-    const rejection = this.#replica.rejection;
+    let { rejection } = this.#replica;
+    if (this.isRestrictedLearner) rejection ??= new StoreError("NOT_SUPPORTED_FOR_LEARNER");
     if (rejection === undefined) return this.#watches.open(sender, options, identity);
     this.clock.defer(() => sender.ended(rejection));
     return { request() {}, resume() {}, close() {} };
@@ -330,8 +334,16 @@ export class Server implements Service {
     return this.#replica.isRunning;
   }
 
-  get isLearner(): boolean {
-    return this.#replica.isLearner;
+  /** The autopilot changes roles by itself, so clients cannot know them. Its learners serve as followers do. */
+  get isRestrictedLearner(): boolean {
+    return this.#autopilot === undefined && this.#replica.isLearner;
+  }
+
+  get isUnavailable(): boolean {
+    if (this.#autopilot === undefined) return false;
+    const { rejection, machine } = this.#replica;
+    // A member that has applied its removal would still propose, but may never learn the outcome.
+    return this.bootstrapped !== undefined || rejection !== undefined || machine.removedMembers.has(this.id);
   }
 
   get applyLagMs(): number {

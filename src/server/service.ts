@@ -25,7 +25,13 @@ export interface Service {
   readonly log: Logger;
   /** False as soon as the member starts to close. `handle` then rejects with `STOPPED`. */
   readonly isRunning: boolean;
-  readonly isLearner: boolean;
+  /** A learner without the autopilot. As in etcd, it serves only the requests that are `allowedOnLearner`. */
+  readonly isRestrictedLearner: boolean;
+  /**
+   * The member has the autopilot, and cannot serve clients now: it has no state yet, its new cluster waits for its
+   * voters, or it is removed, sealed, superseded or closing. This may become false again.
+   */
+  readonly isUnavailable: boolean;
   /** How long the oldest committed entry has waited to be applied, in milliseconds. 0 if none is waiting. */
   readonly applyLagMs: number;
   /**

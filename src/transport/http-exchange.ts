@@ -66,6 +66,8 @@ export interface HttpExchange {
   end(trailers?: Headers): void;
   /** The caller sees that the response was aborted. */
   abort(): void;
+  /** HTTP/2 only: the caller must open a new connection for further requests. Those in flight continue. */
+  goAway?(reason: string): void;
 }
 
 const ignore = (): void => {};

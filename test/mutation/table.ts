@@ -54,6 +54,14 @@ const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
   options: { nodes: 3, ...options },
 });
 
+/** Breaks a rule for the remote clients of a replica with the autopilot. */
+const standby = (id: string, what: string, edit: Edit, name: string, folder = "robustness/simulation"): Mutant => ({
+  id: `standby-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/${folder}/standbys.test.ts`, name },
+});
+
 /** Breaks a safety rule of the autopilot. `name` is a test of a hazard, unless `file` says otherwise. */
 const pilot = (id: string, what: string, edit: Edit, name: string, file = "autopilot-hazards"): Mutant => ({
   id: `pilot-${id}`,
@@ -2702,4 +2710,103 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "withTrustAnchors", find: "now < to", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/transport/tls.test.ts", name: "only until it expires" },
   },
+  standby(
+    "rejects",
+    "a standby rejects what etcd's learners reject",
+    { in: "Server.isRestrictedLearner", find: "this.#autopilot === undefined", replace: "true" },
+    "serves writes, transactions",
+  ),
+  standby(
+    "operator-learner",
+    "a learner without the autopilot serves every request",
+    { in: "Server.dispatch", find: "this.isRestrictedLearner", replace: "false" },
+    "an operator has added",
+    "integration",
+  ),
+  standby(
+    "operator-watch",
+    "a learner without the autopilot serves watches",
+    { in: "Server.watch", find: "this.isRestrictedLearner", replace: "false" },
+    "an operator has added",
+    "integration",
+  ),
+  standby(
+    "stale-read",
+    "a learner reads without asking the leader",
+    {
+      in: "Replica.linearizable",
+      find: "this.#driver.wake();",
+      replace: "this.#driver.wake(); if (this.isLearner) { waiting.catch(() => {}); return Promise.resolve(); }",
+    },
+    "sees every acknowledged write",
+  ),
+  standby(
+    "without-state",
+    "a joining member serves etcd's clients from its empty state",
+    {
+      in: "Server.isUnavailable",
+      find: "this.bootstrapped !== undefined",
+      replace: "this.#autopilot.formed() !== undefined",
+    },
+    "has no state",
+  ),
+  standby(
+    "before-voters",
+    "a new cluster serves etcd's clients before it has its voters",
+    {
+      in: "Server.isUnavailable",
+      find: "this.bootstrapped !== undefined",
+      replace: "this.#replica.bootstrapped !== undefined",
+    },
+    "waits for its voters",
+  ),
+  standby(
+    "ready-before-voters",
+    "a member that serves no clients passes /readyz",
+    { in: "read", find: "service.isUnavailable", replace: "false" },
+    "waits for its voters",
+  ),
+  standby(
+    "sealed",
+    "a sealed member fails writes in a way that Go's client does not retry",
+    { in: "Server.isUnavailable", find: "rejection !== undefined", replace: "false" },
+    "while it is sealed",
+  ),
+  standby(
+    "removed",
+    "a member that has applied its removal goes on proposing",
+    { in: "Server.isUnavailable", find: "machine.removedMembers.has(this.id)", replace: "false" },
+    "has applied its removal",
+  ),
+  standby(
+    "late-request",
+    "a request that arrives after its headers is not checked again",
+    { in: "unaryHandler", find: "service.isUnavailable", replace: "false" },
+    "has applied its removal",
+  ),
+  standby(
+    "no-snapshot",
+    "a sealed member serves no snapshot to etcd's clients",
+    { in: "requireAvailable", find: "path === SNAPSHOT.path", replace: "false" },
+    "while it is sealed",
+  ),
+  standby(
+    "empty-snapshot",
+    "a joining member serves a snapshot of its empty state",
+    { in: "requireAvailable", find: "service.clusterId !== NO_CLUSTER", replace: "true" },
+    "has no state",
+  ),
+  standby(
+    "keeps-connection",
+    "a client behind one address stays with a replica that cannot serve",
+    { in: "Http2Stream.goAway", find: "this.#owner?.close(reason);", replace: "" },
+    "behind one address",
+    "integration",
+  ),
+  standby(
+    "retries-proposed",
+    "a client is told to retry a write that may have been applied",
+    { in: "grpcErrorOf", find: "new GrpcError(GRPC.UNAVAILABLE, ERRORS.TIMEOUT.message)", replace: "neverProposed()" },
+    "may have been applied is not retried",
+  ),
 ];

@@ -49,6 +49,16 @@ const STATUS_OVERRIDES: Partial<Record<ErrorCode, number>> = {
   MEMBER_REMOVED: GRPC.UNAVAILABLE,
 };
 
+const NEVER_PROPOSED = "there is no connection available";
+
+/**
+ * etcd's Go client takes this status with this exact text as proof that a write was never sent, and retries the write.
+ * So use it for no request that may have been proposed.
+ */
+export function neverProposed(): GrpcError {
+  return new GrpcError(GRPC.UNAVAILABLE, NEVER_PROPOSED);
+}
+
 /** Quorate has one error code for these errors, and etcd has several statuses. */
 const STATUS_BY_MESSAGE: Readonly<Record<string, number>> = {
   "etcdserver: user name is empty": GRPC.INVALID_ARGUMENT,
@@ -63,8 +73,8 @@ const STATUS_LOSING_KINDS: ReadonlySet<Request["kind"]> = new Set<QueueRequest["
 ]);
 
 /**
- * The gRPC status for an error. `request` is the request that failed. If its write may have been applied, the status is
- * `UNAVAILABLE`, after which no etcd client retries a write.
+ * The gRPC status for an error. `request` is the request that failed. If its write may have been applied, the error is
+ * a timeout with the status `UNAVAILABLE`, after which etcd's Go client does not retry a write.
  */
 export function grpcErrorOf(error: unknown, request?: Request): GrpcError {
   if (error instanceof GrpcError) return error;
@@ -154,7 +164,7 @@ const REJECTED_CODES: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
 /** The message takes precedence over the status, because some of etcd's errors have the wrong status. */
 export function errorOf(code: number, message: string): StoreError {
   const known = codeByMessage.get(message) ?? CODE_BY_PREFIX.find(([beginning]) => message.startsWith(beginning))?.[1];
-  const isRejected = REJECTED_STATUSES.includes(code) || REJECTED_CODES.has(known);
+  const isRejected = REJECTED_STATUSES.includes(code) || REJECTED_CODES.has(known) || message === NEVER_PROPOSED;
   const outcome = known === "RESULT_TOO_LARGE" ? "applied" : isRejected ? "rejected" : "unknown";
   return new StoreError(known ?? codeByStatus[code] ?? "INTERNAL", { message, outcome });
 }

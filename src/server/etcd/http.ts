@@ -34,6 +34,8 @@ async function read(service: Service, serializable: boolean, timeoutMs = service
   }
   const key = Uint8Array.of(0);
   await service.handle({ kind: "range", key, limit: 1, keysOnly: true, serializable }, { timeoutMs }, SYSTEM_USER);
+  // After the read, because its errors say more.
+  if (!serializable && service.isUnavailable) throw new Error("this replica serves no clients now");
 }
 
 /**
@@ -163,7 +165,7 @@ async function probeResponse(
     });
     all.set("linearizable_read", () => read(service, false));
     all.set("non_learner", async () => {
-      if (service.isLearner) throw new Error("not supported for learner");
+      if (service.isRestrictedLearner) throw new Error("not supported for learner");
     });
   }
   if (only !== undefined && !all.has(only)) return { status: 404, contentType: TEXT, body: "404 page not found\n" };

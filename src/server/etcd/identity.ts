@@ -1,6 +1,8 @@
 import { StoreError } from "../../base/errors.ts";
+import { NO_CLUSTER } from "../../base/ids.ts";
 import { timeoutOf } from "../../protocol/etcd/framing.ts";
-import { KEEP_ALIVE } from "../../protocol/etcd/messages.ts";
+import { KEEP_ALIVE, SNAPSHOT } from "../../protocol/etcd/messages.ts";
+import { neverProposed } from "../../protocol/etcd/status.ts";
 import { ANONYMOUS, type Identity, UNAUTHENTICATED_REQUEST_BYTES, unauthenticated } from "../../protocol/identity.ts";
 import type { HttpExchange, HttpRequest } from "../../transport/http-exchange.ts";
 import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD } from "../../transport/memory-costs.ts";
@@ -18,11 +20,14 @@ const INCOMPLETE_BYTES_MAX = 64 << 10;
  * the call is rejected.
  */
 export function callerOf(
-  { request, account }: HttpExchange,
+  exchange: HttpExchange,
   service: Service,
   { method }: GrpcHandler,
   isGateway: boolean,
 ): Caller {
+  // This comes first, because "no leader" would end a watch of Go's client for good.
+  requireAvailable(exchange, service, method.path);
+  const { request, account } = exchange;
   const { headers } = request;
   const named = (name: string): string | undefined => headers[isGateway ? `grpc-metadata-${name}` : name];
   const caller: Caller = {
@@ -39,6 +44,19 @@ export function callerOf(
   admitRequest(service, caller, 0);
   if (caller.requireLeader && service.isWithoutLeader) throw new StoreError("NO_LEADER");
   return caller;
+}
+
+/**
+ * Sends the caller to another replica if this one cannot serve. The call's request has not been read yet, so it was
+ * never proposed, and a client may retry even a write.
+ */
+function requireAvailable(exchange: HttpExchange, service: Service, path: string): void {
+  if (!service.isUnavailable) return;
+  // The state of a removed or sealed member may be the last copy.
+  if (path === SNAPSHOT.path && service.clusterId !== NO_CLUSTER) return;
+  // Behind one address, only a new connection can reach another replica.
+  exchange.goAway?.("this replica serves no clients now");
+  throw neverProposed();
 }
 
 /** Admission control: throws if the member cannot accept a request of `length` bytes from this caller now. */

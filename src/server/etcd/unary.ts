@@ -12,7 +12,7 @@ import {
   rangeInChunks,
   rangeJsonInChunks,
 } from "../../protocol/etcd/messages.ts";
-import { GRPC, GrpcError } from "../../protocol/etcd/status.ts";
+import { GRPC, GrpcError, neverProposed } from "../../protocol/etcd/status.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
@@ -54,6 +54,8 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
     handleNow: (request, { identity }) =>
       request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
     async handle(request, { timeoutMs, identity }, signal) {
+      // `callerOf` has checked this, but the request may have arrived later than its headers.
+      if (service.isUnavailable) throw neverProposed();
       return asEtcd(await service.handle(request, { timeoutMs, signal }, identity));
     },
     inChunks,

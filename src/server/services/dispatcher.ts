@@ -1,14 +1,10 @@
-/**
- * The dispatcher: routes each request to the handler of its kind. Enforces deadlines, signals, permissions and the
- * limits of learners.
- */
+/** The dispatcher: routes each request to the handler of its kind. Enforces deadlines, signals and permissions. */
 import type { Waiter } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import { checkKey } from "../../kv/validate.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import type { Identity } from "../../protocol/identity.ts";
-import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
 import type { Replica } from "../../replica/replica.ts";
@@ -24,7 +20,7 @@ const propose: Handler = (request) => {
 };
 
 export class Dispatcher {
-  readonly #replica: Pick<Replica, "isLearner" | "machine">;
+  readonly #replica: Pick<Replica, "machine">;
   readonly #authorizer: Authorizer;
   readonly #quota: QuotaEnforcer;
   readonly #responder: Responder;
@@ -34,7 +30,7 @@ export class Dispatcher {
   readonly #handlers: ReadonlyMap<string, Handler>;
 
   constructor(
-    replica: Pick<Replica, "isLearner" | "machine">,
+    replica: Pick<Replica, "machine">,
     authorizer: Authorizer,
     quota: QuotaEnforcer,
     responder: Responder,
@@ -61,8 +57,6 @@ export class Dispatcher {
     try {
       const { timeoutMs, signal, operation, encoded } = options;
       signal?.throwIfAborted();
-      if (this.#replica.isLearner && !ruleOf(request, "allowedOnLearner"))
-        throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
       const handler = this.#handlers.get(request.kind);
       if (handler === undefined) throw new StoreError("INVALID_REQUEST");
       const now = this.#clock.now();

@@ -212,8 +212,7 @@ export class Watches implements ReplicaObserver {
   }
 
   #rejection(requireLeader: boolean, identity: Identity, isAuthenticated: boolean): StoreError | undefined {
-    const { replica, maxWatchers } = this.#o;
-    if (replica.isLearner) return new StoreError("NOT_SUPPORTED_FOR_LEARNER");
+    const { maxWatchers } = this.#o;
     if (requireLeader && this.isWithoutLeader) return new StoreError("NO_LEADER");
     if (!isAuthenticated && this.#unauthenticated.size >= Math.min(UNAUTHENTICATED_STREAMS_MAX, maxWatchers >> 4)) {
       return unauthenticated(identity);

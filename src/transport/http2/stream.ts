@@ -18,6 +18,8 @@ export interface StreamOwner {
   reset(stream: Http2Stream, code: number): void;
   /** The handler has consumed bytes of the request's body. */
   consumed(stream: Http2Stream, bytes: number): void;
+  /** Accepts no more streams. */
+  close(reason: string): void;
   /** See `HttpExchange`. */
   readonly capacityBytes: number;
   readonly account: MemoryAccount;
@@ -118,6 +120,10 @@ export class Http2Stream implements HttpExchange {
     if (this.isFinished) return;
     this.#owner?.finished(this);
     this.#owner?.reset(this, CODE.internal);
+  }
+
+  goAway(reason: string): void {
+    this.#owner?.close(reason);
   }
 
   /** Dequeues `bytes` bytes, and passes them to `put`. */

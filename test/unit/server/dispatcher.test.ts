@@ -3,7 +3,6 @@ import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
-import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Replica } from "../../../src/replica/replica.ts";
 import type { Authorizer } from "../../../src/server/auth/authorizer.ts";
@@ -24,7 +23,7 @@ const OPEN = { admit: () => SYSTEM_USER, recheck: () => undefined } as unknown a
 const NO_QUOTA = { admit: () => {} } as unknown as QuotaEnforcer;
 
 /** A dispatcher that records each call that reaches a handler. */
-function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
+function dispatcherOf(): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
   const calls: Call[] = [];
   const handlers = {
     leaseList: async (_: Request, call: Call) => {
@@ -35,7 +34,7 @@ function dispatcherOf(isLearner = false): { readonly dispatcher: Dispatcher; rea
       throw new StoreError("EMPTY_KEY");
     },
   };
-  const replica = { isLearner, machine: { users: { permissions: {} }, generation: FIRST_GENERATION } } as Replica;
+  const replica = { machine: { users: { permissions: {} }, generation: FIRST_GENERATION } } as Replica;
   return {
     dispatcher: new Dispatcher(replica, OPEN, NO_QUOTA, {} as Responder, clock, 7_000, handlers as unknown as Handlers),
     calls,
@@ -77,15 +76,6 @@ describe("Dispatcher", () => {
     await expect(
       dispatcher.handle(LIST, { timeoutMs: 1, signal: AbortSignal.abort("gone") }, SYSTEM_USER),
     ).rejects.toBe("gone");
-    expect(calls).toEqual([]);
-  });
-
-  test("a learner rejects requests that are not allowed on learners", async () => {
-    expect(ruleOf(LIST, "allowedOnLearner")).toBe(false);
-    const { dispatcher, calls } = dispatcherOf(true);
-    await expect(dispatcher.handle(LIST, { timeoutMs: 1 }, SYSTEM_USER)).rejects.toMatchObject({
-      code: "NOT_SUPPORTED_FOR_LEARNER",
-    });
     expect(calls).toEqual([]);
   });
 });

@@ -13,7 +13,7 @@ import {
   percentEncoded,
   timeoutOf,
 } from "../../../src/protocol/etcd/framing.ts";
-import { errorOf, grpcErrorOf } from "../../../src/protocol/etcd/status.ts";
+import { errorOf, grpcErrorOf, neverProposed } from "../../../src/protocol/etcd/status.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
 import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
@@ -42,6 +42,11 @@ describe("errors", () => {
   ] as const)("%s of a write with the outcome %s does not trigger a retry", (code, outcome) => {
     const rejection = grpcErrorOf(new StoreError(code, { outcome }), put);
     expect(rejection).toMatchObject({ code: 14, message: "etcdserver: request timed out" });
+  });
+
+  test("of a request that was never proposed have the outcome rejected", () => {
+    const { code, message } = neverProposed();
+    expect(errorOf(code, message)).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
   });
 
   test("of a read keep their own message", () => {
