@@ -2721,14 +2721,14 @@ export const MUTANTS: readonly Mutant[] = [
     "a learner without the autopilot serves every request",
     { in: "Server.dispatch", find: "this.isRestrictedLearner", replace: "false" },
     "an operator has added",
-    "integration",
+    "unit/server",
   ),
   standby(
     "operator-watch",
     "a learner without the autopilot serves watches",
     { in: "Server.watch", find: "this.isRestrictedLearner", replace: "false" },
     "an operator has added",
-    "integration",
+    "unit/server",
   ),
   standby(
     "stale-read",
@@ -2801,7 +2801,7 @@ export const MUTANTS: readonly Mutant[] = [
     "a client behind one address stays with a replica that cannot serve",
     { in: "Http2Stream.goAway", find: "this.#owner?.close(reason);", replace: "" },
     "behind one address",
-    "integration",
+    "unit/server",
   ),
   standby(
     "retries-proposed",

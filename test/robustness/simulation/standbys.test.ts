@@ -1,5 +1,6 @@
 /** Remote clients need not know the roles that the autopilot changes. The mutants "standby-*" break these rules. */
 import { describe, expect, test } from "vitest";
+import { BACKUPS } from "../../../src/backup/names.ts";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
@@ -86,7 +87,7 @@ describe.each(["ws", "http"])("over %s, a standby", (scheme) => {
     const { world, standby } = rig;
     const client = await clientOf(rig, scheme, [standby]);
     const watch = client.watch("k");
-    await world.settle(watch.opened());
+    expect(await world.settle(outcome(watch.opened()))).toBe("done");
     const { header } = await world.settle(client.put("k", "1"));
     expect(header.memberId).toBe(rig.stateOf(standby).id);
     expect((await world.settle(watch.next())).value?.events[0]?.kv.text()).toBe("1");
@@ -246,7 +247,8 @@ describe("a replica that cannot serve sends etcd's clients to another one", () =
       post(rig, host, "lease/keepalive", { ID: 7 }),
       post(rig, host, "watch", { create_request: { key: PUT.key } }, { "grpc-metadata-hasleader": "true" }),
     ];
-    for (const { ended } of calls) expect(await rig.world.settle(ended, 100)).toMatchObject(RETRY);
+    await rig.until(() => calls.every(({ lines }) => lines.length > 0), 100);
+    for (const { lines } of calls) expect(lines).toMatchObject([RETRY]);
   }
 
   test("while it joins and has no state, also without a leader, and serves afterwards", async () => {
@@ -287,6 +289,23 @@ describe("a replica that cannot serve sends etcd's clients to another one", () =
     await rig.until(() => memberOf(rig, leader)!.replica.machine.generation.isSealed, 5_000);
     await expectRetries(rig, leader);
     expect(await call(rig, leader, "maintenance/snapshot", {})).toHaveProperty("result.blob");
+  });
+
+  test("once it knows that a later generation has replaced it", async () => {
+    const rig = await started(14, THREE, withBackup());
+    const { world, replicas } = rig;
+    rig.wipe("b");
+    partition(rig, ["a"], ["c"]);
+    replicas.withoutTarget.add("a");
+    await world.settle(replicas.get("c").autopilot.recover({}), 30_000);
+    // "a" finds only the marker. With a backup of the new generation, it would stop its member at once.
+    for (const name of world.backupTarget.objects.keys()) {
+      if (name.startsWith(BACKUPS)) world.backupTarget.objects.delete(name);
+    }
+    replicas.kill("c");
+    replicas.withoutTarget.delete("a");
+    await rig.until(() => memberOf(rig, "a")?.replica.rejection !== undefined, 20_000);
+    await expectRetries(rig, "a");
   });
 
   test("from the moment in which it has applied its removal", async () => {

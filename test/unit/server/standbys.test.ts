@@ -5,15 +5,15 @@
  */
 import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { encodeUtf8 } from "../../src/base/bytes.ts";
-import { deferred } from "../../src/base/deferred.ts";
-import { silent } from "../../src/platform/log.ts";
-import { NodeClock } from "../../src/platform/node/clock.ts";
-import { MemoryTarget } from "../../src/testing/memory-target.ts";
-import { GrpcClient } from "../support/grpc-client.ts";
-import { openClient, openNode } from "../support/node.ts";
-import { freeBlock } from "../support/ports.ts";
-import { TcpProxy } from "../support/tcp-proxy.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { deferred } from "../../../src/base/deferred.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { MemoryTarget } from "../../../src/testing/memory-target.ts";
+import { GrpcClient } from "../../support/grpc-client.ts";
+import { openClient, openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
+import { TcpProxy } from "../../support/tcp-proxy.ts";
 
 const PUT = ["/etcdserverpb.KV/Put", ["PutRequest", "PutResponse"], { key: btoa("k"), value: btoa("v") }] as const;
 const hostOf = ({ clientUrl }: { readonly clientUrl: string | undefined }): string => new URL(clientUrl!).host;
@@ -60,7 +60,7 @@ test("behind one address, a gRPC client leaves a sealed replica", async () => {
   void sealed.close();
   await sealing.promise;
   await expect(grpc.call(...PUT)).rejects.toMatchObject({ code: 14, details: "there is no connection available" });
-  expect(await grpc.call(...PUT)).toMatchObject({ header: { member_id: String(other.id) } });
+  await expect(grpc.call(...PUT)).resolves.toMatchObject({ header: { member_id: String(other.id) } });
 });
 
 test("a learner that an operator has added rejects what etcd's learners reject", async () => {
