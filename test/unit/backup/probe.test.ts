@@ -5,7 +5,7 @@ import { clusterId } from "../../../src/base/ids.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
-const MARKER = { id: clusterId(1n), peerId: clusterId(2n), generation: 1, revision: 1, time: 0 };
+const MARKER = { id: clusterId(1n), peerId: clusterId(2n), clusterToken: "", generation: 1, revision: 1, time: 0 };
 
 function setUp(change: (target: BackupTarget) => Partial<BackupTarget> = () => ({})) {
   const world = new SimulatedWorld({ seed: 1 });
