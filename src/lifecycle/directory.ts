@@ -18,7 +18,7 @@ const FOUNDING = "founding";
 const FOUNDED = "founded";
 /** The same, once the old data is out of the way. */
 const INSTALLING = "installing";
-/** The file with the last claim of a marker, until the founder's member is in place. */
+/** The file with the last claims of a marker, one in each line, until the founder's member is in place. */
 const CLAIM = "claim";
 /** Files that belong to one member id. */
 const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster", DIVERGED_MARKER]);
@@ -46,14 +46,14 @@ export function writeCluster(disk: Disk, { id, peerId, generation, recoveryRevis
   );
 }
 
-/** See `Knowledge.claim`. */
-export async function readClaim(disk: Disk): Promise<ClusterId | undefined> {
-  const id = parseId((await readTextFile(disk, CLAIM))?.trim() ?? "");
-  return id ? clusterId(id) : undefined;
+/** See `Knowledge.claims`. */
+export async function readClaims(disk: Disk): Promise<readonly ClusterId[]> {
+  const ids = ((await readTextFile(disk, CLAIM)) ?? "").split("\n").map(parseId);
+  return ids.flatMap((id) => (id ? [clusterId(id)] : []));
 }
 
-export function writeClaim(disk: Disk, peerId: ClusterId): Promise<void> {
-  return writeTextFile(disk, CLAIM, `${formatId(peerId)}\n`);
+export function writeClaims(disk: Disk, claims: readonly ClusterId[]): Promise<void> {
+  return writeTextFile(disk, CLAIM, `${claims.map(formatId).join("\n")}\n`);
 }
 
 export function removeClaim(disk: Disk): Promise<void> {

@@ -17,8 +17,8 @@ import { snapshotHeadOf } from "../replica/snapshot-head.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import { inspectSnapshot, snapshotFile } from "../storage/snapshot-file.ts";
-import { abandonFounding, beginFounding, commitFounding, writeClaim } from "./directory.ts";
-import type { Founding } from "./generations.ts";
+import { abandonFounding, beginFounding, commitFounding, writeClaims } from "./directory.ts";
+import { type Claim, type Founding, peerIdOf, withClaim } from "./generations.ts";
 import { Polled } from "./polled.ts";
 import type { Config, LastCall } from "./situation.ts";
 import type { Opening } from "./state.ts";
@@ -31,8 +31,8 @@ const LOST_WAIT_MS = 2_000;
 
 export interface FounderOptions extends ReplicaWorld {
   readonly config: Config;
-  /** The one in the directory. */
-  readonly claim: ClusterId | undefined;
+  /** Those in the directory. */
+  readonly claims: readonly ClusterId[];
   readonly target: BackupTarget | undefined;
   readonly onChange: () => void;
 }
@@ -46,20 +46,20 @@ export class Founder {
   /** The names of the backups that have turned out to be corrupt. */
   readonly corrupt: Set<string> = new Set();
   /** See `Knowledge`. */
-  claim: ClusterId | undefined;
+  claims: readonly ClusterId[];
   readonly #o: FounderOptions;
   readonly #catalog: Catalog | undefined;
   /** The argument says whether to list the backups too. */
   readonly #polled: Polled<boolean, Contents> | undefined;
-  /** The generation for which this process has drawn `claim`. A retry keeps it, because its request may still arrive. */
-  #claimedGeneration: number | undefined;
+  /** The last claim of this process. */
+  #last: Claim | undefined;
   /** Unset once the claim is sent: the winner of a generation must go on. */
   #preparing: AbortController | undefined;
   #failure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
 
   constructor(options: FounderOptions) {
     this.#o = options;
-    this.claim = options.claim;
+    this.claims = options.claims;
     const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
     this.#polled =
       catalog &&
@@ -124,7 +124,8 @@ export class Founder {
     try {
       const won = await this.#found(founding, own);
       this.#failure = undefined;
-      this.claim = this.#claimedGeneration = undefined;
+      this.claims = [];
+      this.#last = undefined;
       return won;
     } catch (error) {
       await abandonFounding(this.#o.disk).catch(() => {});
@@ -150,8 +151,7 @@ export class Founder {
     const { disk, random, config } = this.#o;
     const { id, generation, source, recovery } = founding;
     const { signal } = (this.#preparing = new AbortController());
-    const isRetry = founding.isResumed === true || this.#claimedGeneration === generation;
-    const peerId = isRetry ? this.claim! : clusterId(randomId(random));
+    const peerId = peerIdOf(founding, this.#last, () => clusterId(randomId(random)));
     const command = foundCommand(
       founding,
       config.drawId(),
@@ -204,9 +204,9 @@ export class Founder {
     const { disk, clock, config } = this.#o;
     if (this.#catalog === undefined) return;
     // Stored only now, so that no earlier copy of the directory has it.
-    await writeClaim(disk, peerId);
-    this.claim = peerId;
-    this.#claimedGeneration = generation;
+    this.claims = withClaim(this.claims, peerId);
+    await writeClaims(disk, this.claims);
+    this.#last = { generation, peerId };
     const revision = recovery?.revision ?? source?.position.revision ?? 1;
     const time = Math.round(clock.wallNow());
     const winner = await this.#catalog.claim({

@@ -24,8 +24,8 @@ export interface Founding {
   readonly generation: number;
   /** Undefined for an empty cluster. A replica is always the founder itself. */
   readonly source: Source | undefined;
-  /** The replica has won the marker already, and has restarted or missed the response. */
-  readonly isResumed?: boolean | undefined;
+  /** The claim with which the replica has won the marker already. It has restarted since, or missed the response. */
+  readonly won?: ClusterId | undefined;
   /** Set unless the source is known to have all writes. The generation begins at `revision`. */
   readonly recovery?: { readonly revision: number; readonly lockDelayMs: number } | undefined;
 }
@@ -40,8 +40,8 @@ export interface Knowledge {
   readonly markerTime?: number | undefined;
   /** See `Claimant`. */
   readonly hasUsedTarget: boolean;
-  /** The random `peerId` of the directory's last claim. With it, a founder that restarts recognises the marker that it has won. */
-  readonly claim?: ClusterId | undefined;
+  /** The random `peerId`s of the directory's last claims. With them, a founder that restarts recognises the marker that it has won. */
+  readonly claims?: readonly ClusterId[] | undefined;
   /** Without the backups that are known to be corrupt. Undefined without a target. */
   readonly contents: Contents | undefined;
 }
@@ -71,7 +71,7 @@ export function hasLaterBackup({ cluster, contents }: Knowledge): boolean {
 
 /** The generation that this replica may found without an operator: one whose predecessor is sealed. */
 export function successorOf(known: Knowledge): Founding | undefined {
-  const { cluster, clusterToken, own, markerTime = 0, claim, contents } = known;
+  const { cluster, clusterToken, own, markerTime = 0, claims = [], contents } = known;
   if (contents === undefined || hasOtherToken(clusterToken, contents) || ownershipIn(known) === "foreign")
     return undefined;
   const { marker, backups } = contents;
@@ -79,18 +79,42 @@ export function successorOf(known: Knowledge): Founding | undefined {
   if (id === undefined) return undefined;
   const newest = Math.max(cluster?.generation ?? 0, newestGeneration(contents));
   const hasBegun = newest === cluster?.generation || backups.some((each) => each.generation === newest);
-  const isResumed = marker !== undefined && marker.peerId === claim && !hasBegun;
+  const isResumed = marker !== undefined && claims.includes(marker.peerId) && !hasBegun;
+  const won = isResumed ? marker.peerId : undefined;
   const generation = isResumed ? newest : newest + 1;
-  if (generation === 1) return { id, generation, source: undefined, isResumed };
+  if (generation === 1) return { id, generation, source: undefined, won };
 
   if (!isResumed && newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
   // The seal of a rival founder's generation does not end the generation that the marker names.
   const isOwnSeal = own?.position.generation === generation - 1 && (isResumed || !isSuperseded(known));
-  if (isOwnSeal) return { id, generation, source: own, isResumed };
+  if (isOwnSeal) return { id, generation, source: own, won };
   // Without its marker, nothing shows whose the backup is.
   if (marker?.generation !== newest) return undefined;
   const position = backups.find((each) => each.isSealed && each.generation === generation - 1);
-  return position && { id, generation, source: { position }, isResumed };
+  return position && { id, generation, source: { position }, won };
+}
+
+/** A peer id with which a process has claimed a generation. */
+export interface Claim {
+  readonly generation: number;
+  readonly peerId: ClusterId;
+}
+
+/**
+ * The peer id with which a founder claims its marker. A retry keeps the `last` claim of this process. A claim of an earlier
+ * process counts only if it has won, because a copy of the directory may have it too.
+ */
+export function peerIdOf({ generation, won }: Founding, last: Claim | undefined, draw: () => ClusterId): ClusterId {
+  if (won !== undefined) return won;
+  return last?.generation === generation ? last.peerId : draw();
+}
+
+/** A request outlives its process by seconds, and so by only a few restarts. */
+const CLAIMS_MAX = 16;
+
+/** The claims to store before `peerId` is sent. The earlier ones stay, because their requests may still arrive and win. */
+export function withClaim(claims: readonly ClusterId[], peerId: ClusterId): readonly ClusterId[] {
+  return [...claims.filter((each) => each !== peerId), peerId].slice(-CLAIMS_MAX);
 }
 
 /** Everything from which a recovery chooses. */

@@ -22,7 +22,7 @@ import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { recover } from "./commands.ts";
-import { finishFounding, finishRetiring, readClaim, readCluster, writeCluster } from "./directory.ts";
+import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster } from "./directory.ts";
 import { Founder } from "./founder.ts";
 import { describe } from "./generations.ts";
 import { Links, type RecoveryRequest } from "./links.ts";
@@ -271,7 +271,7 @@ export class Lifecycle implements Stage {
       problem,
       discovery: this.#discovery,
       target: this.#founder.lastRead,
-      claim: this.#founder.claim,
+      claims: this.#founder.claims,
       claimFailure: this.#founder.failure,
       member: this.#hasMember ? this.#host.observe(self, reports) : undefined,
     });
@@ -432,7 +432,7 @@ export class Lifecycle implements Stage {
     await finishFounding(disk);
     const hasData = (await probeDataDir(disk)) === "present";
     const cluster = await readCluster(disk);
-    const claim = await readClaim(disk);
+    const claims = await readClaims(disk);
     const id = memberId(randomId(world.random));
     const seeds = peers.map((peer) => peer.peerUrl);
     let peerUrl: string | undefined;
@@ -448,7 +448,7 @@ export class Lifecycle implements Stage {
       throw badConfig("the data directory belongs to a spare of a cluster, which needs a peer address (listenPeerUrl)");
     }
     const config = (this.#config = configOf(world, options, { instance, peerUrl, seeds }));
-    this.#founder = new Founder({ ...world, config, claim, target: backup?.target, onChange: this.#wake });
+    this.#founder = new Founder({ ...world, config, claims, target: backup?.target, onChange: this.#wake });
     this.#host = new MemberHost({
       world,
       processClock: process.clock,

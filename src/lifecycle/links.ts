@@ -388,7 +388,8 @@ export class Links {
 
   #lost(link: Link, reason: string = "done"): void {
     this.#drop(link, reason);
-    if (link.received?.report.isDrained === true && link.received.report.clusterToken === this.#o.clusterToken) this.#justClosed.push(link);
+    if (link.received?.report.isDrained === true && link.received.report.clusterToken === this.#o.clusterToken)
+      this.#justClosed.push(link);
     if (link.target !== undefined) {
       link.target.wasTried = true;
       this.#redial(link.target);

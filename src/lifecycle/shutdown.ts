@@ -6,7 +6,7 @@ import { type Exit, quorumLoss, type Self, type Situation } from "./situation.ts
 import { directoryOf, type State, type Stopping } from "./state.ts";
 
 /** With a backup target, this part of `closeTimeoutMs` is reserved for the seal and its upload. Requests drain for as long. */
-export const UPLOAD_SHARE = 1 / 4;
+export const UPLOAD_SHARE = 0.25;
 
 /** All calls share one timeout, which begins with the first. So the whole shutdown fits into one grace period. */
 export function nextExit({ config, state, exit }: Self, kind: Exit["kind"], options: CloseOptions, now: number): Exit {

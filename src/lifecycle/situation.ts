@@ -104,7 +104,7 @@ export interface Input extends Self {
   /** Without the backups that are known to be corrupt. */
   readonly target: LastCall<Contents> | undefined;
   /** See `Knowledge`. */
-  readonly claim: ClusterId | undefined;
+  readonly claims: readonly ClusterId[];
   /** Why the last claim has failed, until it is time to try again. */
   readonly claimFailure: string | undefined;
   /** Set exactly while `directoryOf(state)` is "running". */

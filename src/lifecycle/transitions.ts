@@ -157,7 +157,7 @@ export function objectionToFounding(founding: Founding, situation: Situation): s
 }
 
 function knowledgeOf(situation: Situation): Knowledge {
-  const { config, state, cluster, claim, target } = situation;
+  const { config, state, cluster, claims, target } = situation;
   const sealed = state.kind === "sealed" ? state : undefined;
   return {
     cluster,
@@ -165,7 +165,7 @@ function knowledgeOf(situation: Situation): Knowledge {
     own: sealed && ownSource(situation),
     markerTime: sealed?.markerTime,
     hasUsedTarget: sealed?.hasUsedTarget ?? true,
-    claim,
+    claims,
     contents: target?.value,
   };
 }

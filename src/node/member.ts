@@ -150,7 +150,10 @@ export async function openMember(
 }
 
 /** Only the autopilot can go on after a seal. After a crash, the member may find the seal later, in its log. */
-async function stopIfSealed(server: Server, { recoverCommand: command = "quorate recover" }: ReplicaWorld): Promise<void> {
+async function stopIfSealed(
+  server: Server,
+  { recoverCommand: command = "quorate recover" }: ReplicaWorld,
+): Promise<void> {
   const check = (): void => {
     if (!server.replica.machine.generation.isSealed) return;
     const message = `quorate: the data is sealed, because its last run had the option backup. Start with that option again, and with the autopilot. To go on without them, run \`${command}\``;

@@ -52,7 +52,10 @@ export interface Predecessor {
 }
 
 /** The origin of the generation that a founder begins with this sealed state. */
-export function originAfter({ applied, stateHash }: StateMachine, command: FoundCommand): Origin {
+export function originAfter(
+  { applied, stateHash }: Pick<StateMachine, "applied" | "stateHash">,
+  command: FoundCommand,
+): Origin {
   return { base: baseAfter(applied), stateHash, command };
 }
 

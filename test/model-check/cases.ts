@@ -2,11 +2,12 @@
  * The model checking cases, by name. The tests run those with a number of worlds, and `npm run test:model` any of
  * them.
  */
-import type { Options as GenerationsOptions } from "./autopilot-generations.ts";
+
 import type { Options as MembershipOptions } from "./autopilot-membership.ts";
 import type { Options as StartupOptions } from "./autopilot-startup.ts";
 import type { Budget as ClientsBudget } from "./client-sessions.ts";
 import type { Options as FirstStartOptions } from "./first-start.ts";
+import type { Options as GenerationsOptions } from "./generations.ts";
 import type { Budget as LeasesBudget } from "./leases.ts";
 import type { Options as LockOptions } from "./lock-queue.ts";
 import { open } from "./open.ts";
@@ -59,7 +60,7 @@ const startup = (options: StartupOptions) => async (): Promise<Model> =>
   new (await import("./autopilot-startup.ts")).StartupModel(options);
 
 const generations = (options: GenerationsOptions) => async (): Promise<Model> =>
-  new (await import("./autopilot-generations.ts")).GenerationsModel(options);
+  new (await import("./generations.ts")).GenerationsModel(options);
 
 const membership = (options: MembershipOptions) => async (): Promise<Model> =>
   new (await import("./autopilot-membership.ts")).MembershipModel(options);
@@ -396,45 +397,95 @@ export const CASES: readonly Case[] = [
   {
     name: "autopilot/first-generation",
     what: "two replicas start with an empty target. One crashes, and one loses its disk",
-    model: generations({ isRunning: false, budget: { write: 1, backup: 1, crash: 1, wipe: 1 } }),
-    worlds: 2_046,
+    model: generations({ start: "empty", budget: { write: 1, backup: 1, crash: 1, wipe: 1 } }),
+    worlds: 4_626,
   },
   {
     name: "autopilot/seal",
     what: "a seal, with a backup and a copy before or after it. A replica crashes, and one loses its disk",
-    model: generations({ isRunning: true, budget: { write: 1, seal: 1, backup: 1, copy: 1, crash: 1, wipe: 1 } }),
+    model: generations({ start: "running", budget: { write: 1, seal: 1, backup: 1, copy: 1, crash: 1, wipe: 1 } }),
     worlds: 67_450,
     long: true,
   },
   {
     name: "autopilot/two-seals",
     what: "two generations are sealed, and a replica crashes",
-    model: generations({ isRunning: true, budget: { write: 1, seal: 2, crash: 1 } }),
-    worlds: 9_620,
+    model: generations({ start: "running", budget: { write: 1, seal: 2, crash: 1 } }),
+    worlds: 44_011,
+    long: true,
+  },
+  {
+    name: "autopilot/in-place",
+    what: "two sealed disks start. One wins, and the other joins in place. A replica crashes at any step",
+    model: generations({ start: "sealed", budget: { write: 1, crash: 1 } }),
+    worlds: 830,
+  },
+  {
+    name: "autopilot/late-claim",
+    what: "two sealed disks start. A claim gets no response, and may arrive late. A replica crashes",
+    model: generations({ start: "sealed", budget: { write: 1, timeout: 1, crash: 1 } }),
+    worlds: 3_588,
+  },
+  {
+    name: "autopilot/rival",
+    what: "a sealed disk, and a rival on an empty one. A replica crashes",
+    model: generations({ start: "sealed", budget: { write: 1, wipe: 1, crash: 1 } }),
+    worlds: 2_766,
+  },
+  {
+    name: "autopilot/old-disk",
+    what: "a sealed disk returns after the next generation has begun, or has been sealed too",
+    model: generations({ start: "sealed", budget: { write: 1, seal: 1 } }),
+    worlds: 5_337,
+  },
+  {
+    name: "autopilot/expired-markers",
+    what: "the markers expire, before or after a sealed disk returns",
+    model: generations({ start: "sealed", budget: { write: 1, backup: 1, expire: 2 } }),
+    worlds: 3_446,
+  },
+  {
+    name: "autopilot/expired-after-recovery",
+    what: "the markers expire, and the voter from before a recovery returns",
+    model: generations({ start: "running", budget: { backup: 1, recover: 1, expire: 2 } }),
+    worlds: 1_193,
+  },
+  {
+    name: "autopilot/copied-directory",
+    what: "a sealed directory is copied, also with a claim that was never sent. A replica crashes",
+    model: generations({ start: "sealed", budget: { write: 1, clone: 1, crash: 1 } }),
+    worlds: 3_036,
+  },
+  {
+    name: "autopilot/other-token",
+    what: "a replica with another cluster token has an empty disk, or a copy of the sealed one",
+    model: generations({ start: "running", hasPreview: true, budget: { write: 1, seal: 1, clone: 1, crash: 1 } }),
+    worlds: 1_334,
   },
   {
     name: "autopilot/recover",
     what: "a recovery at any moment, also beside a seal and the old voter. A replica crashes",
-    model: generations({ isRunning: true, budget: { write: 1, seal: 1, recover: 1, crash: 1 } }),
-    worlds: 16_664,
+    model: generations({ start: "running", budget: { write: 1, seal: 1, recover: 1, crash: 1 } }),
+    worlds: 37_508,
+    long: true,
   },
   {
     name: "autopilot/newest",
     what: "a recovery chooses among a backup, a copy and the old voter",
-    model: generations({ isRunning: true, budget: { write: 1, backup: 1, copy: 1, recover: 1 } }),
-    worlds: 4_087,
+    model: generations({ start: "running", budget: { write: 1, backup: 1, copy: 1, recover: 1 } }),
+    worlds: 1_952,
   },
   {
     name: "autopilot/two-recoveries",
     what: "two recoveries, while the clock is stuck. A replica loses its disk",
-    model: generations({ isRunning: true, clock: "stuck", budget: { write: 2, recover: 2, wipe: 1 } }),
-    worlds: 14_109,
+    model: generations({ start: "running", clock: "stuck", budget: { write: 2, recover: 2, wipe: 1 } }),
+    worlds: 15_369,
   },
   {
     name: "autopilot/generations",
     what: "two seals and two recoveries, with a backup, a copy, a crash and a lost disk",
     model: generations({
-      isRunning: true,
+      start: "running",
       budget: { write: 2, seal: 2, backup: 1, copy: 1, recover: 2, crash: 1, wipe: 1 },
     }),
     worlds: undefined,

@@ -5,7 +5,7 @@ import { messageOf } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { acquireLock, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
-import { readClaim, writeClaim } from "../../../src/lifecycle/directory.ts";
+import { readClaims, writeClaims } from "../../../src/lifecycle/directory.ts";
 import { handOver } from "../../../src/lifecycle/local-replica.ts";
 import type { RecoverOptions } from "../../../src/lifecycle/status.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
@@ -256,10 +256,10 @@ describe("a clean stop of all replicas", () => {
     await closeAll(rig);
     await rig.start(["a"]);
     await rig.ready();
-    expect(await world.settle(readClaim(world.host("a").disk))).toBeUndefined();
+    expect(await world.settle(readClaims(world.host("a").disk))).toEqual([]);
     await backedUp(rig, "a", "2");
     // Like a copy from just after the claim, it has nothing else of generation 2.
-    await world.settle(writeClaim(world.host("x").disk, rig.replicas.get("a").autopilot.member!.peerClusterId));
+    await world.settle(writeClaims(world.host("x").disk, [rig.replicas.get("a").autopilot.member!.peerClusterId]));
     killAll(rig);
     await rig.start(["x"]);
     await expectWaiting(rig, /recover/);

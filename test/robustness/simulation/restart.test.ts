@@ -214,6 +214,28 @@ describe("a restart with the disks", () => {
     expect(crashes).toBeGreaterThan(20);
   });
 
+  test("a claim that arrives after its sender has restarted and drawn another one still counts", async () => {
+    const rig = await stopped(12, ["a"]);
+    const { world } = rig;
+    const inner = world.backupTarget.through(world.clock);
+    let late: Uint8Array | undefined;
+    const create: BackupTarget["create"] = (name, bytes, signal) => {
+      if (!name.startsWith(MARKERS)) return inner.create(name, bytes, signal);
+      // The first claim arrives just before the second.
+      if (late !== undefined) return inner.create(name, late, signal);
+      late = bytes;
+      return new Promise(() => {});
+    };
+    const options = { backup: { target: { ...inner, create } } };
+    await rig.start(["a"], options);
+    await rig.until(() => late !== undefined, 1_000);
+    killAll(rig);
+    await rig.start(["a"], options);
+    await world.runFor(5_000);
+    expect([serving(rig), markersOf(rig).length]).toEqual([["a"], 2]);
+    await expectAgreement(rig, "2");
+  });
+
   test("a crash between the seal and its flush costs no write", async () => {
     const rig = await started(11, THREE, withBackup());
     for (const host of THREE) void rig.replicas.close(host);

@@ -58,7 +58,12 @@ test("a crash at any step of a founding leaves the old member, or the new one wi
     const files = await world.settle(process.disk.list(""));
     const command = foundCommand({ ...cluster, source: undefined }, memberId(3), "a", []);
     await world.settle(
-      createFounder({ ...process, disk: await world.settle(beginFounding(process.disk)) }, cluster.peerId, command, undefined),
+      createFounder(
+        { ...process, disk: await world.settle(beginFounding(process.disk)) },
+        cluster.peerId,
+        command,
+        undefined,
+      ),
     );
     void commitFounding(process.disk, cluster)
       .then(() => finishFounding(process.disk))
