@@ -54,6 +54,14 @@ const sim = (seeds: number, options: Omit<SimOptions, "seed">): Probe => ({
   options: { nodes: 3, ...options },
 });
 
+/** Breaks a rule for the remote clients of a replica with the autopilot. */
+const standby = (id: string, what: string, edit: Edit, name: string, folder = "robustness/simulation"): Mutant => ({
+  id: `standby-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/${folder}/standbys.test.ts`, name },
+});
+
 /** Breaks a safety rule of the autopilot. `name` is a test of a hazard, unless `file` says otherwise. */
 const pilot = (id: string, what: string, edit: Edit, name: string, file = "autopilot-hazards"): Mutant => ({
   id: `pilot-${id}`,
@@ -70,6 +78,14 @@ const platform = (id: string, what: string, edit: Edit, name: string): Mutant =>
 const generation = (id: string, what: string, edit: Edit, name: string): Mutant =>
   pilot(id, what, edit, name, "generations");
 const backup = (id: string, what: string, edit: Edit, name: string): Mutant => pilot(id, what, edit, name, "backups");
+
+/** The same, for a unit test of backup targets. */
+const target = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
+  id: `pilot-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/unit/backup/${file}.test.ts`, name },
+});
 
 /** The same, for a model checking case of the autopilot. */
 const modelled = (id: string, what: string, edit: Edit, name: string): Mutant => ({
@@ -2210,14 +2226,42 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "ignores-clock",
     "a recovery ignores the clock",
-    { in: "revisionAbove", find: "micros > known ? micros : known + BUMP_REVISION", replace: "known + BUMP_REVISION" },
+    { in: "revisionAbove", find: "ticks > known ? ticks : known + BUMP_REVISION", replace: "known + BUMP_REVISION" },
     "has forgotten the first",
   ),
   generation(
     "careless-target",
     "a target that ignores create-if-absent is used",
-    { in: "Catalog.claim", find: "(await probe()) === first", replace: "true" },
+    { in: "Catalog.#probe", find: 'stored === "late"', replace: "false" },
     "ignores create-if-absent",
+  ),
+  target(
+    "racy-target",
+    "a target whose create-if-absent is not atomic is used",
+    { in: "Catalog.#probe", find: "winners > 1", replace: "false" },
+    "probe",
+    "a racy target",
+  ),
+  target(
+    "deletes-live-probe",
+    "a probe deletes that of another process, whose target then looks unsafe",
+    { in: "Catalog.#probe", find: "> ABANDONED_MS", replace: "> -1" },
+    "probe",
+    "not while it may be in use",
+  ),
+  target(
+    "copy-fails-request",
+    "the rejection of a copy fails a request that is only slow",
+    { in: "hedged", find: "copy === 0 && reject(error)", replace: "reject(error)" },
+    "s3-faults",
+    "although its copy is rejected",
+  ),
+  target(
+    "keeps-credentials",
+    "rotated credentials are never read",
+    { in: "s3Target", find: "ignoreCache: true", replace: "ignoreCache: false" },
+    "s3-faults",
+    "the credentials are read again",
   ),
   generation(
     "founds-with-any-target",
@@ -2683,4 +2727,103 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "withTrustAnchors", find: "now < to", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/transport/tls.test.ts", name: "only until it expires" },
   },
+  standby(
+    "rejects",
+    "a standby rejects what etcd's learners reject",
+    { in: "Server.isRestrictedLearner", find: "this.#autopilot === undefined", replace: "true" },
+    "serves writes, transactions",
+  ),
+  standby(
+    "operator-learner",
+    "a learner without the autopilot serves every request",
+    { in: "Server.dispatch", find: "this.isRestrictedLearner", replace: "false" },
+    "an operator has added",
+    "unit/server",
+  ),
+  standby(
+    "operator-watch",
+    "a learner without the autopilot serves watches",
+    { in: "Server.watch", find: "this.isRestrictedLearner", replace: "false" },
+    "an operator has added",
+    "unit/server",
+  ),
+  standby(
+    "stale-read",
+    "a learner reads without asking the leader",
+    {
+      in: "Replica.linearizable",
+      find: "this.#driver.wake();",
+      replace: "this.#driver.wake(); if (this.isLearner) { waiting.catch(() => {}); return Promise.resolve(); }",
+    },
+    "sees every acknowledged write",
+  ),
+  standby(
+    "without-state",
+    "a joining member serves etcd's clients from its empty state",
+    {
+      in: "Server.isUnavailable",
+      find: "this.bootstrapped !== undefined",
+      replace: "this.#autopilot.formed() !== undefined",
+    },
+    "has no state",
+  ),
+  standby(
+    "before-voters",
+    "a new cluster serves etcd's clients before it has its voters",
+    {
+      in: "Server.isUnavailable",
+      find: "this.bootstrapped !== undefined",
+      replace: "this.#replica.bootstrapped !== undefined",
+    },
+    "waits for its voters",
+  ),
+  standby(
+    "ready-before-voters",
+    "a member that serves no clients passes /readyz",
+    { in: "read", find: "service.isUnavailable", replace: "false" },
+    "waits for its voters",
+  ),
+  standby(
+    "sealed",
+    "a sealed member fails writes in a way that Go's client does not retry",
+    { in: "Server.isUnavailable", find: "rejection !== undefined", replace: "false" },
+    "while it is sealed",
+  ),
+  standby(
+    "removed",
+    "a member that has applied its removal goes on proposing",
+    { in: "Server.isUnavailable", find: "machine.removedMembers.has(this.id)", replace: "false" },
+    "has applied its removal",
+  ),
+  standby(
+    "late-request",
+    "a request that arrives after its headers is not checked again",
+    { in: "unaryHandler", find: "service.isUnavailable", replace: "false" },
+    "has applied its removal",
+  ),
+  standby(
+    "no-snapshot",
+    "a sealed member serves no snapshot to etcd's clients",
+    { in: "requireAvailable", find: "path === SNAPSHOT.path", replace: "false" },
+    "while it is sealed",
+  ),
+  standby(
+    "empty-snapshot",
+    "a joining member serves a snapshot of its empty state",
+    { in: "requireAvailable", find: "service.clusterId !== NO_CLUSTER", replace: "true" },
+    "has no state",
+  ),
+  standby(
+    "keeps-connection",
+    "a client behind one address stays with a replica that cannot serve",
+    { in: "Http2Stream.goAway", find: "this.#owner?.close(reason);", replace: "" },
+    "behind one address",
+    "unit/server",
+  ),
+  standby(
+    "retries-proposed",
+    "a client is told to retry a write that may have been applied",
+    { in: "grpcErrorOf", find: "new GrpcError(GRPC.UNAVAILABLE, ERRORS.TIMEOUT.message)", replace: "neverProposed()" },
+    "may have been applied is not retried",
+  ),
 ];
