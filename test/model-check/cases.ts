@@ -404,7 +404,7 @@ export const CASES: readonly Case[] = [
     name: "autopilot/seal",
     what: "a seal, with a backup and a copy before or after it. A replica crashes, and one loses its disk",
     model: generations({ start: "running", budget: { write: 1, seal: 1, backup: 1, copy: 1, crash: 1, wipe: 1 } }),
-    worlds: 67_450,
+    worlds: 120_109,
     long: true,
   },
   {

@@ -79,6 +79,9 @@ const generation = (id: string, what: string, edit: Edit, name: string): Mutant 
   pilot(id, what, edit, name, "generations");
 const backup = (id: string, what: string, edit: Edit, name: string): Mutant => pilot(id, what, edit, name, "backups");
 
+/** The same, for a test of restarts, of the owner of a target, and of the end of a shutdown. */
+const restart = (id: string, what: string, edit: Edit, name: string): Mutant => pilot(id, what, edit, name, "restart");
+
 /** The same, for a unit test of backup targets. */
 const target = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
   id: `pilot-${id}`,
@@ -2044,7 +2047,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "forgets-cluster",
     "a spare forgets its cluster at a restart",
-    { in: "Autopilot.#run", find: "await writeCluster(disk, task.cluster)", replace: "await undefined" },
+    { in: "Lifecycle.#work", find: "await writeCluster(this.#world.disk, state.cluster)", replace: "await undefined" },
     "whose id it has saved",
   ),
   pilot(
@@ -2062,7 +2065,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "retires-early",
     "a removed member moves its data aside after one report",
-    { in: "Life.#noticeRemoval", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
+    { in: "fromRunning", find: "isRemovalDurable(votersOf(view!), ids)", replace: "true" },
     "keeps its data until a quorum",
   ),
   pilot(
@@ -2142,7 +2145,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "ready-early",
     "a new replica is ready before it has its vote",
-    { in: "Life.#whyNotReady", find: "hasSettled ?", replace: "true ?" },
+    { in: "whyNotReady", find: "hasSettled &&", replace: "" },
     "is not ready before it has the vote",
   ),
   pilot(
@@ -2172,31 +2175,35 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "founds-unsealed",
     "a state without a seal founds the next generation",
-    { in: "successorOf", find: "position.isSealed &&", replace: "" },
-    "two-seals",
+    { in: "successorOf", find: "each.isSealed &&", replace: "" },
+    "first-generation",
   ),
   modelled(
     "seal-founds-twice",
     "an old seal founds another generation",
-    { in: "successorOf", find: "position.generation === generation - 1", replace: "true" },
-    "two-seals",
+    {
+      in: "successorOf",
+      find: "own?.position.generation === generation - 1 && (isResumed || !isSuperseded(known))",
+      replace: "own !== undefined",
+    },
+    "old-disk",
   ),
   modelled(
     "never-resumes",
     "a founder that restarts does not recognise its own marker",
-    { in: "isOwnClaim", find: "marker !== undefined &&", replace: "false &&" },
-    "two-seals",
+    { in: "successorOf", find: "claims.includes(marker.peerId)", replace: "false" },
+    "in-place",
   ),
   modelled(
     "same-peer-id",
     "all founders have one id, so each believes that it has won",
-    { in: "peerIdOf", find: "founderId +", replace: "" },
-    "two-seals",
+    { in: "peerIdOf", find: "draw()", replace: "(BigInt(generation) as ClusterId)" },
+    "in-place",
   ),
   generation(
     "marker-takes-data",
     "a marker alone makes a replica give up its sealed data",
-    { in: "hasLaterBackup", find: "each.generation > known.cluster!.generation", replace: "true" },
+    { in: "hasLaterBackup", find: "each.generation > cluster.generation", replace: "true" },
     "a marker alone takes no data away",
   ),
   modelled(
@@ -2278,19 +2285,19 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "all-bootstrap",
     "replicas that find each other all ask their targets at once",
-    { in: "startupStep", find: "first === undefined || isSearchOver", replace: "true" },
+    { in: "startupStep", find: "ahead.length <= turnsOver", replace: "true" },
     "bootstrap one cluster if they find each other",
   ),
   generation(
     "loser-founds",
     "a founder goes on although another has won",
-    { in: "Founder.#found", find: "!== peerId", replace: "=== undefined" },
+    { in: "Founder.#win", find: "winner.peerId === peerId && winner.id === id", replace: "true" },
     "cannot find each other",
   ),
   generation(
     "empty-beside-backups",
     "the bootstrap command ignores the backups",
-    { in: "Life.#objectionOfTarget", find: "isUnused(value)", replace: "true" },
+    { in: "objectionOfTarget", find: "isEmpty(value)", replace: "true" },
     "nothing bootstraps an empty cluster",
   ),
   {
@@ -2348,7 +2355,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "ignores-marker",
     "an old quorum does not look at the target",
-    { in: "isSuperseded", find: "marker.generation > cluster.generation", replace: "false" },
+    { in: "ownershipOf", find: "newestGeneration(contents) > own.generation", replace: "false" },
     "sees it in the target",
   ),
   generation(
@@ -2360,7 +2367,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "serves-at-start",
     "an old voter serves before it has asked the target",
-    { in: "Autopilot.#askTarget", find: "target?.hasEnded === false", replace: "false" },
+    { in: "Lifecycle.#start", find: "this.#founder.lastRead?.hasEnded === false", replace: "false" },
     "not even at its start",
   ),
   generation(
@@ -2402,7 +2409,7 @@ export const MUTANTS: readonly Mutant[] = [
   backup(
     "uses-foreign-target",
     "a cluster uploads to the target of another",
-    { in: "Backups.#requireOwnTarget", find: "objection === undefined", replace: "true" },
+    { in: "ownershipOf", find: "marker.id !== own.id", replace: "false" },
     "target of another one",
   ),
   modelled(
@@ -2538,7 +2545,7 @@ export const MUTANTS: readonly Mutant[] = [
   platform(
     "gives-up",
     "a closing voter stops as soon as the quorum is lost",
-    { in: "Life.#isFree", find: "this.#o.list !== undefined", replace: "true" },
+    { in: "isFree", find: "config.policy.listed !== undefined", replace: "true" },
     "waits through a lost quorum",
   ),
   platform(
@@ -2574,7 +2581,7 @@ export const MUTANTS: readonly Mutant[] = [
   platform(
     "stale-release",
     "a voter that wants to leave uses the release of its handover",
-    { in: "Life.#isFree", find: "plan.leaving.includes(id)", replace: "true" },
+    { in: "isFree", find: "plan.leaving.includes(id)", replace: "true" },
     "can still leave",
   ),
   {
@@ -2586,7 +2593,7 @@ export const MUTANTS: readonly Mutant[] = [
   platform(
     "stalled-ready",
     "a voter whose disk hangs is ready",
-    { in: "Life.#whyNotReady", find: "this.#isStalled(situation)", replace: "false" },
+    { in: "whyNotReady", find: "plan?.stalled.includes(id)", replace: "false" },
     "that voter is not ready",
   ),
   platform(
@@ -2638,13 +2645,13 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "forgets-objection",
     "a replica suggests a bootstrap although it has seen a cluster",
-    { in: "Life.#asEmpty", find: "this.#earlierObjection", replace: "undefined" },
+    { in: "startupOf", find: "search.earlierObjection", replace: "undefined" },
     "has seen a spare",
   ),
   pilot(
     "early-advice",
     "a replica suggests a restore as soon as the quorum is lost",
-    { in: "Life.#isSearchOver", find: "hasWaited &&", replace: "" },
+    { in: "adviceOf", find: "turnsOver(search, situation) > 0", replace: "true" },
     "suggests a restore",
   ),
   churn(
@@ -2726,6 +2733,214 @@ export const MUTANTS: readonly Mutant[] = [
     what: "an intermediate CA stays trusted after it has expired",
     edits: [{ in: "withTrustAnchors", find: "now < to", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/transport/tls.test.ts", name: "only until it expires" },
+  },
+  modelled(
+    "reuses-stored-claim",
+    "a restarted process sends its stored claim, which a copy of the directory has too",
+    {
+      in: "successorOf",
+      find: "isResumed ? marker.peerId : undefined",
+      replace: "isResumed ? marker.peerId : claims.at(-1)",
+    },
+    "copied-directory",
+  ),
+  modelled(
+    "forgets-late-claim",
+    "a new claim replaces one that may still arrive",
+    { in: "withClaim", find: ".slice(-CLAIMS_MAX)", replace: ".slice(-1)" },
+    "late-claim",
+  ),
+  modelled(
+    "resumes-begun",
+    "a claim that a crash has left founds its generation again",
+    { in: "successorOf", find: "&& !hasBegun", replace: "" },
+    "in-place",
+  ),
+  modelled(
+    "joins-with-other-state",
+    "a disk that has missed a generation joins in place",
+    { in: "fitsOrigin", find: "origin.stateHash === stateHash &&", replace: "" },
+    "old-disk",
+  ),
+  modelled(
+    "backup-is-no-marker",
+    "a later backup does not count like its expired marker",
+    { in: "newestGeneration", find: "backups[0]?.generation ?? 0", replace: "0" },
+    "expired-after-recovery",
+  ),
+  modelled(
+    "founds-without-marker",
+    "an old disk founds a generation again whose marker has expired",
+    {
+      in: "isSealedElsewhere",
+      find: "markerTime !== marker?.time",
+      replace: "marker !== undefined && markerTime !== marker.time",
+    },
+    "expired-markers",
+  ),
+  modelled(
+    "other-token-founds",
+    "a replica with another cluster token takes the seal",
+    { in: "successorOf", find: "hasOtherToken(clusterToken, contents) ||", replace: "" },
+    "other-token",
+  ),
+  restart(
+    "claim-not-stored",
+    "a founder sends its claim without storing it",
+    { in: "Founder.#win", find: "await writeClaims(disk, this.claims);", replace: "" },
+    "drawn another",
+  ),
+  restart(
+    "keeps-claim",
+    "a founder keeps its claim, so a later copy of its directory has it too",
+    { in: "MemberHost.open", find: "await removeClaim(disk)", replace: "await undefined" },
+    "of one replica copies, downloads",
+  ),
+  restart(
+    "runs-sealed",
+    "a sealed directory without its target is ready",
+    { in: "whyNotReady", find: "return claimFailure ?? endedReason(situation, search)", replace: "return undefined" },
+    "still stops an old disk that was sealed",
+  ),
+  restart(
+    "never-joins-in-place",
+    "the other sealed disks get a snapshot",
+    { in: "fromSealed", find: "origin !== undefined) return", replace: "false) return" },
+    "one after the other copies nothing",
+  ),
+  restart(
+    "keeps-member-id",
+    "a sealed disk joins under its old member id, as its copies do",
+    { in: "MemberHost.open", find: "id: config.drawId()", replace: "id: memberId" },
+    "become different members",
+  ),
+  restart(
+    "downloads-beside-disk",
+    "an empty replica downloads the seal although a disk has it",
+    { in: "continueAfterSeal", find: "isDownload &&", replace: "false &&" },
+    "leaves the founding to a disk",
+  ),
+  restart(
+    "rejoin-drops-data",
+    "a sealed disk gives its data up before it has joined",
+    {
+      in: "fromRejoining",
+      find: "return state.sealed",
+      replace: 'return { kind: "retiring", id, cluster, why: REPLACED }',
+    },
+    "if the founder dies with its own",
+  ),
+  restart(
+    "uploads-seal-again",
+    "a restart uploads the data that the seal has",
+    { in: "Backups.#isCurrent", find: "|| this.#isLastSeal(backup)", replace: "" },
+    "of one replica copies, downloads",
+  ),
+  restart(
+    "seal-covers-writes",
+    "the seal counts as the backup of later writes",
+    { in: "Backups.#hasAllWrites", find: "changedAt === 0 &&", replace: "" },
+    "uploads the first write",
+  ),
+  restart(
+    "lists-all-markers",
+    "each start lists all markers",
+    { in: "Catalog.contents", find: "backups[0]?.generation ?? 0", replace: "0" },
+    "of one replica copies, downloads",
+  ),
+  restart(
+    "turns-without-search",
+    "the turns count while discovery fails",
+    {
+      in: "nextSearch",
+      find: "isComplete && failure === undefined && !needsTarget",
+      replace: "isComplete && !needsTarget",
+    },
+    "if discovery works late",
+  ),
+  restart(
+    "turns-without-target",
+    "the turns count while the target is down",
+    { in: "nextSearch", find: "&& !needsTarget", replace: "" },
+    "if the targets work late",
+  ),
+  restart(
+    "other-token-recovers",
+    "a replica with another cluster token recovers",
+    { in: "remainsOf", find: "hasOtherToken(config.clusterToken, contents)", replace: "false" },
+    "another cluster token, with an empty disk",
+  ),
+  restart(
+    "serves-with-foreign-target",
+    "a cluster starts with the target of another",
+    { in: "TargetGuard.#judge", find: "replica.fail(foreignTarget(ownership.why))", replace: "void 0" },
+    "which responds, is refused",
+  ),
+  restart(
+    "serves-before-target",
+    "a cluster serves before its new target has responded",
+    { in: "TargetGuard.waitReason", find: "this.#hasUsedTarget || this.contents !== undefined", replace: "true" },
+    "which is down at first, is refused",
+  ),
+  restart(
+    "adopts-unmarked-backups",
+    "a cluster takes a target whose backups have no marker",
+    { in: "ownershipOf", find: "backups.length > 0", replace: "false" },
+    "which has no markers, is refused",
+  ),
+  restart(
+    "stops-for-taken-target",
+    "a cluster stops if another has taken its target",
+    { in: "TargetGuard.#judge", find: "&& !this.#hasUsedTarget", replace: "" },
+    "another cluster has taken",
+  ),
+  restart(
+    "forgets-target",
+    "a cluster does not record which target it has used",
+    { in: "TargetGuard.requireOwn", find: "targetId !== this.#targetId && !isSealed", replace: "false" },
+    "another cluster has taken",
+  ),
+  restart(
+    "ignores-other-founder",
+    "two founders of one generation both serve",
+    { in: "ownershipOf", find: "marker.peerId !== own.peerId", replace: "false" },
+    "names another founder",
+  ),
+  restart(
+    "hides-failed-upload",
+    "a stop of all replicas has no error, although writes are in no backup",
+    { in: "MemberHost.stop", find: "isLast && backups?.hasLedLast === true", replace: "false" },
+    "says so if the target is down",
+  ),
+  restart(
+    "each-stop-is-last",
+    "a rolling deploy fails if the target is down",
+    { in: "stoppingOf", find: "hasEnded && !situation.isSuperseded", replace: "true" },
+    "a rolling deploy has no error",
+  ),
+  restart(
+    "close-waits-again",
+    "close() waits for the whole timeout again after handover()",
+    { in: "nextExit", find: "exit?.deadline ??", replace: "" },
+    "fit into 30 s",
+  ),
+  restart(
+    "upload-waits-again",
+    "the wait for the upload begins again with close()",
+    { in: "nextExit", find: "exit?.uploadDeadline ??", replace: "" },
+    "fit into 30 s",
+  ),
+  restart(
+    "no-time-for-upload",
+    "a handover uses the time that is reserved for the upload",
+    { in: "nextExit", find: "config.hasBackup ? reserveMs : 0", replace: "0" },
+    "has time for the upload",
+  ),
+  {
+    id: "pilot-drops-last-report",
+    what: "the last report of a process that has just exited is lost",
+    edits: [{ in: "Links.takeReports", find: ", ...this.#justClosed.splice(0)", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/lifecycle/links.test.ts", name: "is returned once more" },
   },
   standby(
     "rejects",
