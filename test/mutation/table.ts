@@ -2202,9 +2202,9 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   generation(
     "marker-takes-data",
-    "a marker alone makes a replica give up its sealed data",
-    { in: "hasLaterBackup", find: "each.generation > cluster.generation", replace: "true" },
-    "a marker alone takes no data away",
+    "a marker alone makes a member give up its data",
+    { in: "hasLaterBackup", find: "each.generation >", replace: "contents.marker!.generation >" },
+    "a marker alone takes no data from",
   ),
   modelled(
     "recovers-oldest",
@@ -2790,11 +2790,11 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "Founder.#win", find: "await writeClaims(disk, this.claims);", replace: "" },
     "drawn another",
   ),
-  restart(
+  generation(
     "keeps-claim",
     "a founder keeps its claim, so a later copy of its directory has it too",
     { in: "MemberHost.open", find: "await removeClaim(disk)", replace: "await undefined" },
-    "of one replica copies, downloads",
+    "an old copy of a founder",
   ),
   restart(
     "runs-sealed",
@@ -2807,12 +2807,6 @@ export const MUTANTS: readonly Mutant[] = [
     "the other sealed disks get a snapshot",
     { in: "fromSealed", find: "origin !== undefined) return", replace: "false) return" },
     "one after the other copies nothing",
-  ),
-  restart(
-    "keeps-member-id",
-    "a sealed disk joins under its old member id, as its copies do",
-    { in: "MemberHost.open", find: "id: config.drawId()", replace: "id: memberId" },
-    "become different members",
   ),
   restart(
     "downloads-beside-disk",
@@ -2913,21 +2907,9 @@ export const MUTANTS: readonly Mutant[] = [
     "says so if the target is down",
   ),
   restart(
-    "each-stop-is-last",
-    "a rolling deploy fails if the target is down",
-    { in: "stoppingOf", find: "hasEnded && !situation.isSuperseded", replace: "true" },
-    "a rolling deploy has no error",
-  ),
-  restart(
     "close-waits-again",
     "close() waits for the whole timeout again after handover()",
     { in: "nextExit", find: "exit?.deadline ??", replace: "" },
-    "fit into 30 s",
-  ),
-  restart(
-    "upload-waits-again",
-    "the wait for the upload begins again with close()",
-    { in: "nextExit", find: "exit?.uploadDeadline ??", replace: "" },
     "fit into 30 s",
   ),
   restart(

@@ -301,6 +301,22 @@ describe("a clean stop of all replicas", () => {
     expect(await recover(rig, "a")).toMatchObject({ source: { kind: "replica", name: "a" } });
     expect(await rig.get("a")).toBe("1");
   });
+
+  test("a marker alone takes no data from a member that was not sealed", async () => {
+    const rig = await started(24, ["a"], withBackup());
+    await rig.world.runFor(2_000);
+    rig.replicas.kill("a");
+    await rig.start(["x"]);
+    rig.replicas
+      .get("x")
+      .autopilot.recover({})
+      .catch(() => {});
+    await rig.until(() => markersOf(rig).length === 2, 15_000);
+    rig.wipe("x");
+    await rig.start(["a"]);
+    await expectWaiting(rig, /a later generation has replaced this one.*recover/);
+    expect(await recover(rig, "a")).toMatchObject({ source: { kind: "replica", name: "a" } });
+  });
 });
 
 describe("replicas with a target each, as with a file: path that is not shared,", () => {

@@ -519,10 +519,8 @@ describe("a stop of all replicas", () => {
         await rig.until(() => rig.stateOf("x").role === "joining", 1_000);
         world.host("x").disk.stall(true);
       }
-      await world.settle(
-        handOver(replicas.get(host).autopilot).then(() => replicas.close(host)),
-        28_000,
-      );
+      const closing = handOver(replicas.get(host).autopilot).then(() => replicas.close(host));
+      await expect(world.settle(closing, 28_000)).resolves.toBeUndefined();
     },
   );
 
@@ -538,7 +536,8 @@ describe("a stop of all replicas", () => {
     replicas.kill("x");
     await world.runFor(100);
     world.backupTarget.latencyMs = 100;
-    await world.settle(replicas.close("a"), 20_500 - (world.clock.now() - startedAt));
+    const leftMs = 20_500 - (world.clock.now() - startedAt);
+    await expect(world.settle(replicas.close("a"), leftMs)).resolves.toBeUndefined();
     expect([backupsOf(rig)[0]!.isSealed, replicas.failures]).toEqual([true, []]);
   });
 });
