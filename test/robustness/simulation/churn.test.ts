@@ -30,6 +30,19 @@ test.for<ChurnOptions>([
   expect(Math.max(...Object.values(report.faults))).toBeGreaterThan(0);
 });
 
+test.for<ChurnOptions>([
+  { seed: 7, severity: "graceful", bootstrap: "list", workload: "watches", faults: ["restart"] },
+  { seed: 8, bootstrap: "discovery", workload: "lock", faults: ["faults during a restart"] },
+  { seed: 9, bootstrap: "discovery", faults: ["rival on an empty disk"] },
+  { seed: 10, bootstrap: "list", faults: ["late disk"] },
+  { seed: 11, bootstrap: "discovery", faults: ["copied directory"] },
+])("replicas restart and join in place, and every guarantee holds: $faults (seed $seed)", async (options) => {
+  const defaults = { nodes: 3, backup: true, severity: "survivable", workload: "kv", seconds: 5 } as const;
+  const { verdicts, rareEvents } = await simulateChurn({ ...defaults, ...options });
+  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+  expect(Object.keys(rareEvents)).toEqual(expect.arrayContaining(["restart in place", "join in place"]));
+});
+
 test("a voter that has missed the swaps of all other voters catches up (seed 451016986)", {
   tags: ["nightly"],
   timeout: 300_000,

@@ -36,7 +36,9 @@ const WITH_DISCOVERY = [
   ...(["lying discovery", "failing discovery"] as const),
 ] as const;
 /** These need a backup target. */
-const WITH_BACKUP = ["scale to zero", "failing target"] as const;
+const WITH_BACKUP = ["scale to zero", "failing target", "faults during a restart"] as const;
+/** So do these. All replicas stop cleanly, and start again with their disks. */
+const RESTARTS = ["restart", "rival on an empty disk", "late disk", "copied directory"] as const;
 const GENERAL: readonly FaultKind[] = [
   ...(["partition", "one-way partition", "partial partition", "bridge", "flapping links", "leader isolation"] as const),
   ...(["loss", "duplication", "reordering", "slow links", "pause", "leader pause", "disk stall"] as const),
@@ -49,6 +51,7 @@ type ChurnFault = (
   | typeof ROUGH
   | typeof WITH_DISCOVERY
   | typeof WITH_BACKUP
+  | typeof RESTARTS
 )[number];
 
 const REPLICAS_MAX = 8;
@@ -61,13 +64,13 @@ export function drawFaults({ options }: Fleet, severity: Severity, random: Rando
   const hasDiscovery = options.bootstrap === "discovery";
   const graceful = [...GRACEFUL, ...(hasDiscovery && severity !== "survivable" ? AT_ONCE : [])];
   const stop = severity === "survivable" ? "SIGTERM of all" : "scale to zero";
-  if (severity === "graceful") return options.hasBackup ? [...graceful, stop] : graceful;
+  if (severity === "graceful") return options.hasBackup ? [...graceful, stop, ...RESTARTS] : graceful;
   const churn = [...graceful, ...ROUGH, ...(hasDiscovery ? WITH_DISCOVERY : [])].filter(
     (each) => !options.hasBackup || each !== stop,
   );
   return [
     "scale out",
-    ...(options.hasBackup ? [stop, "failing target"] : []),
+    ...(options.hasBackup ? [stop, "failing target", "faults during a restart", ...RESTARTS] : []),
     ...churn.slice(1).filter(() => random() < 0.5),
     ...GENERAL.filter(() => random() < 0.25),
   ];
@@ -115,7 +118,7 @@ export class Churn {
     };
   }
 
-  readonly #faults: Readonly<Record<ChurnFault, (durationMs: number) => Promise<unknown>>> = {
+  readonly #faults: Readonly<Record<ChurnFault, (durationMs: number, victim?: Pod) => Promise<unknown>>> = {
     "scale out": async () => {
       for (let n = randomInt(this.#random, 1, 3); n > 0; n--) this.#grow();
     },
@@ -180,19 +183,84 @@ export class Churn {
     "scale to zero": async (ms) => {
       const fleet = this.#fleet;
       const old = fleet.kept;
-      const spreadMs = fleet.pick([0, 100, 1_000])!;
+      const spreadMs = this.#spreadMs();
       const exits = old.map((pod) => this.#wait(spreadMs * this.#random()).then(() => this.#terminate(pod)));
       for (const pod of old) fleet.doom(pod);
-      await (this.#random() < 0.5 ? Promise.all(exits) : this.#wait(spreadMs));
+      const needsAddresses = fleet.options.bootstrap === "list";
+      await (needsAddresses || this.#random() < 0.5 ? Promise.all(exits) : this.#wait(spreadMs));
       await this.#wait(this.#random() < 0.5 ? 100 * this.#random() : ms);
       fleet.refill();
       await Promise.all(exits);
     },
     "failing target": async (ms) => {
-      const { backupTarget } = this.#fleet.world;
-      backupTarget.fault = this.#fleet.pick(["down", "hanging", "lossy", "full"] as const);
+      this.#fleet.failTarget(this.#fleet.pick(["down", "hanging", "lossy", "full", "slow"] as const));
       await this.#wait(ms);
-      backupTarget.fault = undefined;
+      this.#fleet.failTarget(undefined);
+    },
+    restart: async (ms) => this.#startAll(await this.#stopAll(), ms),
+    "faults during a restart": async (ms) => {
+      const fleet = this.#fleet;
+      const pods = await this.#stopAll();
+      const strikes: readonly ((pod: Pod) => Promise<unknown>)[] = [
+        (pod) => this.#crash(pod, ms * this.#random() ** 3),
+        () => Promise.all(pods.map((pod) => this.#crash(pod, 100 * this.#random()))),
+        (pod) => this.#terminate(pod).then(() => fleet.start(pod.host)),
+        () => this.#faults.restart(0),
+        () => this.#faults["failing target"](ms * this.#random()),
+        (pod) => this.#isolate(pod, ms),
+        (pod) => this.#faults["hung disk"](0, pod),
+        async (pod) => this.#destroy(pod),
+        async ({ host }) => {
+          fleet.fillDisk(host, true);
+          await this.#wait(ms);
+          fleet.fillDisk(host, false);
+          fleet.start(host);
+        },
+      ];
+      const strike = async (): Promise<void> => {
+        await this.#wait(600 * this.#random() ** 2);
+        const founder = pods.find((pod) => fleet.stateOf(pod)?.reason?.startsWith("founding") === true);
+        const victim = this.#random() < 0.5 && founder !== undefined ? founder : fleet.pick(pods);
+        if (victim !== undefined) await fleet.pick(strikes)!(victim);
+      };
+      await Promise.all([this.#startAll(pods, 0), ...Array.from({ length: randomInt(this.#random, 1, 3) }, strike)]);
+    },
+    "rival on an empty disk": async (ms) => {
+      const fleet = this.#fleet;
+      const pods = await this.#stopAll();
+      const pod = fleet.pick(pods);
+      // Only a listed name may found a generation, so the rival takes the place of a pod.
+      if (fleet.options.bootstrap === "list" && pod !== undefined && pods.every(({ isSealed }) => isSealed)) {
+        fleet.doom(pod);
+        fleet.kill(pod.host, "process");
+      }
+      const rival = this.#grow();
+      const delayMs = fleet.pick([0, 100, ms])! * this.#random();
+      await Promise.all([this.#mayIsolate(rival, ms), this.#wait(delayMs).then(() => this.#startAll(pods, ms))]);
+    },
+    // The disk misses the seal or not, and then up to two generations.
+    "late disk": async (ms) => {
+      const fleet = this.#fleet;
+      await this.#refill();
+      const late = this.#anyPod();
+      if (this.#severity !== "graceful" && this.#random() < 0.5) fleet.kill(late.host, fleet.pick(CRASH_MODES)!);
+      for (let n = randomInt(this.#random, 1, 2); n > 0; n--) {
+        const others = (await this.#stopAll()).filter((pod) => pod !== late);
+        await this.#startAll(others, 0);
+        await this.#ready();
+      }
+      // It may be the first to start, with a seal that is not the newest.
+      const others = this.#random() < 0.5 ? await this.#stopAll() : [];
+      fleet.start(late.host);
+      await this.#wait(ms * this.#random());
+      await this.#startAll(others, ms);
+    },
+    "copied directory": async (ms) => {
+      const fleet = this.#fleet;
+      const pods = await this.#stopAll();
+      const originals = pods.filter(({ isSealed }) => isSealed && this.#random() < 0.6);
+      const copies = originals.slice(0, Math.max(0, REPLICAS_MAX - fleet.kept.length)).map((pod) => fleet.copy(pod));
+      await Promise.all([this.#mayIsolate(copies[0], ms), this.#startAll([...copies, ...pods], ms)]);
     },
     "two crashes": async () => {
       const votes = (pod: Pod): boolean => this.#fleet.votes(pod);
@@ -200,8 +268,7 @@ export class Churn {
       await this.#wait(20_000 * this.#random());
       this.#destroy(this.#anyPod(votes));
     },
-    "hung disk": async (ms) => {
-      const { host } = this.#anyPod();
+    "hung disk": async (ms, { host } = this.#anyPod()) => {
       this.#fleet.stallDisk(host, true);
       await this.#wait(this.#fleet.options.swapAfterMs + ms);
       this.#fleet.stallDisk(host, false);
@@ -325,6 +392,42 @@ export class Churn {
     "failing discovery": (ms) =>
       this.#lie(ms, [() => Promise.reject(new Error("no DNS")), () => new Promise(() => {}), async () => ["://"]]),
   };
+
+  /** How far apart the signals of a stop are. Listed voters wait only briefly for the signals of the others. */
+  #spreadMs(): number {
+    return this.#fleet.pick(this.#fleet.options.bootstrap === "list" ? [0, 100] : [0, 100, 1_000])!;
+  }
+
+  /** SIGTERM to all replicas. Returns their pods when all have exited. */
+  async #stopAll(): Promise<readonly Pod[]> {
+    const { kept } = this.#fleet;
+    const spreadMs = this.#spreadMs();
+    await Promise.all(kept.map((pod) => this.#wait(spreadMs * this.#random()).then(() => this.#terminate(pod))));
+    return kept;
+  }
+
+  /** All at once, nearly so, or one after the other within `ms`. */
+  async #startAll(pods: readonly Pod[], ms: number): Promise<void> {
+    const spreadMs = this.#fleet.pick([0, 100, ms])!;
+    await Promise.all(
+      pods.map(({ host }) => this.#wait(spreadMs * this.#random()).then(() => this.#fleet.start(host))),
+    );
+  }
+
+  /** The pod still reaches the backup target. */
+  async #isolate({ host }: Pod, ms: number): Promise<void> {
+    const fleet = this.#fleet;
+    for (const other of fleet.names.filter((name) => name !== host)) {
+      fleet.partition(host, other);
+      fleet.partition(other, host);
+    }
+    await this.#wait(ms);
+    fleet.heal();
+  }
+
+  async #mayIsolate(pod: Pod | undefined, ms: number): Promise<void> {
+    if (pod !== undefined && this.#severity !== "graceful" && this.#random() < 0.5) await this.#isolate(pod, ms);
+  }
 
   /** Adds a replica. With a list, a missing listed one comes first. */
   #grow(): Pod | undefined {

@@ -1,5 +1,6 @@
 /** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
 
+import { GATHER_LAST_MS } from "../../../../src/autopilot/decide.ts";
 import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
@@ -13,6 +14,7 @@ import type { ConfState } from "../../../../src/raft/membership-types.ts";
 import type { ServerOptions } from "../../../../src/server/options.ts";
 import type { Server } from "../../../../src/server/server.ts";
 import { FIRST_GENERATION, type Generation } from "../../../../src/state-machine/records.ts";
+import type { MemoryTarget } from "../../../../src/testing/memory-target.ts";
 import type { FaultControls, LinkFaults } from "../../../../src/testing/nemesis.ts";
 import type { CrashMode, SimulatedWorld } from "../../../../src/testing/world.ts";
 import { listOf, peerUrlOf, type SimulatedReplica, SimulatedReplicas } from "../../../support/simulated-replicas.ts";
@@ -37,6 +39,8 @@ export interface Pod {
   conf: ConfState | undefined;
   /** Its disk is lost, or will be when its process exits. */
   isDoomed: boolean;
+  /** Its last process has closed a sealed member. Only such a directory may be copied. */
+  isSealed: boolean;
   process: Process | undefined;
 }
 
@@ -44,7 +48,10 @@ interface Process {
   readonly exited: Deferred<void>;
   application: Application | undefined;
   member: Server | undefined;
-  isClosing: boolean;
+  /** When it got SIGTERM. */
+  closingSince: number | undefined;
+  /** Whether a quorum of the voters ran then, and had not got the signal long before. */
+  hadQuorum?: boolean;
 }
 
 /** What runs in a process, beside quorate. */
@@ -76,6 +83,8 @@ interface FleetOptions {
 
 /** After SIGTERM, a platform waits this long before it kills the process. */
 const GRACE_MS = 10_000;
+/** After a fault, the replicas may need this long to reconnect and to elect a leader. */
+const AFTERMATH_MS = 5_000;
 
 export class Fleet implements FaultControls {
   readonly world: SimulatedWorld;
@@ -90,6 +99,10 @@ export class Fleet implements FaultControls {
   generation: Generation = FIRST_GENERATION;
   /** The id of each cluster that a member has ever had. */
   readonly clusters = new Set<ClusterId>();
+  /** The peer ids that the members of each generation have had. */
+  readonly peerIds = new Map<number, Set<ClusterId>>();
+  /** The generations that have begun although their predecessor was not sealed, and nobody had called `recover`. */
+  readonly usurpers: number[] = [];
   /** Processes that had not exited when their grace period ended. */
   readonly overdue: string[] = [];
   /** The newest configuration that any member has applied. */
@@ -105,10 +118,18 @@ export class Fleet implements FaultControls {
   /** Runs when a pod gets the command that begins the cluster. */
   onCommand: ((pod: Pod) => void) | undefined;
   readonly #random: RandomSource;
-  /** The hosts whose disks have ever been full. */
-  readonly #filled = new Set<string>();
   readonly #lost = new Set<MemberId>();
   readonly #partitions: (readonly [string, string])[] = [];
+  readonly #sealed = new Set<number>();
+  /** The faults in effect that can keep a leader from sealing and uploading its data. */
+  readonly #obstacles = new Set<string>();
+  /** When there last was such a fault, or a crash. */
+  #obstructedAt = -Infinity;
+  /** The hosts whose disks have ever been full. */
+  readonly #filled = new Set<string>();
+  /** The failures with `BACKUP_INCOMPLETE` that a fault explains. */
+  readonly #explained: string[] = [];
+  #hasCalledRecover = false;
   #appliedIndex = -1;
   #created = 0;
   #addresses = 0;
@@ -126,6 +147,19 @@ export class Fleet implements FaultControls {
     // Two faults may replace the same replica at once.
     const holder = this.kept.find((pod) => pod.url === url);
     if (holder !== undefined) return holder;
+    const pod = this.#add(name, url);
+    this.start(pod.host);
+    return pod;
+  }
+
+  /** A pod with a copy of this one's directory, and a new address. It does not run yet. A listed name is tied to its directory. */
+  copy(original: Pod): Pod {
+    const pod = this.#add(this.options.bootstrap === "list" ? original.name : `r${this.#created + 1}`, this.newUrl());
+    this.world.host(original.host).disk.checkpoint()(this.world.host(pod.host).disk);
+    return pod;
+  }
+
+  #add(name: string, url: string): Pod {
     const host = `${name}.${++this.#created}`;
     const zone = this.options.zones === 0 ? undefined : `zone${this.#created % this.options.zones}`;
     const pod = {
@@ -136,10 +170,10 @@ export class Fleet implements FaultControls {
       ids: new Set<MemberId>(),
       conf: undefined,
       isDoomed: false,
+      isSealed: false,
       process: undefined,
     };
     this.pods.set(host, pod);
-    this.start(host);
     return pod;
   }
 
@@ -153,8 +187,9 @@ export class Fleet implements FaultControls {
     if (pod === undefined || pod.isDoomed || pod.process !== undefined) return;
     if (this.running.some(({ url }) => url === pod.url)) return;
     const { bootstrap, voters, standbys, swapAfterMs, stabilizationMs, closeTimeoutMs, note, launch } = this.options;
-    const process: Process = { exited: deferred(), application: undefined, member: undefined, isClosing: false };
+    const process: Process = { exited: deferred(), application: undefined, member: undefined, closingSince: undefined };
     pod.process = process;
+    pod.isSealed = false;
     note("boot", host, pod.url);
     const autopilot = { voters, standbys, zone: pod.zone, swapAfterMs, stabilizationMs, closeTimeoutMs };
     const discovery = () => this.#discover();
@@ -165,7 +200,15 @@ export class Fleet implements FaultControls {
       (replica) => {
         process.application = launch(host, replica);
         replica.autopilot.onChange(() => this.observe());
-        void replica.autopilot.stopped.then((error) => error && pod.process === process && this.kill(host, "process"));
+        void replica.autopilot.stopped.then((error) => {
+          if (pod.process !== process) return;
+          pod.isSealed = process.member?.replica.machine.generation.isSealed === true && error === undefined;
+          if (error === undefined) return;
+          if (error.code === "BACKUP_INCOMPLETE" && this.#couldNotSeal(process)) {
+            this.#explained.push(`${host}: ${error.code} ${error.message}`);
+          }
+          this.kill(host, "process");
+        });
       },
       (error) => {
         const code = StoreError.is(error) ? error.code : "no code";
@@ -173,6 +216,29 @@ export class Fleet implements FaultControls {
         this.kill(host, "process");
       },
     );
+  }
+
+  /** Whether a fault has hit the shutdown of this process, or too few voters were left when it began. */
+  #couldNotSeal({ closingSince, hadQuorum }: Process): boolean {
+    if (closingSince === undefined) return false;
+    return !hadQuorum || this.#obstacles.size > 0 || this.#obstructedAt >= closingSince - AFTERMATH_MS;
+  }
+
+  #obstruct(what: string, isOn: boolean): void {
+    if (this.#obstacles.delete(what) || isOn) this.#obstructedAt = this.world.clock.now();
+    if (isOn) this.#obstacles.add(what);
+  }
+
+  failTarget(fault: MemoryTarget["fault"] | "slow"): void {
+    this.world.backupTarget.fault = fault === "slow" ? undefined : fault;
+    this.world.backupTarget.latencyMs = fault === "slow" ? 500 * this.#random() : 5;
+    this.#obstruct("target", fault !== undefined);
+  }
+
+  /** The operator's command. */
+  recover({ host }: Pod): Promise<unknown> {
+    this.#hasCalledRecover = true;
+    return this.replicas.get(host).autopilot.recover({});
   }
 
   async #discover(): Promise<readonly string[]> {
@@ -187,6 +253,8 @@ export class Fleet implements FaultControls {
     this.observe();
     const { process } = pod;
     pod.process = undefined;
+    const hasStopped = this.replicas.running.get(host) === undefined && process?.closingSince !== undefined;
+    if (process !== undefined && !hasStopped) this.#obstructedAt = this.world.clock.now();
     process?.application?.onExit();
     this.replicas.kill(host, mode);
     if (process !== undefined) this.options.note("exit", host, pod.isDoomed ? "its disk is lost" : mode);
@@ -198,8 +266,14 @@ export class Fleet implements FaultControls {
   async terminate(pod: Pod, { drains, ...options }: CloseOptions & { readonly drains: boolean }): Promise<void> {
     const { host, process } = pod;
     if (process?.application === undefined) return this.kill(host, "process");
-    if (process.isClosing) return process.exited.promise;
-    process.isClosing = true;
+    if (process.closingSince !== undefined) return process.exited.promise;
+    const now = this.world.clock.now();
+    const stays = (id: MemberId): boolean =>
+      this.running.some(
+        ({ process }) => process!.member?.id === id && now - (process!.closingSince ?? now) < GATHER_LAST_MS / 2,
+      );
+    process.hadQuorum = this.conf !== undefined && isQuorum(this.conf, stays);
+    process.closingSince = now;
     this.hasTerminated = true;
     if (drains && options.leave !== true) void handOver(this.replicas.get(host).autopilot);
     this.options.note("SIGTERM", host, options.leave === true ? "leave" : "");
@@ -260,7 +334,11 @@ export class Fleet implements FaultControls {
     // Any pod may be about to found the next generation.
     if (conf === undefined || this.generation.isSealed) return false;
     // The cluster may be about to shrink to this pod.
-    if (this.options.bootstrap === "discovery" && this.running.some(({ process }) => process!.isClosing)) return false;
+    if (
+      this.options.bootstrap === "discovery" &&
+      this.running.some(({ process }) => process!.closingSince !== undefined)
+    )
+      return false;
     const voters = Math.min(conf.voters.length, isJoint(conf) ? conf.votersOutgoing.length : Infinity);
     // A member may still need the quorum of a configuration that the others have left.
     const confs = [conf, ...this.#confsOfVoters];
@@ -317,6 +395,7 @@ export class Fleet implements FaultControls {
       const { conf, machine } = member.replica;
       pod.conf = conf;
       const { generation } = machine;
+      this.#recordGeneration(generation, member.peerClusterId);
       if ((generation.number - this.generation.number || machine.applied.index - this.#appliedIndex) <= 0) continue;
       this.generation = generation;
       this.#appliedIndex = machine.applied.index;
@@ -326,6 +405,16 @@ export class Fleet implements FaultControls {
       }
     }
     if (this.conf !== undefined && isQuorum(this.conf, (id) => up.has(id))) this.quorumAt = this.world.clock.now();
+  }
+
+  #recordGeneration({ number, isSealed }: Generation, peerId: ClusterId): void {
+    if (isSealed) this.#sealed.add(number);
+    if (!this.peerIds.has(number)) {
+      if (number > 1 && !this.#sealed.has(number - 1) && !this.#hasCalledRecover) this.usurpers.push(number);
+      this.#hasCalledRecover = false;
+      this.peerIds.set(number, new Set());
+    }
+    this.peerIds.get(number)!.add(peerId);
   }
 
   /** Compares the states of the members. */
@@ -351,15 +440,18 @@ export class Fleet implements FaultControls {
   partition(from: string, to: string): void {
     this.#partitions.push([from, to]);
     this.world.network.cut(from, to);
+    this.#obstruct("partition", true);
   }
 
   heal(): void {
     for (const [from, to] of this.#partitions.splice(0)) this.world.network.heal(from, to);
+    this.#obstruct("partition", false);
   }
 
   setLinkFaults({ loss = 0, duplicate = 0, reorder = 0, delayMs = 0 }: Partial<LinkFaults> = {}): void {
     const { names } = this;
     const { network } = this.world;
+    this.#obstruct("links", loss + duplicate + reorder + delayMs > 0);
     for (const from of names) {
       for (const to of names.filter((name) => name !== from)) {
         network.loss(from, to, loss);
@@ -372,10 +464,12 @@ export class Fleet implements FaultControls {
 
   stallDisk(host: string, isStalled: boolean): void {
     this.world.host(host).disk.stall(isStalled);
+    this.#obstruct(`stall of ${host}`, isStalled);
   }
 
   pause(host: string, isPaused: boolean): void {
     const process = this.pods.get(host)?.process;
+    this.#obstruct(`pause of ${host}`, isPaused);
     if (process === undefined) return;
     process.application?.onPause(isPaused);
     if (isPaused) this.world.host(host).pause();
@@ -399,13 +493,16 @@ export class Fleet implements FaultControls {
 
   fillDisk(host: string, isFull: boolean): void {
     if (isFull) this.#filled.add(host);
+    this.#obstruct(`full disk of ${host}`, isFull);
     this.world.host(host).disk.fillUp(isFull ? randomInt(this.#random, 0, 2_000) : undefined);
   }
 
-  /** The errors with which replicas have stopped, unless a full disk explains them. */
+  /** The errors with which replicas have stopped, unless a fault explains them. */
   get failures(): readonly string[] {
     const excuses = [...this.#filled].map((host) => `${host}: DISK_FULL `);
-    return this.replicas.failures.filter((failure) => !excuses.some((excuse) => failure.startsWith(excuse)));
+    const left = this.replicas.failures.filter((failure) => !excuses.some((excuse) => failure.startsWith(excuse)));
+    for (const failure of this.#explained) left.splice(left.indexOf(failure), 1);
+    return left;
   }
 
   readonly compact: () => never = unsupported;

@@ -31,7 +31,7 @@ export interface ChurnOptions {
   readonly severity?: Severity | undefined;
   readonly bootstrap?: Bootstrap | undefined;
   readonly faults?: readonly string[] | undefined;
-  /** Needs the bootstrap "discovery". Default with `faults`: false. */
+  /** Default with `faults`: false. */
   readonly backup?: boolean | undefined;
 }
 
@@ -69,8 +69,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if (voters !== 3 && voters !== 5) throw badConfig("a churn run has 3 or 5 voters");
   const trailingEntries = draw(undefined, 3, 20, 5_000);
 
-  const hasBackup =
-    options.backup ?? (bootstrap === "discovery" && options.faults === undefined && world.random("backup")() < 0.5);
+  const hasBackup = options.backup ?? (options.faults === undefined && world.random("backup")() < 0.5);
 
   const history = new History<RunRecord>((line) => world.trace.add(line));
   const note = (what: string, host: string, detail: string): void => history.note(clock.now(), what, host, detail);
@@ -160,6 +159,12 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if ((bootstrap === "discovery" && fleet.hasTerminated) || fleet.generation.number > 1) fewest = 1;
   Object.assign(verdicts, applications.checkHolders(), {
     "never two clusters": unless(clusters.length > 1 ? clusters : []),
+    "a generation has one founder": unless(
+      [...fleet.peerIds].flatMap(([number, ids]) =>
+        ids.size > 1 ? `generation ${number}: ${[...ids].map(formatId)}` : [],
+      ),
+    ),
+    "only a seal or `recover` ends a generation": unless(fleet.usurpers.map((each) => `generation ${each} has begun`)),
     "no progress without a quorum": unless(withoutQuorum),
     "only exits shrink the cluster": unless(fleet.fewestVoters < fewest ? [`to ${fleet.fewestVoters} voters`] : []),
     "the membership does not flap": unless(
@@ -217,10 +222,10 @@ async function recover(
     ({ autopilot }) => autopilot.member?.bootstrapped === undefined && autopilot.member,
   );
   if (!hasCopy && !options.hasBackup) return {};
-  const { host } = fleet.pick(
+  const pod = fleet.pick(
     fleet.running.filter(({ name }) => options.bootstrap === "discovery" || founders.includes(name)),
   )!;
-  const failure = await world.settle(replicas.get(host).autopilot.recover({})).then(() => undefined, String);
+  const failure = await world.settle(fleet.recover(pod)).then(() => undefined, String);
   if (failure !== undefined || !(await recovers())) {
     return { "one command recovers the cluster": violation(`${failure ?? "it has returned"}: ${statusText(fleet)}`) };
   }
@@ -243,15 +248,23 @@ function operate(fleet: Fleet, events: Record<string, number>): void {
   const pod = fleet.pick(pods)!;
   const { autopilot } = fleet.replicas.get(pod.host);
   fleet.onCommand?.(pod);
-  (hasBackup ? autopilot.recover({}) : autopilot.bootstrap()).catch(() => {});
+  (hasBackup ? fleet.recover(pod) : autopilot.bootstrap()).catch(() => {});
 }
 
-/** Records the log lines in the history, and counts the autopilot's steps. */
+/** Records the log lines in the history, and counts the autopilot's steps and the starts on sealed data. */
 function logInto(events: Record<string, number>, note: (message: string, detail: string) => void): Logger {
-  const record = (fields: object, message: string): void => {
+  const count = (event: string): void => {
+    events[event] = (events[event] ?? 0) + 1;
+  };
+  let founded: unknown;
+  const record = (fields: { readonly action?: unknown; readonly generation?: unknown }, message: string): void => {
     note(message, Object.values(fields).join(", "));
-    if (message !== "the autopilot has changed the membership" || !("action" in fields)) return;
-    events[`autopilot: ${fields.action}`] = (events[`autopilot: ${fields.action}`] ?? 0) + 1;
+    if (message === "the autopilot has changed the membership") count(`autopilot: ${fields.action}`);
+    if (message === "founded a generation of the cluster" || message === "recovered the cluster")
+      founded = fields.generation;
+    if (message === "going on with the sealed data on this disk")
+      count(fields.generation === founded ? "restart in place" : "join in place");
+    if (message.startsWith("a later generation has replaced this member")) count("replaced disk");
   };
   return { debug() {}, info: record, warn: record, error: record };
 }
