@@ -8,17 +8,22 @@
  *    memory of a standby against a spare's.
  * 5. Blue/green: the time from SIGTERM to three old replicas until the last has exited, with 2 MB and with 200 MB.
  * 6. The puts per second and the leader's peak memory while 200 MB are backed up to MinIO, against the time before.
+ * 7. The time from the start of one replica, and of three, until all are ready with their own disks and 200 MB: after a clean
+ *    stop against after `kill -9`. And the size of the largest directory after ten clean restarts against before.
  *
  * `--seconds N` is the length of one measurement (default 4), and `--rounds N` their number (default 3). `--only NAME`
- * runs one part: "spares" (1 to 3), "standbys", "blue-green" or "backup". `--baseline DIR` also runs 5 with the build of another
- * checkout. Only those of its runs count that the data survives.
+ * runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup" or "restart". `--baseline DIR` also runs 5 and the
+ * `kill -9` of 7 with the build of another checkout. In 5, only those of its runs count that the data survives. `--megabytes N`
+ * replaces the 200 MB of 7.
  */
 import type { ChildProcess } from "node:child_process";
+import { readdirSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import Table from "cli-table3";
 import { count, flags } from "../../scripts/arguments.ts";
+import { MARKERS } from "../../src/backup/names.ts";
 import type { AutopilotOptions, NodeOptions, Role } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../../test/support/build.ts";
@@ -33,10 +38,12 @@ const { values } = flags({
     rounds: { type: "string", default: "3" },
     only: { type: "string" },
     baseline: { type: "string" },
+    megabytes: { type: "string", default: "200" },
   },
 });
 const ms = 1_000 * count(values.seconds, "seconds");
 const rounds = count(values.rounds, "rounds");
+const baseline = values.baseline && pathToFileURL(resolve(values.baseline, "dist/index.mjs")).href;
 /** Divisible by three, five and eight. */
 const CALLERS = 240;
 const PROGRAM = fileURLToPath(new URL("./replica.mjs", import.meta.url));
@@ -216,20 +223,19 @@ async function blueGreen(megabytes: number, library?: string): Promise<number | 
 }
 
 async function measureBlueGreen(): Promise<void> {
-  const library = values.baseline && pathToFileURL(resolve(values.baseline, "dist/index.mjs")).href;
   for (let round = 0; round < rounds; round++) {
     for (const megabytes of [2, 200]) {
       const elapsedMs = await blueGreen(megabytes);
       if (elapsedMs === undefined) throw new Error("the data has not survived a blue/green deploy");
       record(`${megabytes} MB`, elapsedMs);
     }
-    if (library === undefined) continue;
-    const elapsedMs = await blueGreen(200, library);
+    if (baseline === undefined) continue;
+    const elapsedMs = await blueGreen(200, baseline);
     if (elapsedMs === undefined) console.error("baseline: the data has not survived");
     else record("baseline", elapsedMs);
   }
   compare("blue/green, 200 MB / 2 MB", ["200 MB", "2 MB"], "ms", ["<=", 1.5]);
-  if (library !== undefined)
+  if (baseline !== undefined)
     compare("blue/green with 200 MB, this build / baseline", ["200 MB", "baseline"], "ms", ["<=", 0.1]);
 }
 
@@ -265,11 +271,87 @@ async function measureBackup(): Promise<void> {
   compare("the leader's peak memory, during - before", pair("memory"), "MB", ["<=", 50]);
 }
 
+const RESTARTS = 10;
+
+function megabytesIn(dir: string): number {
+  const files = readdirSync(dir, { recursive: true, encoding: "utf8" });
+  return files.reduce((sum, name) => sum + statSync(join(dir, name)).size, 0) / 1e6;
+}
+
+/** A filled cluster that has stopped. Its replicas keep their directories and their ports. */
+async function restartable(size: number, megabytes: number, library?: string) {
+  const home = join(scratch.dir, `cluster-${++started}`);
+  const target = join(home, "backups");
+  const port = await freeBlock(size);
+  const discovery = Array.from({ length: size }, (_, i) => `ws://127.0.0.1:${port + i}`);
+  const dirs = discovery.map((_, i) => join(home, `replica-${i}`));
+  const options = {
+    library,
+    backup: { url: pathToFileURL(target).href },
+    autopilot: { discovery, stabilizationMs: 0 },
+  };
+  const generations = (): number => readdirSync(join(target, MARKERS)).length;
+
+  /** Starts all replicas, lets them work, and ends them with the signal. Returns the milliseconds until all were ready. */
+  async function run(signal: "SIGTERM" | "SIGKILL", fills = false): Promise<number> {
+    const startedAt = performance.now();
+    const replicas = await Promise.all(
+      dirs.map((dir, i) => start({ ...options, name: `replica-${i}`, dir, listenPeerUrl: discovery[i]! })),
+    );
+    const elapsedMs = performance.now() - startedAt;
+    while ((await withRole(replicas, "voter")).length < size) await sleep(50);
+    if (fills) await ask(replicas[0]!, "fill", { megabytes });
+    if ((await ask<number>(replicas[0]!, "filled")) !== megabytes)
+      throw new Error("the data has not survived a restart");
+    await ask(replicas[0]!, "write", { ms: 20, callers: 1 });
+    await Promise.all(replicas.map((replica) => stop(replica, signal)));
+    if (signal === "SIGTERM" && replicas.some(({ exitCode }) => exitCode !== 0))
+      throw new Error("a stop was not clean");
+    return elapsedMs;
+  }
+
+  await run("SIGKILL", true);
+  // The first start after the fill has more of the log to replay than the later ones.
+  await run("SIGKILL");
+  return { run, generations, largest: () => Math.max(...dirs.map(megabytesIn)) };
+}
+
+async function measureRestart(): Promise<void> {
+  const megabytes = count(values.megabytes, "megabytes");
+  for (const size of [1, 3]) {
+    const of = (what: string): string => `${size === 1 ? "one replica" : "three replicas"}, ${what}`;
+    const cluster = await restartable(size, megabytes);
+    const old = baseline === undefined ? undefined : await restartable(size, megabytes, baseline);
+    record(of("directory before"), cluster.largest());
+    for (let round = 0; round < rounds; round++) {
+      record(of("kill -9"), await cluster.run("SIGTERM"));
+      record(of("clean stop"), await cluster.run("SIGKILL"));
+      if (old !== undefined) record(of("baseline"), await old.run("SIGKILL"));
+    }
+    const restarts = Math.max(rounds, RESTARTS);
+    // Each clean stop counts at the next start.
+    if (rounds < RESTARTS) for (let done = rounds; done <= RESTARTS; done++) await cluster.run("SIGTERM");
+    if (cluster.generations() !== restarts + 1) throw new Error("a clean stop has not sealed the data");
+    record(of("directory after"), cluster.largest());
+    scratch.empty();
+    compare(of("start after a clean stop / kill -9"), [of("clean stop"), of("kill -9")], "ms", ["<=", 1.5]);
+    if (old !== undefined)
+      compare(of("kill -9, this build / baseline"), [of("kill -9"), of("baseline")], "ms", ["<=", 1]);
+    compare(
+      of(`directory after ${restarts} restarts - before`),
+      [of("directory after"), of("directory before")],
+      "MB",
+      ["<=", megabytes / 2],
+    );
+  }
+}
+
 const PARTS = {
   spares: measureSpares,
   standbys: measureStandbys,
   "blue-green": measureBlueGreen,
   backup: measureBackup,
+  restart: measureRestart,
 };
 const chosen = Object.entries(PARTS).filter(([name]) => name === (values.only ?? name));
 if (chosen.length === 0) throw new Error(`--only is one of ${Object.keys(PARTS).join(", ")}`);
