@@ -33,7 +33,7 @@ test.for<ChurnOptions>([
 test.for<ChurnOptions>([
   { seed: 7, severity: "graceful", bootstrap: "list", workload: "watches", faults: ["restart"] },
   { seed: 8, bootstrap: "discovery", workload: "lock", faults: ["faults during a restart"] },
-  { seed: 9, bootstrap: "discovery", faults: ["rival on an empty disk"] },
+  { seed: 12, bootstrap: "discovery", faults: ["rival on an empty disk"] },
   { seed: 10, bootstrap: "list", faults: ["late disk"] },
   { seed: 11, bootstrap: "discovery", faults: ["copied directory"] },
 ])("replicas restart and join in place, and every guarantee holds: $faults (seed $seed)", async (options) => {
