@@ -130,7 +130,7 @@ export type Working = Adopting | Claiming | Opening | Starting | Retiring | Stop
 export type State = Resting | Working | Stopped;
 
 /** Besides these, a replica may stop in each state. */
-export const TRANSITIONS: Readonly<Record<State["kind"], readonly State["kind"][]>> = {
+const TRANSITIONS: Readonly<Record<State["kind"], readonly State["kind"][]>> = {
   waiting: ["adopting", "claiming", "opening"],
   adopting: ["spare"],
   spare: ["spare", "adopting", "claiming", "opening"],
