@@ -180,7 +180,8 @@ export class Server implements Service {
       else if (this.isSuperseded)
         replica.fail(new StoreError("CLUSTER_MISMATCH", { message: `${SUPERSEDED}. ${REJOIN}` }));
     };
-    const guard = (this.targetGuard = backup && new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget: autopilot?.isFounder === true }));
+    const guard = (this.targetGuard =
+      backup && new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget: autopilot?.isFounder === true }));
     const backups = (this.backups = guard && new Backups({ ...deps, backup: backup!, guard }));
     if (guard !== undefined || autopilot !== undefined) replica.fence = () => this.#fence();
     this.#listeners = new Listeners(this, deps);
