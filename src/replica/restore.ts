@@ -39,7 +39,7 @@ const BUMP_REVISION = 1_000_000_000;
 const BUMP_MAX = 2 ** 52;
 
 /** The clock of revisions ticks each 10 µs since 2026. So they have at most 14 digits until 2057: Lua prints no more. */
-const EPOCH_MS = Date.UTC(2026, 0, 1);
+const EPOCH_MS = 1_767_225_600_000;
 const TICKS_PER_MS = 100;
 
 /**
