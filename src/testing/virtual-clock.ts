@@ -11,7 +11,7 @@ interface Event {
 const before = (a: Event, b: Event): boolean => a.time < b.time || (a.time === b.time && a.sequence < b.sequence);
 
 /** A fixed date, so that no run depends on the real one. It is after 2026, when the clock of revisions begins. */
-const WALL_ORIGIN = 1_857_772_800_000;
+const WALL_ORIGIN = 1_857_852_800_000; // 2028-11-14T22:13:20Z
 
 export class VirtualClock implements Clock {
   /** The Unix time at which `now()` is 0, in milliseconds. */
