@@ -39,7 +39,8 @@ export class Catalog {
   readonly #calls = new Set<AbortController>();
   /** The generation of the newest marker that was seen. 0 if there was none. */
   #generation = 0;
-  #honoursCondition = false;
+  /** Set once a probe has passed. Resolves when its objects are removed. */
+  #probed: Promise<void> | undefined;
 
   constructor(world: Pick<World, "clock" | "random">, target: BackupTarget) {
     this.#world = world;
@@ -87,11 +88,15 @@ export class Catalog {
    * says who has won. Throws `BAD_CONFIG` if the target has no safe create-if-absent.
    */
   async claim(marker: Marker): Promise<Marker> {
-    const litter = this.#honoursCondition ? [] : await this.#probe();
-    this.#honoursCondition = true;
+    await this.probe();
     const created = this.#create(MARKERS + marker.generation, encodeMarker(marker));
-    const [stored] = await Promise.all([created, this.#removeProbes(litter)]);
+    const [stored] = await Promise.all([created, this.#probed]);
     return decodeMarker(stored, marker.generation);
+  }
+
+  /** The first step of `claim`, which changes no marker. It does nothing once it has passed. */
+  async probe(): Promise<void> {
+    this.#probed ??= this.#removeProbes(await this.#probe());
   }
 
   /**

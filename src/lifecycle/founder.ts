@@ -159,6 +159,8 @@ export class Founder {
       config.peerUrl === undefined ? [] : [config.peerUrl],
     );
     const sealed = source?.replica !== undefined && own?.kind === "sealed" ? own.machine : undefined;
+    // Before the claim, because until then a replica that closes may give up at once.
+    if (this.#catalog !== undefined) await unlessAborted(this.#catalog.probe(), signal, () => signal.reason);
     const recoveryRevision =
       sealed === undefined
         ? await this.#copy(founding, own, signal, peerId, command)
@@ -209,13 +211,10 @@ export class Founder {
     this.#last = { generation, peerId };
     const revision = recovery?.revision ?? source?.position.revision ?? 1;
     const time = Math.round(clock.wallNow());
-    const winner = await this.#catalog.claim({
-      id,
-      peerId,
-      clusterToken: config.clusterToken,
-      generation,
-      revision,
-      time,
+    const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time };
+    const winner = await this.#catalog.claim(marker).catch((error: unknown) => {
+      // The marker may exist now, and stops the old generation.
+      throw StoreError.is(error) ? new StoreError(error.code, { outcome: "unknown", message: error.message }) : error;
     });
     if (winner.peerId === peerId && winner.id === id) return;
     const message = `quorate: another replica has founded generation ${generation}. If that one is lost too, try again`;

@@ -5,7 +5,7 @@
 
 import type { ClusterIdentity } from "../autopilot/report.ts";
 import type { Contents } from "../backup/catalog.ts";
-import { isSealedElsewhere, nameOf, newestFirst, type Position } from "../backup/names.ts";
+import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
 import type { ClusterId } from "../base/ids.ts";
 import { revisionAbove } from "../replica/restore.ts";
@@ -71,27 +71,46 @@ export function hasLaterBackup({ cluster, contents }: Knowledge): boolean {
 
 /** The generation that this replica may found without an operator: one whose predecessor is sealed. */
 export function successorOf(known: Knowledge): Founding | undefined {
-  const { cluster, clusterToken, own, markerTime = 0, claims = [], contents } = known;
+  const { cluster, clusterToken, markerTime = 0, claims = [], contents } = known;
   if (contents === undefined || hasOtherToken(clusterToken, contents) || ownershipIn(known) === "foreign")
     return undefined;
   const { marker, backups } = contents;
   const id = cluster?.id ?? marker?.id;
-  if (id === undefined) return undefined;
+  if (id === undefined || hasLostMarkers(contents)) return undefined;
   const newest = Math.max(cluster?.generation ?? 0, newestGeneration(contents));
   const hasBegun = newest === cluster?.generation || backups.some((each) => each.generation === newest);
-  const isResumed = marker !== undefined && claims.includes(marker.peerId) && !hasBegun;
-  const won = isResumed ? marker.peerId : undefined;
-  const generation = isResumed ? newest : newest + 1;
-  if (generation === 1) return { id, generation, source: undefined, won };
+  if (marker !== undefined && claims.includes(marker.peerId) && !hasBegun) return resumed(marker, known);
 
-  if (!isResumed && newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
+  if (newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
   // The seal of a rival founder's generation does not end the generation that the marker names.
-  const isOwnSeal = own?.position.generation === generation - 1 && (isResumed || !isSuperseded(known));
-  if (isOwnSeal) return { id, generation, source: own, won };
+  const source = sealOf(newest, isSuperseded(known) ? undefined : known.own, contents);
   // Without its marker, nothing shows whose the backup is.
-  if (marker?.generation !== newest) return undefined;
-  const position = backups.find((each) => each.isSealed && each.generation === generation - 1);
-  return position && { id, generation, source: { position }, won };
+  if (source === undefined || (source.replica === undefined && marker?.generation !== newest)) return undefined;
+  return { id, generation: newest + 1, source };
+}
+
+/** The founding of a marker that this replica has won, before it has restarted or missed the response. */
+function resumed(
+  { id, generation, peerId: won, revision }: Marker,
+  { own, contents }: Knowledge,
+): Founding | undefined {
+  if (generation === 1) return { id, generation, source: undefined, won };
+  const source = sealOf(generation - 1, own, contents!);
+  // Only a recovery raises the revision. To go on from the seal instead would repeat fencing tokens.
+  if (source === undefined || revision > source.position.revision) return undefined;
+  return { id, generation, source, won };
+}
+
+/** The sealed state of this generation: on the replica's own disk, or else in the target. */
+function sealOf(generation: number, own: Source | undefined, { backups }: Contents): Source | undefined {
+  if (own?.position.generation === generation) return own;
+  const position = backups.find((each) => each.isSealed && each.generation === generation);
+  return position && { position };
+}
+
+/** An expiry rule of the bucket does that. A later generation that has no backup yet may then serve, unseen. */
+export function hasLostMarkers({ marker, backups }: Contents): boolean {
+  return marker === undefined && backups.length > 0;
 }
 
 /** A peer id with which a process has claimed a generation. */

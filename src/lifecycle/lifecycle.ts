@@ -33,7 +33,7 @@ import { nextReadiness, type Readiness, waitingState } from "./readiness.ts";
 import { objectionToBootstrap } from "./recovery.ts";
 import { discoveryIntervalMs, NO_SEARCH, nextSearch, reportOf, type Search, targetCall } from "./search.ts";
 import { failed, immediateExit, nextExit } from "./shutdown.ts";
-import { type Config, type Exit, type Self, type Situation, situationOf } from "./situation.ts";
+import { type Config, type Exit, isGathering, type Self, type Situation, situationOf } from "./situation.ts";
 import type { Authority } from "./startup.ts";
 import {
   assertTransition,
@@ -341,7 +341,8 @@ export class Lifecycle implements Stage {
     while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
     this.#look();
     await this.#host.start(isFounder);
-    return { kind: "running", id, cluster, isRemoved: false, formingSince: isFounder ? clock.now() : undefined };
+    const forming = isFounder ? { since: clock.now(), holdsClients: isGathering(this.#look()) } : undefined;
+    return { kind: "running", id, cluster, isRemoved: false, forming };
   }
 
   async #stop(state: Stopping): Promise<State> {
@@ -389,6 +390,11 @@ export class Lifecycle implements Stage {
     // After the clients have got the member, so that the caller's next call finds it.
     if (state.kind === "running" && member?.cluster !== undefined) {
       this.#command?.resolve();
+      this.#command = undefined;
+    }
+    if (state.kind === "retiring") {
+      const message = `quorate: the generation was founded, but ${state.why}`;
+      this.#command?.reject(new StoreError("CLUSTER_MISMATCH", { outcome: "applied", message }));
       this.#command = undefined;
     }
   }
@@ -470,10 +476,11 @@ export class Lifecycle implements Stage {
   /** Also after an `#open` that has failed. */
   async #release(): Promise<void> {
     this.#founder?.close();
-    await this.#links.close();
+    const warn = (error: unknown): void => this.#world.log.warn({ error: String(error) }, "close failed");
+    await this.#links.close().catch(warn);
     this.#world.clock.end();
     // Last, because a process that waits for the directory needs the port too.
-    await this.#lock?.close().catch((error) => this.#world.log.warn({ error: String(error) }, "close failed"));
+    await this.#lock?.close().catch(warn);
   }
 }
 

@@ -5,6 +5,7 @@ import { isSealedElsewhere } from "../backup/names.ts";
 import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
 import { waitingForTarget } from "../server/background/target-guard.ts";
+import { hasLostMarkers } from "./generations.ts";
 import { type Search, startupOf, turnsOver } from "./search.ts";
 import { quorumLoss, type Situation } from "./situation.ts";
 import { startupStep } from "./startup.ts";
@@ -28,6 +29,9 @@ export function endedReason(situation: Situation, search: Search): string {
   const own = { ...cluster!, clusterToken: config.clusterToken, hasUsedTarget: sealed?.hasUsedTarget ?? true };
   const ownership = ownershipOf(own, target.value);
   if (ownership.kind === "foreign") return `the data is sealed, and the backup target ${ownership.why}: ${OWN_TARGET}`;
+  if (hasLostMarkers(target.value)) {
+    return `the data is sealed, and the backup target has lost its markers${adviceOf(situation, search)}`;
+  }
   if (isSealedElsewhere(sealed?.markerTime ?? 0, target.value.marker)) {
     return `the data was sealed with another backup target. Give all replicas that one, or ${config.advice.recover}`;
   }

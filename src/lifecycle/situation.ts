@@ -139,9 +139,9 @@ export function situationOf(input: Input): Situation {
   const { id, cluster } = directory;
   const peers = reports.filter((report) => isSameCluster(report.cluster, cluster));
   // Sealed data may be the last copy. So only a replica that has the data of a later generation replaces it.
-  const later = reports.filter(
-    (each) => supersedes(each.cluster, cluster) && (each.hasData || directory.kind !== "sealed"),
-  );
+  const mayReplace = ({ view, isFounding }: Report): boolean =>
+    directory.kind !== "sealed" || view !== undefined || isFounding === true;
+  const later = reports.filter((each) => supersedes(each.cluster, cluster) && mayReplace(each));
   const [successor] = later.map((each) => each.cluster!).sort((a, b) => b.generation - a.generation);
   const hasUsedTarget = directory.kind !== "sealed" || directory.hasUsedTarget;
   const known = { cluster, clusterToken: config.clusterToken, hasUsedTarget, contents: target?.value };
@@ -205,13 +205,27 @@ export function isForming({ state }: Self): boolean {
   const directory = directoryOf(state);
   return directory.kind === "starting"
     ? directory.isFounder
-    : directory.kind === "running" && directory.formingSince !== undefined;
+    : directory.kind === "running" && directory.forming !== undefined;
 }
 
-/** Whether a new cluster waits for its voters. With a list they are all there, so no write needs to have one copy. */
-export function isGathering(self: Self): boolean {
-  const { voters, listed = [] } = self.config.policy;
-  return isForming(self) && Math.min(voters, listed.length) >= 3;
+/** Whether a new cluster serves no clients, because it waits for its voters. */
+export function isGathering(input: Input): boolean {
+  const directory = directoryOf(input.state);
+  if (directory.kind === "running") return directory.forming?.holdsClients === true;
+  if (directory.kind !== "starting" || !directory.isFounder) return false;
+  // A list names replicas that should be there. Otherwise only those count that need no snapshot, which may take long.
+  const { voters, listed } = input.config.policy;
+  const { generation = 1 } = directory.cluster ?? {};
+  const others = input.reports.filter((each) => generation > 1 && mayRestartInPlace(each, generation));
+  return Math.min(voters, listed?.length ?? 1 + others.length) >= 3;
+}
+
+/** Whether a replica has the sealed state with which this generation begins, or still opens its directory. */
+export function mayRestartInPlace(report: Report, generation: number): boolean {
+  const { hasData, id, view, shutdown, needsNoSnapshot } = report;
+  if (shutdown !== "no") return false;
+  const isSealed = view?.position?.isSealed === true && view.position.generation === generation - 1;
+  return isSealed || needsNoSnapshot === true || (hasData && id === undefined);
 }
 
 /** Says which voters are missing. Undefined if this replica reaches a quorum. */
@@ -241,7 +255,7 @@ export function ownReport({ config, state, exit }: Self): Report {
     list: authority.kind === "list" ? authority.list : undefined,
     memberUrls: [],
     isDrained: exit?.kind === "close",
-    isFounding: state.kind === "claiming" || (state.kind === "opening" && state.isFounder),
+    isFounding: state.kind === "claiming" || ("isFounder" in state && state.isFounder),
     needsNoSnapshot: directory.kind === "rejoining",
   };
 }

@@ -39,8 +39,15 @@ export interface Running extends Identity {
   readonly kind: "running";
   /** It was removed, but the others may need it until a quorum has persisted that (M17). */
   readonly isRemoved: boolean;
-  /** When it began as the only voter of a new generation. Undefined once the cluster has grown. */
-  readonly formingSince: number | undefined;
+  /** Set for a founder, until the cluster has grown. */
+  readonly forming: Forming | undefined;
+}
+
+/** The first seconds of a generation, in which its founder adds the other voters without a stabilization time. */
+export interface Forming {
+  readonly since: number;
+  /** The other voters are at hand. So clients wait for them, and no write has only one copy. */
+  readonly holdsClients: boolean;
 }
 
 /** The directory has the sealed state of `cluster`. It is open and verified, but no member runs. */

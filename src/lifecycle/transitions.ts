@@ -11,11 +11,11 @@ import { type Founding, hasLaterBackup, type Knowledge, successorOf } from "./ge
 import { objectionToRecovery, ownSource } from "./recovery.ts";
 import { type Search, startupOf, turnsOver } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
-import type { RunningMember, Situation } from "./situation.ts";
+import { mayRestartInPlace, type RunningMember, type Situation } from "./situation.ts";
 import { startupStep } from "./startup.ts";
 import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
 
-/** For this long, a new cluster grows without stabilization. One from a list serves no clients until it has grown. */
+/** The longest time of `Forming`. */
 const FORMING_MS = 10_000;
 
 /** Returns `state` itself if the replica stays in it. */
@@ -89,8 +89,8 @@ function fromRunning(state: Running, situation: Situation, search: Search): Stat
   // The voters that the member knows may all have been replaced, so use those that the reporters know.
   if (reporters.some(({ view }) => isRemovalDurable(votersOf(view!), ids))) return retiring(REMOVED);
   if (reporters.length > 0 && !state.isRemoved) return { ...state, isRemoved: true };
-  if (state.formingSince !== undefined && isFormed(state.formingSince, member, situation))
-    return { ...state, formingSince: undefined };
+  if (state.forming !== undefined && isFormed(state.forming.since, member, situation))
+    return { ...state, forming: undefined };
   return stoppingOf(situation, search) ?? continueAfterSeal(state, situation, search);
 }
 
@@ -102,10 +102,12 @@ function fromSealed(state: Sealed, situation: Situation, search: Search): State 
   const origin = views.find((view) => view.origin !== undefined && fitsOrigin(view.origin, own))?.origin;
   if (origin !== undefined) return { kind: "rejoining", id: state.id, cluster: successor, origin, sealed: state };
   // A member that has joined with a snapshot does not know the origin. So hear the leader first.
-  const hasHeard =
-    views.some(({ plan, position }) => plan !== undefined || position?.isSealed) ||
-    (views.length > 0 && turnsOver(search, situation) > 0);
-  return hasHeard ? { kind: "retiring", id: state.id, cluster: state.cluster, why: REPLACED } : state;
+  const hasHeardLeader = views.some(({ plan }) => plan !== undefined);
+  const expectsNoLeader =
+    views.some(({ position }) => position?.isSealed) || (views.length > 0 && turnsOver(search, situation) > 0);
+  return hasHeardLeader || expectsNoLeader
+    ? { kind: "retiring", id: state.id, cluster: state.cluster, why: REPLACED }
+    : state;
 }
 
 function fromRejoining(state: Rejoining, situation: Situation): State {
@@ -132,12 +134,10 @@ function continueAfterSeal(from: Claiming["from"], situation: Situation, search:
   if (!mayClaim(situation) || (from.kind === "running" && situation.member?.phase !== "running")) return from;
   const founding = successorOf(knowledgeOf(situation));
   if (founding === undefined) return from;
-  const isDownload = founding.source !== undefined && founding.source.replica === undefined;
-  const mayRestartInPlace = ({ hasData, id, view, shutdown }: Report): boolean =>
-    hasData &&
-    shutdown === "no" &&
-    (id === undefined || (view?.position?.isSealed === true && view.position.generation === founding.generation - 1));
-  if (isDownload && situation.reports.some(mayRestartInPlace) && turnsOver(search, situation) === 0) return from;
+  // A disk founds the generation faster than a download. But none can if this replica has won the marker already.
+  const isDownload = founding.source?.replica === undefined && founding.won === undefined;
+  const seesDisk = situation.reports.some((report) => mayRestartInPlace(report, founding.generation));
+  if (isDownload && seesDisk && turnsOver(search, situation) === 0) return from;
   return { kind: "claiming", from, founding };
 }
 
@@ -172,7 +172,9 @@ function knowledgeOf(situation: Situation): Knowledge {
 
 function isFormed(since: number, { conf, cluster }: RunningMember, { config, now }: Situation): boolean {
   const most = Math.min(config.policy.voters, config.policy.listed?.length ?? Infinity);
-  const hasGrown = !isJoint(conf) && conf.voters.length >= most - 1 + (most % 2);
+  // The autopilot aims at an odd number of voters.
+  const wanted = most % 2 === 1 ? most : most - 1;
+  const hasGrown = !isJoint(conf) && conf.voters.length >= wanted;
   return cluster !== undefined && (hasGrown || now - since >= FORMING_MS);
 }
 

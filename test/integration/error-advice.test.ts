@@ -575,6 +575,7 @@ test.each(Object.entries(SIMULATED))("the advice for %s works in the simulation"
 /** Errors whose advice another file follows, because it needs processes or checks more. */
 const ELSEWHERE: Partial<Record<ErrorCode, string>> = {
   MEMBER_MISMATCH: "test/unit/transport/peers.test.ts",
+  BACKUP_INCOMPLETE: "test/robustness/simulation/restart.test.ts",
   WAL_CORRUPT: "test/e2e/cli/recovery.test.ts",
   MEMBER_DATA_LOST: "test/e2e/cli/recovery.test.ts",
   TOO_MANY_CONNECTIONS: "test/e2e/cli/file-descriptors.test.ts",

@@ -2175,7 +2175,7 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "founds-unsealed",
     "a state without a seal founds the next generation",
-    { in: "successorOf", find: "each.isSealed &&", replace: "" },
+    { in: "sealOf", find: "each.isSealed &&", replace: "" },
     "first-generation",
   ),
   modelled(
@@ -2183,8 +2183,8 @@ export const MUTANTS: readonly Mutant[] = [
     "an old seal founds another generation",
     {
       in: "successorOf",
-      find: "own?.position.generation === generation - 1 && (isResumed || !isSuperseded(known))",
-      replace: "own !== undefined",
+      find: "sealOf(newest, isSuperseded(known) ? undefined : known.own, contents)",
+      replace: "known.own",
     },
     "old-disk",
   ),
@@ -2737,11 +2737,7 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "reuses-stored-claim",
     "a restarted process sends its stored claim, which a copy of the directory has too",
-    {
-      in: "successorOf",
-      find: "isResumed ? marker.peerId : undefined",
-      replace: "isResumed ? marker.peerId : claims.at(-1)",
-    },
+    { in: "successorOf", find: "generation: newest + 1,", replace: "generation: newest + 1, won: claims.at(-1)," },
     "copied-directory",
   ),
   modelled(
@@ -2885,8 +2881,56 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "stops-for-taken-target",
     "a cluster stops if another has taken its target",
-    { in: "TargetGuard.#judge", find: "&& !this.#hasUsedTarget", replace: "" },
+    { in: "TargetGuard.#judge", find: "ownership.why === OTHER_TOKEN", replace: "true" },
     "another cluster has taken",
+  ),
+  restart(
+    "serves-with-other-token",
+    "a member serves with the target of another cluster token",
+    { in: "TargetGuard.#judge", find: "ownership.why === OTHER_TOKEN", replace: "false" },
+    "a replica that has crashed",
+  ),
+  restart(
+    "resumes-recovery",
+    "an interrupted recovery goes on as a restart, without raising the revision",
+    { in: "resumed", find: "revision > source.position.revision", replace: "false" },
+    "never goes on as a restart",
+  ),
+  restart(
+    "founds-without-markers",
+    "an old disk founds a generation in a target that has lost its markers",
+    { in: "successorOf", find: "hasLostMarkers(contents)", replace: "false" },
+    "has no backup yet",
+  ),
+  restart(
+    "empty-learner-replaces",
+    "a learner without the data keeps a sealed disk from a recovery",
+    { in: "situationOf", find: "&& mayReplace(each)", replace: "" },
+    "while an empty learner waits",
+  ),
+  restart(
+    "serves-with-one-copy",
+    "a founder serves before the other sealed disks have joined",
+    { in: "isGathering", find: "1 + others.length", replace: "1" },
+    "has only one copy",
+  ),
+  restart(
+    "keeps-member-id",
+    "a sealed directory joins the next generation with its old member id",
+    { in: "MemberHost.open", find: "config.drawId()", replace: "memberId" },
+    "gives each member a new id",
+  ),
+  restart(
+    "upload-waits-again",
+    "close() waits for the upload for the whole timeout again",
+    { in: "nextExit", find: "exit?.uploadDeadline ??", replace: "" },
+    "long after handover",
+  ),
+  restart(
+    "every-leader-is-last",
+    "a leader that stops alone reports an incomplete backup",
+    { in: "stoppingOf", find: "hasEnded && !situation.isSuperseded", replace: "true" },
+    "a leader that stops alone",
   ),
   restart(
     "forgets-target",

@@ -10,7 +10,8 @@ import type { Headers } from "../../src/transport/http-exchange.ts";
 import { type MemoryCall, requestIn } from "./memory-exchange.ts";
 
 const HEADERS = { "content-type": "application/grpc", te: "trailers" };
-const WATCH = "/etcdserverpb.Watch/Watch";
+/** The call that stays open. It has no auth token, so a watch would end at each change of the users. */
+const KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 interface Transport {
   readonly clock: HostClock;
@@ -29,7 +30,7 @@ export async function simulatedCaller(
     clock,
     open: (method, path, headers) => requestIn(world, host, url, { method, path, headers }),
   };
-  return new SimulatedCaller(url, way, await way.open("POST", WATCH, HEADERS));
+  return new SimulatedCaller(url, way, await way.open("POST", KEEP_ALIVE, HEADERS));
 }
 
 class SimulatedCaller implements HttpClient {

@@ -54,7 +54,7 @@ test.each([false, true])(
     expect((await recover("--dry-run")).stdout).toMatch(
       /^source: replica mine.*\nmay be lost: nothing\nNothing was changed/,
     );
-    const { revision } = JSON.parse((await recover("--lock-delay", "0s", "-w", "json")).stdout);
+    const { revision } = JSON.parse((await recover("--lock-delay", "1ms", "-w", "json")).stdout);
     expect((await recover()).stderr).toContain("is not sealed");
     await using node = await Node.open({ dir, autopilot });
     expect(await node.client().getText("key")).toBe("kept");

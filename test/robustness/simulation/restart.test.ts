@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { BACKUPS, MARKERS, nameOf } from "../../../src/backup/names.ts";
 import { messageOf } from "../../../src/base/errors.ts";
+import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { recoverDirectory } from "../../../src/lifecycle/commands.ts";
 import { handOver } from "../../../src/lifecycle/local-replica.ts";
@@ -129,6 +130,16 @@ describe("a restart with the disks", () => {
     await rig.until(() => backupsOf(rig)[0]!.generation === 3, 1_000);
   });
 
+  test("gives each member a new id, so that a copy of its directory is another member", async () => {
+    const rig = await started(19, THREE, withBackup());
+    const idsOf = () => THREE.map((host) => memberOf(rig, host).id);
+    const before = idsOf();
+    await closeAll(rig);
+    await rig.start(THREE);
+    await whole(rig);
+    expect(new Set([...before, ...idsOf()]).size).toBe(6);
+  });
+
   test("an empty replica leaves the founding to a disk", async () => {
     const rig = await stopped(4, THREE);
     const { moved, options } = observed(rig);
@@ -197,6 +208,64 @@ describe("a restart with the disks", () => {
     expect(recovery).toMatchObject({ source: { kind: "replica" }, generation: 3 });
     await rig.ready(5_000);
     await expectAgreement(rig, "2");
+  });
+
+  test("and also if the founder dies while an empty learner waits for its snapshot", async () => {
+    const rig = await stopped(13, ["a"]);
+    copyDisk(rig, "a", "b");
+    await rig.start(["a"]);
+    await rig.ready();
+    await rig.start(["x"]);
+    await rig.until(() => rig.replicas.get("x").autopilot.member !== undefined, 1_000);
+    rig.wipe("a");
+    expect(memberOf(rig, "x").replica.machine.clusterId).toBe(NO_CLUSTER);
+    await rig.start(["b"]);
+    const recovery = await rig.world.settle(rig.replicas.get("b").autopilot.recover({}), 30_000);
+    expect(recovery).toMatchObject({ source: { name: "b" }, generation: 3 });
+    await rig.ready(15_000);
+    await expectAgreement(rig, "2");
+  });
+
+  test.each([14, 15, 16])("of three acknowledges no write that has only one copy (seed %i)", async (seed) => {
+    const rig = await stopped(seed, THREE);
+    rig.world.backupTarget.latencyMs = 30;
+    await rig.start(THREE);
+    await rig.world.settle(Promise.race(THREE.map((host) => rig.replicas.get(host).client.put("key", host))));
+    expect(rig.replicas.voters).toHaveLength(3);
+  });
+
+  test("a recovery whose claim gets no response may have happened, and never goes on as a restart", async () => {
+    const rig = await stopped(17, THREE);
+    const { world } = rig;
+    const inner = new MemoryTarget().through(world.clock);
+    const create: BackupTarget["create"] = async (name, bytes, signal) => {
+      const isCreated = await inner.create(name, bytes, signal);
+      return name.startsWith(MARKERS) ? Promise.reject(new Error("the connection was reset")) : isCreated;
+    };
+    // With the seal's own target, another replica goes on, and gives out fencing tokens.
+    await rig.start(["b"]);
+    const { header } = await rig.put("b", "2");
+    killAll(rig);
+    await rig.start(["a"], { backup: { target: { ...inner, create } } });
+    const recover = () => world.settle(rig.replicas.get("a").autopilot.recover({}), 30_000);
+    await expect(recover()).rejects.toMatchObject({ code: "UNAVAILABLE", outcome: "unknown" });
+    killAll(rig);
+    await rig.start(["a"], { backup: { target: inner } });
+    await world.runFor(15_000);
+    expect([serving(rig), rig.stateOf("a").reason]).toEqual([[], expect.stringContaining("recover")]);
+    await recover();
+    expect((await rig.put("a", "3")).header.revision).toBeGreaterThan(header.revision);
+  });
+
+  test("a replica that closes while it probes the target claims nothing, and does not wait", async () => {
+    const rig = await stopped(18, ["a"]);
+    rig.world.backupTarget.latencyMs = 1_000;
+    await rig.start(["a"]);
+    await rig.until(() => /founding/.test(rig.stateOf("a").reason!), 10_000);
+    await rig.world.runFor(500);
+    await closeAll(rig, 500);
+    await rig.world.runFor(10_000);
+    expect([markersOf(rig).length, rig.replicas.failures]).toEqual([1, []]);
   });
 
   test.each([
@@ -278,12 +347,13 @@ describe("copies of a sealed directory", () => {
 
   test("from after a claim that has not reached the target: one serves", async () => {
     const rig = await stopped(22, ["a"]);
-    rig.world.backupTarget.fault = "full";
-    await rig.start(["a"]);
+    const inner = rig.world.backupTarget.through(rig.world.clock);
+    const create: BackupTarget["create"] = (name, bytes, signal) =>
+      name.startsWith(MARKERS) ? Promise.reject(new Error("no route")) : inner.create(name, bytes, signal);
+    await rig.start(["a"], { backup: { target: { ...inner, create } } });
     await rig.until(() => /cannot found/.test(rig.stateOf("a").reason!), 1_000);
     await closeAll(rig);
     expect(await filesOf(rig, "a")).toContain("claim");
-    rig.world.backupTarget.fault = undefined;
     copyDisk(rig, "a", "x");
     partition(rig, ["a"], ["x"]);
     await rig.start(["a", "x"]);
@@ -348,6 +418,28 @@ describe("a target", () => {
     await expect(rig.get("a")).rejects.toThrow();
     expect([rig.stateOf("a").reason, markersOf(rig)]).toEqual([expect.stringContaining("a later generation"), []]);
     expect(await filesOf(rig, "a")).toContain("wal");
+  });
+
+  test("without its markers stops an old disk, although the later generation has no backup yet", async () => {
+    const rig = await stopped(47, ["a"]);
+    await rig.start(["x"]);
+    await rig.ready();
+    killAll(rig);
+    for (const name of markersOf(rig)) rig.world.backupTarget.objects.delete(name);
+    await rig.start(["a"]);
+    await rig.world.runFor(15_000);
+    expect([rig.stateOf("a").reason, markersOf(rig)]).toEqual([expect.stringMatching(/lost its markers.*recover/), []]);
+    await rig.world.settle(rig.replicas.get("a").autopilot.recover({}));
+    await expectAgreement(rig, "2");
+  });
+
+  test("is not for another cluster token, with the disk of a replica that has crashed", async () => {
+    const rig = await started(48, ["a"], withBackup());
+    await rig.world.runFor(2_000);
+    killAll(rig);
+    await rig.start(["a"], { clusterToken: "preview" });
+    await rig.world.runFor(2_000);
+    expect(rig.replicas.failures.join()).toMatch(/BAD_CONFIG.*another clusterToken/);
   });
 
   test.each(["an empty disk", "a copy of the disk"])("is not for another cluster token, with %s", async (disk) => {
@@ -523,6 +615,27 @@ describe("a stop of all replicas", () => {
       await expect(world.settle(closing, 28_000)).resolves.toBeUndefined();
     },
   );
+
+  test("a leader that stops alone has no error, although the target is down", async () => {
+    const rig = await started(56, THREE, () => ({
+      peers: listOf(THREE),
+      backup: {},
+      autopilot: { closeTimeoutMs: 0 },
+    }));
+    rig.world.backupTarget.fault = "down";
+    await rig.put("a", "2");
+    await rig.close(rig.replicas.leader!);
+    expect(rig.replicas.failures).toEqual([]);
+  });
+
+  test("close() long after handover() waits only for the time that is reserved for the upload", async () => {
+    const rig = await started(57, ["a"], withBackup());
+    const { world, replicas } = rig;
+    world.backupTarget.fault = "hanging";
+    await world.settle(handOver(replicas.get("a").autopilot));
+    await world.runFor(15_000);
+    await expect(world.settle(replicas.close("a"), 6_000)).resolves.toBeUndefined();
+  });
 
   test("has time for the upload after a handover that has found no successor", async () => {
     const rig = await started(55, ["a"], withBackup({ intervalMs: 60_000 }));
