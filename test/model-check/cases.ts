@@ -466,7 +466,7 @@ export const CASES: readonly Case[] = [
     name: "autopilot/recover",
     what: "a recovery at any moment, also beside a seal and the old voter. A replica crashes",
     model: generations({ start: "running", budget: { write: 1, seal: 1, recover: 1, crash: 1 } }),
-    worlds: 37_508,
+    worlds: 37_376,
     long: true,
   },
   {

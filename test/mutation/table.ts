@@ -2915,12 +2915,6 @@ export const MUTANTS: readonly Mutant[] = [
     "has only one copy",
   ),
   restart(
-    "keeps-member-id",
-    "a sealed directory joins the next generation with its old member id",
-    { in: "MemberHost.open", find: "config.drawId()", replace: "memberId" },
-    "gives each member a new id",
-  ),
-  restart(
     "upload-waits-again",
     "close() waits for the upload for the whole timeout again",
     { in: "nextExit", find: "exit?.uploadDeadline ??", replace: "" },

@@ -220,7 +220,7 @@ describe("a restart with the disks", () => {
     rig.wipe("a");
     expect(memberOf(rig, "x").replica.machine.clusterId).toBe(NO_CLUSTER);
     await rig.start(["b"]);
-    const recovery = await rig.world.settle(rig.replicas.get("b").autopilot.recover({}), 30_000);
+    const recovery = await rig.world.settle(rig.replicas.get("b").autopilot.recover({}), 30_000).catch(messageOf);
     expect(recovery).toMatchObject({ source: { name: "b" }, generation: 3 });
     await rig.ready(15_000);
     await expectAgreement(rig, "2");
