@@ -44,7 +44,7 @@ export interface Running extends Identity {
 }
 
 /** The first seconds of a generation, in which its founder adds the other voters without a stabilization time. */
-export interface Forming {
+interface Forming {
   readonly since: number;
   /** The other voters are at hand. So clients wait for them, and no write has only one copy. */
   readonly holdsClients: boolean;
