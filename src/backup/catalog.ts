@@ -24,6 +24,8 @@ const PROBES = "probes/";
 /** A probe of this age was left by a killed process. To delete one that is in use would make the target look unsafe. */
 const ABANDONED_MS = 3_600_000;
 const WRITE_PROBE = "writable";
+/** A larger text reads as an empty one, which is malformed. */
+const TEXT_BYTES_MAX = 1 << 20;
 
 /** All that a target holds, except for older markers. */
 export interface Contents {
@@ -37,8 +39,8 @@ export class Catalog {
   readonly #world: Pick<World, "clock" | "random">;
   readonly #target: BackupTarget;
   readonly #calls = new Set<AbortController>();
-  /** The generation of the newest marker that was seen. 0 if there was none. */
-  #generation = 0;
+  /** The newest marker, as of the last read. */
+  #newest: Marker | undefined;
   /** Set once a probe has passed. Resolves when its objects are removed. */
   #probed: Promise<void> | undefined;
 
@@ -59,7 +61,7 @@ export class Catalog {
   async contents(listsMarkers: boolean = false): Promise<Contents> {
     const backups = await this.backups();
     // Second, so that no backup is of a later generation than the marker.
-    const recent = Math.max(this.#generation, backups[0]?.generation ?? 0);
+    const recent = Math.max(this.#newest?.generation ?? 0, backups[0]?.generation ?? 0);
     let marker = listsMarkers ? undefined : await this.#newestMarkerFrom(recent);
     if (marker === undefined) {
       const names = await this.#call(STALL_TIMEOUT_MS, (signal) => this.#target.list(MARKERS, signal));
@@ -69,17 +71,18 @@ export class Catalog {
     return { marker, backups };
   }
 
-  /** Like `contents`, but cheaper: while the last known marker exists, the result has no backups. */
+  /** Like `contents`, but one request: it looks only for the successor of the last known marker, and has no backups. */
   async markerOnly(): Promise<Contents> {
-    const marker = await this.#newestMarkerFrom(this.#generation);
-    return marker === undefined ? this.contents() : { marker, backups: [] };
+    const known = this.#newest;
+    if (known === undefined || (await this.#marker(known.generation + 1)) !== undefined) return this.contents();
+    return { marker: known, backups: [] };
   }
 
   /** Undefined if this generation has no marker. */
   async #newestMarkerFrom(generation: number): Promise<Marker | undefined> {
     let newest = generation === 0 ? undefined : await this.#marker(generation);
     for (let next = newest; next !== undefined; next = await this.#marker(next.generation + 1)) newest = next;
-    this.#generation = newest?.generation ?? 0;
+    this.#newest = newest;
     return newest;
   }
 
@@ -149,10 +152,7 @@ export class Catalog {
 
   /** A target that is full or read-only still responds to reads. */
   requireWritable(): Promise<void> {
-    async function* content(): AsyncGenerator<Uint8Array, void, undefined> {
-      yield encodeUtf8("yes\n");
-    }
-    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.put(WRITE_PROBE, content(), signal));
+    return this.putText(WRITE_PROBE, "yes\n");
   }
 
   /** Newest first. */
@@ -191,6 +191,27 @@ export class Catalog {
     return text === undefined ? undefined : decodeMarker(text, generation);
   }
 
+  /** The text of a small object. Undefined if there is none. */
+  text(name: string): Promise<string | undefined> {
+    return this.#text(name);
+  }
+
+  /** Create-if-absent. Returns the stored text. */
+  createText(name: string, text: string): Promise<string> {
+    return this.#create(name, text);
+  }
+
+  putText(name: string, text: string): Promise<void> {
+    async function* content(): AsyncGenerator<Uint8Array, void, undefined> {
+      yield encodeUtf8(text);
+    }
+    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.put(name, content(), signal));
+  }
+
+  deleteText(name: string): Promise<void> {
+    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(name, signal));
+  }
+
   /** Returns the stored text. */
   async #create(name: string, text: string): Promise<string> {
     await this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.create(name, encodeUtf8(text), signal));
@@ -202,11 +223,14 @@ export class Catalog {
   async #text(name: string): Promise<string | undefined> {
     const chunks: Uint8Array[] = [];
     const reading = this.#read(name, CALL_TIMEOUT_MS);
-    for (;;) {
+    for (let bytes = 0; bytes <= TEXT_BYTES_MAX; ) {
       const { done, value } = await reading.next();
       if (done === true) return value ? decodeUtf8(concatBytes(chunks)) : undefined;
       chunks.push(value);
+      bytes += value.length;
     }
+    await reading.return(true);
+    return "";
   }
 
   /** Returns whether the object exists. */

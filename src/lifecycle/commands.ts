@@ -1,8 +1,8 @@
 /** Carries out `recover`: on a running replica, or on the sealed directory of a stopped one. */
 import { mayVote } from "../autopilot/decide.ts";
-import { isEmpty } from "../backup/catalog.ts";
+import { type Contents, isEmpty } from "../backup/catalog.ts";
 import { nameOf } from "../backup/names.ts";
-import { badConfig, type StoreError } from "../base/errors.ts";
+import { newestGeneration } from "../backup/ownership.ts";
 import { clusterId, memberId } from "../base/ids.ts";
 import { check, count, flag, object, type Schema } from "../base/validate.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
@@ -13,10 +13,12 @@ import type { ReplicaWorld } from "../replica/options.ts";
 import { type Founder, foundCommand, sealedPosition } from "./founder.ts";
 import { describe, type Founding, recoveryOf } from "./generations.ts";
 import type { RecoveryRequest } from "./links.ts";
-import { remainsOf } from "./recovery.ts";
+import { HAS_QUORUM, refusal, remainsOf } from "./recovery.ts";
+import { LEADER_WAIT_MS } from "./request-rules.ts";
 import type { Search } from "./search.ts";
 import type { Situation } from "./situation.ts";
 import type { RecoverOptions, Recovery } from "./status.ts";
+import { hasArrivedWithin, watchMs } from "./uploads.ts";
 
 export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({ dryRun: flag, lockDelayMs: count });
 
@@ -25,8 +27,8 @@ const LOCK_DELAY_MS = 15_000;
 /** `recover` waits this long for a reason against it to go away. A leader and its links outlive a quorum by seconds. */
 const RECOVER_WAIT_MS = 5_000;
 const RETRY_MS = 250;
-/** A founder has this long to show that it is alive. Until then, `recover` does not take it for dead. */
-const FIRST_BACKUP_MS = 10_000;
+/** An upload that was in flight when a leader died may be seen this much later. */
+const LATE_UPLOAD_MS = 2_000;
 
 /** What `recover` needs of a replica. */
 export interface RecoveringReplica {
@@ -38,38 +40,34 @@ export interface RecoveringReplica {
   pause(ms: number): Promise<unknown>;
   /** Resolves when the first member of the generation runs. */
   found(founding: Founding): Promise<void>;
-  forward(peerUrl: string, options: RecoverOptions): Promise<Recovery>;
+  forward(peerUrl: string, request: RecoveryRequest): Promise<Recovery>;
+  /** See `Requests`. */
+  isLeaderAlive(generation: number): Promise<boolean>;
 }
 
-const refusal = (why: string): StoreError => badConfig(`cannot recover the cluster: ${why}`);
-
 /** See `Node.recover`. */
-export async function recover(
-  replica: RecoveringReplica,
-  { isForwarded, ...options }: RecoveryRequest,
-): Promise<Recovery> {
+export async function recover(replica: RecoveringReplica, request: RecoveryRequest): Promise<Recovery> {
+  const { isForwarded, generation: named, hasAskedLeader = false, ...options } = request;
   check(RECOVER_OPTIONS, options);
   const { clock, founder } = replica;
   const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
-  // Read only once, so that two calls at the same time claim the same generation.
-  const contents = await founder.read();
-  const { marker } = contents ?? {};
-  if (marker !== undefined && contents!.backups[0]?.generation !== marker.generation) {
-    await replica.pause(Math.min(FIRST_BACKUP_MS, Math.max(0, marker.time + FIRST_BACKUP_MS - clock.wallNow())));
-    const [newest] = (await founder.read())!.backups;
-    if ((newest?.generation ?? 0) >= marker.generation)
-      throw refusal(`generation ${newest!.generation} has just begun`);
+  let contents = await read(founder, named);
+  // The call sticks to this generation, so that two calls at the same time claim the same successor.
+  const generation = contents && newestGeneration(contents);
+  if (contents !== undefined && !isEmpty(contents)) {
+    // First the reasons that need no wait.
+    await waitOutObjections(replica, contents);
+    await requireSilence(replica, contents, hasAskedLeader);
+    contents = await read(founder, generation);
   }
   const verified = new Set<string>();
-  for (const deadline = clock.now() + RECOVER_WAIT_MS; ; ) {
+  for (;;) {
+    await waitOutObjections(replica, contents);
+    // Again, because the founding must begin without an await in between.
     const [situation, search] = replica.look();
-    const { name, instance, policy } = situation.config;
     const remains = remainsOf(situation, search, founder.withoutCorrupt(contents));
-    if (typeof remains === "string") {
-      if (clock.now() >= deadline) throw refusal(remains);
-      await replica.pause(RETRY_MS);
-      continue;
-    }
+    if (typeof remains === "string") throw refusal(remains);
+    const { name, instance, policy } = situation.config;
     const founding = recoveryOf(remains, clock.wallNow(), lockDelayMs);
     const { position, replica: survivor } = founding.source ?? {};
     if (position === undefined && (contents === undefined || isEmpty(contents))) {
@@ -80,7 +78,7 @@ export async function recover(
     }
     if (survivor !== undefined && survivor.instance !== instance) {
       if (isForwarded === true) throw refusal(`${survivor.name} has newer data: recover there`);
-      return replica.forward(survivor.peerUrl, options);
+      return replica.forward(survivor.peerUrl, { ...options, generation, hasAskedLeader: true });
     }
     if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
     if (position !== undefined && survivor === undefined && !verified.has(nameOf(position))) {
@@ -90,6 +88,48 @@ export async function recover(
     }
     if (!dryRun) await replica.found(founding);
     return { ...describe(founding), corrupt: [...founder.corrupt] };
+  }
+}
+
+/** Refuses if the target has a later generation than this one. */
+async function read(founder: Founder, generation: number | undefined): Promise<Contents | undefined> {
+  const contents = await founder.read();
+  const newest = contents === undefined ? 0 : newestGeneration(contents);
+  if (generation !== undefined && newest > generation) throw refusal(`generation ${newest} has just begun`);
+  return contents;
+}
+
+/** Refuses unless all reasons against a recovery go away soon. */
+async function waitOutObjections(replica: RecoveringReplica, contents: Contents | undefined): Promise<void> {
+  const { clock } = replica;
+  for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
+    const remains = remainsOf(...replica.look(), contents);
+    if (typeof remains !== "string") return;
+    if (clock.now() >= deadline) throw refusal(remains);
+  }
+}
+
+/** Refuses if the target shows a live cluster, which this replica does not reach. */
+async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
+  const { clock, founder } = replica;
+  const generation = newestGeneration(contents);
+  const [newest] = contents.backups;
+  const hasUploaded = newest?.generation === generation;
+  if (hasUploaded && newest.isSealed) return;
+  if (!hasAskedLeader) {
+    const [{ config }] = replica.look();
+    // An idle generation uploads nothing after a restart, so silence shows nothing then.
+    const isInDoubt = (): boolean => !hasUploaded || founder.uploads?.arrivedAt !== undefined;
+    const watchedAt = (founder.uploads?.since ?? clock.now()) + watchMs(config.backupIntervalMs);
+    while (!isInDoubt() && clock.now() < watchedAt) {
+      await replica.pause(RETRY_MS);
+      replica.look();
+    }
+    if (!isInDoubt()) return;
+    if (await replica.isLeaderAlive(generation)) throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
+  }
+  if (hasArrivedWithin(founder.uploads, LEADER_WAIT_MS - LATE_UPLOAD_MS, clock.now())) {
+    throw refusal("it still uploads backups");
   }
 }
 

@@ -22,6 +22,7 @@ import { type Claim, type Founding, peerIdOf, withClaim } from "./generations.ts
 import { Polled } from "./polled.ts";
 import type { Config, LastCall } from "./situation.ts";
 import type { Opening } from "./state.ts";
+import { nextUploads, type Uploads } from "./uploads.ts";
 
 /** The backoff after a founding has failed doubles from the first up to the second. */
 const BACKOFF_MIN_MS = 1_000;
@@ -35,6 +36,8 @@ export interface FounderOptions extends ReplicaWorld {
   readonly claims: readonly ClusterId[];
   readonly target: BackupTarget | undefined;
   readonly onChange: () => void;
+  /** Called when a regular read of the target begins. */
+  readonly onPoll: () => void;
 }
 
 /** The data of the founder's own replica. */
@@ -47,6 +50,8 @@ export class Founder {
   readonly corrupt: Set<string> = new Set();
   /** See `Knowledge`. */
   claims: readonly ClusterId[];
+  /** What the lists of the backups have shown. The lifecycle resets it while it does not watch the target. */
+  uploads: Uploads | undefined;
   readonly #o: FounderOptions;
   readonly #catalog: Catalog | undefined;
   /** The argument says whether to list the backups too. */
@@ -63,7 +68,16 @@ export class Founder {
     const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
     this.#polled =
       catalog &&
-      new Polled(options, "reading the backup target", (lists) => (lists ? catalog.contents() : catalog.markerOnly()));
+      new Polled(options, "reading the backup target", (lists) => {
+        options.onPoll();
+        return lists ? this.#list(catalog, false) : catalog.markerOnly();
+      });
+  }
+
+  async #list(catalog: Catalog, listsMarkers: boolean): Promise<Contents> {
+    const contents = await catalog.contents(listsMarkers);
+    this.uploads = nextUploads(this.uploads, contents, this.#o.clock.now());
+    return contents;
   }
 
   /** Undefined without a target. */
@@ -85,7 +99,7 @@ export class Founder {
 
   /** Reads the target now, with all its markers. Throws `UNAVAILABLE`. */
   async read(): Promise<Contents | undefined> {
-    return this.#catalog?.contents(true);
+    return this.#catalog && this.#list(this.#catalog, true);
   }
 
   withoutCorrupt(contents: Contents | undefined): Contents | undefined {

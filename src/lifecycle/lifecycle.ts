@@ -4,6 +4,7 @@
  * of a state.
  */
 import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "../autopilot/options.ts";
+import { BACKUP_DEFAULTS } from "../backup/options.ts";
 import { fail } from "../base/assert.ts";
 import { toHex } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
@@ -31,6 +32,8 @@ import { MemberHost, type Metrics } from "./member-host.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
 import { nextReadiness, type Readiness, waitingState } from "./readiness.ts";
 import { objectionToBootstrap } from "./recovery.ts";
+import { type Standing, standingOf } from "./request-rules.ts";
+import { Requests } from "./requests.ts";
 import { discoveryIntervalMs, NO_SEARCH, nextSearch, reportOf, type Search, targetCall } from "./search.ts";
 import { failed, immediateExit, nextExit } from "./shutdown.ts";
 import { type Config, type Exit, isGathering, type Self, type Situation, situationOf } from "./situation.ts";
@@ -80,6 +83,7 @@ export class Lifecycle implements Stage {
   #config!: Config;
   #founder!: Founder;
   #host!: MemberHost;
+  #requests: Requests | undefined;
   #discovery: Polled<void, readonly string[]> | undefined;
 
   #state: State | undefined;
@@ -165,6 +169,7 @@ export class Lifecycle implements Stage {
     const replica = {
       clock: this.#world.clock,
       founder: this.#founder,
+      isLeaderAlive: (generation: number) => this.#requests!.isLeaderAlive(generation),
       look: () => this.#lookForCommand(),
       pause: (ms: number) => this.#pause(ms),
       found: (founding: Claiming["founding"]) =>
@@ -271,6 +276,7 @@ export class Lifecycle implements Stage {
       problem,
       discovery: this.#discovery,
       target: this.#founder.lastRead,
+      uploads: this.#founder.uploads,
       claims: this.#founder.claims,
       claimFailure: this.#founder.failure,
       member: this.#hasMember ? this.#host.observe(self, reports) : undefined,
@@ -379,6 +385,7 @@ export class Lifecycle implements Stage {
       const intervalMs = discoveryIntervalMs(situation);
       if (intervalMs !== undefined) this.#discovery?.refresh(undefined, intervalMs);
       const call = targetCall(situation);
+      if (call?.lists !== true) this.#founder.uploads = undefined;
       if (call !== undefined) this.#founder.refresh(call.lists, call.intervalMs);
     }
     const objection = state.kind === "claiming" ? objectionToFounding(state.founding, situation) : undefined;
@@ -454,7 +461,12 @@ export class Lifecycle implements Stage {
       throw badConfig("the data directory belongs to a spare of a cluster, which needs a peer address (listenPeerUrl)");
     }
     const config = (this.#config = configOf(world, options, { instance, peerUrl, seeds }));
-    this.#founder = new Founder({ ...world, config, claims, target: backup?.target, onChange: this.#wake });
+    const target = backup?.target;
+    const standing = (): Standing => standingOf(this.#situation!);
+    this.#requests =
+      target && new Requests({ ...world, name: config.name, target, standing, recover: (each) => this.recover(each) });
+    const onPoll = (): void => this.#requests?.poll();
+    this.#founder = new Founder({ ...world, config, claims, target, onChange: this.#wake, onPoll });
     this.#host = new MemberHost({
       world,
       processClock: process.clock,
@@ -476,6 +488,7 @@ export class Lifecycle implements Stage {
   /** Also after an `#open` that has failed. */
   async #release(): Promise<void> {
     this.#founder?.close();
+    this.#requests?.close();
     const warn = (error: unknown): void => this.#world.log.warn({ error: String(error) }, "close failed");
     await this.#links.close().catch(warn);
     this.#world.clock.end();
@@ -497,7 +510,7 @@ function checkOptions({ peers, clusterToken, autopilot, ...options }: LifecycleO
 }
 
 function configOf(
-  { clock, random, ownCommand = "quorate", recoverCommand }: ReplicaWorld,
+  { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand }: ReplicaWorld,
   options: LifecycleOptions,
   known: Pick<Config, "instance" | "peerUrl" | "seeds">,
 ): Config {
@@ -511,8 +524,10 @@ function configOf(
   const run = (verb: string): string =>
     `run \`${ownCommand} ${verb} ${peerUrl}${secret ? " --secret-file FILE" : ""}\``;
   const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
-  const recover = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
-  const offline = `stop this replica, and run \`${recoverCommand?.replace("quorate", () => ownCommand)}\``;
+  const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
+  const withoutPort = recoverTargetCommand === undefined ? "call `node.recover()`" : runOwn(recoverTargetCommand);
+  const recover = `${peerUrl === undefined ? withoutPort : run("recover")} ${guide}`;
+  const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
   return {
     ...known,
     name,
@@ -530,6 +545,7 @@ function configOf(
     },
     closeTimeoutMs: autopilot.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs,
     hasBackup: backup !== undefined,
+    backupIntervalMs: backup?.intervalMs ?? BACKUP_DEFAULTS.intervalMs,
     advice: { bootstrap: run("bootstrap"), recover, unseal: recoverCommand === undefined ? recover : offline },
     drawId: () => memberId(randomId(random)),
   };

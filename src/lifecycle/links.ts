@@ -76,6 +76,10 @@ export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
 export interface RecoveryRequest extends RecoverOptions {
   /** Another replica has got the call, and has found the newest state here. */
   readonly isForwarded?: boolean | undefined;
+  /** The call is void unless this is still the newest generation in the backup target. */
+  readonly generation?: number | undefined;
+  /** A live leader has had the time to answer in the backup target, or there was no sign of one. */
+  readonly hasAskedLeader?: boolean | undefined;
 }
 
 interface Link {
@@ -360,9 +364,9 @@ export class Links {
   }
 
   /** Passes a call of `recover` on to the replica at this address. */
-  forward(url: string, options: RecoverOptions): Promise<Recovery> {
+  forward(url: string, request: RecoveryRequest): Promise<Recovery> {
     const network = { dial: (to: string) => this.#connect(to) };
-    return requestRecovery({ ...this.#o, network }, url, { ...options, isForwarded: true });
+    return requestRecovery({ ...this.#o, network }, url, { ...request, isForwarded: true });
   }
 
   /** A slow receiver misses reports. It gets the newest one at a later heartbeat. */

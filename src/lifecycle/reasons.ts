@@ -10,6 +10,7 @@ import { type Search, startupOf, turnsOver } from "./search.ts";
 import { quorumLoss, type Situation } from "./situation.ts";
 import { startupStep } from "./startup.ts";
 import { hasData } from "./state.ts";
+import { areArriving } from "./uploads.ts";
 
 /** For a replica that is founding a generation. */
 export function foundingReason(generation: number): string {
@@ -66,16 +67,27 @@ function waitingReason(situation: Situation, search: Search): string {
 }
 
 /** Why no empty cluster may begin with the backup target. */
-export function objectionOfTarget({ config, target }: Situation, advises: boolean): string | undefined {
+export function objectionOfTarget(situation: Situation, advises: boolean): string | undefined {
+  const { config, target } = situation;
   if (target === undefined) return undefined;
   const { value, failure } = target;
   if (failure !== undefined || value === undefined) return waitingForTarget(failure);
   if (isEmpty(value)) return undefined;
   if (hasOtherToken(config.clusterToken, value)) return `the backup target ${OTHER_TOKEN}: ${OWN_TARGET}`;
+  if (isAlive(situation)) {
+    return "the backup target belongs to a cluster that still runs, and uploads backups. This replica goes on when it reaches that cluster, or after that cluster's clean stop";
+  }
   const text = "the backup target belongs to a cluster that has not stopped cleanly, or still runs";
-  return advises ? `${text}. If its voters are lost, ${config.advice.recover}` : text;
+  const empty = "To start empty instead, use a new backup URL";
+  return advises ? `${text}. If its voters are lost, ${config.advice.recover}. ${empty}` : text;
 }
 
 function adviceOf(situation: Situation, search: Search): string {
+  if (isAlive(situation)) return ". The cluster still uploads backups, so look for a network partition";
   return turnsOver(search, situation) > 0 ? `. If their data is lost, ${situation.config.advice.recover}` : "";
+}
+
+/** A recovery would then lose acknowledged writes. */
+function isAlive({ config, uploads, now }: Situation): boolean {
+  return areArriving(uploads, config.backupIntervalMs, now);
 }

@@ -3,12 +3,19 @@ import { mayVote } from "../autopilot/decide.ts";
 import { type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
 import type { Contents } from "../backup/catalog.ts";
 import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
+import { badConfig, type StoreError } from "../base/errors.ts";
 import { type Remains, type Source, supersedes } from "./generations.ts";
 import { objectionOfTarget } from "./reasons.ts";
 import type { Search } from "./search.ts";
 import { ownReport, quorumLoss, type Situation } from "./situation.ts";
 import { objectionTo } from "./startup.ts";
 import { isResting } from "./state.ts";
+
+export const HAS_QUORUM = "the cluster has a quorum";
+
+export function refusal(why: string): StoreError {
+  return badConfig(`cannot recover the cluster: ${why}`);
+}
 
 /** For `bootstrap`: why the replica must not obey it. Undefined while the replica does not know yet. */
 export function objectionToBootstrap(
@@ -68,7 +75,7 @@ export function objectionToRecovery(situation: Situation): string | undefined {
   const { views, isOver, successor } = situation;
   if (successor !== undefined) return `generation ${successor.generation} exists already`;
   const serves = (view: ClusterView): boolean => view.leader !== undefined || quorumLoss(view, situation) === undefined;
-  return !isOver && views.some(serves) ? "the cluster has a quorum" : undefined;
+  return !isOver && views.some(serves) ? HAS_QUORUM : undefined;
 }
 
 /** This replica's own data, once its cluster has stopped. */

@@ -97,7 +97,7 @@ export function turnsOver({ isComplete, failure, succeededAt }: Search, { now }:
 }
 
 const hasPlan = ({ plan, isOver }: Situation): boolean => plan !== undefined && !isOver;
-const isLeader = ({ member, view, isOver }: Situation): boolean =>
+export const isLeader = ({ member, view, isOver }: Situation): boolean =>
   member !== undefined && view?.leader === member.id && !isOver;
 
 /** Undefined if the replica needs no discovery now. */

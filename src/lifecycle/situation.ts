@@ -11,6 +11,7 @@ import { type Configuration, lostQuorum } from "../server/services/quorum-loss.t
 import { isSuperseded, supersedes } from "./generations.ts";
 import type { Authority } from "./startup.ts";
 import { directoryOf, hasData, type State } from "./state.ts";
+import type { Uploads } from "./uploads.ts";
 
 /** What never changes in a process. */
 export interface Config {
@@ -31,6 +32,7 @@ export interface Config {
   readonly policy: Policy;
   readonly closeTimeoutMs: number;
   readonly hasBackup: boolean;
+  readonly backupIntervalMs: number;
   /** What an operator should do, in words: to bootstrap, after a quorum loss, and for sealed data without its target. */
   readonly advice: Readonly<Record<"bootstrap" | "recover" | "unseal", string>>;
   readonly drawId: () => MemberId;
@@ -103,6 +105,8 @@ export interface Input extends Self {
   readonly discovery: LastCall<readonly string[]> | undefined;
   /** Without the backups that are known to be corrupt. */
   readonly target: LastCall<Contents> | undefined;
+  /** Undefined while the replica has a leader, or no target. */
+  readonly uploads: Uploads | undefined;
   /** See `Knowledge`. */
   readonly claims: readonly ClusterId[];
   /** Why the last claim has failed, until it is time to try again. */

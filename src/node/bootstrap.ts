@@ -2,8 +2,10 @@ import { badConfig } from "../base/errors.ts";
 import { recoverDirectory } from "../lifecycle/commands.ts";
 import { requestBootstrap, requestRecovery } from "../lifecycle/links.ts";
 import type { LocalReplica } from "../lifecycle/local-replica.ts";
+import { recoverThroughTarget } from "../lifecycle/requests.ts";
 import type { RecoverOptions, Recovery } from "../lifecycle/status.ts";
 import { silent } from "../platform/log.ts";
+import { openBackupUrl } from "../platform/node/backup-url.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
@@ -14,6 +16,11 @@ export async function recoverStopped(dir: string, options: RecoverOptions): Prom
   const world = { ...nodeWorld({ dir }), network: new WebSocketNetwork({}) };
   if ((await probeDataDir(world.disk)) === "empty") throw badConfig(`there is no member in ${dir}`);
   return recoverDirectory(world, options);
+}
+
+/** See `recoverThroughTarget`. */
+export async function recoverAt(backupUrl: string, options: RecoverOptions): Promise<Recovery> {
+  return recoverThroughTarget(nodeWorld({ dir: "." }), await openBackupUrl(backupUrl), options);
 }
 
 /** The commands for the replica at this peer address. */

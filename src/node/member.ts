@@ -6,7 +6,7 @@ import { badConfig, StoreError } from "../base/errors.ts";
 import type { RoutedMember } from "../client/router.ts";
 import type { Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
-import { openBackupUrl } from "../platform/node/backup-url.ts";
+import { openBackupUrl, relativePathOf } from "../platform/node/backup-url.ts";
 import { warnOnLowFdLimit } from "../platform/node/fd-limit.ts";
 import { absolutePath } from "../platform/node/files.ts";
 import type { ExpectedClaims } from "../platform/node/jwt.ts";
@@ -84,6 +84,7 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
     clusterToken,
     backupUrl: givenBackup?.url,
     recoverCommand: dir === undefined ? undefined : `quorate recover --data-dir ${quoted(absolutePath(dir))}`,
+    recoverTargetCommand: givenBackup?.url && `quorate recover ${quoted(absoluteUrl(givenBackup.url))}`,
     disk: dir === undefined ? await memoryDisk(base) : base.disk,
     checkpointRevisions: dir === undefined ? undefined : base.checkpointRevisions,
     network: reroute(new WebSocketNetwork({ tls: secured?.tls, log }), instead ?? {}),
@@ -91,6 +92,12 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
   const newMetrics = (): NodeMetrics => new NodeMetrics({ expiresAt: secured?.expiresAt, dir });
   warnOnLowFdLimit(log, RESERVED_FDS);
   return { world, serverOptions: { ...rest, ...addresses, name, backup }, newMetrics };
+}
+
+/** An operator may run a command in another directory. */
+function absoluteUrl(backupUrl: string): string {
+  const path = relativePathOf(backupUrl);
+  return path === undefined ? backupUrl : `file:${absolutePath(path)}`;
 }
 
 async function withTarget({ url, ...backup }: BackupOptions): Promise<BackupOptions> {

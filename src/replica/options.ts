@@ -134,6 +134,8 @@ export interface ReplicaWorld extends World {
   readonly clusterToken?: string | undefined;
   /** The command that recovers the data directory while no member runs. */
   readonly recoverCommand?: string | undefined;
+  /** The command that recovers the cluster through its backup target, if that has a URL. */
+  readonly recoverTargetCommand?: string | undefined;
   /** The size at which a WAL segment is full. Default 16 MiB. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */

@@ -12,6 +12,7 @@ import type { Budget as LeasesBudget } from "./leases.ts";
 import type { Options as LockOptions } from "./lock-queue.ts";
 import { open } from "./open.ts";
 import { RAFT_CASES } from "./raft-cases.ts";
+import type { Options as RequestsOptions } from "./recovery-requests.ts";
 import type { Model } from "./search.ts";
 import type { Options as SharedOptions } from "./shared-locks.ts";
 
@@ -61,6 +62,9 @@ const startup = (options: StartupOptions) => async (): Promise<Model> =>
 
 const generations = (options: GenerationsOptions) => async (): Promise<Model> =>
   new (await import("./generations.ts")).GenerationsModel(options);
+
+const requests = (options: RequestsOptions) => async (): Promise<Model> =>
+  new (await import("./recovery-requests.ts")).RequestsModel(options);
 
 const membership = (options: MembershipOptions) => async (): Promise<Model> =>
   new (await import("./autopilot-membership.ts")).MembershipModel(options);
@@ -672,6 +676,25 @@ export const CASES: readonly Case[] = [
     model: membership({ voters: 3, spares: 0, budget: { crash: 1, wipe: 1, sigterm: 1, start: 1 } }),
     worlds: 16_101,
     long: true,
+  },
+  {
+    name: "autopilot/request",
+    what: "a request to recover, a survivor and an empty replica. A put arrives late, and the sender is killed",
+    model: requests({ replicas: ["survivor", "empty"], options: {}, budget: { kill: 1, timeout: 1 } }),
+    worlds: 159_824,
+    long: true,
+  },
+  {
+    name: "autopilot/request-alive",
+    what: "the same faults and a restart, with a live leader and a survivor that does not reach it",
+    model: requests({ replicas: ["leader", "survivor"], options: {}, budget: { kill: 1, timeout: 1, crash: 1 } }),
+    worlds: 28_772,
+  },
+  {
+    name: "autopilot/request-superseded",
+    what: "a request to recover, a superseded leader, and an empty replica",
+    model: requests({ replicas: ["old leader", "empty"], options: {}, budget: { kill: 1 } }),
+    worlds: 15_787,
   },
 ];
 

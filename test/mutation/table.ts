@@ -2775,6 +2775,37 @@ export const MUTANTS: readonly Mutant[] = [
     "expired-markers",
   ),
   modelled(
+    "request-of-nobody",
+    "a request strikes although its sender has stopped rewriting it",
+    { in: "stepFor", find: "ageMs > earlier.ageMs &&", replace: "" },
+    "request",
+  ),
+  modelled(
+    "request-seen-long-ago",
+    "a request counts as awaited because it has changed since a read of long ago",
+    { in: "stepFor", find: "now - earlier.at <= FRESH_MS", replace: "true" },
+    "request",
+  ),
+  modelled(
+    "request-before-leader",
+    "a replica obeys a request before the leader can refuse it",
+    { in: "stepFor", find: "isAwaited && isDue", replace: "isAwaited" },
+    "request-alive",
+  ),
+  modelled(
+    "request-old-leader",
+    "a superseded leader refuses a request",
+    { in: "stepFor", find: "standing.generation < generation", replace: "false" },
+    "request-superseded",
+  ),
+  pilot(
+    "recovers-beside-uploads",
+    "recover does not watch the target for uploads",
+    { in: "requireSilence", find: "founder.uploads?.arrivedAt !== undefined", replace: "false" },
+    "no advice, and no recovery after 0 ms",
+    "requests",
+  ),
+  modelled(
     "other-token-founds",
     "a replica with another cluster token takes the seal",
     { in: "successorOf", find: "hasOtherToken(clusterToken, contents) ||", replace: "" },

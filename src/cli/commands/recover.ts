@@ -14,15 +14,16 @@ interface RecoverFlags {
 export function registerRecover(program: QuorateCommand): void {
   program
     .subcommand("recover", "after a quorum loss: go on from the newest replica or backup, with the autopilot")
-    .argument("[peer-url]", "the peer address of any running replica; run this only if the lost voters do not return")
+    .argument("[url]", "the backup URL, or the peer address of any running replica")
     .setting("secret-file", "<file>", "file that holds the cluster secret")
     .option(
       "--dir, --data-dir <dir>",
-      "instead of a peer address: the sealed directory of a stopped replica, to go on without its backup target",
+      "instead of a URL: the sealed directory of a stopped replica, to go on without its backup target",
     )
     .option("--dry-run", "only say which state would be used, and what may be lost")
     .option("--lock-delay <duration>", "for how long no lock is granted afterwards (15s)", parseDuration)
     .examples(
+      "$ quorate recover s3://bucket/my-app",
       "$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run",
       "$ quorate recover --data-dir data",
     )
@@ -33,12 +34,16 @@ export function registerRecover(program: QuorateCommand): void {
         { secretFile, dataDir, dryRun, lockDelay }: RecoverFlags,
       ) => {
         if ((address === undefined) === (dataDir === undefined))
-          fail("badArguments", "give either a peer address or --data-dir");
+          fail("badArguments", "give a backup URL, a peer address, or --data-dir");
         const options = { dryRun, lockDelayMs: lockDelay && Math.ceil(lockDelay) };
-        const recovery =
-          address === undefined
-            ? await (await import("../../node/bootstrap.ts")).recoverStopped(dataDir!, options)
-            : await (await replicaAt(address, secretFile, tls)).recover(options);
+        const [{ recoverAt, recoverStopped }, { isBackupUrl }] = await Promise.all([
+          import("../../node/bootstrap.ts"),
+          import("../../platform/node/backup-url.ts"),
+        ]);
+        let recovery: Recovery;
+        if (address === undefined) recovery = await recoverStopped(dataDir!, options);
+        else if (isBackupUrl(address)) recovery = await recoverAt(address, options);
+        else recovery = await (await replicaAt(address, secretFile, tls)).recover(options);
         process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : textOf(recovery, dryRun === true)}\n`);
       },
     );

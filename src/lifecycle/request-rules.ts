@@ -1,0 +1,70 @@
+/**
+ * Which replica answers a request in the backup target, and when, as pure functions (docs/internals/decisions/0058).
+ * No rule compares two clocks. The sender rewrites its request each second with its age, so a request that does not
+ * change has expired.
+ */
+import { mayVote } from "../autopilot/decide.ts";
+import { hasOtherToken } from "../backup/ownership.ts";
+import type { RecoveryRequest } from "./links.ts";
+import { isLeader } from "./search.ts";
+import type { Situation } from "./situation.ts";
+import { hasData, isResting } from "./state.ts";
+
+/** A leader looks for a request every five seconds. Other replicas leave it this much time to answer. */
+export const LEADER_WAIT_MS = 10_000;
+/** A replica without data waits longer, because it may not reach a replica that has some. */
+export const EMPTY_WAIT_MS = 13_000;
+/** Two reads show that the sender still waits only if they are at most this far apart. */
+export const FRESH_MS = 8_000;
+
+export interface TargetRequest {
+  /** Random. */
+  readonly id: string;
+  /** The newest generation that the sender has seen in the target. */
+  readonly generation: number;
+  /** For how long the sender has waited. */
+  readonly ageMs: number;
+  /** Undefined if the sender only asks whether a leader is alive. */
+  readonly options?: Pick<RecoveryRequest, "dryRun" | "lockDelayMs"> | undefined;
+}
+
+/** An earlier read of a request. */
+export interface Sighting extends Pick<TargetRequest, "id" | "ageMs"> {
+  /** When the read began, by the reader's monotonic clock. */
+  readonly at: number;
+}
+
+/** What a replica is to a request. */
+export type Standing =
+  | { readonly kind: "leader"; readonly generation: number }
+  | { readonly kind: "leaderless"; readonly hasData: boolean }
+  | { readonly kind: "bystander" };
+
+export function standingOf(situation: Situation): Standing {
+  const { config, state, exit, cluster, view, target, isOver } = situation;
+  const contents = target?.value;
+  if (contents === undefined || hasOtherToken(config.clusterToken, contents)) return { kind: "bystander" };
+  if (cluster !== undefined && (contents.marker?.id ?? cluster.id) !== cluster.id) return { kind: "bystander" };
+  if (cluster !== undefined && isLeader(situation)) return { kind: "leader", generation: cluster.generation };
+  const hasLeader = view?.leader !== undefined && !isOver;
+  if (hasLeader || exit !== undefined || !isResting(state) || !mayVote(config.policy, config.name)) {
+    return { kind: "bystander" };
+  }
+  return { kind: "leaderless", hasData: hasData(state) };
+}
+
+/** Before it refuses a request or carries it out, the replica must still take it. Only one replica can. */
+export function stepFor(
+  request: TargetRequest,
+  earlier: Sighting | undefined,
+  standing: Standing,
+  now: number,
+): "refuse" | "carry out" | "wait" {
+  const { id, generation, ageMs, options } = request;
+  if (standing.kind === "bystander") return "wait";
+  // A leader of an earlier generation is about to find out that it is superseded.
+  if (standing.kind === "leader") return standing.generation < generation ? "wait" : "refuse";
+  const isAwaited = earlier?.id === id && ageMs > earlier.ageMs && now - earlier.at <= FRESH_MS;
+  const isDue = ageMs >= (standing.hasData ? LEADER_WAIT_MS : EMPTY_WAIT_MS);
+  return options !== undefined && isAwaited && isDue ? "carry out" : "wait";
+}

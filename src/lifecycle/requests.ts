@@ -1,0 +1,257 @@
+/**
+ * Requests in the backup target, through which `quorate recover URL` reaches any cluster (docs/internals/decisions/0058).
+ *
+ *     recoveries/request      the request that waits. Its sender rewrites it each second, and deletes it at the end
+ *     recoveries/ID-taken     create-if-absent decides who answers. The sender creates it to withdraw the request
+ *     recoveries/ID-result    the answer
+ *
+ * The last two stay, so that a request that arrives late is never answered twice.
+ */
+import { Catalog, isEmpty } from "../backup/catalog.ts";
+import { newestGeneration } from "../backup/ownership.ts";
+import { toHex } from "../base/bytes.ts";
+import { ERRORS, type ErrorCode, messageOf, type Outcome, StoreError } from "../base/errors.ts";
+import { count, isObject } from "../base/validate.ts";
+import type { BackupTarget } from "../platform/backup-target.ts";
+import { sleep } from "../platform/clock.ts";
+import type { World } from "../platform/world.ts";
+import type { RecoveryRequest } from "./links.ts";
+import { HAS_QUORUM, refusal } from "./recovery.ts";
+import {
+  FRESH_MS,
+  LEADER_WAIT_MS,
+  type Sighting,
+  type Standing,
+  stepFor,
+  type TargetRequest,
+} from "./request-rules.ts";
+import type { Recovery } from "./status.ts";
+
+export const REQUEST = "recoveries/request";
+const takenName = (id: string): string => `recoveries/${id}-taken`;
+const resultName = (id: string): string => `recoveries/${id}-result`;
+const WITHDRAWN = "withdrawn\n";
+
+/** How often the sender, and then the replica that has taken the request, show that they are still there. */
+const HEARTBEAT_MS = 1_000;
+/** The command withdraws its request if no replica has taken it by then. */
+const EXPIRY_MS = 60_000;
+/** The sender gives up if the replica that has taken the request shows no sign of life for this long. */
+const SILENCE_MS = 30_000;
+
+type Result =
+  | { readonly recovery: Recovery }
+  | { readonly error: { readonly code: ErrorCode; readonly outcome: Outcome; readonly message: string } };
+
+type SenderWorld = Pick<World, "clock" | "random">;
+
+/**
+ * For the command line. Throws the errors of `Node.recover`, and `TIMEOUT` if no replica answers. Unless the outcome is
+ * "unknown", the request has no effect later.
+ */
+export async function recoverThroughTarget(
+  world: SenderWorld,
+  target: BackupTarget,
+  options: NonNullable<TargetRequest["options"]>,
+): Promise<Recovery> {
+  const catalog = new Catalog(world, target);
+  const contents = await catalog.contents();
+  if (isEmpty(contents)) throw refusal("the backup target is empty. Is this the URL that the replicas have?");
+  const sender = new Sender(world, catalog, { generation: newestGeneration(contents), options });
+  if (await sender.isTakenWithin(EXPIRY_MS)) return sender.result();
+  const message = `quorate: no replica has answered within ${EXPIRY_MS / 1_000} s, so nothing was changed. Start the application with this backup URL, and try again`;
+  throw new StoreError("TIMEOUT", { message });
+}
+
+/** Sends one request. */
+class Sender {
+  readonly #clock: World["clock"];
+  readonly #catalog: Catalog;
+  readonly #request: Omit<TargetRequest, "ageMs">;
+
+  constructor({ clock, random }: SenderWorld, catalog: Catalog, request: Omit<TargetRequest, "id" | "ageMs">) {
+    this.#clock = clock;
+    this.#catalog = catalog;
+    this.#request = { id: toHex(random.bytes(8)), ...request };
+  }
+
+  /** If it returns false or throws, no replica takes the request any more, unless the outcome is "unknown". */
+  async isTakenWithin(limitMs: number): Promise<boolean> {
+    const { id } = this.#request;
+    let failure: unknown;
+    await this.#offer(limitMs).catch((error: unknown) => {
+      failure = error;
+    });
+    const taken = await this.#catalog.createText(takenName(id), WITHDRAWN).catch((error: unknown) => {
+      throw new StoreError("UNAVAILABLE", { outcome: "unknown", message: messageOf(error) });
+    });
+    // A request that stays is harmless, because it is taken.
+    await this.#remove().catch(() => {});
+    if (taken === WITHDRAWN && failure !== undefined) throw failure;
+    return taken !== WITHDRAWN;
+  }
+
+  /** Keeps the request in the target until it is taken, or the time is up. */
+  async #offer(limitMs: number): Promise<void> {
+    const { id } = this.#request;
+    const write = (ageMs: number): Promise<void> =>
+      this.#catalog.putText(REQUEST, `${JSON.stringify({ ...this.#request, ageMs })}\n`);
+    await write(0);
+    for (const sentAt = this.#clock.now(); ; ) {
+      await sleep(this.#clock, HEARTBEAT_MS);
+      if ((await this.#catalog.text(takenName(id))) !== undefined) return;
+      // The age must be the time for which a leader could see this request.
+      if ((await readRequest(this.#catalog))?.id !== id)
+        throw refusal("another recovery is requested at the same time");
+      const ageMs = Math.round(this.#clock.now() - sentAt);
+      if (ageMs >= limitMs) return;
+      await write(ageMs);
+    }
+  }
+
+  async #remove(): Promise<void> {
+    if ((await readRequest(this.#catalog))?.id === this.#request.id) await this.#catalog.deleteText(REQUEST);
+  }
+
+  /** A recovery copies all data, so only silence ends the wait. */
+  async result(): Promise<Recovery> {
+    const { id } = this.#request;
+    const read = (name: string): Promise<string | undefined> => this.#catalog.text(name).catch(() => undefined);
+    let heartbeat: string | undefined;
+    for (let heardAt = this.#clock.now(); this.#clock.now() - heardAt < SILENCE_MS; ) {
+      const result = await read(resultName(id));
+      if (result !== undefined) return decodeResult(result);
+      const taken = await read(takenName(id));
+      if (taken !== undefined && taken !== heartbeat) [heartbeat, heardAt] = [taken, this.#clock.now()];
+      await sleep(this.#clock, HEARTBEAT_MS / 2);
+    }
+    const message = "quorate: a replica has taken the request, but has not sent the result. Look at its log";
+    throw new StoreError("TIMEOUT", { outcome: "unknown", message });
+  }
+}
+
+export interface RequestsOptions extends Pick<World, "clock" | "random" | "log"> {
+  /** That of the replica. */
+  readonly name: string;
+  readonly target: BackupTarget;
+  readonly standing: () => Standing;
+  readonly recover: (request: RecoveryRequest) => Promise<Recovery>;
+}
+
+/** A replica's end. */
+export class Requests {
+  readonly #o: RequestsOptions;
+  readonly #catalog: Catalog;
+  #isReading = false;
+  #last: Sighting | undefined;
+  /** The id of the last request that this replica has tried to take. */
+  #tried: string | undefined;
+
+  constructor(options: RequestsOptions) {
+    this.#o = options;
+    this.#catalog = new Catalog(options, options.target);
+  }
+
+  /** Looks for a request. The replica's own reads of the target report its failures. */
+  poll(): void {
+    if (this.#isReading) return;
+    this.#isReading = true;
+    this.#read()
+      .catch(() => {})
+      .finally(() => {
+        this.#isReading = false;
+      });
+  }
+
+  /** Whether a leader of this generation, or of a later one, answers. Throws `UNAVAILABLE` or `BAD_CONFIG`. */
+  isLeaderAlive(generation: number): Promise<boolean> {
+    return new Sender(this.#o, this.#catalog, { generation }).isTakenWithin(LEADER_WAIT_MS);
+  }
+
+  close(): void {
+    this.#catalog.abort();
+  }
+
+  async #read(): Promise<void> {
+    const { clock, random, name, standing } = this.#o;
+    const at = clock.now();
+    const request = await readRequest(this.#catalog);
+    if (request === undefined || request.id === this.#tried) return;
+    const { id, ageMs } = request;
+    const earlier = this.#last;
+    this.#last = { id, ageMs, at };
+    const own = standing();
+    const step = stepFor(request, earlier, own, clock.now());
+    if (step === "wait") return;
+    const claim = `${name} ${toHex(random.bytes(8))}\n`;
+    // If only the response is lost, the request is taken, and nobody else can answer it.
+    const winner = await this.#retried(FRESH_MS, () => this.#catalog.createText(takenName(id), claim));
+    this.#tried = id;
+    if (winner !== claim) return;
+    void this.#answer(id, claim, async () => {
+      if (step === "refuse") throw refusal(HAS_QUORUM);
+      const { generation, options } = request;
+      this.#o.log.info({ generation, ...options }, "carrying out a request to recover, from the backup target");
+      return this.#o.recover({ ...options, generation, hasAskedLeader: own.kind !== "leader" });
+    });
+  }
+
+  /** Never throws. */
+  async #answer(id: string, claim: string, work: () => Promise<Recovery>): Promise<void> {
+    const { clock } = this.#o;
+    let beats = 0;
+    const heartbeat = clock.every(5 * HEARTBEAT_MS, () => {
+      this.#catalog.putText(takenName(id), `${claim}${++beats}\n`).catch(() => {});
+    });
+    const result = await work().then((recovery): Result => ({ recovery }), failureOf);
+    heartbeat.cancel();
+    const text = `${JSON.stringify(result)}\n`;
+    await this.#retried(SILENCE_MS, () => this.#catalog.putText(resultName(id), text)).catch(() => {});
+  }
+
+  async #retried<T>(limitMs: number, call: () => Promise<T>): Promise<T> {
+    const { clock } = this.#o;
+    for (const deadline = clock.now() + limitMs; ; await sleep(clock, HEARTBEAT_MS)) {
+      try {
+        return await call();
+      } catch (error) {
+        if (clock.now() >= deadline) throw error;
+      }
+    }
+  }
+}
+
+function failureOf(cause: unknown): Result {
+  const { code, outcome } = StoreError.is(cause) ? cause : ({ code: "INTERNAL", outcome: "unknown" } as const);
+  return { error: { code, outcome, message: messageOf(cause) } };
+}
+
+/** Undefined if there is none, or if it is malformed. `recover` checks the options. */
+async function readRequest(catalog: Catalog): Promise<TargetRequest | undefined> {
+  const { id, generation, ageMs, options } = objectIn(await catalog.text(REQUEST));
+  const hasNumbers = [generation, ageMs].every((each) => count.validate(each) === undefined);
+  if (typeof id !== "string" || !/^[0-9a-f]{16}$/.test(id) || !hasNumbers) return undefined;
+  return options === undefined || isObject(options) ? ({ id, generation, ageMs, options } as TargetRequest) : undefined;
+}
+
+function decodeResult(text: string): Recovery {
+  const { recovery, error } = objectIn(text);
+  if (isObject(recovery)) return recovery as unknown as Recovery;
+  if (isObject(error) && Object.hasOwn(ERRORS, String(error.code))) {
+    throw new StoreError(error.code as ErrorCode, {
+      outcome: error.outcome as Outcome,
+      message: String(error.message),
+    });
+  }
+  throw new StoreError("INTERNAL", { outcome: "unknown", message: "quorate: the result of the request is malformed" });
+}
+
+/** Empty unless the text is a JSON object. */
+function objectIn(text: string | undefined): Record<string, unknown> {
+  try {
+    const value: unknown = JSON.parse(text ?? "{}");
+    return isObject(value) ? value : {};
+  } catch {
+    return {};
+  }
+}

@@ -1,0 +1,34 @@
+/**
+ * What a replica without a leader learns from the uploads in the backup target: while they arrive, the cluster is alive.
+ * It is pure. All times are those of the replica's monotonic clock, because the uploader's clock may differ.
+ */
+import type { Contents } from "../backup/catalog.ts";
+import { newestFirst, type Position } from "../backup/names.ts";
+
+export interface Uploads {
+  /** When the replica began to watch. */
+  readonly since: number;
+  readonly newest: Position | undefined;
+  /** When it last saw a new upload. Undefined if it has seen none, or if that was a seal. */
+  readonly arrivedAt: number | undefined;
+}
+
+export function nextUploads(last: Uploads | undefined, { backups: [newest] }: Contents, now: number): Uploads {
+  if (last === undefined) return { since: now, newest, arrivedAt: undefined };
+  const isNew = newest !== undefined && (last.newest === undefined || newestFirst(newest, last.newest) < 0);
+  return isNew ? { since: last.since, newest, arrivedAt: newest.isSealed ? undefined : now } : last;
+}
+
+export function hasArrivedWithin(uploads: Uploads | undefined, ms: number, now: number): boolean {
+  return uploads?.arrivedAt !== undefined && now - uploads.arrivedAt < ms;
+}
+
+/** Whether the cluster counts as alive in the status of a replica. One or two uploads may be late. */
+export function areArriving(uploads: Uploads | undefined, intervalMs: number, now: number): boolean {
+  return hasArrivedWithin(uploads, Math.max(10_000, 3 * intervalMs), now);
+}
+
+/** For how long `recover` watches before it concludes that no uploads arrive. An operator cannot wait for a long interval. */
+export function watchMs(intervalMs: number): number {
+  return Math.min(10_000, 2 * intervalMs + 1_000);
+}

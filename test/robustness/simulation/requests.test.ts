@@ -1,0 +1,310 @@
+/** `quorate recover` through the backup target, and against a live cluster, on virtual time (decision 58). */
+import { describe, expect, test } from "vitest";
+import { MARKERS } from "../../../src/backup/names.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { REQUEST, recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
+import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { sleep } from "../../../src/platform/clock.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
+
+type Options = Parameters<typeof recoverThroughTarget>[2];
+
+const WITHOUT_PORT = { listenPeerUrl: undefined, autopilot: {} };
+const killAll = ({ replicas }: Rig) => [...replicas.running.keys()].map((host) => replicas.kill(host));
+const generationsOf = ({ world }: Rig) =>
+  [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(MARKERS)).length;
+
+/** Starts the command on a host of its own. */
+function send({ world }: Rig, options: Options = {}, host = "operator") {
+  world.host(host).kill("process");
+  const process = world.host(host).boot(silent);
+  return recoverThroughTarget(process, world.backupTarget.through(process.clock), options);
+}
+const command = (rig: Rig, options?: Options) => rig.world.settle(send(rig, options), 120_000);
+const recoverOn = ({ world, replicas }: Rig, host: string) =>
+  world.settle(replicas.get(host).autopilot.recover({}), 60_000);
+
+/** A cluster whose value "1" is in the target. */
+async function backedUp(seed: number, hosts: readonly string[]): Promise<Rig> {
+  const rig = await started(seed, hosts, withBackup());
+  await rig.world.runFor(2 * INTERVAL_MS);
+  return rig;
+}
+
+/** The process of the cluster has died with its disk, and "x" waits. */
+async function crashed(seed: number): Promise<Rig> {
+  const rig = await backedUp(seed, ["a"]);
+  killAll(rig);
+  await rig.start(["x"], WITHOUT_PORT);
+  return rig;
+}
+
+/** Writes each 100 ms, until the host is killed. */
+function keepWriting({ world, replicas }: Rig, host: string): void {
+  const { client } = replicas.get(host);
+  const write = async (): Promise<void> => {
+    for (; replicas.running.has(host); await sleep(world.clock, 100)) await client.put("busy", "");
+  };
+  write().catch(() => {});
+}
+
+/** The world's target, with some of its methods replaced. It is cut off like that of "x". */
+function targetWith({ world, replicas }: Rig, replace: (inner: BackupTarget) => Partial<BackupTarget>) {
+  const inner = world.backupTarget.through(world.clock, () => replicas.withoutTarget.has("x"));
+  return { backup: { intervalMs: INTERVAL_MS, target: { ...inner, ...replace(inner) } } };
+}
+
+describe("a request in the target", () => {
+  test.each([0, -86_400_000, 86_400_000])("reaches a process without a port (clocks differ by %i ms)", async (ms) => {
+    const rig = await crashed(1);
+    rig.world.host("operator").drift.jumpWall(ms);
+    expect(await command(rig, { dryRun: true })).toMatchObject({ source: { kind: "backup" }, generation: 2 });
+    await rig.world.runFor(30_000);
+    expect(rig.stateOf("x").reason).toMatch(/recover.*To start empty instead/);
+    expect(await command(rig)).toMatchObject({ source: { kind: "backup" }, generation: 2 });
+    expect(await rig.get("x")).toBe("1");
+    expect(rig.world.backupTarget.objects.has(REQUEST)).toBe(false);
+  });
+
+  test("reaches a replica that starts while the command waits", async () => {
+    const rig = await backedUp(2, ["a"]);
+    killAll(rig);
+    const sent = send(rig);
+    await rig.world.runFor(40_000);
+    await rig.start(["x"]);
+    expect(await rig.world.settle(sent)).toMatchObject({ generation: 2 });
+  });
+
+  test("lets a survivor with newer data win, even one that the empty replicas do not reach", async () => {
+    const rig = await backedUp(3, THREE);
+    const survivor = rig.replicas.leader!;
+    await rig.put(survivor, "2");
+    for (const host of followersOf(rig)) rig.wipe(host);
+    rig.replicas.withoutTarget.add(survivor);
+    await rig.world.runFor(5_000);
+    rig.replicas.withoutTarget.clear();
+    partition(rig, [survivor], ["x", "y"]);
+    await rig.start(["x", "y"]);
+    expect(await command(rig)).toMatchObject({ source: { kind: "replica", name: survivor } });
+    expect(await rig.get(survivor)).toBe("2");
+  });
+
+  test.each([0, 1_000, 2_000, 3_000, 4_000])(
+    "is refused by an idle leader, before a cut-off replica obeys (%i)",
+    async (ms) => {
+      const rig = await backedUp(4, ["a"]);
+      await rig.start(["x"], WITHOUT_PORT);
+      await rig.world.runFor(ms);
+      await expect(rig.world.settle(send(rig), 7_000)).rejects.toThrow("the cluster has a quorum");
+      rig.wipe("a");
+      await rig.world.runFor(30_000);
+      expect(generationsOf(rig)).toBe(1);
+    },
+  );
+
+  test("is left alone by a replica with another cluster token", async () => {
+    const rig = await crashed(5);
+    const sent = send(rig);
+    rig.replicas.kill("x");
+    await rig.start(["preview"], { ...WITHOUT_PORT, clusterToken: "preview" });
+    await rig.world.runFor(30_000);
+    await rig.start(["x"], WITHOUT_PORT);
+    expect(await rig.world.settle(sent)).toMatchObject({ generation: 2 });
+  });
+
+  test("that nobody answers is withdrawn, and never strikes, even if its last puts arrive late", async () => {
+    const rig = await backedUp(6, ["a"]);
+    const { objects } = rig.world.backupTarget;
+    killAll(rig);
+    const sent = send(rig).catch((error) => error);
+    const copies = [];
+    for (let i = 0; i < 10; i++) copies.push(await rig.world.runFor(5_000).then(() => objects.get(REQUEST)!));
+    expect(await rig.world.settle(sent, 30_000)).toMatchObject({ code: "TIMEOUT", outcome: "rejected" });
+    await rig.start(["x"]);
+    for (const copy of copies) await rig.world.runFor(2_000).then(() => objects.set(REQUEST, copy));
+    await rig.world.runFor(30_000);
+    expect(generationsOf(rig)).toBe(1);
+  });
+
+  test("of a killed command never strikes, whatever the clocks say", async () => {
+    const rig = await backedUp(7, ["a"]);
+    killAll(rig);
+    void send(rig);
+    await rig.world.runFor(30_000);
+    rig.world.host("operator").kill("process");
+    await rig.start(["x"]);
+    await rig.world.runFor(120_000);
+    expect([rig.world.backupTarget.objects.has(REQUEST), generationsOf(rig)]).toEqual([true, 1]);
+    expect(await command(rig)).toMatchObject({ generation: 2 });
+  });
+
+  test("of a killed command does not strike a replica that has seen it, and has lost the target meanwhile", async () => {
+    const rig = await crashed(8);
+    void send(rig);
+    await rig.world.runFor(5_000);
+    rig.replicas.withoutTarget.add("x");
+    await rig.world.runFor(20_000);
+    rig.world.host("operator").kill("process");
+    rig.replicas.withoutTarget.clear();
+    await rig.world.runFor(30_000);
+    expect(generationsOf(rig)).toBe(1);
+  });
+
+  test("is void when another generation has begun and died meanwhile", async () => {
+    const rig = await crashed(9);
+    await rig.world.runFor(15_000);
+    const sent = send(rig).catch((error) => error);
+    await rig.world.runFor(200);
+    const recovery = rig.replicas.get("x").autopilot.recover({});
+    recovery.catch(() => {});
+    await rig.until(() => generationsOf(rig) === 2, 1_000);
+    rig.wipe("x");
+    await rig.start(["y"]);
+    expect((await rig.world.settle(sent, 30_000)).message).toContain("generation 2 has just begun");
+    expect(generationsOf(rig)).toBe(2);
+  });
+
+  test("is answered although the responses to the replica's first writes are lost", async () => {
+    const rig = await backedUp(10, ["a"]);
+    killAll(rig);
+    const lost = new Set<string>();
+    const loseFirst = async <T>(name: string, call: Promise<T>): Promise<T> => {
+      const result = await call;
+      if (!name.startsWith("recoveries/") || lost.has(name)) return result;
+      lost.add(name);
+      throw new Error("connection reset");
+    };
+    await rig.start(
+      ["x"],
+      targetWith(rig, (inner) => ({
+        create: (name, ...rest) => loseFirst(name, inner.create(name, ...rest)),
+        put: (name, ...rest) => loseFirst(name, inner.put(name, ...rest)),
+      })),
+    );
+    expect(await command(rig)).toMatchObject({ generation: 2 });
+    expect(lost.size).toBe(2);
+  });
+
+  test.each([
+    ["is slow", { generation: 2 }],
+    ["dies", { code: "TIMEOUT", outcome: "unknown" }],
+  ])("waits for as long as the replica that has taken it is alive: it %s", async (what, expected) => {
+    const rig = await backedUp(11, ["a"]);
+    killAll(rig);
+    const delayed = async <T>(name: string, call: () => Promise<T>): Promise<T> =>
+      sleep(rig.world.clock, name.startsWith("backups/") ? 25_000 : 0).then(call);
+    await rig.start(
+      ["x"],
+      targetWith(rig, (inner) => ({ get: (name, signal) => delayed(name, () => inner.get(name, signal)) })),
+    );
+    const sent = send(rig).catch((error) => error);
+    await rig.world.runFor(20_000);
+    if (what === "dies") {
+      rig.replicas.kill("x");
+      rig.replicas.withoutTarget.add("x");
+    }
+    expect(await rig.world.settle(sent, 120_000)).toMatchObject(expected);
+  });
+
+  test("two at once make one generation", async () => {
+    const rig = await crashed(12);
+    const first = send(rig);
+    first.catch(() => {});
+    await rig.world.runFor(3_500);
+    const results = await rig.world.settle(Promise.allSettled([first, send(rig, {}, "colleague")]), 60_000);
+    expect(results).toMatchObject([
+      { reason: { message: expect.stringContaining("another recovery") } },
+      { value: { generation: 2 } },
+    ]);
+  });
+
+  test.each(["", "null", '{"id":"../generations/2","generation":1,"ageMs":0}', "x".repeat(2 << 20)])(
+    "that is malformed changes nothing (%#)",
+    async (text) => {
+      const rig = await backedUp(13, ["a"]);
+      const { objects } = rig.world.backupTarget;
+      objects.set(REQUEST, [encodeUtf8(text)]);
+      const names = [...objects.keys()];
+      await rig.world.runFor(12_000);
+      expect([[...objects.keys()], rig.warnings]).toEqual([names, []]);
+      await expect(command(rig)).rejects.toThrow("the cluster has a quorum");
+    },
+  );
+
+  test("is not left in an empty target, which is a wrong URL", async () => {
+    const rig = setUp(14);
+    await expect(command(rig)).rejects.toThrow("the backup target is empty");
+    expect(rig.world.backupTarget.objects.size).toBe(0);
+  });
+
+  test("costs an idle cluster nothing: it still makes two requests each five seconds, and three each minute", async () => {
+    const rig = setUp(15, withBackup());
+    let requests = 0;
+    const counted = <T>(call: Promise<T>): Promise<T> => call.finally(() => requests++);
+    const { target } = targetWith(rig, (inner) => ({
+      get: (...args) => counted(inner.get(...args)),
+      list: (...args) => counted(inner.list(...args)),
+    })).backup;
+    await rig.start(["a", "b"], { backup: { target } });
+    await rig.world.runFor(10_000);
+    requests = 0;
+    await rig.world.runFor(120_000);
+    expect(requests).toBeLessThanOrEqual(2 * (2 * 12 + 3));
+  });
+});
+
+describe("a cluster that a replica does not reach", () => {
+  test.each([0, 30_000])("is alive while its uploads arrive: no advice, and no recovery after %i ms", async (ms) => {
+    const rig = await backedUp(20, ["a"]);
+    keepWriting(rig, "a");
+    await rig.start(["x"], WITHOUT_PORT);
+    const advises = () => /recover/.test(rig.stateOf("x").reason!);
+    expect(await rig.world.until(advises, ms)).toBe(false);
+    await expect(recoverOn(rig, "x")).rejects.toThrow("the cluster has a quorum");
+    expect(rig.stateOf("x").reason).toContain("still runs, and uploads");
+    rig.replicas.kill("a");
+    expect(await recoverOn(rig, "x")).toMatchObject({ generation: 2 });
+  });
+
+  test("is alive for its own minority too, which advises a recovery only when the uploads have ended", async () => {
+    const rig = await backedUp(21, THREE);
+    const [cutOff, other] = followersOf(rig) as [string, string];
+    const leader = rig.replicas.leader!;
+    keepWriting(rig, leader);
+    partition(rig, [cutOff], [leader, other]);
+    const advises = () => /recover/.test(rig.stateOf(cutOff).reason ?? "");
+    expect(await rig.world.until(advises, 40_000)).toBe(false);
+    expect(rig.stateOf(cutOff).reason).toContain("look for a network partition");
+    for (const host of [leader, other]) rig.wipe(host);
+    await rig.until(advises, 20_000);
+  });
+
+  test("is alive while its uploads arrive, even if its leader misses the request", async () => {
+    const rig = setUp(22, withBackup());
+    await rig.start(
+      ["a"],
+      targetWith(rig, (inner) => ({
+        get: async (name, signal) => (name === REQUEST ? undefined : inner.get(name, signal)),
+      })),
+    );
+    await rig.ready();
+    keepWriting(rig, "a");
+    await rig.start(["x"], WITHOUT_PORT);
+    await expect(command(rig)).rejects.toThrow("it still uploads backups");
+    await expect(recoverOn(rig, "x")).rejects.toThrow("it still uploads backups");
+  });
+
+  test.each([0, 60_000])("is asked if it has uploaded nothing since a restart %i ms ago", async (ms) => {
+    const rig = await backedUp(23, ["a"]);
+    await rig.close("a");
+    await rig.start(["a"]);
+    await rig.ready();
+    await rig.world.runFor(ms);
+    await rig.start(["x"], WITHOUT_PORT);
+    await expect(recoverOn(rig, "x")).rejects.toThrow("the cluster has a quorum");
+    rig.wipe("a");
+    expect(await recoverOn(rig, "x")).toMatchObject({ generation: 3 });
+  });
+});
