@@ -1,8 +1,7 @@
 /** The client of a cluster, over sockets or in process. */
-import { Cancellation, onceAborted } from "../base/abort.ts";
+import { Cancellation } from "../base/abort.ts";
 import { EMPTY } from "../base/bytes.ts";
-import { deferred } from "../base/deferred.ts";
-import { badConfig, ERRORS, forCaller, StoreError } from "../base/errors.ts";
+import { badConfig, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import {
@@ -30,9 +29,9 @@ import { hasTtlPut } from "../protocol/ttl-puts.ts";
 import { Admission, type AdmissionLimits, type Priority, sizeOf } from "./admission.ts";
 import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
-import { closedError, type Dial, Endpoints, isRetryableAuthError, mayReconnect, textOf } from "./endpoints.ts";
-import { type ClientObserver, type RequestTrace, SLOW_MS, withLog } from "./events.ts";
-import { type ClientOperation, Registrations } from "./exactly-once.ts";
+import { closedError, type Dial, Endpoints } from "./endpoints.ts";
+import { type ClientObserver, type RequestTrace, withLog } from "./events.ts";
+import { Registrations } from "./exactly-once.ts";
 import { type ClientHost, Keys } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
@@ -41,16 +40,8 @@ import { Members, memberSchema } from "./members.ts";
 import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { OpenSessions } from "./open-sessions.ts";
-import {
-  backoffMs,
-  finalError,
-  hasFallback,
-  isUnsupported,
-  isWrongMember,
-  mayRetry,
-  nextStep,
-  shouldFailOver,
-} from "./retry.ts";
+import { shouldFailOver } from "./retry.ts";
+import { RetryLoop } from "./retry-loop.ts";
 import type { Route } from "./route.ts";
 import type { SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import type { TtlWrites } from "./ttl-writes.ts";
@@ -105,16 +96,8 @@ const REQUEST: Schema<Request> = schema(
   "an object with a kind",
   (value) => isObject(value) && typeof value.kind === "string",
 );
-/** If members are at their connection limit, a call fails after this time. Further retries would only add load. */
-const CONNECTION_LIMIT_RETRY_MS = 2_000;
-/** The fraction of the default call timeout that registering a client session may take. */
-const REGISTRATION_SHARE = 0.8;
 /** A probe: every member serves this read locally, but a removed member rejects it. */
 const PROBE_READ: RangeRequest = { kind: "range", key: new Uint8Array(1), serializable: true };
-/** The maximum number of calls that wait for a connection or for a retry. */
-const WAITING_MAX = 1 << 16;
-/** The maximum total size of their requests, in bytes. */
-const WAITING_BYTES_MAX = 64 << 20;
 /**
  * These limits apply once to all writes, and once to all reads. A small cluster serves about 65,536 calls within the
  * default timeout.
@@ -158,8 +141,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #timeoutMs: number;
   readonly #awaitsCleanups: boolean;
   readonly #closing = new Cancellation();
-  /** One callback for each call that waits for a connection or in backoff. It fails the call. */
-  readonly #waits = new Set<(error: StoreError) => void>();
+  readonly #retries: RetryLoop;
   readonly #watches = new Set<Watch>();
   readonly #onClosed: (() => void) | undefined;
   readonly #registrations: Registrations | undefined;
@@ -169,8 +151,6 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #reads: Admission;
   readonly #ttlWrites: TtlWrites | undefined;
   readonly #SnapshotStream: typeof SnapshotStream | undefined;
-  #waitingCalls = 0;
-  #waitingBytes = 0;
   #closed = false;
 
   /** @internal Use `open`. `onClosed` is called once the client is closed. */
@@ -194,6 +174,16 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
       warn: (message) => this.#listener?.notify({ kind: "warning", message: `quorate: ${message}` }),
     };
+    this.#retries = new RetryLoop({
+      route,
+      clock: options.clock,
+      random: options.random,
+      metrics: this.#metrics,
+      listener: options.listener,
+      timeoutMs: this.#timeoutMs,
+      attempt: (channel, request, call) => this.attempt(channel, request, call),
+      onOtherCluster: (error) => this.host.sessions.loseAll(error),
+    });
     this.#onClosed = options.onClosed;
     this.#listener = options.listener;
     this.#SnapshotStream = options.SnapshotStream;
@@ -255,7 +245,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         clock: this.#clock,
         random: this.#random,
         members: () => this.#route.size,
-        channel: async () => this.#route.current ?? this.#connectOnce(),
+        channel: async () => this.#route.current ?? this.#retries.connectOnce(),
         failed: (channel) => this.#route.failed(channel),
         findAnother: () => this.#route.findAnother(),
         ended: () => this.#watches.delete(watch),
@@ -360,8 +350,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         for (let attempts = 1; ; attempts++) {
           const channel =
             endpoint === undefined
-              ? (this.#route.channelFor(request) ?? (await this.#connect(request, deadline, signal, undefined)))
-              : await this.#connect(request, deadline, signal, undefined, endpoint);
+              ? (this.#route.channelFor(request) ?? (await this.#retries.connect(request, deadline, signal, undefined)))
+              : await this.#retries.connect(request, deadline, signal, undefined, endpoint);
           try {
             // A removed member still serves its state, which may be the last copy, to callers that name its endpoint.
             // For other callers, probe with a read first, which a removed member rejects.
@@ -405,7 +395,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     return new Leases({
       clock: this.#clock,
       send,
-      pause: (ms, signal) => this.#backoff({ kind: "leaseList" }, ms, this.#clock.now() + 2 * ms + 1, signal),
+      pause: (ms, signal) => this.#retries.backoff({ kind: "leaseList" }, ms, this.#clock.now() + 2 * ms + 1, signal),
     });
   }
 
@@ -465,95 +455,20 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
     const admission = priority === "urgent" ? undefined : queue;
     const entered = admission?.enter(sizeOf(request)) ?? true;
-    if (entered === true) return this.#request(request, startedAt, deadline, signal, registrations, admission, trace);
+    if (entered === true)
+      return this.#retries.run(request, startedAt, deadline, signal, registrations, admission, trace);
     if (entered !== false) {
-      this.#recordFailure(request, 0, 0, entered.error);
+      this.#retries.recordFailure(request, 0, 0, entered.error);
       return entered.promise;
     }
     return admission!.wait(sizeOf(request), deadline, signal).then(
-      (until) => this.#request(request, startedAt, until, signal, registrations, admission, trace),
+      (until) => this.#retries.run(request, startedAt, until, signal, registrations, admission, trace),
       (error) => {
         const failure = forCaller(error);
-        this.#recordFailure(request, this.#clock.now() - startedAt, 0, failure);
+        this.#retries.recordFailure(request, this.#clock.now() - startedAt, 0, failure);
         throw failure;
       },
     );
-  }
-
-  /**
-   * The retry loop. Sends the request until it gets a response, fails with a non-retryable error or times out. With
-   * `registrations`, the request is a write with a sequence number. The cluster deduplicates it, so it is safe to
-   * retry. The outcome of the error covers all attempts.
-   */
-  async #request<Q extends Request>(
-    request: Q,
-    startedAt: number,
-    deadline: number,
-    signal: AbortSignal | undefined,
-    registrations?: Registrations | undefined,
-    admission?: Admission | undefined,
-    trace?: RequestTrace | undefined,
-  ): Promise<Response<ResultOf<Q>>> {
-    let operation: ClientOperation | undefined;
-    let wasUnknown = false;
-    let last: unknown;
-    let rejectedBy: Set<Channel> | undefined;
-    let attempts = 1;
-    try {
-      for (; ; attempts++) {
-        if (registrations !== undefined && !registrations.areUnsupported) {
-          operation ??= registrations.take() ?? (await this.#nextOperation(registrations, request, deadline, signal));
-        }
-        const channel = this.#route.channelFor(request) ?? (await this.#connect(request, deadline, signal, last));
-        if (trace !== undefined) Object.assign(trace, { endpoint: this.#route.endpointOf(channel), attempts });
-        try {
-          const timeoutMs = Math.max(1, deadline - this.#clock.now());
-          const response = await this.attempt(channel, request, { timeoutMs, signal, operation });
-          const ms = this.#clock.now() - startedAt;
-          this.#metrics.succeeded(request, ms, response.result);
-          if (ms >= SLOW_MS && request.kind !== "awaitTurn")
-            this.#listener?.notify({ kind: "call", request: request.kind, ms, attempts });
-          return response;
-        } catch (error) {
-          const { size } = this.#route;
-          if (shouldFailOver(error)) this.#route.failed(channel);
-          if (isWrongMember(error)) rejectedBy = (rejectedBy ?? new Set()).add(channel);
-          wasUnknown ||= operation !== undefined && StoreError.is(error) && error.outcome === "unknown";
-          const rejections = rejectedBy?.size ?? 0;
-          let step: ReturnType<typeof nextStep> = "fail";
-          if (operation !== undefined) step = nextStep(error, rejections, size, wasUnknown);
-          else if (mayRetry(request, error, rejections, size)) step = "retry";
-          if (this.#closed) step = "fail";
-          if (step === "fail" && (await this.#findAnotherMember(request, error, deadline, signal))) {
-            rejectedBy = undefined;
-            step = "retry";
-          }
-          if (StoreError.is(error, "CLIENT_SESSION_EXPIRED") && operation !== undefined)
-            operation.registration.isExpired = true;
-          if (step === "fail") throw error;
-          if (step === "retryAsNew") {
-            operation?.registration.complete(operation);
-            operation = undefined;
-          }
-          const delayMs = backoffMs(attempts, size, this.#random.next());
-          // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
-          if (this.#clock.now() + delayMs >= deadline) throw error;
-          last = error;
-          if (delayMs > 0) await this.#backoff(request, delayMs, deadline, signal);
-          this.#listener?.notify({ kind: "retry", request: request.kind, attempts, error });
-        }
-      }
-    } catch (error) {
-      // The member's last response may have come too late. The one before it has named the missing members too.
-      const isTimeout = StoreError.is(error, "TIMEOUT") || StoreError.is(error, "DEADLINE_EXCEEDED");
-      const best = isTimeout && !isInformative(error) && isInformative(last) ? forCaller(last, error.outcome) : error;
-      const failure = forCaller(finalError(best, wasUnknown));
-      this.#recordFailure(request, this.#clock.now() - startedAt, attempts, failure);
-      throw failure;
-    } finally {
-      operation?.registration.complete(operation);
-      admission?.leave(sizeOf(request));
-    }
   }
 
   /** @internal One attempt of a call. `simulate` replaces this, to delay a request on its way. */
@@ -563,66 +478,6 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: CallOptions,
   ): Promise<Response<ResultOf<Q>>> {
     return channel.call(request, options);
-  }
-
-  #recordFailure(request: Request, ms: number, attempts: number, error: unknown): void {
-    // The call has not failed: it continues with other requests.
-    if (isUnsupported(error) && hasFallback(request)) return;
-    const { kind } = request;
-    this.#metrics.failed(kind, ms, error);
-    this.#listener?.notify({ kind: "call", request: kind, ms, attempts, error });
-  }
-
-  /**
-   * If the connected members cannot serve the request, redials to find others behind the same endpoints. Resolves with
-   * true if it finds one.
-   */
-  async #findAnotherMember(
-    request: Request,
-    error: unknown,
-    deadline: number,
-    signal: AbortSignal | undefined,
-  ): Promise<boolean> {
-    if (this.#closed || !isWrongMember(error)) return false;
-    return this.#waitWithDeadline(request, this.#route.findAnother(), deadline, signal, error);
-  }
-
-  /**
-   * Returns a sequence number for a write. If all registrations are full, the client registers again, once for all
-   * waiting calls. Returns undefined if the cluster is an etcd, which has no client sessions.
-   */
-  async #nextOperation(
-    registrations: Registrations,
-    request: Request,
-    deadline: number,
-    signal: AbortSignal | undefined,
-  ): Promise<ClientOperation | undefined> {
-    let last: unknown;
-    for (let attempts = 1; ; attempts++) {
-      const operation = registrations.take();
-      if (operation !== undefined || registrations.areUnsupported) return operation;
-      if (!registrations.hasCapacity) throw new StoreError("TOO_MANY_REQUESTS");
-      const register = async (): Promise<number> => {
-        const now = this.#clock.now();
-        // The registration times out before the calls that wait for it, so that their errors can report the cause.
-        const until = now + REGISTRATION_SHARE * this.#timeoutMs;
-        const { result } = await this.#request({ kind: "register" } as const, now, until, undefined);
-        return result.clientId;
-      };
-      try {
-        await this.#waitWithDeadline(request, registrations.add(register), deadline, signal, last);
-      } catch (error) {
-        last = error;
-        // Retry: this call may still have time left after the registration has timed out. But an embedded member that
-        // has stopped does not come back.
-        const isFinal = StoreError.is(error, this.#route.size > 0 ? "TOO_MANY_CONNECTIONS" : "STOPPED");
-        const isRetryable = (mayReconnect(error) && !isFinal) || mayRetry({ kind: "register" }, error, 0, 0);
-        if (this.#closed || signal?.aborted === true || !isRetryable) throw error;
-        const delayMs = backoffMs(attempts, 1, this.#random.next());
-        if (this.#clock.now() + delayMs >= deadline) throw error;
-        await this.#backoff(request, delayMs, deadline, signal);
-      }
-    }
   }
 
   /**
@@ -656,7 +511,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#writes.close(CLOSED);
     this.#reads.close(CLOSED);
     this.#ttlWrites?.close(CLOSED);
-    for (const end of [...this.#waits]) end(closedError());
+    this.#retries.close();
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
     this.#closing.abort(closedError);
@@ -681,7 +536,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const trace = traceOf(request);
     const send = async (): Promise<Response<ResultOf<Q>>> => {
       for (let attempts = 1; ; attempts++) {
-        const channel = await this.#connect(request, deadline, signal, undefined, endpoint);
+        const channel = await this.#retries.connect(request, deadline, signal, undefined, endpoint);
         Object.assign(trace, { endpoint: this.host.isInProcess ? undefined : endpoint, attempts });
         try {
           return await channel.call(request, { timeoutMs: Math.max(1, deadline - this.#clock.now()), signal });
@@ -701,143 +556,6 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
     return this.#clock.now();
   }
-
-  /**
-   * Connects to any member. While none is reachable, retries until the call's deadline, because the cluster may still
-   * be starting. Gives up earlier if the members are at their connection limit.
-   *
-   * With an `endpoint`, connects only to that member, because the caller wants to know whether it is up. It then
-   * retries only if the member cannot authenticate the user yet.
-   */
-  async #connect(
-    request: Request,
-    deadline: number,
-    signal: AbortSignal | undefined,
-    last: unknown,
-    endpoint?: string,
-  ): Promise<Channel> {
-    const startedAt = this.#clock.now();
-    let cause = last;
-    for (let rounds = 1; ; rounds++) {
-      try {
-        const connecting = endpoint === undefined ? this.#connectOnce() : this.#route.connectTo(endpoint);
-        return await this.#waitWithDeadline(request, connecting, deadline, signal, cause);
-      } catch (error) {
-        if (this.#closed || !mayReconnect(error)) throw error;
-        if (!isInformative(cause) || isInformative(error)) cause = error;
-        const isFull =
-          StoreError.is(cause, "TOO_MANY_CONNECTIONS") && this.#clock.now() - startedAt >= CONNECTION_LIMIT_RETRY_MS;
-        if (isFull || (endpoint !== undefined && !isRetryableAuthError(error)))
-          throw unreachableError(isFull ? cause : error);
-        await this.#backoff(request, backoffMs(rounds, 1, this.#random.next()), deadline, signal, cause);
-      }
-    }
-  }
-
-  /** If another cluster has replaced this one, its locks are free. So the sessions must not wait for their next renewal. */
-  #connectOnce(): Promise<Channel> {
-    const connecting = this.#route.connect();
-    connecting.catch((error: unknown) => {
-      if (StoreError.is(error, "CLUSTER_MISMATCH")) this.host.sessions.loseAll(error);
-    });
-    return connecting;
-  }
-
-  async #backoff(
-    request: Request,
-    ms: number,
-    deadline: number,
-    signal: AbortSignal | undefined,
-    cause?: unknown,
-  ): Promise<void> {
-    const over = deferred<void>();
-    const timer = this.#clock.after(ms, over.resolve);
-    try {
-      await this.#waitWithDeadline(request, over.promise, deadline, signal, cause);
-    } finally {
-      timer.cancel();
-    }
-  }
-
-  /**
-   * Waits for a connection or a backoff, at most until the call's deadline. No attempt is in flight, so an error has
-   * the outcome "rejected".
-   */
-  #waitWithDeadline<T>(
-    request: Request,
-    promise: Promise<T>,
-    deadline: number,
-    signal: AbortSignal | undefined,
-    cause?: unknown,
-  ): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const size = sizeOf(request);
-      // A single request may exceed the limit. If it is too large for the member, the channel rejects it.
-      if (this.#waitingCalls >= WAITING_MAX || this.#waitingBytes >= WAITING_BYTES_MAX) {
-        promise.catch(() => {}); // Other calls may be waiting for this promise, and handle its error.
-        throw new StoreError("TOO_MANY_REQUESTS");
-      }
-      this.#waitingCalls += 1;
-      this.#waitingBytes += size;
-      let unsubscribe = (): void => {};
-      const done = (): void => {
-        if (!this.#waits.delete(end)) return;
-        this.#waitingCalls -= 1;
-        this.#waitingBytes -= size;
-        timer.cancel();
-        unsubscribe();
-      };
-      const end = (error: StoreError): void => {
-        done();
-        reject(error);
-      };
-      const timer = this.#clock.after(Math.max(0, deadline - this.#clock.now()), () => end(deadlineError(cause)));
-      this.#waits.add(end);
-      // The signal may have aborted since the last attempt.
-      unsubscribe = onceAborted(signal, () => end(new StoreError("CANCELLED", { cause: signal?.reason })));
-      promise.then(
-        (value) => {
-          done();
-          resolve(value);
-        },
-        (error) => {
-          done();
-          reject(error);
-        },
-      );
-    });
-  }
-}
-
-/**
- * Whether the error reports a member at its connection limit, or missing members. Later errors may be less informative:
- * an overloaded member closes connections without a reason.
- */
-function isInformative(error: unknown): boolean {
-  return StoreError.is(error) && (error.code === "TOO_MANY_CONNECTIONS" || "missingMembers" in error.details);
-}
-
-/**
- * The error for an exceeded deadline. It reports the cause if no member was reachable, or if too few members are up.
- */
-function deadlineError(cause: unknown): StoreError {
-  if (StoreError.is(cause) && mayReconnect(cause) && !isRetryableAuthError(cause)) return unreachableError(cause);
-  const { code, message } = new StoreError("DEADLINE_EXCEEDED");
-  if (!StoreError.is(cause) || !("missingMembers" in cause.details)) return new StoreError(code, { cause });
-  const { details } = cause;
-  return new StoreError(code, {
-    cause,
-    details,
-    message: `${message}: ${cause.message.replace(/^.*?: (?=\d+ of )/, "")}`,
-  });
-}
-
-/** No member was reachable, so the request was not sent. */
-function unreachableError(error: unknown): StoreError {
-  const { message } = ERRORS.UNAVAILABLE;
-  const hasPrefix = StoreError.is(error) && error.message.startsWith(`${message}:`);
-  if (hasPrefix || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
-  return new StoreError("UNAVAILABLE", { message: `${message}: ${textOf(error)}`, cause: error });
 }
 
 /** Creates the client for `connect`. Throws `BAD_CONFIG`. */

@@ -984,7 +984,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-group-large",
     what: "the revoke of a large lease is batched",
-    edits: [{ in: "Replica.#driverHost", find: "<= QUICK_REVOKE_KEYS", replace: "<= Infinity" }],
+    edits: [{ in: "Parts.#driverHost", find: "<= QUICK_REVOKE_KEYS", replace: "<= Infinity" }],
     probe: { kind: "rule", file: "test/unit/client/ttl-writes.test.ts", name: "a lease with many keys" },
   },
   {
@@ -2685,7 +2685,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "dial-old-address",
     what: "a member that has moved admits the address that it published before",
-    edits: [{ in: "Replica.#meshOptions", find: "!publishedUrls.includes(url)", replace: "true" }],
+    edits: [{ in: "Parts.#meshOptions", find: "!publishedUrls.includes(url)", replace: "true" }],
     probe: { kind: "rule", file: DIALLED_ADDRESS, name: "is not admitted once the member has moved" },
   },
   {
@@ -3018,8 +3018,8 @@ export const MUTANTS: readonly Mutant[] = [
     "a learner reads without asking the leader",
     {
       in: "Replica.linearizable",
-      find: "this.#driver.wake();",
-      replace: "this.#driver.wake(); if (this.isLearner) { waiting.catch(() => {}); return Promise.resolve(); }",
+      find: "this.#parts.driver.wake();",
+      replace: "this.#parts.driver.wake(); if (this.isLearner) { waiting.catch(() => {}); return Promise.resolve(); }",
     },
     "sees every acknowledged write",
   ),
