@@ -282,23 +282,7 @@ export function readClusterConfig(file: string): ClusterConfig {
   } catch (error) {
     return throwBadConfig(basename(file), `not valid JSON: ${(error as Error).message.split("\n")[0]}`);
   }
-  return parseClusterConfig(basename(file) === RUN_CONFIG ? upgradeRunConfig(json) : json, basename(file));
-}
-
-/** The fields that builds before 0.1.0 wrote under another name. */
-const RENAMED_FIELDS: ReadonlyMap<string, keyof ClusterConfig> = new Map([
-  ["token", "clusterToken"],
-  ["heartbeatMs", "heartbeatIntervalMs"],
-  ["quotaBytes", "quotaBackendBytes"],
-]);
-
-/**
- * The file that `writeRunConfig` wrote is part of the data directory, so it must stay readable. It always has an
- * absolute `dir` and a `logLevel`. Other input is returned unchanged.
- */
-function upgradeRunConfig(json: unknown): unknown {
-  if (!v.is(v.object({ dir: v.pipe(v.string(), v.check(isAbsolute)), logLevel: v.string() }), json)) return json;
-  return Object.fromEntries(Object.entries(json).map(([name, value]) => [RENAMED_FIELDS.get(name) ?? name, value]));
+  return parseClusterConfig(json, basename(file));
 }
 
 /** Member i (from 1) listens for clients on port base + 2(i-1), and for peers on the next one. */

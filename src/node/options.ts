@@ -104,6 +104,8 @@ const {
   leaseCheckpointIntervalMs,
   clientIdleMs,
   autoCompactionIntervalMs,
+  maxPendingProposals,
+  maxPendingBytes,
   ...PUBLIC_FIELDS
 } = SERVER_FIELDS;
 type TestOption = Exclude<keyof typeof SERVER_FIELDS, keyof typeof PUBLIC_FIELDS>;

@@ -75,25 +75,22 @@ export interface ReplicaOptions {
   /** The maximum size of a write in bytes. A larger one is rejected with `REQUEST_TOO_LARGE`. Default 1.5 MiB. */
   readonly maxRequestBytes?: number | undefined;
   /**
-   * Milliseconds between flushes to the state database. Until then, changes are durable in the write-ahead log. Default
-   * 1,000.
+   * @internal Milliseconds between flushes to the state database. Until then, changes are durable in the write-ahead
+   * log. Default 1,000.
    */
   readonly flushIntervalMs?: number | undefined;
-  /**
-   * If the buffered changes reach this many bytes before the interval is over, the member flushes them at once. Default
-   * 8 MiB.
-   */
+  /** @internal Buffered changes of this many bytes are flushed before the interval is over. Default 8 MiB. */
   readonly flushBytes?: number | undefined;
   /**
-   * How many applied writes the log retains for followers that lag. A follower that lags more needs a snapshot. Default
-   * 5,000.
+   * @internal How many applied writes the log retains for followers that lag. A follower that lags more needs a
+   * snapshot. Default 5,000.
    */
   readonly trailingEntries?: number | undefined;
-  /** The maximum bytes of applied writes that the log retains for such followers. Default 16 MiB. */
+  /** @internal The maximum bytes of applied writes that the log retains for such followers. Default 16 MiB. */
   readonly trailingBytes?: number | undefined;
-  /** How many writes may wait to be committed. Further ones are rejected with `TOO_MANY_REQUESTS`. Default 50,000. */
+  /** @internal How many writes may wait to be committed. Further ones get `TOO_MANY_REQUESTS`. Default 50,000. */
   readonly maxPendingProposals?: number | undefined;
-  /** How many bytes of writes may wait to be committed. Default 128 MiB. */
+  /** @internal How many bytes of writes may wait to be committed. Default 128 MiB. */
   readonly maxPendingBytes?: number | undefined;
   /** @internal For tests. "joint" uses joint consensus for every membership change. Default "auto". */
   readonly membershipTransition?: "auto" | "joint" | undefined;

@@ -47,6 +47,7 @@ export interface ServerOptions extends ReplicaOptions {
   /**
    * After waiting this many milliseconds for a quorum, a request fails with `TIMEOUT`. Default: 5,000 plus two election
    * timeouts.
+   * @internal For tests.
    */
   readonly requestTimeoutMs?: number | undefined;
   /**

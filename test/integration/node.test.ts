@@ -71,7 +71,7 @@ describe("Node.open", () => {
     ["half a byte of quota", { quotaBackendBytes: 0.5 }],
     ["half a watcher", { maxWatchers: 0.5 }],
     ["no watchers", { maxWatchers: 0 }],
-    ["a bound that is none", { maxPendingBytes: Number.NaN }],
+    ["a bound that is none", { maxRequestBytes: Number.NaN }],
   ])("%s is BAD_CONFIG before anything is created", async (_name, options) => {
     const dir = join(temporaryDir(), "data");
     expect((await failure(Node.open({ dir, ...options }))).code).toBe("BAD_CONFIG");

@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, expect, test, vi } from "vitest";
 import { clusterConfigJsonSchema, SCHEMA_FILE } from "../../../scripts/generate-schema.ts";
@@ -197,21 +197,6 @@ test("flags and environment variables have etcd's names and units", () => {
     authTokenTtlMs: 300_000,
     watchProgressIntervalMs: 90_000,
   });
-});
-
-test("reads the former field names only in the file that `quorate cluster` wrote into its data directory", () => {
-  const dir = join(temporaryDir(), "data");
-  mkdirSync(dir, { recursive: true });
-  const file = join(dir, "cluster.config.json");
-  const former = { token: "mine", heartbeatMs: 50, quotaBytes: -1, members: [n1] };
-  writeFileSync(file, JSON.stringify({ ...former, dir, logLevel: "warn" }));
-  expect(readClusterConfig(file)).toMatchObject({
-    clusterToken: "mine",
-    heartbeatIntervalMs: 50,
-    quotaBackendBytes: -1,
-  });
-  writeFileSync(file, JSON.stringify(former));
-  expect(() => readClusterConfig(file)).toThrow('unknown field "token"');
 });
 
 describe("flags override the file, which overrides the defaults", () => {
