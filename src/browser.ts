@@ -30,9 +30,9 @@ export {
   revision,
   type Term,
 } from "./base/ids.ts";
-export { type ConnectOptions, connect } from "./browser/connect.ts";
 export type { AlarmResponse, Alarms } from "./client/alarms.ts";
 export type { Client, HashKvResponse, StatsResponse, StatusResponse } from "./client/client.ts";
+export { type ConnectOptions, connect } from "./client/connect-browser.ts";
 export type { ConnectionOptions } from "./client/connection.ts";
 export type { ClientEvent, RequestType } from "./client/events.ts";
 export type { Keys } from "./client/keys.ts";

@@ -53,7 +53,7 @@ export class CatchUp {
     this.#o = options;
     const { world, mesh, stallTimeoutMs, raft, driver, state, applied, isOver } = options;
     this.#receiver = new SnapshotAcceptor(world, stallTimeoutMs, {
-      generation: () => state().generation,
+      stateNumber: () => state().stateNumber,
       // Accept no other snapshot before the switch to this one is durable.
       installing: () => this.incoming !== undefined,
       applied,
@@ -142,7 +142,7 @@ export class CatchUp {
       // The Raft core has ignored the snapshot: its log has these entries, or the sender's term is stale (N6 to N8).
       this.incoming = undefined;
       await state.close();
-      await world.disk.remove(`state-${state.generation}`);
+      await world.disk.remove(`state-${state.stateNumber}`);
     }
     driver.pump();
   }

@@ -72,7 +72,7 @@ export interface DriverOptions {
 export interface DriverHost {
   onSoftState(soft: SoftState): void;
   onSnapshots(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void;
-  /** Returns the generation of the received state. The WAL record of the switch to this state holds that number. */
+  /** Returns the number of the received state. The WAL record of the switch to this state holds that number. */
   prepareInstall(meta: SnapshotMeta): Promise<number>;
   /** The WAL record of the switch is durable. Replace the state and the state machine before this returns. */
   installed(meta: SnapshotMeta): void;
@@ -450,9 +450,9 @@ export class Driver {
       if (batch?.truncateFrom !== undefined)
         log.info({ from: batch.truncateFrom }, "truncated conflicting log entries");
       this.#writeStartedAt = clock.now();
-      const generation = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
+      const stateNumber = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
       const record = batch ?? { hardState: this.#hardState, truncateFrom: undefined, entries: [], install: undefined };
-      await wal.append(record, { generation, seenMembers });
+      await wal.append(record, { stateNumber, seenMembers });
       if (this.#stopped) return;
       this.#slowWriteReported = false;
       this.#writeMs = clock.now() - this.#writeStartedAt;

@@ -274,7 +274,7 @@ export class Parts {
       onSnapshots: (send, abort) => this.catchUp.send(send, abort),
       prepareInstall: async () => {
         await this.flusher.pause();
-        return this.catchUp.incoming!.state.generation;
+        return this.catchUp.incoming!.state.stateNumber;
       },
       installed: ({ index }) => this.#events.onSnapshotInstalled(index),
       onFailure: (error) => this.#owner.fail(error),

@@ -21,7 +21,7 @@ import type { EntryId } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { DropReason } from "../raft/message.ts";
 import type { Envelope } from "../state-machine/command.ts";
-import type { Sealed } from "../state-machine/entry-codec.ts";
+import type { PreparedEnvelope } from "../state-machine/entry-codec.ts";
 import type { Applied } from "../state-machine/state-machine.ts";
 import { firstRef } from "./request-ids.ts";
 
@@ -83,7 +83,7 @@ export class Proposals {
   }
 
   add(
-    { data, envelope }: Sealed,
+    { data, envelope }: PreparedEnvelope,
     deadline: number,
     caller: Waiter<Applied>,
     more: { readonly change?: ConfChange | undefined; readonly onlyInTerm?: Term | undefined } = {},

@@ -27,7 +27,7 @@ import type { ConfChange, ConfState } from "../raft/membership-types.ts";
 import type { RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Command, Envelope, MembershipCommand } from "../state-machine/command.ts";
-import { sealEnvelope } from "../state-machine/entry-codec.ts";
+import { prepareEnvelope } from "../state-machine/entry-codec.ts";
 import { type Applied, type StateMachine, sealedError } from "../state-machine/state-machine.ts";
 import { installingSnapshot, type StateSnapshot } from "../storage/state-backend.ts";
 import { DIVERGED_MARKER, divergedError, withRecoveryHint } from "./bootstrap.ts";
@@ -250,8 +250,8 @@ export class Replica {
       user,
       command,
     };
-    const sealed = sealEnvelope(envelope, this.#slab, encoded);
-    const { data } = sealed;
+    const prepared = prepareEnvelope(envelope, this.#slab, encoded);
+    const { data } = prepared;
     if (data.length > maxRequestBytes) throw tooLarge(data.length, maxRequestBytes);
     if (
       this.#parts.proposals.count >= maxPendingProposals ||
@@ -262,7 +262,7 @@ export class Replica {
     const isMeasured = envelope.ref % LATENCY_SAMPLE_INTERVAL === 0;
     const waiter = isMeasured ? new TimedWaiter(caller, this.#world.clock, this.#timings) : caller;
     this.#parts.driver.propose(
-      this.#parts.proposals.add(sealed, deadline, waiter, { change: change?.(data), onlyInTerm }),
+      this.#parts.proposals.add(prepared, deadline, waiter, { change: change?.(data), onlyInTerm }),
     );
   }
 

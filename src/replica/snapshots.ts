@@ -198,7 +198,7 @@ export class SnapshotSender {
 }
 
 export interface ReceiverHost {
-  readonly generation: () => number;
+  readonly stateNumber: () => number;
   /** A complete snapshot is about to replace the state. */
   readonly installing: () => boolean;
   readonly applied: () => LogIndex;
@@ -378,7 +378,7 @@ class IncomingSnapshot {
     this.#message = message;
     if (message.index <= this.#host.applied()) throw new StoreError("INVALID_REQUEST", { message: "not needed" });
     this.#receiver = await SnapshotReceiver.begin(this.#world.disk, {
-      generation: this.#host.generation() + 1,
+      stateNumber: this.#host.stateNumber() + 1,
       session: message.session,
       at: { index: message.index, term: message.snapshotTerm },
       checksum: this.#world.checksum,

@@ -2,7 +2,7 @@
  * Authorization (RBAC): checks whether a user may run a request. The member that receives the request checks first, and
  * every member checks again when it applies the entry.
  */
-import type { PermittedRanges } from "../auth/permissions.ts";
+
 import { ERRORS, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import type { KeyIndex } from "../kv/key-index.ts";
@@ -17,6 +17,7 @@ import { missingPermission, type Permissions } from "../protocol/required-permis
 import type { User } from "./auth-records.ts";
 import type { Users } from "./auth-store.ts";
 import type { Command } from "./command.ts";
+import type { PermittedRanges } from "./permitted-ranges.ts";
 
 export class Access {
   readonly #users: Users;

@@ -3,7 +3,6 @@
  * revision. A new user or password gets the new revision as its number.
  */
 
-import { mergePermissions, type PermittedRanges } from "../auth/permissions.ts";
 import { compareBytes, EMPTY, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type Permission, ROOT } from "../protocol/permission.ts";
@@ -18,6 +17,7 @@ import {
   type UsersRecord,
 } from "./auth-records.ts";
 import type { UsersCommand } from "./command.ts";
+import { mergePermissions, type PermittedRanges } from "./permitted-ranges.ts";
 import type { StateHash } from "./state-hash.ts";
 import type { StateStore } from "./state-store.ts";
 

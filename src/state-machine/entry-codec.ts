@@ -107,7 +107,7 @@ export function encodeEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8A
 }
 
 /** An envelope in both forms, encoded and decoded. */
-export interface Sealed {
+export interface PreparedEnvelope {
   readonly data: Uint8Array;
   readonly envelope: Envelope;
 }
@@ -116,7 +116,7 @@ export interface Sealed {
  * Encodes a command for the log, and decodes it again. The proposer applies the decoded command, as all other members
  * do, even if the caller mutates its request meanwhile. Throws `INVALID_REQUEST` for bytes that no member could decode.
  */
-export function sealEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Array): Sealed {
+export function prepareEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8Array): PreparedEnvelope {
   try {
     const data = encodeEnvelope(envelope, slab, request);
     const command = readCommand(data);

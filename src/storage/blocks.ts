@@ -19,7 +19,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import { tooNew } from "./corruption.ts";
 import { BLOCK_KEY_BYTES, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { putRevisionKey, revisionKey } from "./revision-list.ts";
-import { RECORD_CRC_BYTES, sealInPlace, withHeadroom } from "./state-record.ts";
+import { RECORD_CRC_BYTES, withHeadroom, writeRecordCrc } from "./state-record.ts";
 
 /** The key space of notes. It sorts before the revisions, so that a scan reads the note before its block. */
 const NOTE_SPACE = 0x00;
@@ -321,7 +321,7 @@ export class Packer {
       );
     } else {
       const { key } = block;
-      sealInPlace(key, stored, this.#checksum);
+      writeRecordCrc(key, stored, this.#checksum);
       block.crc = get32(stored, 0);
       this.#write(key, stored);
       this.blocks.push(block);
@@ -341,7 +341,7 @@ export class Packer {
 
   #writeSingle(main: number, sub: number, record: Uint8Array): void {
     const key = revisionKey(main, sub);
-    sealInPlace(key, record, this.#checksum);
+    writeRecordCrc(key, record, this.#checksum);
     this.#write(key, record);
   }
 }

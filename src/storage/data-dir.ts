@@ -1,5 +1,5 @@
 /**
- * The data directory of one member: its WAL (`wal/`, `tail`), its state (`state-<generation>/`) and its value log
+ * The data directory of one member: its WAL (`wal/`, `tail`), its state (`state-<number>/`) and its value log
  * (`values/`). If `wal` does not exist, there is no member. If anything is missing that the member has acknowledged,
  * the directory does not open. Until `close`, a lock keeps other processes out.
  */
@@ -32,7 +32,7 @@ const WAL = "wal";
 const TAIL = "tail";
 /** A new member is prepared in this directory. As long as `wal` does not exist, there is no member. */
 const CREATING = "creating";
-const FIRST_GENERATION = 1;
+const FIRST_STATE_NUMBER = 1;
 
 const STATE_NAME = /^state-(\d+)$/;
 const LEFTOVER_NAME = /^state-\d+(\.part)?(\.new)?$/;
@@ -91,7 +91,7 @@ export async function probeDataDir(disk: Disk): Promise<"empty" | "present"> {
   const states = names.filter((name) => LEFTOVER_NAME.test(name));
   const isBeingCreated = names.includes(CREATING);
   // An interrupted creation leaves only the first state. Any other state belonged to a member that has lost its `wal`.
-  if (states.some((name) => !isBeingCreated || name !== statePath(FIRST_GENERATION))) return "present";
+  if (states.some((name) => !isBeingCreated || name !== statePath(FIRST_STATE_NUMBER))) return "present";
   return names.includes(TAIL) && !isBeingCreated ? "present" : "empty";
 }
 
@@ -103,7 +103,7 @@ export function isDataName(name: string): boolean {
 /** The files of an interrupted creation. Remove `creating` last: it proves that there was never a member here. */
 export async function leftoversOfCreation(disk: Disk): Promise<readonly string[]> {
   const names = await disk.list("");
-  const left = names.includes(CREATING) ? [statePath(FIRST_GENERATION), TAIL, CREATING] : [];
+  const left = names.includes(CREATING) ? [statePath(FIRST_STATE_NUMBER), TAIL, CREATING] : [];
   return left.filter((name) => names.includes(name));
 }
 
@@ -127,7 +127,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
     key,
     {
       identity,
-      generation: FIRST_GENERATION,
+      stateNumber: FIRST_STATE_NUMBER,
       compacted: base,
       oldest: 1,
       hardState: { term: (entries.at(-1) ?? base).term, votedFor: undefined, commit: base.index },
@@ -145,10 +145,10 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
   } finally {
     await segment.close();
   }
-  await createState(disk, at(statePath(FIRST_GENERATION)), base, firstRecords(options), checksum);
+  await createState(disk, at(statePath(FIRST_STATE_NUMBER)), base, firstRecords(options), checksum);
   await Tail.create(disk, at(TAIL), { number: 1, crc: first.crc }, checksum);
 
-  await disk.rename(at(statePath(FIRST_GENERATION)), statePath(FIRST_GENERATION));
+  await disk.rename(at(statePath(FIRST_STATE_NUMBER)), statePath(FIRST_STATE_NUMBER));
   await disk.rename(at(TAIL), TAIL);
   // From here on the member exists.
   await disk.rename(at(WAL), WAL);
@@ -176,14 +176,15 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const { state: walState, recovered, records } = await recoverWal(databases, mark, checksum);
     const values = await ValueLog.open({ disk, checksum, segmentBytes, log }, segments, records);
     opened.push(values);
-    const { generation } = walState;
-    const hasCheckpoint = options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(generation))));
-    const state = await StateBackend.open({ disk, generation, checksum, values, hasCheckpoint });
+    const { stateNumber } = walState;
+    const hasCheckpoint =
+      options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(stateNumber))));
+    const state = await StateBackend.open({ disk, stateNumber, checksum, values, hasCheckpoint });
     opened.push(state);
     // A crash has interrupted `rebaseDataDir`.
     if (state.appliedIndex === recovered.rebasedFrom) await state.skipTo(recovered.base);
     checkState(state, recovered);
-    await removeLeftovers(disk, generation, log);
+    await removeLeftovers(disk, stateNumber, log);
     await clearLeftovers(walOptions, segments);
     const wal = new Wal(new Segments({ ...walOptions, values }, segments), tail, values, walState, checksum, clock);
     // The WAL closes its segments and `tail` itself. Close `values` last: until then, a flush may write values, and the
@@ -247,11 +248,11 @@ function checkState(state: StateBackend, { base, entries }: Recovered): void {
   }
 }
 
-async function removeLeftovers(disk: Disk, generation: number, log: Logger): Promise<void> {
+async function removeLeftovers(disk: Disk, stateNumber: number, log: Logger): Promise<void> {
   for (const name of await disk.list("")) {
-    const leftover = name === CREATING || (LEFTOVER_NAME.test(name) && name !== statePath(generation));
+    const leftover = name === CREATING || (LEFTOVER_NAME.test(name) && name !== statePath(stateNumber));
     if (!leftover) continue;
-    if (STATE_NAME.test(name)) log.info({ name, live: statePath(generation) }, "removing an obsolete state database");
+    if (STATE_NAME.test(name)) log.info({ name, live: statePath(stateNumber) }, "removing an obsolete state database");
     await disk.remove(name);
   }
 }

@@ -36,12 +36,12 @@ export class KeyspaceChecksum {
   }
 
   /** Like `add`, for a record of which only the checksum is known. Not for single revisions. */
-  addSealed(key: Uint8Array, crc: number): void {
+  addByCrc(key: Uint8Array, crc: number): void {
     this.#change(spaceOf(key), crc, 1);
   }
 
   /** Like `subtract`, for a record of which only the checksum is known. Not for single revisions. */
-  subtractSealed(key: Uint8Array, crc: number): void {
+  subtractByCrc(key: Uint8Array, crc: number): void {
     this.#change(spaceOf(key), crc, -1);
   }
 

@@ -14,7 +14,7 @@ import { KeyspaceChecksum } from "./keyspace-checksum.ts";
 import { readAhead } from "./read-ahead.ts";
 import { revisionKey } from "./revision-list.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
-import { openRecord, sealInPlace } from "./state-record.ts";
+import { openRecord, writeRecordCrc } from "./state-record.ts";
 
 const CHUNK_VERSION = 1;
 export const CHUNK_BYTES: number = 64 << 10;
@@ -115,7 +115,7 @@ async function* recordsOf(
         if (isDropped) return;
         const own = revisionKey(main, sub);
         const hasPointer = isInValueLog(record);
-        if (!hasPointer) sealInPlace(own, record, checksum);
+        if (!hasPointer) writeRecordCrc(own, record, checksum);
         emit(own, record, hasPointer);
       });
       if (!isPacked) emit(key, stored);
@@ -144,7 +144,7 @@ export async function* streamOf(
       for (const [key, found, hasPointer] of records) {
         const stored = hasPointer === true ? inlineValue(found) : found;
         if (stored === undefined) throw corruptRecord(path, key);
-        if (hasPointer === true) sealInPlace(key, stored, checksum);
+        if (hasPointer === true) writeRecordCrc(key, stored, checksum);
         put32(head, 0, key.length);
         put32(head, 4, stored.length);
         for (const part of [head, key, stored]) {

@@ -1,7 +1,7 @@
 /**
  * The snapshot receiver: writes a snapshot into a new state database beside the live one. The new database gets its
  * final name only when it is complete (N13). Then it is reopened, which makes it durable. It becomes the live state
- * when a WAL record names its generation.
+ * when a WAL record names its number.
  */
 import { get32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -13,7 +13,7 @@ import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./
 import { putRevisionKey } from "./revision-list.ts";
 import { badStream } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
-import { generationsInUse, StateBackend, statePath } from "./state-backend.ts";
+import { StateBackend, stateNumbersInUse, statePath } from "./state-backend.ts";
 import { Inventory } from "./state-inventory.ts";
 import { encodeMeta, META_KEY } from "./state-meta.ts";
 import { RECORD_CRC_BYTES } from "./state-record.ts";
@@ -24,7 +24,7 @@ const BATCH_BYTES = 1 << 20;
 const BATCH_RECORDS = 1_000;
 
 export interface ReceiveOptions {
-  readonly generation: number;
+  readonly stateNumber: number;
   /** The number of the stream. Chunks of other streams are rejected (N13). */
   readonly session: number;
   /** The last entry that the snapshot includes, as the sender has announced it (N1, B36). */
@@ -36,7 +36,7 @@ export interface ReceiveOptions {
 
 export class SnapshotReceiver {
   readonly #disk: Disk;
-  readonly #generation: number;
+  readonly #stateNumber: number;
   readonly #at: EntryId;
   readonly #checksum: Checksum;
   readonly #path: string;
@@ -55,7 +55,7 @@ export class SnapshotReceiver {
 
   private constructor(disk: Disk, options: ReceiveOptions, path: string, database: Database) {
     this.#disk = disk;
-    this.#generation = options.generation;
+    this.#stateNumber = options.stateNumber;
     this.#at = options.at;
     this.#checksum = options.checksum;
     this.#path = path;
@@ -91,23 +91,23 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Removes the leftovers of earlier attempts, and starts. If `generation` is still open in this process, the new state
+   * Removes the leftovers of earlier attempts, and starts. If `stateNumber` is still open in this process, the new state
    * gets a higher one. The backend that `finish` returns has the real number.
    */
   static async begin(disk: Disk, options: ReceiveOptions): Promise<SnapshotReceiver> {
-    const { generation } = options;
-    const used = generationsInUse(disk);
-    let chosen = generation;
+    const { stateNumber } = options;
+    const used = stateNumbersInUse(disk);
+    let chosen = stateNumber;
     while (used.has(chosen)) chosen++;
     for (const name of await disk.list("")) {
       const match = /^state-(\d+)(\.part)?(\.new)?$/.exec(name);
       if (match === null) continue;
       const found = Number(match[1]);
-      if (found >= generation && !used.has(found)) await disk.remove(name);
+      if (found >= stateNumber && !used.has(found)) await disk.remove(name);
     }
     const path = `${statePath(chosen)}.part`;
     const database = await disk.openDatabase(path, { create: true });
-    return new SnapshotReceiver(disk, { ...options, generation: chosen }, path, database);
+    return new SnapshotReceiver(disk, { ...options, stateNumber: chosen }, path, database);
   }
 
   /**
@@ -135,13 +135,13 @@ export class SnapshotReceiver {
     await this.#write();
     await this.#writing;
     await this.#close();
-    const path = statePath(this.#generation);
+    const path = statePath(this.#stateNumber);
     await this.#disk.rename(this.#path, path);
     let state: StateBackend | undefined;
     try {
       state = await StateBackend.open({
         disk: this.#disk,
-        generation: this.#generation,
+        stateNumber: this.#stateNumber,
         checksum: this.#checksum,
         inventory: this.#inventory,
       });

@@ -35,7 +35,7 @@ import { BufferedWrites, Flush } from "./state-flush.ts";
 import { encodeInventory, Inventory, type RecordVisitor, StateScan, totalsOf } from "./state-inventory.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { StateReader } from "./state-reader.ts";
-import { openRecord, RECORD_CRC_BYTES, sealRecord, withHeadroom } from "./state-record.ts";
+import { openRecord, RECORD_CRC_BYTES, withHeadroom, withRecordCrc } from "./state-record.ts";
 import { ABSENT, ValueCache } from "./value-cache.ts";
 import { POINTER_BYTES, type ValueLog } from "./value-log.ts";
 import type { Pace } from "./value-upkeep.ts";
@@ -65,14 +65,14 @@ export interface StateSnapshot {
   close(): Promise<void>;
 }
 
-/** The generations of the state that this process has open, for each disk. They must not be removed or rebuilt. */
-const openGenerations = new WeakMap<Disk, Set<number>>();
+/** The numbers of the states that this process has open, for each disk. They must not be removed or rebuilt. */
+const openStateNumbers = new WeakMap<Disk, Set<number>>();
 
-export function generationsInUse(disk: Disk): ReadonlySet<number> {
-  return openGenerations.get(disk) ?? new Set();
+export function stateNumbersInUse(disk: Disk): ReadonlySet<number> {
+  return openStateNumbers.get(disk) ?? new Set();
 }
 
-export const statePath = (generation: number): string => `state-${generation}`;
+export const statePath = (stateNumber: number): string => `state-${stateNumber}`;
 
 /** The error for a call that needs the state while a received snapshot replaces it. */
 export function installingSnapshot(): StoreError {
@@ -83,7 +83,7 @@ export function installingSnapshot(): StoreError {
 
 export interface OpenStateOptions {
   readonly disk: Disk;
-  readonly generation: number;
+  readonly stateNumber: number;
   readonly checksum: Checksum;
   /** The value log, for large values. Without it, they stay in the database. */
   readonly values?: ValueLog;
@@ -94,7 +94,7 @@ export interface OpenStateOptions {
 }
 
 export class StateBackend {
-  readonly generation: number;
+  readonly stateNumber: number;
   readonly path: string;
   readonly #disk: Disk;
   readonly #database: Database;
@@ -138,32 +138,32 @@ export class StateBackend {
   #isReplaced = false;
 
   private constructor(
-    { disk, generation, checksum, values, inventory }: OpenStateOptions,
+    { disk, stateNumber, checksum, values, inventory }: OpenStateOptions,
     database: Database,
     meta: StateMeta,
   ) {
-    this.generation = generation;
+    this.stateNumber = stateNumber;
     this.#disk = disk;
     this.#database = database;
     this.#checksum = checksum;
-    this.path = statePath(generation);
+    this.path = statePath(stateNumber);
     this.#reader = new StateReader(database, this.path, checksum, values);
     this.#meta = meta;
     this.#inventory = inventory ?? new Inventory();
     this.#hasInventory = inventory !== undefined;
     this.#lastMain = meta.tally.highestMain;
     this.#lastSub = meta.tally.highestSub;
-    let used = openGenerations.get(disk);
-    if (used === undefined) openGenerations.set(disk, (used = new Set()));
-    used.add(generation);
+    let used = openStateNumbers.get(disk);
+    if (used === undefined) openStateNumbers.set(disk, (used = new Set()));
+    used.add(stateNumber);
   }
 
   /**
-   * Opens `state-<generation>`. A record is verified when it is read, and `scan` verifies all records. Without
+   * Opens `state-<number>`. A record is verified when it is read, and `scan` verifies all records. Without
    * `inventory`, call `scan` before you read or drop revisions.
    */
   static async open(options: OpenStateOptions): Promise<StateBackend> {
-    const path = statePath(options.generation);
+    const path = statePath(options.stateNumber);
     let database: Database;
     try {
       database = await options.disk.openDatabase(path, {
@@ -536,7 +536,7 @@ export class StateBackend {
   close(): Promise<void> {
     this.#closed ??= this.#flushed
       .then(() => this.#database.close())
-      .finally(() => openGenerations.get(this.#disk)?.delete(this.generation));
+      .finally(() => openStateNumbers.get(this.#disk)?.delete(this.stateNumber));
     return this.#closed;
   }
 
@@ -709,7 +709,7 @@ export async function createState(
         const [main, sub] = [mainOf(key), get32(key, 9)];
         tally.advanceHighest(main, sub);
         packer.add(main, sub, withHeadroom(value));
-      } else put(key, sealRecord(key, value, checksum));
+      } else put(key, withRecordCrc(key, value, checksum));
       if (bytes < CREATE_BATCH_BYTES) continue;
       // Fsync every batch, because LevelDB does not sync the log file that it leaves behind.
       await writer.write({ sync: true });

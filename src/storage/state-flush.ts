@@ -10,7 +10,7 @@ import { type KeyspaceChecksum, REVISION_KEY_BYTES } from "./keyspace-checksum.t
 import { putRevisionKey, RevisionList } from "./revision-list.ts";
 import type { Inventory } from "./state-inventory.ts";
 import type { StateReader } from "./state-reader.ts";
-import { sealInPlace } from "./state-record.ts";
+import { writeRecordCrc } from "./state-record.ts";
 import { ABSENT } from "./value-cache.ts";
 import { type Pace, ValueUpkeep } from "./value-upkeep.ts";
 
@@ -27,7 +27,7 @@ export class BufferedWrites {
   readonly revisions: RevisionList = new RevisionList();
   /** All other records, by the byte strings of their keys. */
   readonly named: Map<string, Uint8Array> = new Map();
-  /** For some of `named`: the record that earlier flushes have left, so that this flush need not read it. Not sealed. */
+  /** For some of `named`: the record that earlier flushes have left, so that this flush need not read it. Without its CRC. */
   readonly replaced: Map<string, Uint8Array> = new Map();
   /** Revisions that an earlier flush wrote, and that are removed now. `sizes` has the bytes of each, with its key. */
   readonly drops: Readonly<Record<"mains" | "subs" | "sizes", number[]>> = { mains: [], subs: [], sizes: [] };
@@ -73,7 +73,7 @@ export class Flush {
     const moved = await this.#values.finish(this.#inventory.blocks, this.#pace);
     for (const [block, record] of moved) {
       if (shrunk.has(block)) continue;
-      this.#tally.subtractSealed(block.key, block.crc);
+      this.#tally.subtractByCrc(block.key, block.crc);
       block.crc = this.#add(block.key, record);
     }
     for (const block of shrunk) {
@@ -178,11 +178,11 @@ export class Flush {
         if (stored === undefined) throw stateCorrupt(`${this.#reader.path}: record ${key.join(".")} is missing`);
         record = block.rewritten(stored);
       }
-      tally.subtractSealed(key, block.crc);
+      tally.subtractByCrc(key, block.crc);
       if (record === undefined) this.#writer.del(key);
       else block.crc = this.#add(key, record);
     }
-    if (block.noteCrc !== undefined) tally.subtractSealed(noteKey, block.noteCrc);
+    if (block.noteCrc !== undefined) tally.subtractByCrc(noteKey, block.noteCrc);
     if (isNoted) block.noteCrc = this.#add(noteKey, block.note);
     else if (block.noteCrc !== undefined) {
       this.#writer.del(noteKey);
@@ -194,7 +194,7 @@ export class Flush {
   #replace(key: Uint8Array, known: Uint8Array | undefined, record: Uint8Array): void {
     const old = known ?? this.#reader.stored(key) ?? ABSENT;
     if (old !== ABSENT) {
-      if (old === known) sealInPlace(key, old, this.#reader.checksum);
+      if (old === known) writeRecordCrc(key, old, this.#reader.checksum);
       this.#tally.subtract(key, old);
       this.#grown.namedBytes -= key.length + old.length;
     }
@@ -210,7 +210,7 @@ export class Flush {
 
   /** Writes a record and returns its checksum. */
   #add(key: Uint8Array, record: Uint8Array): number {
-    sealInPlace(key, record, this.#reader.checksum);
+    writeRecordCrc(key, record, this.#reader.checksum);
     this.#tally.add(key, record);
     this.#writer.put(key, record);
     return get32(record, 0);

@@ -79,8 +79,8 @@ export class StateScan {
     } else {
       const blocks = Array.from({ length: reader.count(1) }, () => Block.read(reader));
       for (const block of blocks) {
-        this.#found.addSealed(block.key, block.crc);
-        if (block.noteCrc !== undefined) this.#found.addSealed(block.noteKey, block.noteCrc);
+        this.#found.addByCrc(block.key, block.crc);
+        if (block.noteCrc !== undefined) this.#found.addByCrc(block.noteKey, block.noteCrc);
       }
       inventory.blocks.change(blocks);
     }

@@ -5,7 +5,7 @@ import { type LogIndex, logIndex, type Term, term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import { stateCorrupt, tooNew } from "./corruption.ts";
 import { KeyspaceChecksum } from "./keyspace-checksum.ts";
-import { openRecord, sealRecord } from "./state-record.ts";
+import { openRecord, withRecordCrc } from "./state-record.ts";
 
 /** Sorts after all other keys. */
 export const META_KEY: Uint8Array = Uint8Array.of(0x7f);
@@ -23,7 +23,7 @@ export function encodeMeta({ index, term: appliedTerm, tally }: StateMeta, check
   writeCounter(payload, 1, index);
   writeCounter(payload, 9, appliedTerm);
   tally.encodeInto(payload, 17);
-  return sealRecord(META_KEY, payload, checksum);
+  return withRecordCrc(META_KEY, payload, checksum);
 }
 
 export function decodeMeta(stored: Uint8Array, path: string, checksum: Checksum): StateMeta {

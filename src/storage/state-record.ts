@@ -7,9 +7,9 @@ import type { Checksum } from "../platform/checksum.ts";
 
 export const RECORD_CRC_BYTES = 4;
 
-export function sealRecord(key: Uint8Array, payload: Uint8Array, checksum: Checksum): Uint8Array {
+export function withRecordCrc(key: Uint8Array, payload: Uint8Array, checksum: Checksum): Uint8Array {
   const stored = withHeadroom(payload);
-  sealInPlace(key, stored, checksum);
+  writeRecordCrc(key, stored, checksum);
   return stored;
 }
 
@@ -20,7 +20,7 @@ export function withHeadroom(payload: Uint8Array): Uint8Array {
   return record;
 }
 
-export function sealInPlace(key: Uint8Array, record: Uint8Array, checksum: Checksum): void {
+export function writeRecordCrc(key: Uint8Array, record: Uint8Array, checksum: Checksum): void {
   put32(record, 0, checksum(record.subarray(RECORD_CRC_BYTES), checksum(key)));
 }
 

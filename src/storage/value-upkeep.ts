@@ -62,7 +62,7 @@ export class ValueUpkeep {
 
   /**
    * Call this last. Resolves when all values are durable, with the blocks whose values were relocated. Their records
-   * have the new pointers, and are not sealed.
+   * have the new pointers, and no CRC yet.
    */
   async finish(blocks: Blocks, pace: Pace): Promise<ReadonlyMap<Block, Uint8Array>> {
     const moved =

@@ -2,7 +2,7 @@
  * The encoding of WAL records (docs/internals/file-format.md). Each write to disk appends one record. Numbers are
  * big-endian.
  *
- *     crc . version . flags . previous crc . member . cluster . incarnation . generation . compacted (index, term)
+ *     crc . version . flags . previous crc . member . cluster . incarnation . state number . compacted (index, term)
  *     . oldest record still needed . term . vote . commit . [truncation] . [install] . [rebase] . [seen members]
  *     . entries
  *
@@ -32,8 +32,8 @@ export interface MemberIdentity {
 
 export interface WalRecord {
   readonly identity: MemberIdentity;
-  /** The live state is in the directory `state-<generation>`. */
-  readonly generation: number;
+  /** The live state is in the directory `state-<number>`. */
+  readonly stateNumber: number;
   /** The last entry that was compacted out of the log. */
   readonly compacted: EntryId;
   /** Number of the oldest record that recovery needs. */
@@ -116,7 +116,7 @@ export function encodeRecord(
   view.setBigUint64(12, identity.memberId);
   view.setBigUint64(20, identity.clusterId);
   writeCounter(bytes, 28, identity.incarnation);
-  writeCounter(bytes, 36, record.generation);
+  writeCounter(bytes, 36, record.stateNumber);
   writeCounter(bytes, 44, record.compacted.index);
   writeCounter(bytes, 52, record.compacted.term);
   writeCounter(bytes, 60, record.oldest);
@@ -195,7 +195,7 @@ function readRecord(r: ByteReader): WalRecord {
   if (r.u16() !== 0) throw new RangeError("its header is malformed");
   r.u32(); // the checksum of the previous record
   const identity = { memberId: r.member(), clusterId: clusterId(r.u64()), incarnation: r.counter() };
-  const generation = r.counter();
+  const stateNumber = r.counter();
   const compacted = { index: logIndex(r.counter()), term: term(r.counter()) };
   const oldest = r.counter();
   const at = term(r.counter());
@@ -222,7 +222,7 @@ function readRecord(r: ByteReader): WalRecord {
   r.end();
   return {
     identity,
-    generation,
+    stateNumber,
     compacted,
     oldest,
     hardState,

@@ -99,7 +99,7 @@ export class Segments {
       options.segmentBytes,
       this.#current.bytes + REOPENED_GROWTH_FRACTION * options.segmentBytes,
     );
-    for (const { name, database, bytes, last } of found.slice(0, -1)) this.#seal({ name, database, bytes }, last);
+    for (const { name, database, bytes, last } of found.slice(0, -1)) this.#finish({ name, database, bytes }, last);
   }
 
   /**
@@ -112,7 +112,7 @@ export class Segments {
       if (this.#hasFailed) this.#next ??= await makeSegment(this.#o, this.#current.name + 1);
     }
     if (this.#next !== undefined) {
-      this.#seal(this.#current, number - 1);
+      this.#finish(this.#current, number - 1);
       this.#current = { name: this.#current.name + 1, database: this.#next, bytes: 0 };
       this.#o.values?.onCreated(this.#current.name, this.#next);
       this.#next = undefined;
@@ -167,7 +167,7 @@ export class Segments {
     await this.#current.database.close();
   }
 
-  #seal({ name, database, bytes }: Segment, last: number): void {
+  #finish({ name, database, bytes }: Segment, last: number): void {
     const close = async (): Promise<Database | undefined> => {
       if ((await this.#o.values?.onFull(name, bytes)) === false) return database;
       await database.close();

@@ -46,8 +46,8 @@ const BUFFER_BYTES_MAX = 4 << 20;
 export type WalBatch = Pick<PersistBatch, "hardState" | "truncateFrom" | "entries" | "install">;
 
 export interface AppendOptions {
-  /** The generation of the state that is live from this record on. An installed snapshot takes effect this way. */
-  readonly generation?: number | undefined;
+  /** The number of the state that is live from this record on. An installed snapshot takes effect this way. */
+  readonly stateNumber?: number | undefined;
   /** Members that were seen with data. This record lists them. */
   readonly seenMembers?: readonly MemberId[];
 }
@@ -82,7 +82,7 @@ interface RecordSpan {
 /** The state of the log. Recovery reads it from disk, and each append updates it. */
 export interface WalState {
   identity: MemberIdentity;
-  generation: number;
+  stateNumber: number;
   hardState: HardState;
   base: EntryId;
   last: EntryId;
@@ -131,8 +131,8 @@ export class Wal {
     this.#clock = clock;
   }
 
-  get generation(): number {
-    return this.#state.generation;
+  get stateNumber(): number {
+    return this.#state.stateNumber;
   }
 
   /**
@@ -207,7 +207,7 @@ export class Wal {
     state.hardState = hardState;
     state.seenMembers.clear();
     const batch = { hardState, truncateFrom: undefined, entries: [entry], install: base };
-    await this.#append(batch, { generation: state.generation }, applied);
+    await this.#append(batch, { stateNumber: state.stateNumber }, applied);
     return { hardState, base: state.base, entries: [entry], seenMembers: new Set(), rebasedFrom: applied };
   }
 
@@ -233,7 +233,7 @@ export class Wal {
       fail("V1", `term ${hardState.term} follows term ${state.hardState.term}`);
     }
     // One record must switch the log and the state: a log that begins after a snapshot fits only that snapshot's state.
-    if ((install === undefined) !== (options.generation === undefined)) fail("N10", "a snapshot without its state");
+    if ((install === undefined) !== (options.stateNumber === undefined)) fail("N10", "a snapshot without its state");
     state.hardState = hardState;
     if (install !== undefined) {
       state.base = { index: install.index, term: install.term };
@@ -241,7 +241,7 @@ export class Wal {
       state.spans = [];
       if (this.#compactTo !== undefined && this.#compactTo.index <= install.index) this.#compactTo = undefined;
     }
-    if (options.generation !== undefined) state.generation = options.generation;
+    if (options.stateNumber !== undefined) state.stateNumber = options.stateNumber;
     const first = entries[0]?.index;
     const truncateAt = Math.min(truncateFrom ?? Infinity, first ?? Infinity);
     if (truncateAt <= state.last.index) this.#truncateFrom(truncateAt);
@@ -276,7 +276,7 @@ export class Wal {
     }
     return {
       identity: state.identity,
-      generation: state.generation,
+      stateNumber: state.stateNumber,
       compacted: state.base,
       oldest: state.oldest,
       hardState,
@@ -509,7 +509,7 @@ class Replay {
     return {
       state: {
         identity: record.identity,
-        generation: record.generation,
+        stateNumber: record.stateNumber,
         hardState: record.hardState,
         base: this.#base,
         last: { index: last.index, term: last.term },

@@ -113,7 +113,7 @@ export class SimulatedCluster {
   /** The last membership change. The next change waits for it. */
   #changes: Promise<void> = Promise.resolve();
   #pendingChanges = 0;
-  #generations = 1;
+  #additions = 1;
   readonly #servers = new Map<string, Server>();
   readonly #partitions: (readonly [from: string, to: string])[] = [];
   readonly #clientHosts = new Map<string, ProcessWorld>();
@@ -396,8 +396,8 @@ export class SimulatedCluster {
       this.#tolerate(name, ["MEMBER_REMOVED"]);
       this.kill(name, "power loss");
       await this.#remove(name);
-      this.#generations += 1;
-      await this.#add(`${name.split("-", 1)[0]}-${this.#generations}`, this.#random() < 0.5);
+      this.#additions += 1;
+      await this.#add(`${name.split("-", 1)[0]}-${this.#additions}`, this.#random() < 0.5);
     });
   }
 
@@ -405,8 +405,8 @@ export class SimulatedCluster {
   async addTemporaryMember(durationMs: number): Promise<void> {
     if (this.#corruptMember !== undefined) return;
     await this.#change(undefined, async () => {
-      this.#generations += 1;
-      const name = `guest-${this.#generations}`;
+      this.#additions += 1;
+      const name = `guest-${this.#additions}`;
       await this.#add(name, true);
       await sleep(this.world.clock, durationMs);
       this.#tolerate(name, ["MEMBER_REMOVED"]);

@@ -2,8 +2,8 @@
 import { createContext } from "preact";
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
-import { connectWithObserver } from "../browser/connect.ts";
 import type { Client } from "../client/client.ts";
+import { connectWithObserver } from "../client/connect-browser.ts";
 import type { ClientEvent } from "../client/events.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
 import type { UiMode } from "../protocol/request-table.ts";

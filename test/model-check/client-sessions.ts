@@ -12,7 +12,7 @@ import type { PutRequest, Request } from "../../src/protocol/requests.ts";
 import type { Response, ResultOf } from "../../src/protocol/responses.ts";
 import { type Proposal, Proposals } from "../../src/replica/proposals.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
-import { decodeEntry, encodeEnvelope, sealEnvelope } from "../../src/state-machine/entry-codec.ts";
+import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
 import type { ClientChannel } from "../../src/transport/client-channel.ts";
@@ -226,7 +226,7 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
     const ref = this.#proposals.nextRef++;
     const command: Command =
       request.kind === "register" ? { kind: "clientRegister", id: ref * 10 + this.#member } : (request as Command);
-    const sealed = sealEnvelope({
+    const sealed = prepareEnvelope({
       ...envelopeOf(command, ref),
       ...{ proposer: memberId(this.#member), incarnation: this.#incarnation },
       ...operation,

@@ -16,7 +16,7 @@ import { Proposals } from "../../src/replica/proposals.ts";
 import { Reads } from "../../src/replica/reads.ts";
 import { LeaseExpirer } from "../../src/server/background/lease-expiry.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
-import { decodeEntry, encodeEnvelope, sealEnvelope } from "../../src/state-machine/entry-codec.ts";
+import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
 import { envelopeOf, MemoryState, openMachine, put } from "../support/state.ts";
 import { type Entry, Logs } from "./log.ts";
@@ -302,7 +302,7 @@ class Member implements Live<Input & Moment, Output> {
       const index = logIndex(this.#moment.next + this.#proposed.length);
       // The place in the log, so that equal logs have equal entries.
       const ref = 1_000 * now + index;
-      const sealed = sealEnvelope({ ...envelopeOf(command, ref), proposer: memberId(this.#id), user: SYSTEM_USER });
+      const sealed = prepareEnvelope({ ...envelopeOf(command, ref), proposer: memberId(this.#id), user: SYSTEM_USER });
       const proposal = proposals.add(sealed, Infinity, { resolve, reject }, { onlyInTerm });
       if (role !== "leader" || (onlyInTerm ?? now) !== now) {
         proposals.rejectWrongTerm(proposal);

@@ -703,7 +703,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "Flush.#persistDrops",
-        find: "if (block.noteCrc !== undefined) tally.subtractSealed(noteKey, block.noteCrc);",
+        find: "if (block.noteCrc !== undefined) tally.subtractByCrc(noteKey, block.noteCrc);",
         replace: "",
       },
     ],
@@ -1438,7 +1438,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "the proposer applies the caller's object, the others the bytes made of it",
     edits: [
       {
-        in: "sealEnvelope",
+        in: "prepareEnvelope",
         find: "user, command }",
         replace: "user, command: envelope.command }",
       },

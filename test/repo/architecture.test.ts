@@ -18,13 +18,13 @@ const LAYERS = [
   "src/node  src/testing  src/ui  src/browser.ts",
   "src/lifecycle",
   "src/autopilot",
-  "src/server  src/concurrency  src/browser",
+  "src/server  src/concurrency",
   "src/server/listeners  src/server/metrics",
   "src/server/etcd  src/server/services  src/server/watch",
   "src/server/auth  src/server/background  src/server/service.ts",
   "src/replica  src/client",
   "src/state-machine  src/health  src/backup",
-  "src/kv  src/lease  src/auth  src/storage  src/transport  src/lock-queue",
+  "src/kv  src/lease  src/storage  src/transport  src/lock-queue",
   "src/raft  src/protocol  src/platform",
   "src/base",
 ].map((line) => line.split("  "));
@@ -33,16 +33,16 @@ const LAYERS = [
 const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly because: string }[] = [
   {
     from: /^(ui|browser|concurrency|client|health|lock-queue|transport)\b/,
-    to: /^(server|replica|state-machine|kv|auth|storage|raft|lease)\//,
+    to: /^(server|replica|state-machine|kv|storage|raft|lease)\//,
     because: "clients and transports know nothing of a member's insides",
   },
   {
     from: /^server\/(listeners|etcd)\//,
-    to: /^(server\/(services|watch|auth|background)|replica|state-machine|kv|auth|raft|lease)\//,
+    to: /^(server\/(services|watch|auth|background)|replica|state-machine|kv|raft|lease)\//,
     because: "listeners reach the member only through server/service.ts",
   },
   {
-    from: /^(state-machine|kv|auth|health)\//,
+    from: /^(state-machine|kv|health)\//,
     to: /^(storage|raft|platform)\//,
     because: "pure code knows neither the disk nor Raft",
   },
@@ -52,9 +52,9 @@ const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly b
     because: "only entry points choose Node.js, so that everything else runs in the simulator and in browsers",
   },
   {
-    from: /^(?!(browser|(platform|transport)\/browser)\/)/,
+    from: /^(?!client\/connect-browser\.ts|(platform|transport)\/browser\/)/,
     to: /^(platform|transport)\/browser\//,
-    because: "only src/browser chooses the browser",
+    because: "only src/client/connect-browser.ts chooses the browser",
   },
 ];
 
@@ -127,7 +127,7 @@ const PURE: readonly Rule[] = [
 ];
 
 const PURE_FOLDERS =
-  /^src\/(base|protocol|raft|health|auth|kv|lease|state-machine)\/|^src\/autopilot\/(life|startup|decide|observer|zones|generations)\.|^src\/backup\/names\./;
+  /^src\/(base|protocol|raft|health|kv|lease|state-machine)\/|^src\/autopilot\/(decide|observer|zones)\.|^src\/lifecycle\/(state|transitions|situation|search|startup|generations|recovery|request-rules|shutdown|readiness|reasons)\.|^src\/backup\/names\./;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
   /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;
@@ -302,8 +302,8 @@ describe("architecture", () => {
 
   test("every file in src is reachable from the package's entry points", () => {
     const entries = ["index.ts", "testing/index.ts", "cli/main.ts", "browser.ts", "ui/start.ts", "ui/main.tsx"];
-    // The build for browsers uses these instead of larger modules.
-    const replacements = ["protocol/small-packr.ts", "browser/no-snapshots.ts"];
+    // The build for browsers uses this instead of a larger module.
+    const replacements = ["protocol/small-packr.ts"];
     const reached = new Set([...entries, ...replacements].map((file) => `src/${file}`));
     // The loop also visits what is added to the set meanwhile.
     for (const file of reached) {

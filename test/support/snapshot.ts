@@ -23,7 +23,7 @@ export async function stateOf(fill: (member: Member) => void): Promise<{ state: 
     ([name, value]) => [new Uint8Array(Buffer.from(name, "latin1")), value] as const,
   );
   await createState(disk, "state-1", at(member.machine.applied.index, 1), records, checksum);
-  return { state: await StateBackend.open({ disk, generation: 1, checksum }), member };
+  return { state: await StateBackend.open({ disk, stateNumber: 1, checksum }), member };
 }
 
 /** The whole file, as a client saves it. */

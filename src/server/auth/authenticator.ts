@@ -3,7 +3,6 @@
  * last correct password of each user. Otherwise applications that authenticate for each command would keep a CPU busy.
  */
 
-import { readToken, signToken, type TokenClaims } from "../../auth/tokens.ts";
 import { encodeUtf8, equalBytes, toHex } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
@@ -14,6 +13,7 @@ import { ANONYMOUS, type Bearer, type Identity, INVALID_AUTH_TOKEN } from "../..
 import type { Request } from "../../protocol/requests.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { User } from "../../state-machine/auth-records.ts";
+import { readToken, signToken, type TokenClaims } from "./tokens.ts";
 
 export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly replica: Replica;

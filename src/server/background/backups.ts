@@ -10,7 +10,7 @@ import type { SoftState } from "../../raft/ready.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
-import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY } from "../../state-machine/records.ts";
+import { decodeGeneration, FIRST_STATE_NUMBER, GENERATION_KEY } from "../../state-machine/records.ts";
 import { inspectSnapshot, snapshotFile } from "../../storage/snapshot-file.ts";
 import { BACKUP_FAILED, type TargetGuard, targetNotUsed } from "./target-guard.ts";
 
@@ -201,7 +201,7 @@ export class Backups implements ReplicaObserver {
     try {
       const head = await snapshotHeadOf(state, replica);
       const record = await state.read(GENERATION_KEY);
-      const { isSealed, markerTime } = record === undefined ? FIRST_GENERATION : decodeGeneration(record);
+      const { isSealed, markerTime } = record === undefined ? FIRST_STATE_NUMBER : decodeGeneration(record);
       if (isSealedElsewhere(markerTime, marker)) throw targetNotUsed("the data was sealed with another one");
       const { generation } = marker;
       const backup = { generation, isSealed, term: head.term, index: head.index, revision: head.revision, time };

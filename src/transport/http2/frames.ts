@@ -123,7 +123,7 @@ export class Http2FrameWriter {
       this.copy(bytes);
       return;
     }
-    this.#seal();
+    this.#endChunk();
     this.#chunks.push(bytes);
     this.length += bytes.length;
   }
@@ -136,7 +136,7 @@ export class Http2FrameWriter {
   }
 
   take(): Uint8Array[] {
-    this.#seal();
+    this.#endChunk();
     const chunks = this.#chunks;
     this.#chunks = [];
     this.length = 0;
@@ -145,12 +145,12 @@ export class Http2FrameWriter {
 
   #reserve(bytes: number): void {
     if (this.#at + bytes <= this.#slab.length) return;
-    this.#seal();
+    this.#endChunk();
     this.#slab = new Uint8Array(SLAB_BYTES);
     this.#from = this.#at = 0;
   }
 
-  #seal(): void {
+  #endChunk(): void {
     if (this.#at > this.#from) this.#chunks.push(this.#slab.subarray(this.#from, this.#at));
     this.#from = this.#at;
   }

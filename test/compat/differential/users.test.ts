@@ -86,7 +86,7 @@ const password = fc.constantFrom("x", "y", "");
 const key = fc.constantFrom("a", "b", "c", "d", "e").map(base64);
 const end = fc.constantFrom("", "b", "c", "e", "\0", "a\0").map(base64);
 const range = fc.record({ key, range_end: end });
-/** Each key has one range end. test/unit/auth/permissions.test.ts has the other cases. */
+/** Each key has one range end. test/unit/server/permissions.test.ts has the other cases. */
 const permission = fc
   .constantFrom(["a", ""], ["b", "d"], ["c", "\0"], ["d", "e"], ["\0", "\0"], ["e", "b"], ["", ""])
   .map(([from, to]) => ({ key: base64(from!), range_end: base64(to!) }));

@@ -7,7 +7,7 @@ import type { Disk } from "../../../src/platform/disk.ts";
 import { SnapshotReceiver } from "../../../src/storage/snapshot-stream.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { META_KEY } from "../../../src/storage/state-meta.ts";
-import { openRecord, RECORD_CRC_BYTES, sealRecord } from "../../../src/storage/state-record.ts";
+import { openRecord, RECORD_CRC_BYTES, withRecordCrc } from "../../../src/storage/state-record.ts";
 import type { DiskFactory } from "../../support/disks.ts";
 import { testSeed } from "../../support/seed.ts";
 import { at, checksum, payloadIn, revisionKey, writeRevision } from "../../support/storage.ts";
@@ -66,8 +66,8 @@ export function stateSuite(name: string, create: DiskFactory): void {
     let state: StateBackend;
     const opened = new Set<StateBackend>();
 
-    async function open(generation = 1): Promise<StateBackend> {
-      const backend = await StateBackend.open({ disk, generation, checksum });
+    async function open(stateNumber = 1): Promise<StateBackend> {
+      const backend = await StateBackend.open({ disk, stateNumber, checksum });
       opened.add(backend);
       // Some tests cause corruption. Their own scan detects it.
       await backend.scan(() => {}).catch(() => {});
@@ -139,7 +139,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
     });
 
     test("starts with its initial state", async () => {
-      expect([state.appliedIndex, state.appliedTerm, state.generation]).toEqual([5, 1, 1]);
+      expect([state.appliedIndex, state.appliedTerm, state.stateNumber]).toEqual([5, 1, 1]);
       expect(await scan(state)).toEqual(
         new Map([
           ["01000000000000000100000000", "r1"],
@@ -325,7 +325,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       ["a value cut short", lease(1), (stored: Uint8Array) => stored.subarray(0, 3)],
       ["a record that is gone", lease(1), () => undefined],
       ["a revision that is gone", revisionKey(1), () => undefined],
-      ["an older value of a record, whole", lease(1), () => sealRecord(lease(1), text("older"), checksum)],
+      ["an older value of a record, whole", lease(1), () => withRecordCrc(lease(1), text("older"), checksum)],
     ] as const)("the scan detects %s at every start", async (_what, key, change) => {
       await tamper(key, change);
       for (let start = 0; start < 2; start++) {
@@ -338,7 +338,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
     test("the scan detects an extra record, and one moved to another key", async () => {
       await tamper(lease(1), (stored) => stored);
       const database = await disk.openDatabase("state-1", { create: false });
-      await database.batch([{ kind: "put", key: lease(8), value: sealRecord(lease(8), text("x"), checksum) }], {
+      await database.batch([{ kind: "put", key: lease(8), value: withRecordCrc(lease(8), text("x"), checksum) }], {
         sync: true,
       });
       await database.close();
@@ -380,10 +380,10 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await tamper(META_KEY, (stored) => {
         const payload = stored.slice(4);
         payload[0] = 2;
-        return sealRecord(META_KEY, payload, checksum);
+        return withRecordCrc(META_KEY, payload, checksum);
       });
       await expect(open()).rejects.toMatchObject({ code: "FORMAT_TOO_NEW", details: { version: 2 } });
-      await tamper(META_KEY, () => sealRecord(META_KEY, Uint8Array.of(1, 2, 3), checksum));
+      await tamper(META_KEY, () => withRecordCrc(META_KEY, Uint8Array.of(1, 2, 3), checksum));
       await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
       await tamper(META_KEY, () => undefined);
       await expect(open()).rejects.toMatchObject({ code: "STATE_CORRUPT" });
@@ -401,7 +401,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         } = {},
       ): Promise<StateBackend> {
         const receiver = await SnapshotReceiver.begin(disk, {
-          generation: 2,
+          stateNumber: 2,
           session: more.session ?? SESSION,
           at: at(more.index ?? state.appliedIndex, more.term ?? state.appliedTerm),
           checksum,
@@ -454,7 +454,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
         expect(chunks.length).toBeGreaterThan(5);
         for (const chunk of chunks) expect(chunk.length).toBeLessThanOrEqual(64 << 10);
         const copy = await receive(chunks);
-        expect([copy.generation, copy.appliedIndex, copy.appliedTerm]).toEqual([2, 400, 2]);
+        expect([copy.stateNumber, copy.appliedIndex, copy.appliedTerm]).toEqual([2, 400, 2]);
         expect(await scan(copy)).toEqual(await scan(state));
         // The copy continues like the original, because the keyspace checksum was transferred too.
         writeRevision(copy, 401, text("next"));
@@ -530,7 +530,7 @@ export function stateSuite(name: string, create: DiskFactory): void {
       test("is not sent if the records do not match the state's checksum", async () => {
         await state.close();
         const database = await disk.openDatabase("state-1", { create: false });
-        await database.batch([{ kind: "put", key: lease(8), value: sealRecord(lease(8), text("x"), checksum) }], {
+        await database.batch([{ kind: "put", key: lease(8), value: withRecordCrc(lease(8), text("x"), checksum) }], {
           sync: true,
         });
         await database.close();
@@ -556,23 +556,23 @@ export function stateSuite(name: string, create: DiskFactory): void {
 
       test("removes the leftovers of an earlier attempt, but not an open database", async () => {
         const chunks = await chunksOf(state);
-        const half = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(5, 1), checksum });
+        const half = await SnapshotReceiver.begin(disk, { stateNumber: 2, session: 1, at: at(5, 1), checksum });
         await half.chunk((await chunksOf(state, 1))[0]!);
         // Like after a crash: the attempt was never cleaned up, and its database is no longer open.
         await half.abort();
         await disk.makeDirectory("state-3");
         await disk.makeDirectory("state-2.part.new");
         const second = await receive(chunks);
-        expect(second.generation).toBe(2);
+        expect(second.stateNumber).toBe(2);
         expect(await disk.list("")).toEqual(["state-1", "state-2"]);
         const third = await receive(chunks);
-        expect(third.generation).toBe(3);
+        expect(third.stateNumber).toBe(3);
         expect(await scan(second)).toEqual(await scan(third));
       });
     });
 
     test("golden bytes of a record", () => {
-      const stored = sealRecord(lease(1), text("first"), checksum);
+      const stored = withRecordCrc(lease(1), text("first"), checksum);
       expect(toHex(stored)).toBe("95fc04b86669727374");
       expect(openRecord(lease(1), stored, checksum)).toEqual(text("first"));
       expect(openRecord(lease(2), stored, checksum)).toBeUndefined();

@@ -169,7 +169,7 @@ export async function expectReceivedEqualsRebuilt(from: CheckpointedStore, file:
   const loader = new SnapshotLoader(world);
   const snapshot = from.dir.state.snapshot();
   const onRecord = loader.record.bind(loader);
-  const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: snapshot, checksum, onRecord });
+  const receiver = await SnapshotReceiver.begin(disk, { stateNumber: 2, session: 1, at: snapshot, checksum, onRecord });
   for (let sent = 0; sent < file.length; sent += 5_003) await loader.checkpoint(file.subarray(sent, sent + 5_003));
   for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk);
   await snapshot.close();

@@ -91,7 +91,7 @@ test("a failed flush stops the member, and compacts nothing", async () => {
   const member = await leader();
   for (let i = 0; i < 20; i++) await member.done(`k${i}`);
   const { base } = member.raft.status();
-  member.disk.failNextWrite("DISK_FAILED", `state-${member.dir.state.generation}`);
+  member.disk.failNextWrite("DISK_FAILED", `state-${member.dir.state.stateNumber}`);
   await member.done("last", FLUSH_BYTES);
   await member.world.until(() => member.failures.length > 0, 10 * FLUSH_MS);
   expect(member.failures).toEqual([expect.objectContaining({ code: "DISK_FAILED" })]);

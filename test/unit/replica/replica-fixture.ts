@@ -18,7 +18,7 @@ import { CONF_KEY, loadStateMachine } from "../../../src/replica/loading.ts";
 import { type Proposal, Proposals } from "../../../src/replica/proposals.ts";
 import { Reads } from "../../../src/replica/reads.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
-import { sealEnvelope } from "../../../src/state-machine/entry-codec.ts";
+import { prepareEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../../src/state-machine/state-machine.ts";
 import { createDataDir, type DataDir, openDataDir } from "../../../src/storage/data-dir.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
@@ -165,9 +165,9 @@ export class ReplicaFixture {
   }
 
   propose(command: Command, deadline = this.world.clock.now() + 60_000): Proposed {
-    const sealed = sealEnvelope({ ...envelopeOf(command), ref: this.proposals.nextRef++ }, this.#slab);
+    const prepared = prepareEnvelope({ ...envelopeOf(command), ref: this.proposals.nextRef++ }, this.#slab);
     const caller = deferred<Applied>();
-    const proposal = this.proposals.add(sealed, deadline, caller);
+    const proposal = this.proposals.add(prepared, deadline, caller);
     this.driver.propose(proposal);
     return { proposal, applied: caller.promise };
   }

@@ -56,9 +56,9 @@ async function rig(
   const keyOf = (i: number): Uint8Array => Uint8Array.of(KEY_SPACE.conf, i);
   const records = Array.from({ length: 40 }, (_, i) => [keyOf(i), new Uint8Array(60_000)] as const);
   await world.settle(createState(sending.disk, "state-1", at(50, 2), records, checksum));
-  const state = await world.settle(StateBackend.open({ disk: sending.disk, generation: 1, checksum }));
+  const state = await world.settle(StateBackend.open({ disk: sending.disk, stateNumber: 1, checksum }));
   const reception = new SnapshotAcceptor(receiving, STALL_MS, {
-    generation: () => 1,
+    stateNumber: () => 1,
     installing: () => false,
     applied: () => at(1, 1).index,
     onContact: () => {},

@@ -15,8 +15,8 @@ import {
   encodeEntry,
   encodeEnvelope,
   GROUP_REQUESTS_MAX,
+  prepareEnvelope,
   requestsIn,
-  sealEnvelope,
 } from "../../../src/state-machine/entry-codec.ts";
 import { expectGoldenLines } from "../../support/golden.ts";
 import { deleteRange, put, txn } from "../../support/requests.ts";
@@ -143,9 +143,9 @@ describe("the proposer", () => {
     fc.assert(
       fc.property(envelope, (one) => {
         const given = structuredClone(one);
-        const sealed = sealEnvelope(given);
+        const prepared = prepareEnvelope(given);
         scribble(given.command);
-        expect(sealed.envelope).toEqual(decodeEnvelope(sealed.data));
+        expect(prepared.envelope).toEqual(decodeEnvelope(prepared.data));
       }),
       { seed },
     );
@@ -159,7 +159,7 @@ describe("the proposer", () => {
   ])("proposes no entry that would stop the members that apply it: %s", (_, command) => {
     const numbers = { clientId: 0, sequence: 0, lowestUnacknowledged: 0 };
     const given = { proposer: memberId(1n), incarnation: 1, ref: 1, ...numbers, user: 0 };
-    expect(() => sealEnvelope({ ...given, command: command as Command })).toThrow(
+    expect(() => prepareEnvelope({ ...given, command: command as Command })).toThrow(
       expect.objectContaining({ code: "INVALID_REQUEST", outcome: "rejected" }),
     );
   });
@@ -203,7 +203,7 @@ test("a client's request bytes go into the log unchanged", () => {
   fc.assert(
     fc.property(put, (request) => {
       const sent = Uint8Array.from(encodeRequest(request));
-      const { data, envelope } = sealEnvelope(envelopeOf(request), new Slab(), sent);
+      const { data, envelope } = prepareEnvelope(envelopeOf(request), new Slab(), sent);
       expect(equalBytes(data.subarray(-sent.length), sent)).toBe(true);
       expect(envelope.command).toEqual(plain(request));
     }),
@@ -240,7 +240,7 @@ describe("round trip", () => {
     });
     const deepest = envelopeOf(nested(TXN_DEPTH_MAX));
     expect(decodeEnvelope(encodeEnvelope(deepest))).toEqual(deepest);
-    expect(() => sealEnvelope(envelopeOf(nested(TXN_DEPTH_MAX + 2)))).toThrow("nested too deeply");
+    expect(() => prepareEnvelope(envelopeOf(nested(TXN_DEPTH_MAX + 2)))).toThrow("nested too deeply");
   });
 });
 

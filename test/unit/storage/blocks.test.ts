@@ -4,7 +4,7 @@ import { encodeUtf8, get32, toHex } from "../../../src/base/bytes.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { Blocks, Packer, recordIn, Unpacker } from "../../../src/storage/blocks.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
-import { openRecord, RECORD_CRC_BYTES, sealRecord, withHeadroom } from "../../../src/storage/state-record.ts";
+import { openRecord, RECORD_CRC_BYTES, withHeadroom, withRecordCrc } from "../../../src/storage/state-record.ts";
 import { FastClock } from "../../support/clock.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { seededRandom } from "../../support/random.ts";
@@ -49,7 +49,7 @@ describe("blocks of revisions", () => {
       "a1",
       "",
     ]);
-    expect(records[2]).toEqual([revisionKey(10), sealRecord(revisionKey(10), one, checksum)]);
+    expect(records[2]).toEqual([revisionKey(10), withRecordCrc(revisionKey(10), one, checksum)]);
     const run = blocks[0]!;
     run.drop(2, 18);
     expect([toHex(run.noteKey), toHex(run.note.subarray(RECORD_CRC_BYTES))]).toEqual([
@@ -139,7 +139,7 @@ describe("blocks of revisions", () => {
     await createState(disk, "state-1", at(1, 1), [], checksum);
     const live = new Set(Array.from({ length: 100 }, (_, i) => i + 1));
     for (let index = 2; ; index++) {
-      const state = await StateBackend.open({ disk, generation: 1, checksum });
+      const state = await StateBackend.open({ disk, stateNumber: 1, checksum });
       const found: number[] = [];
       await expect(state.scan((key) => void found.push(get32(key, 5)))).resolves.toBeUndefined();
       expect(found).toEqual(index === 2 ? [] : [...live]);

@@ -138,7 +138,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     await append(dir, acked, 1, 4);
     await dir.state.flush(at(3, 1));
     const receiver = await SnapshotReceiver.begin(disk, {
-      generation: 2,
+      stateNumber: 2,
       session: 3,
       at: at(SNAPSHOT_AT, 1),
       checksum,
@@ -147,7 +147,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     const state: StateBackend = await receiver.finish();
     acked.tried = SNAPSHOT_AT;
     await dir.wal.append(batch(hard(1, SNAPSHOT_AT), { install: { ...at(SNAPSHOT_AT, 1), conf }, entries: [] }), {
-      generation: state.generation,
+      stateNumber: state.stateNumber,
     });
     acked.installed = SNAPSHOT_AT;
     acked.last = SNAPSHOT_AT;
@@ -185,7 +185,7 @@ async function check(disk: MemoryDisk, acked: Acknowledged): Promise<void> {
   expect(dir.identity.incarnation).toBeGreaterThan(acked.incarnation);
   expect(dir.recovered.hardState.commit).toBeLessThanOrEqual(last);
   expectRecords(records, last);
-  expect(await disk.list("")).toEqual([`state-${dir.state.generation}`, "tail", "wal"]);
+  expect(await disk.list("")).toEqual([`state-${dir.state.stateNumber}`, "tail", "wal"]);
   await dir.close();
 }
 

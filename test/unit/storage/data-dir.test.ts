@@ -95,7 +95,7 @@ for (const [name, make] of DISKS) {
       await disk.remove("tail");
       expect(await probeDataDir(disk)).toBe("present");
       await disk.rename("state-1", "state-2");
-      // An interrupted creation cannot have a second generation.
+      // An interrupted creation cannot have a second state.
       await disk.makeDirectory("creating");
       expect(await probeDataDir(disk)).toBe("present");
     });
@@ -135,21 +135,21 @@ for (const [name, make] of DISKS) {
       await wal.append(batch(hard(1, 0), { entries: entries(1, 9, 1) }));
       await state.flush(at(4, 1));
       const snapshot = state.snapshot();
-      const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(4, 1), checksum });
+      const receiver = await SnapshotReceiver.begin(disk, { stateNumber: 2, session: 1, at: at(4, 1), checksum });
       for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk);
       await snapshot.close();
       const next = await receiver.finish();
       await next.flush(at(30, 2));
       await wal.append(batch(hard(2, 30), { install: { ...at(30, 2), conf }, entries: entries(31, 32, 2) }), {
-        generation: next.generation,
+        stateNumber: next.stateNumber,
       });
-      expect(wal.generation).toBe(2);
+      expect(wal.stateNumber).toBe(2);
       await next.close();
       await dir!.close();
       const again = await open();
       // The whole old log is gone, even above the snapshot's index (N9).
       expect(again.recovered).toMatchObject({ base: at(30, 2), entries: entries(31, 32, 2), hardState: hard(2, 30) });
-      expect([again.state.generation, again.state.appliedIndex]).toEqual([2, 30]);
+      expect([again.state.stateNumber, again.state.appliedIndex]).toEqual([2, 30]);
       expect(await disk.list("")).toEqual(["state-2", "tail", "wal"]);
     });
   });

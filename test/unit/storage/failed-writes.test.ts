@@ -215,7 +215,7 @@ describe(`in memory (seed ${seed})`, () => {
     const dir = await member(disk);
     await dir.state.flush(at(LAST, 1));
     const snapshot = dir.state.snapshot();
-    const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(LAST, 1), checksum });
+    const receiver = await SnapshotReceiver.begin(disk, { stateNumber: 2, session: 1, at: at(LAST, 1), checksum });
     disk.fillUp(100);
     const received = (async () => {
       for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk);
@@ -237,7 +237,7 @@ describe(`in memory (seed ${seed})`, () => {
       (_, i): StateRecord => [revisionKey(i + 1), new Uint8Array(64 << 10).fill(i)],
     );
     await createState(sender, "state-1", at(9, 1), records, checksum);
-    const source = await StateBackend.open({ disk: sender, generation: 1, checksum });
+    const source = await StateBackend.open({ disk: sender, stateNumber: 1, checksum });
     const snapshot = source.snapshot();
     const chunks: Uint8Array[] = [];
     for await (const chunk of snapshot.stream(1)) chunks.push(chunk);
@@ -249,7 +249,7 @@ describe(`in memory (seed ${seed})`, () => {
       disk.onStep = (what, path) => {
         if (what === "begin batch" && ++seen === nth) disk.failNextWrite("DISK_FAILED", path);
       };
-      const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(9, 1), checksum });
+      const receiver = await SnapshotReceiver.begin(disk, { stateNumber: 2, session: 1, at: at(9, 1), checksum });
       const end = await (async () => {
         for (const chunk of chunks) await receiver.chunk(chunk);
         return receiver.finish();
@@ -292,9 +292,9 @@ describe("on a real disk", () => {
         (_, i): StateRecord => [revisionKey(i + 2), new Uint8Array(900).fill(1)],
       );
       await createState(from, "state-1", at(9, 1), records, checksum);
-      const snapshot = (await StateBackend.open({ disk: from, generation: 1, checksum })).snapshot();
+      const snapshot = (await StateBackend.open({ disk: from, stateNumber: 1, checksum })).snapshot();
       const disk = new LosingDisk(root);
-      const receiver = await SnapshotReceiver.begin(disk, { generation: 2, session: 1, at: at(9, 1), checksum });
+      const receiver = await SnapshotReceiver.begin(disk, { stateNumber: 2, session: 1, at: at(9, 1), checksum });
       for await (const chunk of snapshot.stream(1, true)) await receiver.chunk(chunk.slice());
       await expect(receiver.finish().then((state) => state.close())).rejects.toMatchObject({ code: "DISK_FAILED" });
       expect(await disk.list("")).toEqual([]);

@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { KeyspaceChecksum } from "../../../src/storage/keyspace-checksum.ts";
-import { sealRecord } from "../../../src/storage/state-record.ts";
+import { withRecordCrc } from "../../../src/storage/state-record.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { testSeed } from "../../support/seed.ts";
 import { checksum, revisionKey } from "../../support/storage.ts";
@@ -17,11 +17,11 @@ function encoded(keyspaceChecksum: KeyspaceChecksum): Uint8Array {
 
 const lease = (id: number, value: number): readonly [Uint8Array, Uint8Array] => {
   const key = Uint8Array.of(2, id);
-  return [key, sealRecord(key, Uint8Array.of(value), checksum)];
+  return [key, withRecordCrc(key, Uint8Array.of(value), checksum)];
 };
 const revision = (main: number, sub = 0): readonly [Uint8Array, Uint8Array] => {
   const key = revisionKey(main, sub);
-  return [key, sealRecord(key, Uint8Array.of(main & 255), checksum)];
+  return [key, withRecordCrc(key, Uint8Array.of(main & 255), checksum)];
 };
 
 function checksumOf(records: readonly (readonly [Uint8Array, Uint8Array])[]): KeyspaceChecksum {

@@ -20,7 +20,7 @@ beforeEach(async () => {
 });
 
 async function open(): Promise<StateBackend> {
-  const state = await StateBackend.open({ disk, generation: 1, checksum });
+  const state = await StateBackend.open({ disk, stateNumber: 1, checksum });
   onTestFinished(() => state.close());
   await state.scan(() => {});
   return state;

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import type { DatabaseSnapshot } from "../../../src/platform/disk.ts";
 import { CHUNK_BYTES, decodeChunk, streamOf } from "../../../src/storage/snapshot-format.ts";
-import { sealRecord } from "../../../src/storage/state-record.ts";
+import { withRecordCrc } from "../../../src/storage/state-record.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { testSeed } from "../../support/seed.ts";
 import { checksum } from "../../support/storage.ts";
@@ -32,7 +32,7 @@ async function chunksOf(records: readonly (readonly [Uint8Array, Uint8Array])[],
 
 const record = (key: Uint8Array, payload: Uint8Array): readonly [Uint8Array, Uint8Array] => [
   key,
-  sealRecord(key, payload, checksum),
+  withRecordCrc(key, payload, checksum),
 ];
 
 describe("a snapshot's stream", () => {

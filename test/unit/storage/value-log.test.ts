@@ -49,7 +49,7 @@ function recordOf(payload: Uint8Array): RevisionRecord {
 
 async function open(disk: MemoryDisk): Promise<{ state: StateBackend; values: ValueLog }> {
   const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
-  const state = await StateBackend.open({ disk, generation: 1, checksum, values });
+  const state = await StateBackend.open({ disk, stateNumber: 1, checksum, values });
   return { state, values };
 }
 
@@ -83,7 +83,7 @@ async function streamed(snapshot: StateSnapshot): Promise<Model> {
   const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(1) });
   const found: Model = new Map();
   const receiver = await SnapshotReceiver.begin(disk, {
-    generation: 1,
+    stateNumber: 1,
     session: 4,
     at: snapshot,
     checksum,
@@ -574,7 +574,7 @@ describe(`large values (seed ${seed})`, () => {
       };
       return database;
     };
-    const state = await StateBackend.open({ disk, generation: 1, checksum, values });
+    const state = await StateBackend.open({ disk, stateNumber: 1, checksum, values });
     await state.scan(() => {});
     for (let main = 1; main <= 2_000; main++) {
       if (main % 4 === 0) writeLarge(state, main);
@@ -601,7 +601,7 @@ describe(`large values (seed ${seed})`, () => {
     await state.flush(at(1, 1));
     const chunks = state.snapshot().stream(1)[Symbol.asyncIterator]();
     await chunks.next();
-    const next = await StateBackend.open({ disk, generation: 2, checksum });
+    const next = await StateBackend.open({ disk, stateNumber: 2, checksum });
     await next.scan(() => {});
     next.replaces(state);
     await state.close();
@@ -625,7 +625,7 @@ describe(`large values (seed ${seed})`, () => {
     const { state, values } = await open(disk);
     await state.scan(() => {});
     expect(state.readRevision(1, 0)?.length).toBe(RECORD_BYTES);
-    const next = await StateBackend.open({ disk, generation: 2, checksum });
+    const next = await StateBackend.open({ disk, stateNumber: 2, checksum });
     await next.scan(() => {});
     next.replaces(state);
     await state.close();

@@ -20,7 +20,7 @@ const KEY = recordKey(0x0102_0304_0506);
 
 const plain: WalRecord = {
   identity,
-  generation: 1,
+  stateNumber: 1,
   compacted: at(0, 0),
   oldest: 1,
   hardState: hard(0, 0),
@@ -31,7 +31,7 @@ const plain: WalRecord = {
 };
 const full: WalRecord = {
   identity: { memberId: memberId(0xfedc_ba98_7654_3210n), clusterId: clusterId(2n), incarnation: 3 },
-  generation: 4,
+  stateNumber: 4,
   compacted: at(5, 6),
   oldest: 7,
   hardState: hard(8, 9, 0xffff_ffff_ffff_ffffn),
@@ -49,7 +49,7 @@ const list = fc.array(id, { maxLength: 4 });
 const record: fc.Arbitrary<WalRecord> = fc
   .record({
     identity: fc.record({ memberId: id, clusterId: id.map((n) => clusterId(n)), incarnation: counter }),
-    generation: counter,
+    stateNumber: counter,
     compacted: position,
     oldest: counter,
     hardState: fc.record({
@@ -98,7 +98,7 @@ describe("a WAL record", () => {
         "00000000000000a1", // member
         "00000000000000c1", // cluster
         "0000000000000000", // incarnation
-        "0000000000000001", // generation
+        "0000000000000001", // state number
         "00000000000000000000000000000000", // compacted: index, term
         "0000000000000001", // oldest
         "000000000000000000000000000000000000000000000000", // term, vote, commit
@@ -174,7 +174,7 @@ describe("a WAL record", () => {
   });
 
   /** Changes the bytes and recomputes the checksum, so that only the structure reveals the corruption or writer bug. */
-  function sealed(bytes: Uint8Array, change: (bytes: Uint8Array) => void): Uint8Array {
+  function withCrc(bytes: Uint8Array, change: (bytes: Uint8Array) => void): Uint8Array {
     const wrong = bytes.slice();
     change(wrong);
     const view = new DataView(wrong.buffer);
@@ -184,7 +184,7 @@ describe("a WAL record", () => {
 
   test("a newer version is distinguished from corruption", () => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
-    const newer = sealed(bytes, (wrong) => {
+    const newer = withCrc(bytes, (wrong) => {
       wrong[4] = RECORD_VERSION + 1;
     });
     expect(decodeRecord(KEY, newer, checksum)).toEqual({ kind: "newer", version: RECORD_VERSION + 1 });
@@ -201,7 +201,7 @@ describe("a WAL record", () => {
     ["more entries than there is room for", (bytes) => bytes.fill(0xff, bytes.length - 40, bytes.length - 36)],
   ])("%s is corruption although the checksum matches", (_what, change) => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
-    expect(decodeRecord(KEY, sealed(bytes, change), checksum).kind).toBe("corrupt");
+    expect(decodeRecord(KEY, withCrc(bytes, change), checksum).kind).toBe("corrupt");
   });
 
   test(`decode after encode is identity (seed ${seed})`, () => {
@@ -223,7 +223,7 @@ describe("a WAL record", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 220 }), fc.boolean(), (bytes, fits) => {
         if (fits && bytes.length >= 12) bytes[4] = RECORD_VERSION;
-        const given = fits && bytes.length >= 12 ? sealed(bytes, () => {}) : bytes;
+        const given = fits && bytes.length >= 12 ? withCrc(bytes, () => {}) : bytes;
         expect(["corrupt", "newer", "record"]).toContain(decodeRecord(KEY, given, checksum).kind);
       }),
       { seed, numRuns: 2_000 },

@@ -5,8 +5,8 @@
  * A token contains the user number and the password number. It becomes invalid when it expires, when the user is
  * deleted, when the password is changed, or when authentication is enabled again.
  */
-import { encodeUtf8, toHex } from "../base/bytes.ts";
-import type { ClusterId } from "../base/ids.ts";
+import { encodeUtf8, toHex } from "../../base/bytes.ts";
+import type { ClusterId } from "../../base/ids.ts";
 
 /** HMAC-SHA-256. */
 type Hmac = (key: Uint8Array, data: Uint8Array) => Uint8Array;

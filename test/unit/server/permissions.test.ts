@@ -1,9 +1,9 @@
 /** Checks merged permissions against a naive model that enumerates every key. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { mergePermissions } from "../../../src/auth/permissions.ts";
 import type { Permission } from "../../../src/protocol/permission.ts";
 import { spanOf, TOP } from "../../../src/protocol/range.ts";
+import { mergePermissions } from "../../../src/state-machine/permitted-ranges.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes } from "../../support/state.ts";
 

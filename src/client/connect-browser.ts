@@ -1,13 +1,13 @@
 /** `connect` for browsers, Deno, Bun and edge runtimes, over their built-in `WebSocket`. */
 import { check, object, type Schema } from "../base/validate.ts";
-import { endpointUrl } from "../client/addresses.ts";
-import { type Client, openClient } from "../client/client.ts";
-import { CONNECTION, type ConnectionOptions, channelOptions } from "../client/connection.ts";
-import type { ClientObserver } from "../client/events.ts";
 import { WebClock } from "../platform/browser/clock.ts";
 import { webRandom } from "../platform/browser/random.ts";
 import { dialWebSocket } from "../transport/browser/websocket.ts";
 import { connectChannel } from "../transport/client-channel.ts";
+import { endpointUrl } from "./addresses.ts";
+import { type Client, openClient } from "./client.ts";
+import { CONNECTION, type ConnectionOptions, channelOptions } from "./connection.ts";
+import type { ClientObserver } from "./events.ts";
 
 /** Options of `connect()`. */
 export type ConnectOptions = ConnectionOptions;
