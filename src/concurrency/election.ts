@@ -42,8 +42,8 @@ export interface LeaderResponse {
  * or its session ends. Applications that use etcd's concurrency package can campaign in the same election.
  *
  * **After a process pause, a leader may not know yet that it has been replaced.** To fence off its late writes, put
- * them in a transaction with the condition `isLeader()`. Other systems can check the fencing token, `fencingToken`: each
- * leader has a higher token than all earlier leaders.
+ * them in a transaction with the condition `isLeader()`. In another database, store `fencingToken` with each read and
+ * each write, and reject lower tokens (docs/guide/fencing.md).
  *
  * @example
  * await using session = await Session.open(client, { ttl: 10 });

@@ -178,7 +178,10 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
 
 /** A handle to an exclusive lock or a leadership, with its own session. */
 export class LockHandle<Condition = Compare> extends SharedLockHandle<Condition> {
-  /** The fencing token. Each holder has a higher token than all earlier holders of the same name. */
+  /**
+   * The fencing token. Each holder has a higher token than all earlier holders of the same name. In another database,
+   * store it with each read and each write, and reject lower tokens (docs/guide/fencing.md). It needs 64 bits there.
+   */
   readonly fencingToken: Revision = this.token;
 }
 

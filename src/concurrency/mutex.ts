@@ -19,8 +19,8 @@ import { type Session, sessionSchema } from "./session.ts";
  * last `unlock` releases it. If two tasks of one process need mutual exclusion, give each its own session.
  *
  * **After a process pause, a holder may not know yet that it has lost the lock.** To fence off its late writes, put
- * them in a transaction with the condition `isOwner()`. Other systems can check the fencing token, `fencingToken`: each holder
- * has a higher token than all earlier holders.
+ * them in a transaction with the condition `isOwner()`. In another database, store `fencingToken` with each read and
+ * each write, and reject lower tokens (docs/guide/fencing.md).
  *
  * @example
  * await using session = await Session.open(client, { ttl: 10 });
