@@ -19,7 +19,7 @@ export interface LockStatusOptions extends RequestOptions {
 export interface LockQueueEntry {
   /** The key in the queue, with its lease. In an election, the value is the candidate's. */
   readonly kv: StoredKeyValue;
-  /** The id of the process. Undefined if the value does not have it, as for browsers, elections and etcd's clients. */
+  /** The id of the process. Undefined if the value does not have it, as for browsers, etcd's clients and candidates with their own value. */
   readonly pid: number | undefined;
   /** The host name of that process. */
   readonly host: string | undefined;

@@ -29,7 +29,7 @@ export interface LockOptions extends WaitOptions {
 }
 
 export interface LeadershipOptions extends LockOptions {
-  /** The value that observers of the election see while this process is the leader. Default: empty. */
+  /** The value that observers of the election see while this process is the leader. Default: `pid@host`, as for a lock. */
   readonly value?: string | Uint8Array | undefined;
 }
 
@@ -331,7 +331,7 @@ export async function withLeadership<T>(
   const { signal } = options;
   const [own, value] = [
     unshared(bytesOf(name, "name of an election")),
-    unshared(bytesOf(options.value ?? "", "value")),
+    unshared(bytesOf(options.value ?? client.host.holder, "value")),
   ];
   const campaign = async (): Promise<LockHandle> => {
     using context = new ClientCallContext(client, waitOf(options));

@@ -11,7 +11,7 @@ export function autopilotOf(members: readonly MemberStats[]): AutopilotStatus | 
 /** Such as "swapped web-2 for web-4: web-2 is shutting down". */
 export function describeStep({ action, name, replaces, reason }: AutopilotStep): string {
   const steps = {
-    add: `added ${name} as a learner`,
+    add: `added ${name}`,
     promote: `promoted ${name} to a voter`,
     swap: `swapped ${replaces} for ${name}`,
     remove: `removed ${name}`,

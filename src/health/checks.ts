@@ -449,9 +449,13 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
 /**
  * Runs the health checks. Returns the issues, worst first, or an empty list if the cluster is healthy. `members` is the
  * result of `client.stats()`. If no member has responded, `members` is empty, and `triedHosts` lists the hosts that the
- * caller tried.
+ * caller tried. With `endpoints`, each suggested command that calls the cluster passes them as `--endpoints`.
  */
-export function checkHealth(members: readonly MemberStats[], triedHosts: readonly string[] = []): HealthIssue[] {
+export function checkHealth(
+  members: readonly MemberStats[],
+  triedHosts: readonly string[] = [],
+  endpoints: readonly string[] = [],
+): HealthIssue[] {
   const responding = members.filter((one): one is Responding => one.now !== undefined);
   const revision = Math.max(0, ...responding.map(({ now }) => now.revision));
   const hosts = members.length > 0 ? members.flatMap(hostsOf) : triedHosts;
@@ -465,9 +469,10 @@ export function checkHealth(members: readonly MemberStats[], triedHosts: readonl
         const { command, runOnMember }: Case = isAutomatic ? { command: STATUS } : found;
         const name = member === undefined ? undefined : nameOf(member);
         const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...placeholders };
+        const complete = withEndpoints(isLocal ? withoutSystemd(command, name, responding) : command, endpoints);
         return {
           ...{ id, severity, member: name, action: isAutomatic ? autopilotAction : action },
-          command: isLocal ? withoutSystemd(command, name, responding) : command,
+          command: isLocal ? withOwnCommand(complete, responding) : complete,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
         };
@@ -515,10 +520,15 @@ function withoutSystemd(command: string, name: string | undefined, responding: r
   if (command === START) {
     if (responding.length === 0) return "quorate cluster";
     const start = responding.flatMap(({ starts = [] }) => starts).find((each) => each.name === name);
-    return start?.command ?? withOwnCommand(STATUS, responding);
+    return start?.command ?? STATUS;
   }
   const [first = ""] = command.split(` && ${RESTART}`);
-  return withOwnCommand(first.includes("systemctl") ? "quorate top" : first, responding);
+  return first.includes("systemctl") ? "quorate top" : first;
+}
+
+function withEndpoints(command: string, endpoints: readonly string[]): string {
+  const callsCluster = /^quorate (status|top|compaction|member|snapshot)\b/.test(command);
+  return callsCluster && endpoints.length > 0 ? `${command} --endpoints ${endpoints.join()}` : command;
 }
 
 /** Replaces `quorate` with the command by which it is invoked on the members' machine. */

@@ -1,6 +1,7 @@
 /** The part of the "Cluster" view about the autopilot: the standbys, the spares, and the last steps with their reasons. */
 import { describeAutopilot, describeStep } from "../health/autopilot.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
+import { Prose } from "./prose.tsx";
 import { timeOfDay } from "./text.ts";
 
 export function Autopilot({ status }: { readonly status: AutopilotStatus | undefined }) {
@@ -9,7 +10,10 @@ export function Autopilot({ status }: { readonly status: AutopilotStatus | undef
   return (
     <section aria-label="Autopilot">
       <div class="section-header">
-        <h2>Autopilot</h2> <span class="muted">{describeAutopilot(status)}</span>
+        <h2>Autopilot</h2>{" "}
+        <span class="muted">
+          <Prose text={describeAutopilot(status)} />
+        </span>
       </div>
       {standbys.length + spares.length + steps.length > 0 && (
         <ul class="card autopilot">

@@ -6,9 +6,10 @@ import { describeBackups } from "../health/backup.ts";
 import { checkHealth } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
 import { Autopilot } from "./autopilot.tsx";
-import { chartData, type Metric } from "./chart-data.ts";
+import { chartData, latencyMs, type Metric, pathOf } from "./chart-data.ts";
 import { HealthIssues, sentence } from "./health-issues.tsx";
 import { useQueryParam } from "./location.ts";
+import { Prose } from "./prose.tsx";
 import { ErrorBanner, useQuery, useSession } from "./session.tsx";
 import { bytes, duration, formatCount, NO_VALUE, pluralize, timeOfDay } from "./text.ts";
 
@@ -24,6 +25,12 @@ const nameOf = ({ member }: MemberStats): string => member.name || member.id.toS
 
 const byName = (members: readonly MemberStats[]): readonly MemberStats[] =>
   [...members].sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+
+/** The client addresses of the members that respond. The page's own address may be that of a proxy. */
+const endpointsOf = (members: ClusterStats): readonly string[] =>
+  members
+    .flatMap(({ member, now }) => (now === undefined ? [] : member.clientUrls.slice(0, 1)))
+    .map((url) => url.replace(/^ws:\/\//, ""));
 
 export function Cluster() {
   const { isEtcd, disconnectedAt } = useSession();
@@ -42,7 +49,7 @@ export function Cluster() {
     );
   const members = response.at(-1)!;
   const leader = members.find(({ now }) => now?.isLeader === 1);
-  const issues = checkHealth(members);
+  const issues = checkHealth(members, [], endpointsOf(members));
   const worst = issues[0];
   const backups = describeBackups(members);
   const isStale = error !== undefined || disconnectedAt !== undefined;
@@ -128,13 +135,13 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
         <Plot
           title="p99 write latency"
           members={members}
-          of={({ writeP99Us }) => writeP99Us / 1_000}
+          of={({ writeP99Us }) => latencyMs(writeP99Us)}
           format={milliseconds}
         />
         <Plot
           title="p99 WAL fsync latency"
           members={members}
-          of={({ fsyncP99Us }) => fsyncP99Us / 1_000}
+          of={({ fsyncP99Us }) => latencyMs(fsyncP99Us)}
           format={milliseconds}
         />
         <Plot title="Memory" members={members} of={({ memoryBytes }) => memoryBytes} format={bytes} />
@@ -143,8 +150,8 @@ function StatsHistory({ responses }: { readonly responses: readonly ClusterStats
   );
 }
 
-/** 0 means that nothing was measured. */
-const milliseconds = (ms: number): string => (ms === 0 ? NO_VALUE : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`);
+const milliseconds = (ms: number | undefined): string =>
+  ms === undefined ? NO_VALUE : `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
 
 function faultToleranceText(members: readonly MemberStats[], leader: MemberStats): string {
   const voters = members.filter(({ member }) => !member.isLearner);
@@ -153,12 +160,12 @@ function faultToleranceText(members: readonly MemberStats[], leader: MemberStats
     tolerated > 0
       ? `The cluster tolerates ${pluralize(tolerated, "member failure")}.`
       : "If one more member fails, the cluster loses quorum.";
-  return `${nameOf(leader)} is the leader. ${next}`;
+  return `${nameOf(leader)} is the leader${voters.length === 1 ? ", and the only voter." : `. ${next}`}`;
 }
 
-/** A member's replication lag on a logarithmic scale: 0 is far behind, 1 is caught up. */
-const lagPosition = (behind: number): number => 1 - Math.min(1, Math.log10(1 + Math.max(0, behind)) / 5);
-const MARKS = [10_000, 1_000, 100, 10];
+/** A member's replication lag on a logarithmic scale: 0 is caught up, 1 is far behind. */
+const lagPosition = (behind: number): number => Math.min(1, Math.log10(1 + behind) / 5);
+const MARKS = [10, 100, 1_000, 10_000];
 
 function Members({
   members,
@@ -168,6 +175,7 @@ function Members({
   readonly leader: MemberStats | undefined;
 }) {
   const { isEtcd } = useSession();
+  const standbys = autopilotOf(members)?.standbys ?? [];
   const last = leader?.now?.lastIndex ?? Math.max(...members.map(({ now }) => now?.lastIndex ?? 0));
   return (
     <table class="card members">
@@ -202,7 +210,7 @@ function Members({
                 <i aria-hidden="true" />
                 <b>{nameOf(stats)}</b>
                 {stats === leader && <span class="chip leader">leader</span>}
-                {member.isLearner && <span class="chip">learner</span>}
+                {member.isLearner && <span class="chip">{standbys.includes(member.name) ? "standby" : "learner"}</span>}
                 <small>{(member.clientUrls[0] ?? member.peerUrls[0])?.replace(/^\w+:\/\//, "")}</small>
               </td>
               <td>
@@ -213,11 +221,11 @@ function Members({
               </td>
               {now === undefined ? (
                 <td colSpan={4} class="muted">
-                  {error}
+                  <Prose text={error ?? ""} />
                 </td>
               ) : (
                 <>
-                  <td data-label="p99 WAL fsync">{isEtcd ? NO_VALUE : milliseconds(now.fsyncP99Us / 1_000)}</td>
+                  <td data-label="p99 WAL fsync">{isEtcd ? NO_VALUE : milliseconds(latencyMs(now.fsyncP99Us))}</td>
                   <td data-label="memory">{isEtcd ? NO_VALUE : bytes(now.memoryBytes)}</td>
                   <td data-label="DB size in use">
                     {bytes(now.dbSizeInUseBytes)}
@@ -258,19 +266,22 @@ const [WIDTH, HEIGHT] = [300, 90];
 function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
   const { series, latest } = chartData(members, of, leaderOnly);
   const points = series.flat();
-  const top = Math.max(0, ...points.map(({ value }) => value));
+  const values = points.flatMap(({ value }) => value ?? []);
+  const top = Math.max(0, ...values);
   const [from, to] = [Math.min(...points.map(({ time }) => time)), Math.max(...points.map(({ time }) => time))];
   const x = (time: number): number => (to === from ? 0 : ((time - from) / (to - from)) * WIDTH);
-  const hasValue = latest !== undefined && format(latest.value) !== NO_VALUE;
-  const maxText = points.length === 0 || format(top) === NO_VALUE ? "" : `max ${format(top)}`;
+  const y = (value: number): number => HEIGHT * (1 - value / (top || 1));
+  const maxText = values.length === 0 ? "" : `max ${format(top)}`;
   const clock = (time: number): string => timeOfDay(time).slice(0, 5);
   return (
     <figure class="plot">
       <figcaption>{title}</figcaption>
       <p>
-        <b>{hasValue ? format(latest.value) : NO_VALUE}</b>
-        {latest === undefined && <span class="muted"> no data yet</span>}
-        {hasValue && members.length > 1 && !leaderOnly && <span class="muted"> on {nameOf(latest.member)}</span>}
+        <b>{latest === undefined ? NO_VALUE : format(latest.value)}</b>
+        {latest === undefined && <span class="muted"> {points.length === 0 ? "no data yet" : "idle"}</span>}
+        {latest !== undefined && members.length > 1 && !leaderOnly && (
+          <span class="muted"> on {nameOf(latest.member)}</span>
+        )}
       </p>
       <svg
         viewBox={`0 -4 ${WIDTH} ${HEIGHT + 8}`}
@@ -280,16 +291,7 @@ function Plot({ title, members, leaderOnly = false, of, format }: PlotProps) {
       >
         <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}`} />
         {series.map((line, i) => (
-          <path
-            key={i}
-            class={`m${i % 5}`}
-            d={line
-              .map(
-                ({ time, value }, n) =>
-                  `${n === 0 ? "M" : "L"}${x(time).toFixed(1)} ${(HEIGHT * (1 - value / (top || 1))).toFixed(1)}`,
-              )
-              .join("")}
-          />
+          <path key={i} class={`m${i % 5}`} d={pathOf(line, x, y)} />
         ))}
       </svg>
       {points.length > 0 && (

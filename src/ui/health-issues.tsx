@@ -1,6 +1,7 @@
 /** The list of health issues, the most severe first, each with a command that helps. */
 import { useRef, useState } from "preact/hooks";
 import type { HealthIssue } from "../health/checks.ts";
+import { Prose } from "./prose.tsx";
 import { useSession } from "./session.tsx";
 
 /** An issue that several members have is shown once, with their names. */
@@ -15,7 +16,9 @@ export function HealthIssues({ issues }: { readonly issues: readonly HealthIssue
           {others.length > 0 && (
             <span class="muted"> Also affects {others.map(({ member }) => member).join(" and ")}.</span>
           )}
-          <p class="muted">{first!.action}</p>
+          <p class="muted">
+            <Prose text={first!.action} />
+          </p>
           {/* The commands apply only to quorate members. */}
           {[...new Set(isEtcd ? [] : [first!, ...others].map(({ command }) => command))].map((command) => (
             <Command

@@ -2,8 +2,10 @@
 import { useRef } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
+import type { RequestOptions } from "../client/kv.ts";
 import { lockStatus } from "../concurrency/lock-status.ts";
 import { READERS } from "../lock-queue/sharing.ts";
+import type { LeaseDetails } from "../protocol/responses.ts";
 import { useRevisionSamples } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
@@ -17,6 +19,8 @@ const NO_LEADER_TIMEOUT_MS = 1_000;
 const MAX_QUEUES = 50;
 const MAX_LEASES = 50;
 const MAX_WAITERS = 20;
+/** The view lists the keys of a lease only up to this number. A lock has at most 64 names. */
+const MAX_KEYS_OF_LEASE = 100;
 
 interface QueuedSession {
   readonly label: string;
@@ -71,18 +75,43 @@ async function heldSince(client: Client, name: Uint8Array, fencingToken: number,
   return undefined;
 }
 
+/** The prefix of the queue in which this key of a lease waits. `undefined` for other keys. */
+function queueOf(lease: bigint, key: Uint8Array | undefined): Uint8Array | undefined {
+  const end = suffix(lease);
+  // A lock has a name.
+  if (key === undefined || key.length <= end.length || !toAddress(key).endsWith(end)) return undefined;
+  return key.subarray(0, key.length - end.length + 1);
+}
+
+/**
+ * Finds the queues in which these leases have keys, by their address. The list of leases shows only one key of each, but
+ * a lock may have several names, and a session several locks. Each such lease costs a request, so their number is limited.
+ */
+async function findQueues(client: Client, leases: readonly LeaseDetails[], options: RequestOptions) {
+  const names = new Map<string, Uint8Array>();
+  const add = (lease: bigint, key: Uint8Array | undefined): void => {
+    const name = queueOf(lease, key);
+    if (name !== undefined) names.set(toAddress(name), name);
+  };
+  for (const { id, key } of leases) add(id, key);
+  const hasLock = ({ id, key }: LeaseDetails): boolean => queueOf(id, key) !== undefined;
+  const withSeveral = leases.filter(({ keys }) => keys > 1).sort((a, b) => Number(hasLock(b)) - Number(hasLock(a)));
+  const listed = withSeveral.filter(({ keys }) => keys <= MAX_KEYS_OF_LEASE).slice(0, MAX_LEASES);
+  await Promise.all(
+    listed.map(async ({ id }) => {
+      const lease = await client.lease.timeToLive(id, { ...options, keys: true }).catch(ignorePermissionDenied);
+      for (const key of lease?.keys ?? []) add(id, key);
+    }),
+  );
+  return { names, isIncomplete: withSeveral.some((lease) => hasLock(lease) && !listed.includes(lease)) };
+}
+
 /** `known` has the queues of the last response. */
 async function read(client: Client, { isEtcd, leader }: UiSession, known: readonly Queue[], signal: AbortSignal) {
   const timeoutMs = leader === undefined && !isEtcd ? NO_LEADER_TIMEOUT_MS : REFRESH_MS;
   const { header, leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
-  const names = new Map<string, Uint8Array>();
-  for (const { id, key } of leases) {
-    // A lock has a name.
-    if (key === undefined || key.length <= suffix(id).length || !toAddress(key).endsWith(suffix(id))) continue;
-    const name = key.subarray(0, key.length - suffix(id).length + 1);
-    names.set(toAddress(name), name);
-  }
+  const { names, isIncomplete } = await findQueues(client, leases, { signal, timeoutMs });
   const queues = [...names.keys()]
     .sort()
     .slice(0, MAX_QUEUES)
@@ -103,7 +132,7 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
       const same =
         isEtcd || permits !== undefined
           ? { since: undefined }
-          : known.find((queue) => queue.fencingToken === fencingToken);
+          : known.find((queue) => queue.fencingToken === fencingToken && toAddress(queue.name) === address);
       const since = same === undefined ? await heldSince(client, name, fencingToken, signal) : same.since;
       return {
         ...{ name, count, fencingToken, since, permits, holders },
@@ -119,7 +148,7 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
     });
   return {
     leases,
-    more,
+    more: more || isIncomplete,
     newest: { time: Date.now(), revision: header.revision },
     queues: (await Promise.all(queues)).filter((queue) => queue !== undefined),
     left: Math.max(0, names.size - MAX_QUEUES),

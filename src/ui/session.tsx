@@ -7,6 +7,7 @@ import { connectWithObserver } from "../client/connect-browser.ts";
 import type { ClientEvent } from "../client/events.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
 import type { UiMode } from "../protocol/request-table.ts";
+import { Prose } from "./prose.tsx";
 
 /** When the tab has been hidden for this long, the web UI closes its connection. */
 const HIDDEN_MS = 30_000;
@@ -190,7 +191,7 @@ export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   }, [mustLogIn]);
   return error === undefined || mustLogIn ? null : (
     <p class="banner" role="alert">
-      {error.message.replace(/^(quorate|etcdserver): /, "")}
+      <Prose text={error.message.replace(/^(quorate|etcdserver): /, "")} />
     </p>
   );
 }

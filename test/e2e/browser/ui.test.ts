@@ -3,12 +3,21 @@
  * no browser.
  */
 import { createServer } from "node:http";
+import { hostname } from "node:os";
 import { text } from "node:stream/consumers";
 import axe from "axe-core";
 import type { BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8, get32 } from "../../../src/base/bytes.ts";
-import { acquireLock, acquireSemaphore, type Client, connect, type Node, op } from "../../../src/index.ts";
+import {
+  acquireLock,
+  acquireSemaphore,
+  type Client,
+  connect,
+  type Node,
+  op,
+  withLeadership,
+} from "../../../src/index.ts";
 import { decodeRequest } from "../../../src/protocol/codec.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { CALL_HEADER, FROM_CLIENT } from "../../../src/transport/client-wire.ts";
@@ -16,7 +25,7 @@ import { decodeFrame } from "../../../src/transport/frame.ts";
 import { afterSwap } from "../../support/after-swap.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
-import { start } from "../../support/cli.ts";
+import { start, temporaryDir } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { EtcdUsers } from "../../support/etcd-users.ts";
 import { FilledCluster } from "../../support/filled-cluster.ts";
@@ -812,6 +821,42 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect(await autopilot.getByRole("listitem").first().textContent()).toMatch(/^c spare 127\.0\.0\.1:\d+$/);
     await page.evaluate(axe.source);
     expect(((await page.evaluate("axe.run()")) as axe.AxeResults).violations).toEqual([]);
+  });
+
+  test("the locks view shows each name of a lock, and the process that leads an election", async () => {
+    const { node, client } = await member();
+    await acquireLock(client, ["accounts/ada", "accounts/bob"]);
+    await withLeadership(client, "scheduler", async () => {
+      const page = await open(node, "locks");
+      await page.getByRole("heading", { name: "scheduler" }).waitFor();
+      const queues = await page.locator(".queue .key").allTextContents();
+      const holder = `${process.pid}@${hostname()}`;
+      expect(queues).toEqual(["accounts/ada", holder, "accounts/bob", holder, "scheduler", holder]);
+    });
+  });
+
+  test("the cluster view names a standby, draws no bar without lag, and suggests commands that reach the cluster", async () => {
+    const settings = { listenPeerUrl: "ws://127.0.0.1:0", backup: { url: `file:${temporaryDir()}` } };
+    const first = await openNode({ ...settings, name: "a", autopilot: true });
+    await first.ready();
+    const second = await openNode({ ...settings, name: "b", autopilot: { discovery: first.peerUrl } });
+    await second.ready();
+    const page = await open(first, "cluster");
+    const row = page.locator(".members tr", { hasText: "standby" });
+    await row.getByRole("img", { name: "0 entries behind" }).waitFor();
+    expect(await row.locator(".lag-bar span").getAttribute("style")).toBe("width: 0%;");
+    expect(await page.locator("main").textContent()).not.toContain("learner");
+    const endpoints = [first, second].map(({ clientUrl }) => clientUrl!.replace("ws://", "")).join();
+    const issue = page.locator(".health-issues li", { hasText: "tolerates no failure" });
+    await issue.getByText(`quorate status --endpoints ${endpoints}`).waitFor();
+  });
+
+  test("advice shows code without its backticks", async () => {
+    const node = await openNode({ listenPeerUrl: "ws://127.0.0.1:0" });
+    await node.client().members.add(["ws://127.0.0.1:1"], { isLearner: true });
+    const page = await open(node, "cluster");
+    const advice = page.locator(".health-issues p", { hasText: "Start it with join, or remove it." });
+    expect(await advice.locator("code").textContent()).toBe("join");
   });
 
   const LOOKS = [

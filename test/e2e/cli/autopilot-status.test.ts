@@ -9,7 +9,7 @@ test("after a swap", async () => {
   const { clientUrl } = await afterSwap();
   const run = async (...args: string[]) => (await quorate(["--endpoints", clientUrl!, ...args])).stdout;
   const steps =
-    /\nautopilot: target 1 voter, 0 standbys, 1 spare, tolerates no failure, nothing to do\n.+Z {2}added b as a learner: a is shutting down\n.+Z {2}swapped a for b: a is shutting down\n$/;
+    /\nautopilot: target 1 voter, 0 standbys, 1 spare, tolerates no failure, nothing to do\n.+Z {2}added b: a is shutting down\n.+Z {2}swapped a for b: a is shutting down\n$/;
 
   const status = await run("status");
   expect(status).toMatch(/^b +127\.0\.0\.1:\d+ +leader\nc +127\.0\.0\.1:\d+ +spare$/m);
