@@ -108,7 +108,8 @@ server.listen(Number(env.PORT ?? 8080), env.HOST, () => log("listening", { port:
 void openFlags();
 void runCron();
 
-for (const signal of ["SIGINT", "SIGTERM"]) {
+// nodemon restarts with SIGUSR2.
+for (const signal of ["SIGINT", "SIGTERM", "SIGUSR2"]) {
   process.once(signal, () => {
     stop.abort();
     // Give the vote away now, because an open request may outlast the grace period. The client keeps working.

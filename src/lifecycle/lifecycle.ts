@@ -538,7 +538,8 @@ function configOf(
     authority,
     policy: {
       listed,
-      voters: autopilot.voters ?? AUTOPILOT_DEFAULTS.voters,
+      // Without a peer address no other voter can join, so none is missing.
+      voters: peerUrl === undefined ? 1 : (autopilot.voters ?? AUTOPILOT_DEFAULTS.voters),
       standbys: autopilot.standbys ?? AUTOPILOT_DEFAULTS.standbys,
       swapAfterMs: autopilot.swapAfterMs ?? AUTOPILOT_DEFAULTS.swapAfterMs,
       stabilizationMs: autopilot.stabilizationMs ?? AUTOPILOT_DEFAULTS.stabilizationMs,

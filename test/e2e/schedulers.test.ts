@@ -18,11 +18,16 @@ const REPORTING = `import * as quorate from "quorate";
 const sendReport = (date) => console.log("ran reports/" + date.toISOString());
 const initializeOnce = (...args) => quorate.initializeOnce(...args).then(() => console.log("done " + args[1]));`;
 
+/** Reports each time that node-cron has finished or skipped a run. */
+const COORDINATOR_MAIN = `for (const event of ["execution:finished", "execution:skipped"])
+  for (const task of cron.getTasks().values()) task.on(event, ({ date }) => console.log("done reports/" + date.toISOString()));`;
+
 test.each([
-  ["node-cron", "js", ""],
-  ["NestJS", "typescript", NEST_MAIN],
-])("%s: two servers start a job, and one runs it", async (name, language, main) => {
-  const example = new RegExp(`^\`\`\`${language}\n([^]*?)^\`\`\`$`, "m").exec(GUIDE)![1]!;
+  ["node-cron", ""],
+  ["With node-cron's coordinator", COORDINATOR_MAIN],
+  ["NestJS", NEST_MAIN],
+])("%s: two servers start a job, and one runs it", async (heading, main) => {
+  const example = new RegExp(`^#+ ${heading}$.*?^\`\`\`\\w+\n(.*?)^\`\`\`$`, "ms").exec(GUIDE)![1]!;
   // A schedule of seconds instead of days.
   const code = example
     .replace("0 3 * * *", "* * * * * *")
@@ -31,7 +36,7 @@ test.each([
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
   // Inside the project, so that packages resolve, and ignored by git.
   mkdirSync(".sim", { recursive: true });
-  const file = resolve(".sim", `scheduler-${name}-${process.pid}.mjs`);
+  const file = resolve(".sim", `scheduler-${process.pid}.mjs`);
   writeFileSync(file, transformSync(`${REPORTING}\n${code}\n${main}`, { loader: "ts", tsconfigRaw }).code);
   onTestFinished(() => rmSync(file));
 

@@ -2,7 +2,7 @@
  * Tests the npm tarball as users install it, on each runtime and with each bundler. `program.mjs` is the same
  * everywhere.
  */
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { Node } from "../../../src/index.ts";
@@ -57,6 +57,13 @@ it("contains the docs that its error messages refer to", () => {
   const pages = new Set(bundledCode().match(/\bdocs\/[\w/-]+\.md/g));
   expect(pages.size).toBeGreaterThan(0);
   expect([...pages].filter((page) => !packed.includes(page))).toEqual([]);
+});
+
+it("contains each file and folder that the README links to", () => {
+  const dir = join(project, "node_modules/quorate");
+  const links = readFileSync(join(dir, "README.md"), "utf8").match(/(?<=\]\(|src=")[^)":#]+(?=[)"#])/g)!;
+  expect(links).toContain("docs/guide/embedding.md");
+  expect(links.filter((link) => !existsSync(join(dir, link)))).toEqual([]);
 });
 
 it("creates certificates and serves TLS", async () => {

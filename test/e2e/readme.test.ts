@@ -1,0 +1,43 @@
+/** Runs the README's files as a new user saves them. test/repo/docs-code.test.ts runs its other examples. */
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { checkHealth } from "../../src/health/checks.ts";
+import { start, temporaryDir } from "../support/cli.ts";
+import { openClient } from "../support/node.ts";
+import { withPackages } from "../support/packages.ts";
+import { freeBlock } from "../support/ports.ts";
+
+const README = readFileSync("README.md", "utf8");
+
+/** A project with each code block that begins with its file name. */
+function project(): string {
+  const dir = temporaryDir();
+  withPackages(dir, "quorate");
+  for (const [, name, code] of README.matchAll(/^```js\n\/\/ (\w+\.mjs)\n(.*?)^```$/gms))
+    writeFileSync(join(dir, name!), code!);
+  return dir;
+}
+
+test("the replica is healthy, serves the web UI, and releases its locks at each signal", async () => {
+  const cwd = project();
+  const lock = `const { tryAcquireLock } = await import("quorate");
+    console.log((await tryAcquireLock(node.client(), "job", { ttl: 3600 })) ? "acquired" : "busy");`;
+  appendFileSync(join(cwd, "replica.mjs"), lock);
+  const endpoints = `127.0.0.1:${await freeBlock(1)}`;
+  for (const signal of ["SIGUSR2", "SIGTERM", "SIGINT"] as const) {
+    const replica = start([], { cwd, env: { CLIENT_URL: `ws://${endpoints}` }, program: ["replica.mjs"] });
+    await replica.until(({ stdout }) => /acquired|busy/.test(stdout));
+    expect((await fetch(`http://${endpoints}/ui/`)).status).toBe(200);
+    await using client = await openClient({ endpoints });
+    expect(checkHealth((await client.stats()).members).map(({ id }) => id)).not.toContain("NoFailureTolerance");
+    replica.kill(signal);
+    expect(await replica.ended).toEqual({ code: 0, stdout: "ready\nacquired\n", stderr: "" });
+  }
+});
+
+test("the simulation finds the bug of the service", { timeout: 600_000 }, async () => {
+  const { code, stderr } = await start([], { cwd: project(), program: ["simulation.mjs"] }).ended;
+  const summary = /seed \d+: unfenced write: web\d writes balance\/ada after it has lost the lock "locks\/ada"/;
+  expect([code, stderr, README]).toEqual([1, expect.stringMatching(summary), expect.stringMatching(summary)]);
+});
