@@ -1,5 +1,5 @@
 /**
- * `npm run docs:page`: takes the screenshots in docs/operations/web-ui from the web UI, with a cluster of three and
+ * `npm run docs:screenshots`: takes the screenshots in docs/operations/web-ui from the web UI, with a cluster of three and
  * sample data.
  */
 import { spawnSync } from "node:child_process";

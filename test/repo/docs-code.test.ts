@@ -16,7 +16,9 @@ import { freeBlock } from "../support/ports.ts";
 // Some code blocks import the package by its name.
 built();
 
-const GUIDES = readdirSync("docs/guide").filter((name) => name.endsWith(".md") && name !== "browsers.md");
+/** These need a browser or a database, and have their own tests in test/e2e. */
+const TESTED_ELSEWHERE = ["browsers.md", "fencing.md"];
+const GUIDES = readdirSync("docs/guide").filter((name) => name.endsWith(".md") && !TESTED_ELSEWHERE.includes(name));
 const PAGES = [
   "README.md",
   ...GUIDES.map((name) => `docs/guide/${name}`),
