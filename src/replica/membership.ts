@@ -22,7 +22,7 @@ import { CONF_KEY, confOf } from "./loading.ts";
 /** As in etcd, an address must have a port. */
 export const hasPort = (url: string): boolean => /^\w+:\/\/[^/]*:\d+(\/|$)/.test(url);
 
-/** As in DNS. Parsing an international host name takes quadratic time, and URLs are checked before authentication. */
+/** As in DNS. URLs are checked before authentication, so their length is limited before they are parsed. */
 const HOST_LENGTH_MAX = 253;
 /** For a URL with a port. */
 const hasShortHost = (url: string): boolean => url.split("/", 3)[2]!.replace(/:\d+$/, "").length <= HOST_LENGTH_MAX;

@@ -20,10 +20,7 @@ const id = new DataView(new ArrayBuffer(8));
 
 /** Nested transactions are the deepest messages: up to 256 of them (`TXN_DEPTH_MAX`), with two messages each. */
 const DEPTH_MAX = 520;
-/**
- * protobufjs moves a nested message to make room for its length, once for each level. A large range in a deeply nested
- * transaction would block the event loop for seconds. So beyond this depth, a length always takes five bytes.
- */
+/** Beyond this depth, a length always takes five bytes. So the writer need not move a message to make room for its length. */
 const MOVED_DEPTH_MAX = 8;
 const PADDED_ZERO = Uint8Array.of(0x80, 0x80, 0x80, 0x80, 0);
 /** A writer whose buffer has at most this size is used again. */
