@@ -4,13 +4,11 @@ import { ratios, type Sample, type Sizes, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
-import { KEY_MEMORY_CASES } from "./key-memory.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER } from "./loads.ts";
 import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, waitersCase } from "./locks.ts";
 import { MEMORY_CASE } from "./memory.ts";
-import { UPPER_BOUND } from "./upper-bound.ts";
 
 export interface Verdict {
   readonly budget: string;
@@ -58,10 +56,6 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   add("put 256 B, 1 client: p50", ratio("put", "1 client", "p50Ms"), "x etcd", "<=", 0.65);
   add("put 256 B, 1 client: ops/s", ratio("put", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
   add("put 256 B, 1 client, cold start: ops/s", ratio("cold-start", "1 client", "opsPerSecond"), "x etcd", ">=", 1);
-  for (const clients of ["1 client", "10 clients", "100 clients", "1,000 clients"]) {
-    const share = ratio("put", clients, "opsPerSecond", UPPER_BOUND.name);
-    add(`put 256 B, ${clients}: ops/s`, share, "x upper bound", ">=", clients === "1 client" ? 0.8 : 0.75);
-  }
   for (const clients of ["100 clients", "1,000 clients"]) {
     add(`put 256 B, ${clients}: ops/s`, ratio("put", clients, "opsPerSecond"), "x etcd", ">=", 5);
     add(`put 256 B, ${clients}: p99`, ratio("put", clients, "p99Ms"), "x etcd", "<=", 0.5);
@@ -91,9 +85,6 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   add(`${many}: handovers/s`, divided(handovers(many), handovers(few)), `x ${few}`, ">=", 0.5);
   const errors = samples.filter(({ benchmark }) => benchmark === "waiters").map(({ metrics }) => metrics.errors!);
   add("waiters: errors in the worst round", errors.length === 0 ? undefined : Math.max(...errors), "errors", "<=", 0);
-  for (const name of Object.values(KEY_MEMORY_CASES)) {
-    add(`memory for each key, ${name}`, ratio("key-memory", name, "bytesPerKey", "baseline"), "x baseline", "<=", 1.1);
-  }
   add("linearizable get, 100 clients: ops/s", ratio("get", "100 clients", "opsPerSecond"), "x etcd", ">=", 10);
   for (const [name, metric, sign, bound] of [
     ["put 256 B, 100 clients", "opsPerSecond", ">=", 1.4],

@@ -48,8 +48,6 @@ export interface Contender {
   readonly library?: string;
   /** The loads that it does not support, with the reason. */
   readonly unsupported: Partial<Readonly<Record<LoadKind, string>>>;
-  /** Whether it also supports failover, growth and member replacement. */
-  readonly isFull: boolean;
   start(scratch: Scratch, name: string, nodes: number, route?: PeerRoute): Promise<Cluster>;
 }
 

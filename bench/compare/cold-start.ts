@@ -11,16 +11,15 @@ export const coldStart: Benchmark = {
   title: TITLE,
   columns: LOAD_COLUMNS,
   seconds: ({ sizes, contenders }) => {
-    const full = contenders.filter(({ isFull }) => isFull).length;
-    return full * CLIENTS.length * sizes.rounds * (START_SECONDS + roundSeconds(sizes));
+    return contenders.length * CLIENTS.length * sizes.rounds * (START_SECONDS + roundSeconds(sizes));
   },
   run: async (comparison) => {
-    const full = comparison.contenders.filter(({ isFull }) => isFull);
+    const all = comparison.contenders;
     for (const clients of CLIENTS) {
       const of = clients === 1 ? "1 client" : `${clients} clients`;
       for (let round = 1; round <= comparison.sizes.rounds; round++) {
         // In time slices, all clusters must run. Otherwise each starts right before its own load.
-        for (const contenders of comparison.sizes.sliceMs === 0 ? full.map((each) => [each]) : [full]) {
+        for (const contenders of comparison.sizes.sliceMs === 0 ? all.map((each) => [each]) : [all]) {
           await comparison.withClusters(contenders, 3, (running) =>
             comparison.interleave(running, async (one, share) => {
               const load = { kind: "put", clients, valueBytes: 256, warmup: 0 } as const;

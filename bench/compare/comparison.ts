@@ -19,8 +19,6 @@ export interface Sizes {
   readonly keys: readonly number[];
   /** The store sizes of the benchmark `large-store`. */
   readonly largeKeys: readonly number[];
-  /** The cluster sizes. */
-  readonly nodes: readonly number[];
   readonly watchers: readonly [one: number, many: number];
   readonly leases: number;
   /** The length of the long queue on one lock. */

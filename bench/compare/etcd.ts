@@ -38,7 +38,6 @@ export function etcd(scratch: Scratch): Contender {
     note: `etcd ${version}`,
     loader: [buildLoader(scratch)],
     unsupported: { queue: "its load generator lacks this load" },
-    isFull: true,
     start: (own, name, nodes, route) => start(own, binary, name, nodes, route),
   };
 }

@@ -24,12 +24,10 @@ export const failOver: Benchmark = {
     { metric: "failOverMs", title: "ms" },
     { metric: "worstMs", title: "worst ms" },
   ],
-  seconds: ({ sizes, contenders }) =>
-    contenders.filter(({ isFull }) => isFull).length * (START_SECONDS + sizes.rounds * ROUND_SECONDS),
+  seconds: ({ sizes, contenders }) => contenders.length * (START_SECONDS + sizes.rounds * ROUND_SECONDS),
   run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
-    const full = comparison.contenders.filter(({ isFull }) => isFull);
-    await comparison.withClusters(full, 3, async (running) => {
+    await comparison.withClusters(comparison.contenders, 3, async (running) => {
       progress?.done(START_SECONDS * running.length, "starting clusters for failover");
       const worst = new Map<string, number>();
       for (let round = 1; round <= sizes.rounds; round++) {

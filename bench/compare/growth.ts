@@ -32,15 +32,13 @@ export const growth: Benchmark = {
     { metric: "membersCpuUsPerOp", title: "members µs/op" },
   ],
   seconds: ({ sizes, contenders }) => {
-    const full = contenders.filter(({ isFull }) => isFull).length;
     return sizes.keys.reduce(
-      (sum, keys) => sum + full * (sizes.rounds * roundSeconds(sizes) + fixedSeconds(keys)),
+      (sum, keys) => sum + contenders.length * (sizes.rounds * roundSeconds(sizes) + fixedSeconds(keys)),
       sizes.idleSeconds,
     );
   },
   run: async (comparison) => {
-    const { scratch, sizes, progress } = comparison;
-    const contenders = comparison.contenders.filter(({ isFull }) => isFull);
+    const { contenders, scratch, sizes, progress } = comparison;
     const grown: (Running & { readonly keys: number })[] = [];
     try {
       for (const keys of sizes.keys) {

@@ -21,9 +21,8 @@ export const kubernetes: Benchmark = {
   seconds: ({ sizes, contenders }) => sizes.rounds * contenders.length * RUNS * RUN_SECONDS,
   run: async (comparison) => {
     const program = buildGo("crowd");
-    const stores = comparison.contenders.filter(({ isFull }) => isFull);
     for (let round = 1; round <= comparison.sizes.rounds; round++) {
-      for (const store of stores) {
+      for (const store of comparison.contenders) {
         await comparison.withClusters([store], 3, async (running) => {
           for (const { contender, cluster } of running) {
             const used = (): number => cluster.members.reduce((sum, { pid }) => sum + cpuSeconds(pid), 0);

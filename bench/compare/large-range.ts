@@ -73,7 +73,7 @@ export const largeRange: Benchmark = {
   title: "the first key and the count of the largest range of --keys",
   columns: [{ metric: "meanMs", title: "mean ms" }],
   seconds: ({ sizes, contenders }) =>
-    contenders.filter(({ isFull }) => isFull).length *
+    contenders.length *
     (Math.max(...sizes.keys) / FILL_PER_SECOND + LARGE_RANGE_CASES.length * sizes.rounds * sizes.seconds),
   run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
@@ -81,7 +81,7 @@ export const largeRange: Benchmark = {
     const clusters: Cluster[] = [];
     const clients = new Map<string, Client>();
     try {
-      for (const contender of comparison.contenders.filter(({ isFull }) => isFull)) {
+      for (const contender of comparison.contenders) {
         const { name } = contender;
         const cluster = await contender.start(scratch, `large-range-${name}`, 3);
         clusters.push(cluster);

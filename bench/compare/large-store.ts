@@ -42,14 +42,11 @@ export const largeStore: Benchmark = {
     { metric: "peakMb", title: "peak MB" },
   ],
   seconds: ({ sizes, contenders }) =>
-    sizes.largeKeys.reduce((sum, keys) => sum + keys / KEYS_PER_SECOND, 0) *
-    contenders.filter(({ isFull }) => isFull).length *
-    (1 + sizes.rounds),
+    sizes.largeKeys.reduce((sum, keys) => sum + keys / KEYS_PER_SECOND, 0) * contenders.length * (1 + sizes.rounds),
   run: async (comparison) => {
     const { sizes, contenders } = comparison;
     for (const keys of sizes.largeKeys) {
-      const full = contenders.filter(({ isFull }) => isFull);
-      await comparison.withClusters(full, 1, async (running) => {
+      await comparison.withClusters(contenders, 1, async (running) => {
         const stores = running.map((one) => new LargeStore(comparison, one, keys));
         for (const store of stores) await store.fill();
         for (let round = 0; round < sizes.rounds; round++) {

@@ -49,7 +49,7 @@ const at = (clients: number, load: Omit<Load, "clients">): Case => ({
 /** etcd and quorate, both driven by etcd's Go client, so that only the servers differ. */
 function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
   const loader = contenders.find(({ name }) => name === "etcd")?.loader;
-  if (loader !== undefined) return contenders.filter(({ isFull }) => isFull).map((each) => ({ ...each, loader }));
+  if (loader !== undefined) return contenders.map((each) => ({ ...each, loader }));
   notes.add("etcd's Go client: skipped, because its load generator needs the contender etcd");
   return [];
 }

@@ -5,11 +5,11 @@
  *
  * --only put,get    only these benchmarks (`--list` names them)
  * --rounds, --seconds    rounds per case; duration of one round's load
- * --contenders quorate,etcd    leave one out, or add quorate-tls (TLS on every port) or upper-bound-keys
+ * --contenders quorate,etcd    leave one out, or add quorate-tls (TLS on every port)
  * --baseline DIR    another checkout's build as one more contender, in the same rounds
  * --repeats N    runs each benchmark N times, with new clusters, and with the contenders in alternating order
  * --slice-ms 100    contenders take turns in time slices: more exact throughput, but no latencies
- * --json FILE, --charts DIR    the same results as JSON, and as SVG
+ * --json FILE    the same results as JSON
  */
 import { writeFileSync } from "node:fs";
 import { flags } from "../../scripts/arguments.ts";
@@ -18,7 +18,6 @@ import { machineLine } from "../support/machine.ts";
 import { duration, Progress } from "../support/progress.ts";
 import { Scratch } from "../support/scratch.ts";
 import { verdicts } from "./budgets.ts";
-import { writeCharts } from "./charts.ts";
 import type { Contender } from "./cluster.ts";
 import { coldStart } from "./cold-start.ts";
 import { type Benchmark, Comparison, type Sizes } from "./comparison.ts";
@@ -26,18 +25,15 @@ import { embedded } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
 import { growth } from "./growth.ts";
-import { keyMemory } from "./key-memory.ts";
 import { kubernetes } from "./kubernetes.ts";
 import { largeRange } from "./large-range.ts";
 import { largeStore } from "./large-store.ts";
 import { loadBenchmarks } from "./loads.ts";
 import { lockBenchmarks } from "./locks.ts";
 import { memory } from "./memory.ts";
-import { nodes } from "./nodes.ts";
 import { baseline, encrypted, QUORATE } from "./quorate.ts";
 import { report } from "./report.ts";
 import { start } from "./start.ts";
-import { UPPER_BOUND, UPPER_BOUND_WITH_KEYS } from "./upper-bound.ts";
 
 const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
@@ -47,9 +43,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   start,
   embedded,
   memory,
-  keyMemory,
   failOver,
-  nodes,
   growth,
   largeRange,
   largeStore,
@@ -58,7 +52,7 @@ const BENCHMARKS: readonly Benchmark[] = [
 const { values } = flags({
   options: {
     only: { type: "string" },
-    contenders: { type: "string", default: "quorate,etcd,upper-bound" },
+    contenders: { type: "string", default: "quorate,etcd" },
     baseline: { type: "string" },
     repeats: { type: "string", default: "1" },
     "slice-ms": { type: "string", default: "0" },
@@ -67,13 +61,11 @@ const { values } = flags({
     warmup: { type: "string", default: "1" },
     keys: { type: "string", default: "10000,100000,1000000" },
     "large-keys": { type: "string", default: "100000,1000000,5000000" },
-    nodes: { type: "string", default: "3,5,7" },
     watchers: { type: "string", default: "1000,10000" },
     leases: { type: "string", default: "10000" },
     waiters: { type: "string", default: "10000" },
     "idle-seconds": { type: "string", default: "30" },
     json: { type: "string" },
-    charts: { type: "string" },
     list: { type: "boolean", default: false },
   },
 });
@@ -93,7 +85,6 @@ const sizes: Sizes = {
   warmup: Number(values.warmup),
   keys: numbers(values.keys),
   largeKeys: numbers(values["large-keys"]),
-  nodes: numbers(values.nodes),
   watchers: [watchOne, watchMany],
   leases: Number(values.leases),
   waiters: Number(values.waiters),
@@ -140,7 +131,6 @@ const failed: string[] = [];
     };
     writeFileSync(values.json, `${JSON.stringify(found, undefined, 1)}\n`);
   }
-  if (values.charts !== undefined) writeCharts(values.charts, samples);
 }
 for (const what of failed) console.log(`FAILED: ${what}`);
 process.exit(failed.length === 0 ? 0 : 1);
@@ -160,8 +150,6 @@ function contendersOf(scratch: Scratch, missing: string[]): Contender[] {
     quorate: () => QUORATE,
     "quorate-tls": () => encrypted(scratch),
     etcd: () => etcd(scratch),
-    "upper-bound": () => UPPER_BOUND,
-    "upper-bound-keys": () => UPPER_BOUND_WITH_KEYS,
   };
   // A missing baseline is an error, because it would be noticed only in the final table.
   const before = values.baseline === undefined ? [] : [baseline(values.baseline)];

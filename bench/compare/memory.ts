@@ -17,10 +17,8 @@ export const memory: Benchmark = {
   seconds: ({ sizes, contenders }) => sizes.rounds * (sizes.idleSeconds + contenders.length * FILL_SECONDS),
   run: async (comparison) => {
     const { sizes, scratch, progress } = comparison;
-    // The upper bound stores almost nothing.
-    const stores = comparison.contenders.filter(({ unsupported: cannot }) => cannot.get === undefined);
     for (let round = 1; round <= sizes.rounds; round++) {
-      await comparison.withClusters(stores, 3, async (running) => {
+      await comparison.withClusters(comparison.contenders, 3, async (running) => {
         for (const { contender, cluster } of running) {
           await runLoad(scratch, contender, cluster, { kind: "fill", clients: CLIENTS, keys: PUTS });
         }

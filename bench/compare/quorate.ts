@@ -63,7 +63,6 @@ function contenderAt(name: string, root: string): Contender {
     unsupported: readFileSync(loaderOf(root), "utf8").includes("withLock")
       ? {}
       : { lock: "its load generator is older" },
-    isFull: true,
     start: (scratch, name, nodes, route) => start(scratch, name, nodes, { root, route }),
   };
 }

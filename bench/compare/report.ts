@@ -4,10 +4,9 @@ import { formatNumber, medianInterval } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
 import { type Benchmark, type Comparison, ratios, summary } from "./comparison.ts";
 import { PLAIN_PUTS } from "./locks.ts";
-import { UPPER_BOUND, UPPER_BOUND_WITH_KEYS } from "./upper-bound.ts";
 
 /** The contenders that quorate is compared with, if they take part. */
-const BASES = ["etcd", "baseline", PLAIN_PUTS, UPPER_BOUND.name, UPPER_BOUND_WITH_KEYS.name];
+const BASES = ["etcd", "baseline", PLAIN_PUTS];
 /** Above this spread, the medians of so few rounds are unreliable. */
 const SPREAD_SHOWN = 0.1;
 

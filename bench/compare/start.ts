@@ -21,9 +21,8 @@ export const start: Benchmark = {
   ],
   seconds: ({ sizes, contenders }) => sizes.rounds * contenders.length * STARTS * START_SECONDS,
   run: async (comparison) => {
-    const stores = comparison.contenders.filter(({ isFull }) => isFull);
     for (let i = 0; i < comparison.sizes.rounds * STARTS; i++) {
-      for (const contender of stores) {
+      for (const contender of comparison.contenders) {
         let startedAt = performance.now();
         const add = (of: string, { pid }: Member): void => {
           const metrics = { startMs: performance.now() - startedAt, startCpuMs: threadsSeconds(pid) * 1_000 };

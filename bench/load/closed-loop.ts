@@ -1,6 +1,6 @@
 /**
  * The closed-loop load generator: one loop per client, each with one operation in flight, and one line of results at
- * the end. quorate.ts and upper-bound.ts supply the store. etcd-load does the same in Go.
+ * the end. quorate.ts supplies the store. etcd/main.go does the same in Go.
  */
 import { availableParallelism } from "node:os";
 import { createInterface } from "node:readline";

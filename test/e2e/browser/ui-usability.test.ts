@@ -1,5 +1,5 @@
 /**
- * The web UI in a real browser, in the situations from docs/internals/exploratory-testing.md.
+ * The web UI in a real browser, in situations from public bug reports about other web UIs.
  *
  * @module-tag nightly
  */
