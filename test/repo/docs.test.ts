@@ -56,9 +56,10 @@ describe("documents", () => {
     }
   });
 
-  test("every source that ARCHITECTURE.md and CONTRIBUTING.md name exists", () => {
-    for (const page of ["ARCHITECTURE.md", "CONTRIBUTING.md"]) {
-      for (const [, path] of read(page).matchAll(/`((?:src|test|scripts)\/[\w./-]+)`/g)) {
+  test("every source that a page names exists", () => {
+    // A decision record may name the files of its time.
+    for (const page of PAGES.filter((name) => !name.includes("/decisions/"))) {
+      for (const [, path] of read(page).matchAll(/`((?:src|test|scripts|bench)\/[\w./-]+)`/g)) {
         expect(existsSync(path!), `${page}: ${path}`).toBe(true);
       }
     }
