@@ -6,11 +6,13 @@ import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
 import { LargeRecord, type RevisionRecord } from "../../src/base/large-record.ts";
+import { getResponse } from "../../src/client/kv.ts";
+import { eventOf } from "../../src/client/watch.ts";
 import { Node } from "../../src/node/node.ts";
-import { decodeRequest, decodeResponse, encodeRequest, encodeResponse } from "../../src/protocol/codec.ts";
+import { decodeRequest, decodeResponse, decodeWatchResponse, encodeRequest, encodeResponse, encodeWatchResponse } from "../../src/protocol/codec.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
 import type { PutRequest, RangeRequest, TxnRequest } from "../../src/protocol/requests.ts";
-import type { Response, Result } from "../../src/protocol/responses.ts";
+import type { RangeResult, Response, Result } from "../../src/protocol/responses.ts";
 import { decodeMessage, encodeMessage } from "../../src/raft/codec.ts";
 import type { Append } from "../../src/raft/message.ts";
 import { Raft } from "../../src/raft/raft.ts";
@@ -211,6 +213,17 @@ function partPaths(): readonly HotPath[] {
   const [putAnswerBytes, getAnswerBytes, rangeAnswerBytes] = [putAnswer, getAnswer, rangeAnswer].map((answer) =>
     encodeResponse(answer, stamp).slice(),
   ) as [Uint8Array, Uint8Array, Uint8Array];
+  const readRange = () => {
+    const { header, result } = decodeResponse(rangeAnswerBytes, stamp);
+    return getResponse(header, result as RangeResult).kvs;
+  };
+  const eventBytes = encodeWatchResponse(
+    {
+      ...{ header: putAnswer.header, watchId: 1, created: false, canceled: false, fragment: false },
+      ...{ events: [{ type: "put", kv: kv(1) }], compactRevision: 0, cancelReason: "" },
+    },
+    stamp,
+  ).slice();
   const envelope = envelopeOf(request);
   const envelopeBytes = encodeEnvelope(envelope);
   const append: Append = {
@@ -247,6 +260,10 @@ function partPaths(): readonly HotPath[] {
     { name: "protocol: decode a response of 100 keys", once: () => void decodeResponse(rangeAnswerBytes, stamp) },
     { name: "protocol: encode a txn", once: () => void encodeRequest(swap) },
     { name: "protocol: decode a txn", once: () => void decodeRequest(swapBytes) },
+    { name: "client: decode a range of 100 keys", once: readRange },
+    { name: "client: the same, and each text()", once: () => readRange().map((each) => each.text()) },
+    { name: "client: the same, and each value", once: () => readRange().map((each) => each.value) },
+    { name: "client: decode a watch event", once: () => decodeWatchResponse(eventBytes, stamp).events.map(eventOf) },
     { name: "entry: encode a put of 256 B", once: () => void encodeEnvelope(envelope) },
     { name: "entry: decode a put of 256 B", once: () => void decodeEnvelope(envelopeBytes) },
     { name: "raft: encode an append of 32 entries", once: () => void encodeMessage(append) },

@@ -53,6 +53,9 @@ export function ownBytes(bytes: Uint8Array): Uint8Array {
 /** The slabs are small, because a whole slab stays in memory while the application retains any part of it. */
 const copies = new Slab(8 << 10);
 
+/** `copyBytes` gives longer bytes a buffer of their own. */
+export const SHARED_COPY_MAX: number = copies.arrayBytesMax;
+
 /** Up to this many bytes, a loop is faster than `set` with a view. */
 export const SHORT_COPY = 64;
 
@@ -69,7 +72,10 @@ export function copyBytes(bytes: Uint8Array, start: number = 0, end: number = by
 export function unshared(bytes: Uint8Array): Uint8Array {
   const { length } = bytes;
   if (length === 0) return EMPTY;
-  return length > SHORT_COPY && 2 * length > bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+  if (length > SHORT_COPY) return 2 * length > bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+  const copy = new Uint8Array(length);
+  for (let i = 0; i < length; i++) copy[i] = bytes[i]!;
+  return copy;
 }
 
 /** Compares unsigned bytes lexicographically: etcd's key order. */
@@ -103,7 +109,7 @@ export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
 /** From this length on, the platform's own conversion is faster than `String.fromCharCode`. */
 const LONG_BYTES = 20;
 
-let longByteString = (bytes: Uint8Array): string => {
+const portableByteString = (bytes: Uint8Array): string => {
   let text = "";
   // Engines limit the number of arguments.
   for (let at = 0; at < bytes.length; at += 4096) {
@@ -111,6 +117,10 @@ let longByteString = (bytes: Uint8Array): string => {
   }
   return text;
 };
+
+let longByteString = portableByteString;
+
+export const hasFastByteStrings = (): boolean => longByteString !== portableByteString;
 
 /** Installs the platform's own conversion, which is six times as fast for 256 bytes. */
 export function setByteStringConverter(make: (bytes: Uint8Array) => string): void {

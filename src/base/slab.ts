@@ -16,12 +16,15 @@ export function setSlabPinner(keep: (buffer: ArrayBuffer) => void): void {
 }
 
 export class Slab {
+  /** A larger array would waste the rest of a slab, so it gets a buffer of its own. */
+  readonly arrayBytesMax: number;
   readonly #size: number;
   #bytes = new ArrayBuffer(0);
   #at = 0;
 
   constructor(size: number = SLAB_BYTES) {
     this.#size = size;
+    this.arrayBytesMax = size / 16;
   }
 
   /**
@@ -37,8 +40,7 @@ export class Slab {
 
   /** Allocates `size` zeroed bytes. */
   allocate(size: number): Uint8Array {
-    // A larger array would waste the rest of a slab.
-    if (size > this.#size / 16) return new Uint8Array(size);
+    if (size > this.arrayBytesMax) return new Uint8Array(size);
     // If the slab was transferred, its length is 0.
     if (this.#at + size > this.#bytes.byteLength) {
       this.#bytes = new ArrayBuffer(this.#size);

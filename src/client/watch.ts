@@ -473,7 +473,7 @@ function watchRequest(key: string | Uint8Array, options: WatchOptions): WatchCre
   return { ...kept, prevKv, noPut, noDelete, onlyReadable, progressNotify: true, fragment: true };
 }
 
-function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
+export function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
   const event: Mutable<WatchEvent> = { type, kv: new StoredKeyValue(kv) };
   if (prevKv !== undefined) event.prevKv = new StoredKeyValue(prevKv);
   if (expired === true) event.expired = true;

@@ -70,7 +70,7 @@ function readWhole<T>(
   form: { read(from: MsgpackReader): T },
   sharesBytes?: boolean,
 ): T {
-  const from = new MsgpackReader(source, start, sharesBytes);
+  const from = new MsgpackReader(source, start, sharesBytes ? "all" : "none");
   const value = form.read(from);
   from.end();
   return value;
@@ -136,7 +136,8 @@ export function encodeResponse({ header, result }: Response, stamp?: Stamp): Uin
 
 /** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeResponse`. */
 export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): Response {
-  const from = new MsgpackReader(source, start);
+  // The client copies short keys and values anyway, for the application (`StoredKeyValue`).
+  const from = new MsgpackReader(source, start, "short key-values");
   from.array(5, 5);
   const response = responseOf(readHeader(from, stamp), RESULTS.read(from));
   from.end();
@@ -264,7 +265,7 @@ function watchHead({ header, created, canceled, fragment, watchId }: WireWatchRe
 
 /** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeWatchResponse`. */
 export function decodeWatchResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): WireWatchResponse {
-  const from = new MsgpackReader(source, start);
+  const from = new MsgpackReader(source, start, "short key-values");
   const length = from.array(7, 9);
   const header = readHeader(from, stamp);
   const watchId = from.integer();

@@ -2,7 +2,7 @@
  * Common messages and enums, shared by several requests. On the wire, enum names such as "ascend" are numbers. If etcd
  * has the name too, its number is etcd's. Only append: test/golden/protocol/numbers.txt pins all numbers.
  */
-import { EMPTY } from "../base/bytes.ts";
+import { EMPTY, SHARED_COPY_MAX, SHORT_COPY } from "../base/bytes.ts";
 import { type ClusterId, clusterId, type LeaseId, NO_LEASE } from "../base/ids.ts";
 import {
   alarmed,
@@ -88,11 +88,11 @@ export function readKeyValue(from: MsgpackReader): KeyValue {
   const length = from.array();
   if (length !== 5 && length !== 6) throw new RangeError("key-value expected");
   return {
-    key: from.bytes(),
+    key: from.keyValueBytes(SHORT_COPY),
     createRevision: from.count(),
     modRevision: from.count(),
     version: from.count(),
-    value: from.bytes(),
+    value: from.keyValueBytes(SHARED_COPY_MAX),
     lease: length === 5 ? NO_LEASE : lease.read(from),
   };
 }

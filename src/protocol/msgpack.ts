@@ -48,18 +48,20 @@ export class UnknownError extends RangeError {
 
 const eight = new DataView(new ArrayBuffer(8));
 
+/** Which byte strings are views of the source. The others are copies. */
+export type Views = "none" | "short key-values" | "all";
+
 /** Each method reads the next value, and throws `RangeError` if that has another type. */
 export class MsgpackReader {
   readonly #source: Uint8Array;
-  readonly #sharesBytes: boolean;
+  readonly #views: Views;
   #at: number;
   #depth = 0;
 
-  /** With `sharesBytes`, byte strings are views of `source`, otherwise copies. */
-  constructor(source: Uint8Array, start: number, sharesBytes: boolean = false) {
+  constructor(source: Uint8Array, start: number, views: Views = "none") {
     this.#source = source;
     this.#at = start;
-    this.#sharesBytes = sharesBytes;
+    this.#views = views;
   }
 
   /** Throws unless the message ends here. */
@@ -135,11 +137,21 @@ export class MsgpackReader {
   }
 
   bytes(): Uint8Array {
+    return this.#bytes(0);
+  }
+
+  /** Reads the key or the value of a key-value. It is short if it has at most `shortMax` bytes. */
+  keyValueBytes(shortMax: number): Uint8Array {
+    return this.#bytes(this.#views === "none" ? 0 : shortMax);
+  }
+
+  #bytes(viewMax: number): Uint8Array {
     const token = this.#token();
     if (token < TOKEN.bytes || token > TOKEN.bytes + 2) throw new RangeError("bytes expected");
     const length = this.#size(token - TOKEN.bytes);
     const start = this.#take(length);
-    if (!this.#sharesBytes) return copyBytes(this.#source, start, this.#at);
+    const isView = this.#views === "all" || (length > 0 && length <= viewMax);
+    if (!isView) return copyBytes(this.#source, start, this.#at);
     // `subarray` of a Buffer would return a Buffer.
     return new Uint8Array(this.#source.buffer, this.#source.byteOffset + start, length);
   }

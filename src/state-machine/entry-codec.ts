@@ -129,7 +129,7 @@ export function prepareEnvelope(envelope: Envelope, slab?: Slab, request?: Uint8
 }
 
 function readCommand(data: Uint8Array): Command {
-  const reader = new MsgpackReader(data, headerBytes(data[1]!), true);
+  const reader = new MsgpackReader(data, headerBytes(data[1]!), "all");
   const command = COMMANDS.read(reader);
   reader.end();
   return command;

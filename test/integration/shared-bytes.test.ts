@@ -36,6 +36,25 @@ describe.each(TRANSPORTS)("returned bytes, %s", (transport) => {
     expect(other!.text()).toBe("x".repeat(100));
   });
 
+  test.each([0, 1, 64, 65, 300, 512, 513, 5_000])("a value of %i bytes acts as a plain field", async (length) => {
+    const client = await open(transport);
+    for (const text of ["x".repeat(length), "é".repeat(length / 2)]) {
+      await client.put("a", text);
+      const bytes = encodeUtf8(text);
+      const read = async () => (await client.get("a")).kvs[0]!;
+      expect((await read()).text()).toBe(text);
+      expect({ ...(await read()) }.value).toEqual(bytes);
+      expect(structuredClone(await read()).value).toEqual(bytes);
+      expect(Object.freeze(await read()).value).toEqual(bytes);
+      const kv = await read();
+      expect(Object.keys(kv)).toEqual(["key", "createRevision", "modRevision", "version", "value", "lease"]);
+      expect(Object.assign(Object.create(Object.getPrototypeOf(kv)), kv).text()).toBe(text);
+      expect([kv.key.buffer.byteLength, kv.value.buffer.byteLength]).toEqual([1, bytes.length]);
+      kv.value.fill(0x79);
+      expect(kv.text()).toBe("y".repeat(bytes.length));
+    }
+  });
+
   test("mutating a leader's value does not change the election", async () => {
     const client = await open(transport);
     await services(client).campaign("e", "me");
