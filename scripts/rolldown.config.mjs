@@ -45,7 +45,9 @@ export const forNode = (commit) => ({
         // What every command needs.
         { name: "base", test: /src.(base.|(cli.exit|client.addresses|platform.(log|node.(clock|files)))\.ts)/ },
         { name: "client", test: /src.(concurrency.|(node.connect|health.autopilot)\.ts)/ },
-        { name: "member", test: /src.node.(node|autopilot|snapshot)\.ts/ },
+        // With `thread`, the application's thread loads no more than this.
+        { name: "node", test: /src.node.(node|snapshot|thread)\.ts/ },
+        { name: "member", test: /src.node.(autopilot|snapshot-storage)\.ts/ },
       ],
     },
     comments: { jsdoc: false, annotation: false },

@@ -9,7 +9,14 @@ import { LargeRecord, type RevisionRecord } from "../../src/base/large-record.ts
 import { getResponse } from "../../src/client/kv.ts";
 import { eventOf } from "../../src/client/watch.ts";
 import { Node } from "../../src/node/node.ts";
-import { decodeRequest, decodeResponse, decodeWatchResponse, encodeRequest, encodeResponse, encodeWatchResponse } from "../../src/protocol/codec.ts";
+import {
+  decodeRequest,
+  decodeResponse,
+  decodeWatchResponse,
+  encodeRequest,
+  encodeResponse,
+  encodeWatchResponse,
+} from "../../src/protocol/codec.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
 import type { PutRequest, RangeRequest, TxnRequest } from "../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../src/protocol/responses.ts";

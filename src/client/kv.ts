@@ -2,7 +2,19 @@
  * Key-value options and responses. Builds requests from the caller's arguments, and public objects from the results.
  */
 
-import { decodeUtf8, EMPTY, encodeUtf8, fromByteString, hasFastByteStrings, isBytes, ownBytes, SHARED_COPY_MAX, SHORT_COPY, toByteString, unshared } from "../base/bytes.ts";
+import {
+  decodeUtf8,
+  EMPTY,
+  encodeUtf8,
+  fromByteString,
+  hasFastByteStrings,
+  isBytes,
+  ownBytes,
+  SHARED_COPY_MAX,
+  SHORT_COPY,
+  toByteString,
+  unshared,
+} from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";

@@ -4,7 +4,7 @@ import { type Contents, isEmpty } from "../backup/catalog.ts";
 import { nameOf } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
 import { clusterId, memberId } from "../base/ids.ts";
-import { check, count, flag, object, type Schema } from "../base/validate.ts";
+import { check } from "../base/validate.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
 import { randomId } from "../replica/bootstrap.ts";
 import { originAfter, restartInPlace } from "../replica/founding.ts";
@@ -17,10 +17,8 @@ import { HAS_QUORUM, refusal, remainsOf } from "./recovery.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 import type { Search } from "./search.ts";
 import type { Situation } from "./situation.ts";
-import type { RecoverOptions, Recovery } from "./status.ts";
+import { RECOVER_OPTIONS, type RecoverOptions, type Recovery } from "./status.ts";
 import { hasArrivedWithin, watchMs } from "./uploads.ts";
-
-export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({ dryRun: flag, lockDelayMs: count });
 
 /** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
 const LOCK_DELAY_MS = 15_000;

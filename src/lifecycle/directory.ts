@@ -3,7 +3,7 @@
 import type { ClusterIdentity } from "../autopilot/report.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
-import type { Disk } from "../platform/disk.ts";
+import { type Disk, withoutLock } from "../platform/disk.ts";
 import { CLUSTER_MARKER, DIVERGED_MARKER } from "../replica/bootstrap.ts";
 import { isDataName } from "../storage/data-dir.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
@@ -111,21 +111,4 @@ export async function finishRetiring(disk: Disk): Promise<void> {
   }
   await disk.remove(REMOVED);
   await disk.rename(REMOVING, REMOVED);
-}
-
-/** The disk for a member whose replica already holds the lock. With `directory`, it has only that part. */
-export function withoutLock(disk: Disk, directory?: string): Disk {
-  const at = (path: string): string => [directory, path].filter(Boolean).join("/");
-  return {
-    lock: async () => ({ close: async () => {} }),
-    openDatabase: (path, options) => disk.openDatabase(at(path), options),
-    openLog: (path) => disk.openLog(at(path)),
-    openFile: (path, options) => disk.openFile(at(path), options),
-    exists: (path) => disk.exists(at(path)),
-    list: (path) => disk.list(at(path)),
-    freeBytes: () => disk.freeBytes(),
-    makeDirectory: (path) => disk.makeDirectory(at(path)),
-    remove: (path) => disk.remove(at(path)),
-    rename: (from, to) => disk.rename(at(from), at(to)),
-  };
 }

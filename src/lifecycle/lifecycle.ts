@@ -13,6 +13,7 @@ import { clusterId, formatId, memberId } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
 import { OwnedClock, sleep } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
+import { NOT_READY, SECOND_CLUSTER } from "../platform/log.ts";
 import { randomId } from "../replica/bootstrap.ts";
 import { hasPort } from "../replica/membership.ts";
 import type { OwnedWorld } from "../replica/opening.ts";
@@ -62,10 +63,6 @@ const TICK_MS = 250;
 const WARN_AFTER_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
-/** The message of the warning after `WARN_AFTER_MS`. */
-export const NOT_READY = "this replica is not ready";
-export const SECOND_CLUSTER =
-  "found a second cluster: stop one of them (docs/operations/troubleshooting.md#split-brain)";
 
 export class Lifecycle implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();

@@ -1,4 +1,5 @@
 /** The public types of a replica's status. They have a file of their own, so that the package's types need no internal ones. */
+import { count, flag, object, type Schema } from "../base/validate.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 
 /**
@@ -36,6 +37,8 @@ export interface RecoverOptions {
    */
   readonly lockDelayMs?: number | undefined;
 }
+
+export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({ dryRun: flag, lockDelayMs: count });
 
 /** What a recovery has done, or would do. */
 export interface Recovery {

@@ -5,19 +5,21 @@ import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import type { Router } from "../client/router.ts";
-import { RECOVER_OPTIONS } from "../lifecycle/commands.ts";
-import { NOT_READY, SECOND_CLUSTER } from "../lifecycle/lifecycle.ts";
 import { closeReplica, followReplica, handOver, type LocalReplica } from "../lifecycle/local-replica.ts";
 import { simulatedNodes } from "../lifecycle/simulated.ts";
-import type { NodeStatus, RecoverOptions, Recovery, Role } from "../lifecycle/status.ts";
-import { type Logger, silent } from "../platform/log.ts";
+import {
+  type NodeStatus,
+  RECOVER_OPTIONS,
+  type RecoverOptions,
+  type Recovery,
+  type Role,
+} from "../lifecycle/status.ts";
+import { BACKUP_FAILED, type Logger, NOT_READY, SECOND_CLUSTER, silent } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
-import { BACKUP_FAILED } from "../server/background/target-guard.ts";
-import { openReplica, resolvedOptions } from "./autopilot.ts";
 import { fixedReplica } from "./fixed-replica.ts";
-import { openMember } from "./member.ts";
 import { copyOptions, NODE_OPTIONS, type NodeOptions } from "./options.ts";
+import { resolvedOptions } from "./resolved-options.ts";
 import { openRouter } from "./router.ts";
 
 const CLIENT_OPTIONS: Schema<NonNullable<Parameters<Node["client"]>[0]>> = object({
@@ -138,15 +140,18 @@ export class Node implements AsyncDisposable {
         throw badConfig("backup.target cannot move to a worker thread: use backup.url, or no thread");
       }
       const log = withoutErrors(logger);
+      // The member's code is loaded only in the thread that runs it (decision 49).
       const threads = thread === true ? await import("./thread.ts") : undefined;
       const router = await openRouter(rest, autopilot !== false, options.log && log);
       let replica: LocalReplica;
       if (autopilot === false) {
-        replica = fixedReplica(await (threads?.openMemberInThread ?? openMember)(rest, { log, signal }));
+        const open = threads?.openMemberInThread ?? (await import("./member.ts")).openMember;
+        replica = fixedReplica(await open(rest, { log, signal }));
       } else {
         const settings = autopilot === true ? {} : autopilot;
-        const open = threads?.openReplicaInThread ?? openReplica;
-        replica = await open(resolvedOptions(rest), settings, { log, signal });
+        const resolved = resolvedOptions(rest);
+        const open = threads?.openReplicaInThread ?? (await import("./autopilot.ts")).openReplica;
+        replica = await open(resolved, settings, { log, signal });
       }
       const node = new Node(replica, router, hasAutopilot);
       if (isImplied) await node.#opened(signal);

@@ -6,10 +6,9 @@
 
 import { toHex } from "../base/bytes.ts";
 import { messageOf } from "../base/errors.ts";
-import { withoutLock } from "../lifecycle/directory.ts";
 import type { LocalReplica, ReplicaState } from "../lifecycle/local-replica.ts";
 import type { Timer } from "../platform/clock.ts";
-import type { Disk } from "../platform/disk.ts";
+import { type Disk, withoutLock } from "../platform/disk.ts";
 import { LOCK } from "../platform/node/directory-lock.ts";
 import { absolutePath, readText, replaceText } from "../platform/node/files.ts";
 import type { World } from "../platform/world.ts";

@@ -1,9 +1,11 @@
 /** Assembles the router of a node's clients on Node.js. */
 import { Router } from "../client/router.ts";
 import { type Logger, silent } from "../platform/log.ts";
+import { useNodeBytes } from "../platform/node/bytes.ts";
+import { NodeClock } from "../platform/node/clock.ts";
 import { embeddedDiagnostics } from "../platform/node/diagnostics.ts";
 import { processName } from "../platform/node/process-name.ts";
-import { nodeWorld } from "../platform/node/world.ts";
+import { hmac, NodeRandom } from "../platform/node/random.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { type PeerDial, peerClientDialer } from "../transport/peer-client.ts";
@@ -17,7 +19,8 @@ export async function openRouter(
   outlivesMember: boolean,
   log: Logger | undefined,
 ): Promise<Router> {
-  const { clock, random, hmac } = nodeWorld({ dir: "." });
+  useNodeBytes();
+  const [clock, random] = [new NodeClock(), new NodeRandom()];
   // The member logs the problems of the same files.
   const secured = tls === undefined ? undefined : await openMemberTls(tls, silent);
   const network = reroute(new WebSocketNetwork({ tls: secured?.tls }), instead);

@@ -6,11 +6,10 @@
 import { deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { memberId } from "../base/ids.ts";
-import { NOT_READY } from "../lifecycle/lifecycle.ts";
 import { Listeners, type ReplicaState, type Stage } from "../lifecycle/local-replica.ts";
 import { waitingState } from "../lifecycle/readiness.ts";
 import type { Timer } from "../platform/clock.ts";
-import type { Logger } from "../platform/log.ts";
+import { type Logger, NOT_READY } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { NodeRandom } from "../platform/node/random.ts";

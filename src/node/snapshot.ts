@@ -1,4 +1,4 @@
-import { Catalog } from "../backup/catalog.ts";
+import type { Catalog } from "../backup/catalog.ts";
 import { nameOf, positionOf } from "../backup/names.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig } from "../base/errors.ts";
@@ -9,18 +9,15 @@ import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
 import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
-import { nodeChecksum } from "../platform/node/checksum.ts";
 import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
-import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
-import { requireEmpty, restoreDataDir } from "../replica/restore.ts";
-import { decodeMember, memberKey } from "../state-machine/records.ts";
-import { openDataDir, probeDataDir } from "../storage/data-dir.ts";
-import { inspectSnapshot, type SnapshotSummary } from "../storage/snapshot-file.ts";
+import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import { Node } from "./node.ts";
 
 export type { SnapshotSummary } from "../storage/snapshot-file.ts";
+
+const storage = () => import("./snapshot-storage.ts");
 
 /** Options of `saveSnapshot()`. */
 export interface SaveOptions extends SnapshotOptions {
@@ -81,6 +78,7 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
  * the errors of `saveSnapshot` and `Node.open`, and `BAD_CONFIG` if the directory has no member's data.
  */
 export async function saveStoppedSnapshot(dir: string, file: string, options: SaveOptions = {}): Promise<void> {
+  const { nodeWorld, probeDataDir } = await storage();
   const world = nodeWorld({ dir });
   if ((await probeDataDir(world.disk)) === "empty") {
     throw badConfig(`there is no member in ${dir}`);
@@ -92,6 +90,7 @@ export async function saveStoppedSnapshot(dir: string, file: string, options: Sa
 
 /** Reads the member's stored name. Without it, `Node.open` would rename the member. */
 async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
+  const { openDataDir, memberKey, decodeMember } = await storage();
   const { identity, state, close } = await openDataDir(disk, { checksum });
   try {
     const key = memberKey(identity.memberId);
@@ -130,6 +129,7 @@ export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
 }
 
 async function catalogAt(url: string): Promise<Catalog> {
+  const { Catalog, nodeWorld } = await storage();
   return new Catalog(nodeWorld({ dir: "." }), await openBackupUrl(url));
 }
 
@@ -159,6 +159,7 @@ async function sourceOf(file: string): Promise<() => AsyncIterable<Uint8Array>> 
  */
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
+  const { inspectSnapshot, nodeChecksum } = await storage();
   return printable(await inspectSnapshot((await sourceOf(file))(), nodeChecksum));
 }
 
@@ -223,6 +224,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   if (peers !== undefined && clusterToken === undefined) {
     throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
   }
+  const { nodeWorld, restoreDataDir } = await storage();
   const world = nodeWorld({ dir });
   const restored = await restoreDataDir(world, await sourceOf(file), {
     wallNow: peers === undefined ? world.clock.wallNow() : undefined,
@@ -237,6 +239,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
 }
 
 /** Throws if `restoreSnapshot` would reject this directory. Check all directories before restoring the first. */
-export function requireNewDir(dir: string): Promise<void> {
+export async function requireNewDir(dir: string): Promise<void> {
+  const { nodeWorld, requireEmpty } = await storage();
   return requireEmpty(nodeWorld({ dir }));
 }

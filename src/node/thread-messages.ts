@@ -5,8 +5,8 @@ import type { CloseOptions, ReplicaState } from "../lifecycle/local-replica.ts";
 import type { RecoverOptions, Recovery } from "../lifecycle/status.ts";
 import type { Logger } from "../platform/log.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
-import type { ResolvedOptions } from "./autopilot.ts";
 import type { LocalMember, MemberOptions } from "./member.ts";
+import type { ResolvedOptions } from "./resolved-options.ts";
 
 /** The worker's `workerData.quorateMember`. */
 export interface ThreadData {

@@ -8,8 +8,6 @@ import type { Recovery } from "../lifecycle/status.ts";
 import { setImmediate } from "../platform/node/real-time.ts";
 import type { Server } from "../server/server.ts";
 import { fromPlainError, type PlainError, PortListener, toPlainError } from "../transport/port-channel.ts";
-import { openReplica } from "./autopilot.ts";
-import { openMember } from "./member.ts";
 import {
   type Command,
   type FromWorker,
@@ -23,7 +21,10 @@ import {
   type ToWorker,
 } from "./thread-messages.ts";
 
-/** The application's thread imports this module for its location. So tools that trace imports deploy it too. */
+/**
+ * The application's thread imports this module for its location, so that tools that trace imports deploy it too. That
+ * thread must not load the member, so this module imports it only when it opens one.
+ */
 export const workerUrl: string = import.meta.url;
 
 /** A member, or a replica with the autopilot. */
@@ -106,6 +107,7 @@ class MemberWorker {
   async #open(plan: Plan): Promise<Running> {
     const log = forwardingLogger((message) => this.#outbox.send(message), this.#data.shared);
     if (plan.kind === "member") {
+      const { openMember } = await import("./member.ts");
       const server = await openMember(plan.options, { log, signal: this.#opening.signal });
       this.#sendState(undefined, server);
       return {
@@ -117,6 +119,7 @@ class MemberWorker {
     }
     const { options, settings, hasDiscoveryFunction } = plan;
     const discovery = hasDiscoveryFunction ? () => this.#discover() : settings.discovery;
+    const { openReplica } = await import("./autopilot.ts");
     const replica = await openReplica(options, { ...settings, discovery }, { log });
     const send = (): void => this.#sendState(replica.state, replica.server);
     replica.onChange(send);

@@ -16,8 +16,8 @@ import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
 import { fromPlainError, PortChannels, type ToListener, toPlainError } from "../transport/port-channel.ts";
-import type { ResolvedOptions } from "./autopilot.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
+import type { ResolvedOptions } from "./resolved-options.ts";
 import {
   type Command,
   type FromWorker,

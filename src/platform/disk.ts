@@ -132,3 +132,20 @@ export interface Disk {
   /** Atomic, and durable once it resolves. */
   rename(from: string, to: string): Promise<void>;
 }
+
+/** The disk for a member whose replica already holds the lock. With `directory`, it has only that part. */
+export function withoutLock(disk: Disk, directory?: string): Disk {
+  const at = (path: string): string => [directory, path].filter(Boolean).join("/");
+  return {
+    lock: async () => ({ close: async () => {} }),
+    openDatabase: (path, options) => disk.openDatabase(at(path), options),
+    openLog: (path) => disk.openLog(at(path)),
+    openFile: (path, options) => disk.openFile(at(path), options),
+    exists: (path) => disk.exists(at(path)),
+    list: (path) => disk.list(at(path)),
+    freeBytes: () => disk.freeBytes(),
+    makeDirectory: (path) => disk.makeDirectory(at(path)),
+    remove: (path) => disk.remove(at(path)),
+    rename: (from, to) => disk.rename(at(from), at(to)),
+  };
+}

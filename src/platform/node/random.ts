@@ -1,5 +1,5 @@
 /** Fetches many random bytes at a time, to save system calls. */
-import { randomBytes } from "node:crypto";
+import { createHmac, randomBytes } from "node:crypto";
 import type { Random } from "../random.ts";
 
 const POOL_BYTES = 4096;
@@ -27,3 +27,7 @@ export class NodeRandom implements Random {
     return new Uint8Array(this.#pool.buffer, this.#pool.byteOffset + this.#at - length, length);
   }
 }
+
+/** HMAC-SHA256, with which a handshake proves the secret for a random challenge. */
+export const hmac = (key: Uint8Array, data: Uint8Array): Uint8Array =>
+  new Uint8Array(createHmac("sha256", key).update(data).digest());

@@ -1,4 +1,3 @@
-import { createHmac } from "node:crypto";
 import { totalmem } from "node:os";
 import { type Logger, silent } from "../log.ts";
 import type { World } from "../world.ts";
@@ -8,7 +7,7 @@ import { NodeClock } from "./clock.ts";
 import { NodeDisk } from "./disk.ts";
 import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
-import { NodeRandom } from "./random.ts";
+import { hmac, NodeRandom } from "./random.ts";
 import { loadUi } from "./ui-assets.ts";
 
 /** With fewer, a start reads all records in a tenth of a second. */
@@ -28,7 +27,7 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
     disk: new NodeDisk(dir, log),
     checkpointRevisions: CHECKPOINT_REVISIONS,
     checksum: nodeChecksum,
-    hmac: (key, data) => new Uint8Array(createHmac("sha256", key).update(data).digest()),
+    hmac,
     passwords: bcryptPasswords(),
     log: log ?? silent,
     ownCommand: runnableAnywhere("quorate"),

@@ -5,6 +5,7 @@ import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { sleep, type Timer } from "../../platform/clock.ts";
+import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { World } from "../../platform/world.ts";
 import type { SoftState } from "../../raft/ready.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
@@ -12,7 +13,7 @@ import type { Replica } from "../../replica/replica.ts";
 import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
 import { decodeGeneration, FIRST_STATE_NUMBER, GENERATION_KEY } from "../../state-machine/records.ts";
 import { inspectSnapshot, snapshotFile } from "../../storage/snapshot-file.ts";
-import { BACKUP_FAILED, type TargetGuard, targetNotUsed } from "./target-guard.ts";
+import { type TargetGuard, targetNotUsed } from "./target-guard.ts";
 
 const TICK_MS = 1_000;
 const SEAL_TIMEOUT_MS = 5_000;

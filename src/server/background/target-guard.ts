@@ -11,12 +11,11 @@ import { deferred } from "../../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
 import { sleep } from "../../platform/clock.ts";
+import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { ReplicaObserver } from "../../replica/observer.ts";
 import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld } from "../../replica/options.ts";
 import type { Replica } from "../../replica/replica.ts";
 
-/** The message of the warning. */
-export const BACKUP_FAILED = "the backup has failed";
 /** A member with data waits this long for a target that it has used, which may name a later generation. */
 export const TARGET_WAIT_MS = 2_000;
 const RETRY_MS = 1_000;
