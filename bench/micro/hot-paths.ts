@@ -221,7 +221,7 @@ function partPaths(): readonly HotPath[] {
     encodeResponse(answer, stamp).slice(),
   ) as [Uint8Array, Uint8Array, Uint8Array];
   const readRange = () => {
-    const { header, result } = decodeResponse(rangeAnswerBytes, stamp);
+    const { header, result } = decodeResponse(rangeAnswerBytes, stamp, 0, "short key-values");
     return getResponse(header, result as RangeResult).kvs;
   };
   const eventBytes = encodeWatchResponse(
@@ -270,7 +270,10 @@ function partPaths(): readonly HotPath[] {
     { name: "client: decode a range of 100 keys", once: readRange },
     { name: "client: the same, and each text()", once: () => readRange().map((each) => each.text()) },
     { name: "client: the same, and each value", once: () => readRange().map((each) => each.value) },
-    { name: "client: decode a watch event", once: () => decodeWatchResponse(eventBytes, stamp).events.map(eventOf) },
+    {
+      name: "client: decode a watch event",
+      once: () => decodeWatchResponse(eventBytes, stamp, 0, "short key-values").events.map(eventOf),
+    },
     { name: "entry: encode a put of 256 B", once: () => void encodeEnvelope(envelope) },
     { name: "entry: decode a put of 256 B", once: () => void decodeEnvelope(envelopeBytes) },
     { name: "raft: encode an append of 32 entries", once: () => void encodeMessage(append) },

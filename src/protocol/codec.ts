@@ -31,7 +31,7 @@ import {
   tuple,
 } from "./fields.ts";
 import { Header, type KeyValue, type ResponseHeader } from "./key-value.ts";
-import { MsgpackReader, pack, TXN_DEPTH_MAX } from "./msgpack.ts";
+import { MsgpackReader, pack, TXN_DEPTH_MAX, type Views } from "./msgpack.ts";
 import { REQUESTS, RESULTS } from "./request-table.ts";
 import type { Request, TxnRequest } from "./requests.ts";
 import type { Response, Result } from "./responses.ts";
@@ -135,9 +135,8 @@ export function encodeResponse({ header, result }: Response, stamp?: Stamp): Uin
 }
 
 /** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeResponse`. */
-export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): Response {
-  // The client copies short keys and values anyway, for the application (`StoredKeyValue`).
-  const from = new MsgpackReader(source, start, "short key-values");
+export function decodeResponse(source: Uint8Array, stamp?: Stamp, start: number = 0, views: Views = "none"): Response {
+  const from = new MsgpackReader(source, start, views);
   from.array(5, 5);
   const response = responseOf(readHeader(from, stamp), RESULTS.read(from));
   from.end();
@@ -264,8 +263,13 @@ function watchHead({ header, created, canceled, fragment, watchId }: WireWatchRe
 }
 
 /** Throws `RangeError` for malformed bytes. `stamp` must be the one passed to `encodeWatchResponse`. */
-export function decodeWatchResponse(source: Uint8Array, stamp?: Stamp, start: number = 0): WireWatchResponse {
-  const from = new MsgpackReader(source, start, "short key-values");
+export function decodeWatchResponse(
+  source: Uint8Array,
+  stamp?: Stamp,
+  start: number = 0,
+  views: Views = "none",
+): WireWatchResponse {
+  const from = new MsgpackReader(source, start, views);
   const length = from.array(7, 9);
   const header = readHeader(from, stamp);
   const watchId = from.integer();

@@ -48,7 +48,10 @@ export class UnknownError extends RangeError {
 
 const eight = new DataView(new ArrayBuffer(8));
 
-/** Which byte strings are views of the source. The others are copies. */
+/**
+ * Which byte strings are views of the source. The others are copies. A client asks for "short key-values", because it
+ * copies these anyway for the application (`StoredKeyValue`).
+ */
 export type Views = "none" | "short key-values" | "all";
 
 /** Each method reads the next value, and throws `RangeError` if that has another type. */

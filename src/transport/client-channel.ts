@@ -490,7 +490,7 @@ class SocketChannel implements ClientChannel {
     let error: StoreError;
     if (type === FROM_SERVER.error) error = decodeError(message, RESPONSE_HEADER);
     else if (bytes <= pending.more) {
-      const response = decodeResponse(message, this.#hello, RESPONSE_HEADER);
+      const response = decodeResponse(message, this.#hello, RESPONSE_HEADER, "short key-values");
       this.#pending.end(pending);
       pending.resolve(response);
       return;
@@ -509,7 +509,7 @@ class SocketChannel implements ClientChannel {
   #onEvents(stream: number, watching: OpenWatch, message: Uint8Array): void {
     switch (message[0]) {
       case FROM_SERVER.events: {
-        const response = decodeWatchResponse(message, this.#hello, RESPONSE_HEADER);
+        const response = decodeWatchResponse(message, this.#hello, RESPONSE_HEADER, "short key-values");
         if (!this.#isAuthenticated || !response.canceled || !mustReauthenticate(response.cancelReason)) {
           watching.receiver.receive(response, message.length - RESPONSE_HEADER);
           return;

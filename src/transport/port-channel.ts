@@ -195,7 +195,9 @@ class PortChannel implements RetirableChannel {
   receive(message: FromListener): void {
     const number = message[2];
     if (message[0] === "events") {
-      this.#watching.get(number)?.receive(decodeWatchResponse(message[4]), message[3]);
+      this.#watching
+        .get(number)
+        ?.receive(decodeWatchResponse(message[4], undefined, 0, "short key-values"), message[3]);
     } else if (message[0] === "ended") {
       const receiver = this.#watching.get(number);
       this.#watching.delete(number);
@@ -205,7 +207,7 @@ class PortChannel implements RetirableChannel {
       // The caller has given up.
       if (call === undefined) return;
       this.#calls.end(call);
-      if (message[0] === "response") call.resolve(decodeResponse(message[4]));
+      if (message[0] === "response") call.resolve(decodeResponse(message[4], undefined, 0, "short key-values"));
       else call.reject(fromPlainError(message[4]));
     }
   }
