@@ -129,6 +129,22 @@ it("loads few files, because each one slows the start", async () => {
   expect(own.length).toBeLessThanOrEqual(25);
 });
 
+it.each(["", "autopilot: true, backup: { url: 'file:backups' }"])(
+  "with `thread`, the application's thread loads no code of the member (%s)",
+  async (options) => {
+    const dir = folder(`thread-files-${options.length}`);
+    const program = `require("quorate").Node.open({ dir: "data", thread: true, ${options} }).then(async (node) => {
+      await node.client().put("a", "1");
+      await node.close();
+      console.log(Object.keys(require.cache).join("\\n"));
+    });`;
+    writeFileSync(join(dir, "program.cjs"), program);
+    const files = (await run(dir, "node", "program.cjs")).split("\n");
+    expect(files.filter((file) => /dist.cjs.client\.js/.test(file))).toHaveLength(1);
+    expect(files.filter((file) => /dist.cjs.member|node_modules.(classic-level|protobufjs)/.test(file))).toEqual([]);
+  },
+);
+
 it("the command loads the client and the member only if it needs them", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
   const dir = folder("command-files");
