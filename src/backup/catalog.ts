@@ -2,11 +2,18 @@
 import { unlessAborted } from "../base/abort.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, toHex } from "../base/bytes.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
+import { logIndex, term } from "../base/ids.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 import { pauseAwareTimeout } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
+import type { EntryId } from "../raft/entry.ts";
+import { inspectSnapshot } from "../storage/snapshot-file.ts";
+import { chainTo, follows, newestObjectFirst, restorable, without } from "./chain.ts";
+import { decodeLogObject, type LoggedEntry, type LogObject } from "./log-object.ts";
+import { isUpTo, type Moment } from "./moment.ts";
 import {
   BACKUPS,
+  type Backup,
   decodeMarker,
   encodeMarker,
   MARKERS,
@@ -26,17 +33,36 @@ const ABANDONED_MS = 3_600_000;
 const WRITE_PROBE = "writable";
 /** A larger text reads as an empty one, which is malformed. */
 const TEXT_BYTES_MAX = 1 << 20;
+/** Limits for the log objects that are fetched ahead of their turn. */
+const PREFETCH_OBJECTS = 32;
+const PREFETCH_BYTES = 16 << 20;
+
+type CatalogWorld = Pick<World, "clock" | "random" | "checksum">;
 
 /** All that a target holds, except for older markers. */
 export interface Contents {
   readonly marker: Marker | undefined;
-  /** Newest first. */
-  readonly backups: readonly Position[];
+  /** The objects that a chain reaches, newest first. The state at the end of each can be restored. */
+  readonly backups: readonly Backup[];
+  /** The others, newest first: they are corrupt, or come after a gap. They still show how far the cluster has got. */
+  readonly unusable?: readonly Backup[] | undefined;
+}
+
+/** What a chain holds. Read `file` to its end first. */
+export interface ChainContent {
+  /** The last entry that `file` includes. */
+  readonly base: EntryId;
+  /** The bytes of the snapshot. */
+  readonly file: AsyncGenerator<Uint8Array, void, undefined>;
+  /** The entries after `base`, each once. */
+  readonly log: AsyncGenerator<readonly LoggedEntry[], void, undefined>;
 }
 
 /** Each method throws `UNAVAILABLE` if the target fails, and `CANCELLED` after `abort`. */
 export class Catalog {
-  readonly #world: Pick<World, "clock" | "random">;
+  /** The names of the objects that have turned out to be corrupt. */
+  readonly corrupt: Set<string> = new Set();
+  readonly #world: CatalogWorld & Partial<Pick<World, "log">>;
   readonly #target: BackupTarget;
   readonly #calls = new Set<AbortController>();
   /** The newest marker, as of the last read. */
@@ -44,7 +70,7 @@ export class Catalog {
   /** Set once a probe has passed. Resolves when its objects are removed. */
   #probed: Promise<void> | undefined;
 
-  constructor(world: Pick<World, "clock" | "random">, target: BackupTarget) {
+  constructor(world: CatalogWorld & Partial<Pick<World, "log">>, target: BackupTarget) {
     this.#world = world;
     this.#target = target;
   }
@@ -59,7 +85,7 @@ export class Catalog {
    * one, and later ones follow without a gap. With `listsMarkers`, this also finds a marker beyond a gap.
    */
   async contents(listsMarkers: boolean = false): Promise<Contents> {
-    const backups = await this.backups();
+    const backups = await this.objects();
     // Second, so that no backup is of a later generation than the marker.
     const recent = Math.max(this.#newest?.generation ?? 0, backups[0]?.generation ?? 0);
     let marker = listsMarkers ? undefined : await this.#newestMarkerFrom(recent);
@@ -68,7 +94,7 @@ export class Catalog {
       const numbers = names.map((name) => Number(name.slice(MARKERS.length))).filter(Number.isSafeInteger);
       marker = await this.#newestMarkerFrom(numbers.reduce((a, b) => Math.max(a, b), 0));
     }
-    return { marker, backups };
+    return contentsOf(marker, backups);
   }
 
   /** Like `contents`, but one request: it looks only for the successor of the last known marker, and has no backups. */
@@ -76,6 +102,12 @@ export class Catalog {
     const known = this.#newest;
     if (known === undefined || (await this.#marker(known.generation + 1)) !== undefined) return this.contents();
     return { marker: known, backups: [] };
+  }
+
+  /** Like `markerOnly`, but it also notices if the last known marker is gone, or is another cluster's by now. */
+  async rereadMarker(): Promise<Contents> {
+    const marker = await this.#newestMarkerFrom(this.#newest?.generation ?? 0);
+    return marker === undefined ? this.contents() : { marker, backups: [] };
   }
 
   /** Undefined if this generation has no marker. */
@@ -155,13 +187,175 @@ export class Catalog {
     return this.putText(WRITE_PROBE, "yes\n");
   }
 
-  /** Newest first. */
-  async backups(): Promise<readonly Position[]> {
-    const backups = (await this.#list(BACKUPS)).flatMap((name) => positionOf(name) ?? []);
-    return backups.sort((a, b) => newestFirst(a, b) || b.time - a.time);
+  /** All objects below `backups/`, newest first. */
+  async objects(): Promise<readonly Backup[]> {
+    return (await this.#list(BACKUPS)).flatMap((name) => positionOf(name) ?? []).sort(newestObjectFirst);
   }
 
-  upload(backup: Position, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+  async #intact(): Promise<readonly Backup[]> {
+    return (await this.objects()).filter((each) => !this.corrupt.has(nameOf(each)));
+  }
+
+  /**
+   * The last state that is not later than the moment, and that a chain reaches without the objects in `corrupt`. It may lie
+   * within a log object. Undefined if there is none. It does not verify the chain. Also throws `FORMAT_TOO_NEW`.
+   */
+  positionAt(to: Moment): Promise<Backup | undefined> {
+    return this.#despiteMerges((objects) => this.#positionIn(objects, to));
+  }
+
+  async #positionIn(objects: readonly Backup[], to: Moment): Promise<Backup | undefined> {
+    let found = restorable(objects).find((each) => isUpTo(each, to));
+    if (found === undefined) return undefined;
+    // A name has the time of the upload, so the entries of several later objects may be early enough.
+    for (const object of objects.toReversed()) {
+      if (newestFirst(object, found) >= 0 || !follows(object, found)) continue;
+      const { entries = [] } = (await this.readLog(object).catch(ignoreCorruption)) ?? {};
+      const firstLate = entries.findIndex((entry) => !isUpTo(entry, to));
+      const last = firstLate === -1 ? entries.at(-1) : entries[firstLate - 1];
+      if (last !== undefined && (object.generation > found.generation || last.index > found.index)) {
+        const { term, index, revision, time } = last;
+        const isSealed = object.isSealed && index === object.index;
+        found = { generation: object.generation, isSealed, term, index, revision, time, within: object };
+      }
+      if (firstLate !== -1) break;
+    }
+    return found;
+  }
+
+  /**
+   * Reads a chain that gives this state. If an object is corrupt, it tries another chain. Returns false if none is left.
+   * Also throws `FORMAT_TOO_NEW`.
+   */
+  async verify(state: Position): Promise<boolean> {
+    for (;;) {
+      const isIntact = await this.#despiteMerges(async (objects) => {
+        const chain = chainTo(objects, state);
+        return chain && this.areIntact(chain);
+      });
+      if (isIntact !== false) return isIntact === true;
+    }
+  }
+
+  /** A live leader replaces log objects by merged ones. So if `read` fails, and an object is gone, this calls it again. */
+  async #despiteMerges<T>(read: (objects: readonly Backup[]) => Promise<T>): Promise<T> {
+    for (let objects = await this.#intact(); ; ) {
+      try {
+        return await read(objects);
+      } catch (error) {
+        objects = await this.#listAgain(objects, error);
+      }
+    }
+  }
+
+  /** Throws the error of a read, unless one of the objects has been deleted since they were listed. */
+  async #listAgain(listed: readonly Backup[], error: unknown): Promise<readonly Backup[]> {
+    if (!StoreError.is(error, "UNAVAILABLE")) throw error;
+    const objects = await this.#intact();
+    if (without(listed, objects).length === 0) throw error;
+    return objects;
+  }
+
+  /** Reads the objects until one is corrupt, and adds that to `corrupt`. `paced` wraps the download of a snapshot. */
+  async areIntact(objects: readonly Backup[], paced: Pacing = (chunks) => chunks): Promise<boolean> {
+    try {
+      for await (const _ of this.#prefetched(objects.filter(({ log }) => log !== undefined)));
+      for (const snapshot of objects.filter(({ log }) => log === undefined)) {
+        const reading = inspectSnapshot(paced(this.read(snapshot)), this.#world.checksum);
+        await reading.catch((error) => this.#blame(snapshot, error));
+      }
+      return true;
+    } catch (error) {
+      ignoreCorruption(error);
+      return false;
+    }
+  }
+
+  /**
+   * Passes the chain that gives this state to `use`. If that throws `SNAPSHOT_CORRUPT`, the object that it was reading is
+   * added to `corrupt`. Also throws that error if there is no chain.
+   */
+  async readChain<T>(state: Backup, use: (content: ChainContent) => Promise<T>): Promise<T> {
+    const [snapshot, ...logs] = chainTo(await this.#intact(), state) ?? [];
+    if (snapshot === undefined) {
+      const message = `quorate: ${nameOf(state)} cannot be used: it is missing or corrupt, or an earlier object is`;
+      throw new StoreError("SNAPSHOT_CORRUPT", { message });
+    }
+    const reading = { object: snapshot };
+    const base = { index: logIndex(snapshot.index), term: term(snapshot.term) };
+    const content = { base, file: this.read(snapshot), log: this.#entries(reading, logs, state) };
+    return use(content).catch((error) => {
+      // `readLog` blames an object that it cannot decode.
+      return this.#blame(logs.find((each) => this.corrupt.has(nameOf(each))) ?? reading.object, error);
+    });
+  }
+
+  /** The entries after `reading.object`, up to the state. It moves `reading.object` on to the object that it yields. */
+  async *#entries(reading: { object: Backup }, chain: readonly Backup[], state: Position): ChainContent["log"] {
+    for (let logs = chain; ; ) {
+      try {
+        for await (const { object, entries } of this.#prefetched(logs)) {
+          const after = object.generation === reading.object.generation ? reading.object.index : 0;
+          const upTo = object.generation === state.generation ? state.index : Infinity;
+          reading.object = object;
+          yield entries.filter(({ index }) => index > after && index <= upTo);
+        }
+        return;
+      } catch (error) {
+        const others = (await this.#listAgain(logs, error)).filter(({ log }) => log !== undefined);
+        const rest = chainTo([{ ...reading.object, log: undefined }, ...others], state);
+        if (rest === undefined) throw error;
+        logs = rest.slice(1);
+      }
+    }
+  }
+
+  /** Also throws the errors of `decodeLogObject`, and adds a corrupt object to `corrupt`. */
+  async readLog(object: Backup): Promise<LogObject> {
+    const chunks: Uint8Array[] = [];
+    let bytes = 0;
+    for await (const chunk of this.read(object)) {
+      // Copy it, because the target may reuse its memory.
+      chunks.push(new Uint8Array(chunk));
+      bytes += chunk.length;
+      if (bytes > object.log!.bytes) break;
+    }
+    try {
+      return decodeLogObject(object, concatBytes(chunks), this.#world.checksum);
+    } catch (error) {
+      return this.#blame(object, error);
+    }
+  }
+
+  /** One request after the other would take seconds for a long chain. */
+  async *#prefetched(logs: readonly Backup[]): AsyncGenerator<LogObject & { object: Backup }, void, undefined> {
+    const ahead: Promise<LogObject>[] = [];
+    let bytes = 0;
+    for (const [at, object] of logs.entries()) {
+      while (ahead.length < PREFETCH_OBJECTS && bytes < PREFETCH_BYTES && at + ahead.length < logs.length) {
+        const next = logs[at + ahead.length]!;
+        const reading = this.readLog(next);
+        // The error is thrown when it is the object's turn.
+        reading.catch(() => {});
+        ahead.push(reading);
+        bytes += next.log!.bytes;
+      }
+      yield { ...(await ahead.shift()!), object };
+      bytes -= object.log!.bytes;
+    }
+  }
+
+  /** Throws `error`. */
+  #blame(object: Backup, error: unknown): never {
+    const name = nameOf(object);
+    if (StoreError.is(error, "SNAPSHOT_CORRUPT") && !this.corrupt.has(name)) {
+      this.corrupt.add(name);
+      this.#world.log?.warn({ backup: name, error: error.message }, "a backup is corrupt");
+    }
+    throw error;
+  }
+
+  upload(backup: Backup, chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<void> {
     return this.#call(STALL_TIMEOUT_MS, (signal, progress) => {
       async function* watched(): AsyncGenerator<Uint8Array, void, undefined> {
         for await (const chunk of chunks) {
@@ -174,11 +368,11 @@ export class Catalog {
     });
   }
 
-  async *read(backup: Position): AsyncGenerator<Uint8Array, void, undefined> {
+  async *read(backup: Backup): AsyncGenerator<Uint8Array, void, undefined> {
     if (!(yield* this.#read(nameOf(backup), STALL_TIMEOUT_MS))) throw targetFailed(`${nameOf(backup)} is missing`);
   }
 
-  delete(backup: Position): Promise<void> {
+  delete(backup: Backup): Promise<void> {
     return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(nameOf(backup), signal));
   }
 
@@ -288,6 +482,33 @@ function targetFailed(why: string): StoreError {
   return new StoreError("UNAVAILABLE", { message: `quorate: the backup target has failed: ${why}` });
 }
 
-export function isEmpty({ marker, backups }: Contents): boolean {
-  return marker === undefined && backups.length === 0;
+type Pacing = (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>;
+
+/** Throws any other error. */
+export function ignoreCorruption(error: unknown): undefined {
+  if (!StoreError.is(error, "SNAPSHOT_CORRUPT")) throw error;
+}
+
+export function contentsOf(
+  marker: Marker | undefined,
+  objects: readonly Backup[],
+  corrupt?: ReadonlySet<string>,
+): Contents {
+  const backups = restorable(corrupt === undefined ? objects : objects.filter((each) => !corrupt.has(nameOf(each))));
+  const reached = new Set(backups);
+  return { marker, backups, unusable: objects.filter((each) => !reached.has(each)).sort(newestObjectFirst) };
+}
+
+/** All objects below `backups/`, in no order. */
+export function uploadsOf({ backups, unusable = [] }: Contents): readonly Backup[] {
+  return [...backups, ...unusable];
+}
+
+/** The object that has got furthest, even if no chain reaches it. */
+export function newestUpload({ backups, unusable = [] }: Contents): Backup | undefined {
+  return [...backups.slice(0, 1), ...unusable.slice(0, 1)].sort(newestObjectFirst)[0];
+}
+
+export function isEmpty(contents: Contents): boolean {
+  return contents.marker === undefined && newestUpload(contents) === undefined;
 }

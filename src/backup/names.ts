@@ -1,7 +1,6 @@
-/** What a backup target holds, and which backups are kept. It is pure (docs/internals/decisions/0053). */
+/** What a backup target holds. It is pure (docs/internals/decisions/0053 and 0057). */
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
-import { BACKUP_DEFAULTS, type BackupOptions } from "./options.ts";
 
 /** How far a copy of the data has got. */
 export interface Position {
@@ -14,6 +13,17 @@ export interface Position {
   readonly revision: number;
   /** When the copy was last known to be current, as Unix time in milliseconds. 0 if that is unknown. */
   readonly time: number;
+}
+
+/** An object below `backups/`, and the state at its end. */
+export interface Backup extends Position {
+  /**
+   * Undefined for a snapshot. A log object has the entries after the index `after`. With 0, it has the first entries of its
+   * generation, and follows the seal of the previous one.
+   */
+  readonly log?: { readonly after: number; readonly bytes: number } | undefined;
+  /** Set if this is no object, but the state after some entry of that log object. */
+  readonly within?: Backup | undefined;
 }
 
 /** Says who has founded a generation. It is created once, and never deleted. */
@@ -39,15 +49,20 @@ export function newestFirst(a: Position, b: Position): number {
   return b.generation - a.generation || Number(b.isSealed) - Number(a.isSealed) || b.term - a.term || b.index - a.index;
 }
 
-export function nameOf({ generation, term, index, revision, time, isSealed }: Position): string {
-  return `${BACKUPS}g${generation}-t${term}-i${index}-r${revision}-${time}${isSealed ? "-sealed" : ""}.snap`;
+export function nameOf(backup: Backup): string {
+  const { generation, term, index, revision, time, isSealed, log } = backup.within ?? backup;
+  const position = `${BACKUPS}g${generation}-t${term}-i${index}-r${revision}-${time}`;
+  const seal = isSealed ? "-sealed" : "";
+  return log === undefined ? `${position}${seal}.snap` : `${position}-a${log.after}-b${log.bytes}${seal}.log`;
 }
 
 /** Undefined for the name of any other object. */
-export function positionOf(name: string): Position | undefined {
-  const [generation = 0, term = 0, index = 0, revision = 0, time = 0] = name.match(/\d+/g)?.map(Number) ?? [];
-  const position = { generation, term, index, revision, time, isSealed: name.endsWith("-sealed.snap") };
-  return nameOf(position) === name ? position : undefined;
+export function positionOf(name: string): Backup | undefined {
+  const numbers = name.match(/\d+/g)?.map(Number) ?? [];
+  const [generation = 0, term = 0, index = 0, revision = 0, time = 0, after = 0, bytes = 0] = numbers;
+  const position = { generation, term, index, revision, time, isSealed: name.includes("-sealed.") };
+  const backup = name.endsWith(".log") ? { ...position, log: { after, bytes } } : position;
+  return nameOf(backup) === name ? backup : undefined;
 }
 
 export function encodeMarker(marker: Marker): string {
@@ -83,25 +98,4 @@ export function decodeMarker(text: string, generation: number): Marker {
 /** Whether this marker is not the one that a seal names. See `Generation.markerTime`. */
 export function isSealedElsewhere(markerTime: number, marker: Marker | undefined): boolean {
   return markerTime !== 0 && markerTime !== marker?.time;
-}
-
-/**
- * Retention: the backups to delete, now that `verified` is known to be good. It counts backups, and not their age. So
- * neither an idle month nor a wrong clock deletes more.
- */
-export function expired(backups: readonly Position[], verified: Position, options: BackupOptions): readonly Position[] {
-  const older = backups.filter((each) => newestFirst(verified, each) <= 0 && nameOf(each) !== nameOf(verified));
-  const all = [verified, ...older.sort(newestFirst)];
-  const kept = new Set(all.slice(0, options.keepLast ?? BACKUP_DEFAULTS.keepLast));
-  const keepLastOfEach = (periodMs: number, count: number): void => {
-    const periods = new Set<number>();
-    for (const backup of all) {
-      const period = Math.floor(backup.time / periodMs);
-      if (periods.size < count && !periods.has(period)) kept.add(backup);
-      periods.add(period);
-    }
-  };
-  keepLastOfEach(3_600_000, options.keepHourly ?? BACKUP_DEFAULTS.keepHourly);
-  keepLastOfEach(86_400_000, options.keepDaily ?? BACKUP_DEFAULTS.keepDaily);
-  return older.filter((backup) => !kept.has(backup));
 }

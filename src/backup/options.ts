@@ -12,13 +12,16 @@ export interface BackupOptions {
   readonly url?: string | undefined;
   /** Your own store. It cannot be used with `thread`. */
   readonly target?: BackupTarget | undefined;
-  /** Milliseconds from the start of one backup to the next. There is none if nothing has changed. Default 60,000. */
+  /** Milliseconds from one upload of the log to the next. There is none if nothing has changed. Default 5,000. */
   readonly intervalMs?: number | undefined;
-  /** Retention: this many of the newest backups are kept. At least 1. Default 10. */
+  /** Retention: the states of this many of the newest uploads are kept. Those with one revision count once. At least 1. Default 10. */
   readonly keepLast?: number | undefined;
-  /** Retention: the last backup of each hour is kept, for this many hours that have one. Default 24. */
+  /**
+   * Retention: you can go back to any moment of this many hours that have a backup. If their log is larger than 1 GiB, the
+   * older hours keep only one snapshot each. Default 24.
+   */
   readonly keepHourly?: number | undefined;
-  /** The same for days, in UTC. Default 30. */
+  /** Retention: one state of each day is kept, for this many days that have a backup, in UTC. Default 30. */
   readonly keepDaily?: number | undefined;
 }
 
@@ -43,4 +46,4 @@ export const BACKUP_OPTIONS: Schema<BackupOptions> = {
   },
 };
 
-export const BACKUP_DEFAULTS = { intervalMs: 60_000, keepLast: 10, keepHourly: 24, keepDaily: 30 } as const;
+export const BACKUP_DEFAULTS = { intervalMs: 5_000, keepLast: 10, keepHourly: 24, keepDaily: 30 } as const;

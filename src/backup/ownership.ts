@@ -1,6 +1,6 @@
 /** Whose a backup target is. It is pure (docs/internals/decisions/0056). */
 import { type ClusterId, formatId } from "../base/ids.ts";
-import type { Contents } from "./catalog.ts";
+import { type Contents, newestUpload } from "./catalog.ts";
 
 /** A generation of a cluster, which looks at a target. */
 export interface Claimant {
@@ -24,12 +24,12 @@ export type Ownership =
   | { readonly kind: "foreign"; readonly why: string };
 
 export function ownershipOf(own: Claimant, contents: Contents): Ownership {
-  const { marker, backups } = contents;
+  const { marker } = contents;
   if (marker !== undefined && marker.id !== own.id) {
     return { kind: "foreign", why: `belongs to cluster ${formatId(marker.id)}` };
   }
   // Only a marker says whose the backups are.
-  if (marker === undefined && backups.length > 0 && !own.hasUsedTarget) {
+  if (marker === undefined && newestUpload(contents) !== undefined && !own.hasUsedTarget) {
     return { kind: "foreign", why: "has the backups of another cluster" };
   }
   if (newestGeneration(contents) > own.generation) return { kind: "superseded" };
@@ -40,8 +40,8 @@ export function ownershipOf(own: Claimant, contents: Contents): Ownership {
 }
 
 /** A backup counts like the marker of its generation, which an expiry rule of the bucket may have deleted. 0 if there is neither. */
-export function newestGeneration({ marker, backups }: Contents): number {
-  return Math.max(marker?.generation ?? 0, backups[0]?.generation ?? 0);
+export function newestGeneration(contents: Contents): number {
+  return Math.max(contents.marker?.generation ?? 0, newestUpload(contents)?.generation ?? 0);
 }
 
 export function hasOtherToken(clusterToken: string | undefined, { marker }: Contents): boolean {

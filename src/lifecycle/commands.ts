@@ -1,6 +1,6 @@
 /** Carries out `recover`: on a running replica, or on the sealed directory of a stopped one. */
 import { mayVote } from "../autopilot/decide.ts";
-import { type Contents, isEmpty } from "../backup/catalog.ts";
+import { type Contents, isEmpty, newestUpload } from "../backup/catalog.ts";
 import { nameOf } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
 import { clusterId, memberId } from "../base/ids.ts";
@@ -71,8 +71,8 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
     if (position === undefined && (contents === undefined || isEmpty(contents))) {
       throw refusal("no replica has data, and there is no backup");
     }
-    if (position === undefined && contents!.backups.length > 0) {
-      throw refusal("no replica has data, and all backups are corrupt");
+    if (position === undefined && newestUpload(contents!) !== undefined) {
+      throw refusal("no replica has data, and all backups are corrupt or incomplete");
     }
     if (survivor !== undefined && survivor.instance !== instance) {
       if (isForwarded === true) throw refusal(`${survivor.name} has newer data: recover there`);
@@ -111,7 +111,7 @@ async function waitOutObjections(replica: RecoveringReplica, contents: Contents 
 async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
   const { clock, founder } = replica;
   const generation = newestGeneration(contents);
-  const [newest] = contents.backups;
+  const newest = newestUpload(contents);
   const hasUploaded = newest?.generation === generation;
   if (hasUploaded && newest.isSealed) return;
   if (!hasAskedLeader) {

@@ -2,21 +2,22 @@
  * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
  * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
  */
-import { Catalog, type Contents } from "../backup/catalog.ts";
-import { nameOf, type Position } from "../backup/names.ts";
+import { Catalog, type Contents, contentsOf, uploadsOf } from "../backup/catalog.ts";
+import type { Moment } from "../backup/moment.ts";
+import type { Position } from "../backup/names.ts";
 import { unlessAborted } from "../base/abort.ts";
 import { fail } from "../base/assert.ts";
 import { messageOf, StoreError } from "../base/errors.ts";
-import { type ClusterId, clusterId, logIndex, type MemberId, term } from "../base/ids.ts";
+import { type ClusterId, clusterId, type MemberId } from "../base/ids.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 import { randomId } from "../replica/bootstrap.ts";
-import { createFounder, originAfter, type Predecessor } from "../replica/founding.ts";
+import { createFounder, originAfter, type Predecessor, restoreFounder } from "../replica/founding.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
 import type { Replica } from "../replica/replica.ts";
 import { snapshotHeadOf } from "../replica/snapshot-head.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
-import { inspectSnapshot, snapshotFile } from "../storage/snapshot-file.ts";
+import { snapshotFile } from "../storage/snapshot-file.ts";
 import { abandonFounding, beginFounding, commitFounding, writeClaims } from "./directory.ts";
 import { type Claim, type Founding, peerIdOf, withClaim } from "./generations.ts";
 import { Polled } from "./polled.ts";
@@ -47,7 +48,7 @@ export type OwnData =
 
 export class Founder {
   /** The names of the backups that have turned out to be corrupt. */
-  readonly corrupt: Set<string> = new Set();
+  readonly corrupt: ReadonlySet<string>;
   /** See `Knowledge`. */
   claims: readonly ClusterId[];
   /** What the lists of the backups have shown. The lifecycle resets it while it does not watch the target. */
@@ -66,6 +67,7 @@ export class Founder {
     this.#o = options;
     this.claims = options.claims;
     const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
+    this.corrupt = catalog?.corrupt ?? new Set();
     this.#polled =
       catalog &&
       new Polled(options, "reading the backup target", (lists) => {
@@ -103,21 +105,21 @@ export class Founder {
   }
 
   withoutCorrupt(contents: Contents | undefined): Contents | undefined {
-    return contents && { ...contents, backups: contents.backups.filter((each) => !this.corrupt.has(nameOf(each))) };
+    if (contents === undefined || this.corrupt.size === 0) return contents;
+    return contentsOf(contents.marker, uploadsOf(contents), this.corrupt);
   }
 
-  /** Reads the whole backup, and adds it to `corrupt` if it is. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
-  async verify(backup: Position): Promise<void> {
-    await inspectSnapshot(this.#catalog!.read(backup), this.#o.checksum).catch((error: unknown) => {
-      if (!this.#isCorrupt(backup, error)) throw error;
-    });
+  /** See `Catalog.positionAt`. Undefined without a target. */
+  async positionAt(to: Moment): Promise<Position | undefined> {
+    return this.#catalog?.positionAt(to);
   }
 
-  #isCorrupt(backup: Position, error: unknown): boolean {
-    if (!StoreError.is(error, "SNAPSHOT_CORRUPT")) return false;
-    this.corrupt.add(nameOf(backup));
-    this.#o.log.warn({ backup: nameOf(backup), error: error.message }, "a backup is corrupt");
-    return true;
+  /**
+   * Reads a whole chain that gives this state, and adds corrupt objects to `corrupt`. Returns false if no chain is left.
+   * Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`.
+   */
+  verify(state: Position): Promise<boolean> {
+    return this.#catalog!.verify(state);
   }
 
   /** Gives the founding in flight up, unless it may have won. */
@@ -205,14 +207,9 @@ export class Founder {
         ? fromMember(own.replica, signal, create)
         : fail("lifecycle", "the founder has no data");
     }
-    const backup = source.position;
-    const base = { index: logIndex(backup.index), term: term(backup.term) };
-    try {
-      return await create({ base, file: until(signal, this.#catalog!.read(backup)), entries: [] });
-    } catch (error) {
-      this.#isCorrupt(backup, error);
-      throw error;
-    }
+    return this.#catalog!.readChain(source.position, ({ base, file, log }) =>
+      restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) }),
+    );
   }
 
   /** Without a target, there is nothing to win. */
@@ -276,10 +273,10 @@ async function fromMember<T>(
 }
 
 /** Ends at once when the signal aborts, even if the source hangs. */
-async function* until(
+async function* until<T>(
   signal: AbortSignal,
-  chunks: AsyncGenerator<Uint8Array, void, undefined>,
-): AsyncGenerator<Uint8Array> {
+  chunks: AsyncGenerator<T, void, undefined>,
+): AsyncGenerator<T, void, undefined> {
   try {
     for (;;) {
       const next = await unlessAborted(chunks.next(), signal, () => signal.reason);

@@ -4,7 +4,7 @@
  */
 
 import type { ClusterIdentity } from "../autopilot/report.ts";
-import type { Contents } from "../backup/catalog.ts";
+import { type Contents, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
 import type { ClusterId } from "../base/ids.ts";
@@ -28,6 +28,8 @@ export interface Founding {
   readonly won?: ClusterId | undefined;
   /** Set unless the source is known to have all writes. The generation begins at `revision`. */
   readonly recovery?: { readonly revision: number; readonly lockDelayMs: number } | undefined;
+  /** The newest upload, if it is newer than the source, and no chain reaches it. */
+  readonly unreachable?: Position | undefined;
 }
 
 /** What a replica knows of its cluster's generations. */
@@ -74,11 +76,11 @@ export function successorOf(known: Knowledge): Founding | undefined {
   const { cluster, clusterToken, markerTime = 0, claims = [], contents } = known;
   if (contents === undefined || hasOtherToken(clusterToken, contents) || ownershipIn(known) === "foreign")
     return undefined;
-  const { marker, backups } = contents;
+  const { marker } = contents;
   const id = cluster?.id ?? marker?.id;
   if (id === undefined || hasLostMarkers(contents)) return undefined;
   const newest = Math.max(cluster?.generation ?? 0, newestGeneration(contents));
-  const hasBegun = newest === cluster?.generation || backups.some((each) => each.generation === newest);
+  const hasBegun = newest === cluster?.generation || uploadsOf(contents).some((each) => each.generation === newest);
   if (marker !== undefined && claims.includes(marker.peerId) && !hasBegun) return resumed(marker, known);
 
   if (newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
@@ -109,8 +111,8 @@ function sealOf(generation: number, own: Source | undefined, { backups }: Conten
 }
 
 /** An expiry rule of the bucket does that. A later generation that has no backup yet may then serve, unseen. */
-export function hasLostMarkers({ marker, backups }: Contents): boolean {
-  return marker === undefined && backups.length > 0;
+export function hasLostMarkers(contents: Contents): boolean {
+  return contents.marker === undefined && newestUpload(contents) !== undefined;
 }
 
 /** A peer id with which a process has claimed a generation. */
@@ -152,14 +154,17 @@ export function recoveryOf(remains: Remains, wallNow: number, lockDelayMs: numbe
   const ordered = survivors.toSorted((a, b) => (a.replica!.instance < b.replica!.instance ? -1 : 1));
   const all = [...ordered, ...(contents?.backups ?? []).map((position) => ({ position }))];
   const [source] = all.toSorted((a, b) => newestFirst(a.position, b.position));
-  const known = [remains, ...all.map(({ position }) => position), ...(contents?.marker ? [contents.marker] : [])];
+  const unusable = contents?.unusable ?? [];
+  const copies = [...all.map(({ position }) => position), ...unusable];
+  const known = [remains, ...copies, ...(contents?.marker ? [contents.marker] : [])];
   const highest = (field: "generation" | "revision"): number => Math.max(...known.map((each) => each[field]));
   const recovery = { revision: revisionAbove(highest("revision"), wallNow), lockDelayMs };
-  return { id, generation: highest("generation") + 1, source, recovery };
+  const unreachable = source && unusable.find((each) => newestFirst(each, source.position) < 0);
+  return { id, generation: highest("generation") + 1, source, recovery, unreachable };
 }
 
 /** The plan, for the operator. */
-export function describe({ generation, source, recovery }: Founding): Omit<Recovery, "corrupt"> {
+export function describe({ generation, source, recovery, unreachable }: Founding): Omit<Recovery, "corrupt"> {
   const result = { generation, revision: recovery!.revision };
   if (source === undefined) return { ...result, source: undefined, mayLose: "everything: no copy of the data is left" };
   const { replica, position } = source;
@@ -168,6 +173,11 @@ export function describe({ generation, source, recovery }: Founding): Omit<Recov
   if (!position.isSealed)
     losses.push(replica ? `writes that had not reached ${replica.name}` : "all writes after the backup");
   if (position.generation < generation - 1) losses.push(`all writes after generation ${position.generation}`);
+  // A replica's log may have more than its revision says.
+  if (replica === undefined && unreachable !== undefined && unreachable.revision > position.revision) {
+    const revisions = `${position.revision + 1} to ${unreachable.revision}`;
+    losses.push(`certainly the revisions ${revisions}, because an object in the target is missing or corrupt`);
+  }
   return {
     ...result,
     source: {

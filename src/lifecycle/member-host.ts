@@ -49,6 +49,7 @@ interface Started {
   readonly origin: OpenedMember["origin"];
   /** When the member last had a leader, as Unix time in milliseconds. 0 if it has had none. */
   currentAt: number;
+  lastPlan: RunningMember["plan"];
   /** Set once the member has failed, and released its files. */
   error: StoreError | undefined;
 }
@@ -168,6 +169,7 @@ export class MemberHost {
       executor,
       origin: opened.origin,
       currentAt: 0,
+      lastPlan: undefined,
       error: undefined,
     };
     this.#hosted = started;
@@ -198,6 +200,9 @@ export class MemberHost {
         transfers,
       );
     }
+    // The others see only the newest report. Without the plan that releases them, they would elect a leader first.
+    if (isSealed && self.state.kind === "stopping") plan ??= started.lastPlan;
+    started.lastPlan = plan;
     let phase: RunningMember["phase"] = replica.isRunning ? "running" : "closing";
     if (replica.isStopped) phase = "stopped";
     return {

@@ -1,7 +1,7 @@
 /** What a replica makes of the operator's commands `bootstrap` and `recover`, as pure functions. */
 import { mayVote } from "../autopilot/decide.ts";
 import { type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
-import type { Contents } from "../backup/catalog.ts";
+import { type Contents, newestUpload } from "../backup/catalog.ts";
 import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
 import { badConfig, type StoreError } from "../base/errors.ts";
 import { type Remains, type Source, supersedes } from "./generations.ts";
@@ -41,7 +41,7 @@ export function remainsOf(situation: Situation, search: Search, contents: Conten
   if (discovery?.value === undefined && discovery?.failure !== undefined) return search.failure!;
   if (!search.isComplete) return "not all replicas have been asked yet";
   // Backups that were copied to a new target have no marker.
-  const id = cluster?.id ?? contents?.marker?.id ?? (contents?.backups.length ? config.candidate : undefined);
+  const id = cluster?.id ?? contents?.marker?.id ?? (contents && newestUpload(contents) ? config.candidate : undefined);
   if (id === undefined) return "no replica has data, and there is no backup";
   if ((contents?.marker?.id ?? id) !== id) return "the backup target belongs to another cluster";
   if (contents !== undefined && hasOtherToken(config.clusterToken, contents)) return `the backup target ${OTHER_TOKEN}`;

@@ -50,7 +50,7 @@ type SenderWorld = Pick<World, "clock" | "random">;
  * "unknown", the request has no effect later.
  */
 export async function recoverThroughTarget(
-  world: SenderWorld,
+  world: SenderWorld & Pick<World, "checksum">,
   target: BackupTarget,
   options: NonNullable<TargetRequest["options"]>,
 ): Promise<Recovery> {
@@ -130,7 +130,7 @@ class Sender {
   }
 }
 
-export interface RequestsOptions extends Pick<World, "clock" | "random" | "log"> {
+export interface RequestsOptions extends Pick<World, "clock" | "random" | "checksum" | "log"> {
   /** That of the replica. */
   readonly name: string;
   readonly target: BackupTarget;

@@ -2,7 +2,7 @@
  * What a replica without a leader learns from the uploads in the backup target: while they arrive, the cluster is alive.
  * It is pure. All times are those of the replica's monotonic clock, because the uploader's clock may differ.
  */
-import type { Contents } from "../backup/catalog.ts";
+import { type Contents, newestUpload } from "../backup/catalog.ts";
 import { newestFirst, type Position } from "../backup/names.ts";
 
 export interface Uploads {
@@ -13,7 +13,8 @@ export interface Uploads {
   readonly arrivedAt: number | undefined;
 }
 
-export function nextUploads(last: Uploads | undefined, { backups: [newest] }: Contents, now: number): Uploads {
+export function nextUploads(last: Uploads | undefined, contents: Contents, now: number): Uploads {
+  const newest = newestUpload(contents);
   if (last === undefined) return { since: now, newest, arrivedAt: undefined };
   const isNew = newest !== undefined && (last.newest === undefined || newestFirst(newest, last.newest) < 0);
   return isNew ? { since: last.since, newest, arrivedAt: newest.isSealed ? undefined : now } : last;

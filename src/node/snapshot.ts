@@ -1,5 +1,5 @@
-import type { Catalog } from "../backup/catalog.ts";
-import { nameOf, positionOf } from "../backup/names.ts";
+import { restorable } from "../backup/chain.ts";
+import { nameOf } from "../backup/names.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -8,12 +8,12 @@ import { check, count, firstArgument, flag, func, object, type Schema, text } fr
 import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
-import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
-import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
+import { writeFileAtomically } from "../platform/node/files.ts";
 import type { World } from "../platform/world.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../replica/options.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import { Node } from "./node.ts";
+import type { OpenSnapshot } from "./open-snapshot.ts";
 
 export type { SnapshotSummary } from "../storage/snapshot-file.ts";
 
@@ -102,7 +102,7 @@ async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
   }
 }
 
-/** An automatic backup. */
+/** An automatic backup: a snapshot, or the state at the end of a log object. */
 export interface BackupInfo {
   /** Pass it to `snapshotStatus` or `restoreSnapshot` as the file. */
   readonly url: string;
@@ -117,39 +117,16 @@ export interface BackupInfo {
 }
 
 /**
- * Lists the automatic backups at a `backup.url`, newest first. It does not verify them. Throws `BAD_CONFIG`, and
- * `UNAVAILABLE` if the target fails.
+ * Lists the automatic backups at a `backup.url`, newest first. It leaves out log objects that come after a gap, and
+ * verifies nothing. Throws `BAD_CONFIG`, and `UNAVAILABLE` if the target fails.
  */
 export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
   check(text, url, "url");
-  return (await (await catalogAt(url)).backups()).map((backup) => {
+  const { catalogAt } = await storage();
+  return restorable(await (await catalogAt(url)).objects()).map((backup) => {
     const { time, generation, revision, isSealed } = backup;
     return { url: url.replace(/\/*(?=\?|$)/, `/${nameOf(backup)}`), time, generation, revision, isSealed };
   });
-}
-
-async function catalogAt(url: string): Promise<Catalog> {
-  const { Catalog, nodeWorld } = await storage();
-  return new Catalog(nodeWorld({ dir: "." }), await openBackupUrl(url));
-}
-
-/** For the URL of a target, the URL of its newest backup. Otherwise `file` itself. Throws the errors of `listBackups`. */
-export async function newestAt(file: string): Promise<string> {
-  if (!isBackupUrl(file) || BACKUP_NAME.test(file)) return file;
-  const [newest] = await listBackups(file);
-  if (newest === undefined) throw badConfig(`there is no backup at ${file}`);
-  return newest.url;
-}
-
-const BACKUP_NAME = /\/(backups\/[^/?]+\.snap)(?=\?|$)/;
-
-async function sourceOf(file: string): Promise<() => AsyncIterable<Uint8Array>> {
-  if (!isBackupUrl(file)) return () => readFileChunks(file);
-  const url = await newestAt(file);
-  const catalog = await catalogAt(url.replace(BACKUP_NAME, ""));
-  const backup = positionOf(BACKUP_NAME.exec(url)![1]!);
-  if (backup === undefined) throw badConfig(`${url} is not the URL of an automatic backup`);
-  return () => catalog.read(backup);
 }
 
 /**
@@ -159,8 +136,9 @@ async function sourceOf(file: string): Promise<() => AsyncIterable<Uint8Array>> 
  */
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
-  const { inspectSnapshot, nodeChecksum } = await storage();
-  return printable(await inspectSnapshot((await sourceOf(file))(), nodeChecksum));
+  const { openSnapshot, statusOf } = await storage();
+  await using snapshot = await openSnapshot(file);
+  return await statusOf(snapshot);
 }
 
 /** Options of `restoreSnapshot()`. */
@@ -220,13 +198,25 @@ export interface RestoredMember {
  */
 export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<RestoredMember> {
   check(RESTORE_OPTIONS, options, "", "BAD_CONFIG");
-  const { file, dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
-  if (peers !== undefined && clusterToken === undefined) {
+  if (options.peers !== undefined && options.clusterToken === undefined) {
     throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
   }
+  await requireNewDir(options.dir);
+  const { openSnapshot } = await storage();
+  await using snapshot = await openSnapshot(options.file);
+  return await restoreFrom(snapshot, options);
+}
+
+/** `restoreSnapshot`, with options that are valid. */
+export async function restoreFrom(
+  { read, knownRevision }: OpenSnapshot,
+  options: Omit<RestoreSnapshotOptions, "file">,
+): Promise<RestoredMember> {
+  const { dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
   const { nodeWorld, restoreDataDir } = await storage();
   const world = nodeWorld({ dir });
-  const restored = await restoreDataDir(world, await sourceOf(file), {
+  const restored = await restoreDataDir(world, read, {
+    knownRevision,
     wallNow: peers === undefined ? world.clock.wallNow() : undefined,
     name,
     bootstrap:

@@ -1,10 +1,12 @@
 /**
  * How a member begins a generation (docs/internals/decisions/0053 and 0056). The log of a generation begins with the
- * command `clusterFound`, which makes the founder the only member. There are two ways to get the data before that entry:
+ * command `clusterFound`, which makes the founder the only member. There are three ways to get the data before that entry:
  *
  * - `restartInPlace`: the member keeps the sealed state on its own disk.
- * - `createFounder`: it copies a backup, or the state and the log of a member that was not sealed.
+ * - `createFounder`: it copies the state and the log of a member that was not sealed.
+ * - `restoreFounder`: it replays a chain of backups.
  */
+import type { ChainContent } from "../backup/catalog.ts";
 import { fail } from "../base/assert.ts";
 import { EMPTY, equalBytes } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -25,6 +27,7 @@ import type { StateRecord } from "../storage/state-backend.ts";
 import { openRecord } from "../storage/state-record.ts";
 import { BOOTSTRAP_ENTRY, NO_CONF } from "./bootstrap.ts";
 import { CONF_KEY, LOAD_STEPS_PER_SLICE } from "./loading.ts";
+import { type ReplayWorld, replay } from "./replay.ts";
 
 /**
  * Each member applies a few more entries after a seal, and rejects their commands. The next log begins this many entries
@@ -161,6 +164,35 @@ export async function createFounder(
   return command.recovery?.revision ?? inherited;
 }
 
+/** Like `createFounder`, with the state that a chain of backups gives. Throws the errors of `replay`. */
+export async function restoreFounder(
+  world: ReplayWorld,
+  peerId: ClusterId,
+  command: FoundCommand,
+  chain: ChainContent,
+): Promise<number> {
+  const conf = confOf(command);
+  const { state, machine } = await replay(world, chain);
+  const base = baseAfter(machine.applied);
+  try {
+    // As in `createFounder`, nobody must see the state before the last entry is applied.
+    state.delete(CLUSTER_KEY);
+    state.write(CONF_KEY, encodeConfState(conf));
+    await state.flush(base);
+  } finally {
+    await state.close();
+  }
+  await createDataDir(world.disk, {
+    identity: { memberId: command.member.id, clusterId: peerId, incarnation: 0 },
+    conf,
+    base,
+    checksum: world.checksum,
+    state: state.path,
+    entries: [entryAfter(base, command)],
+  });
+  return command.recovery?.revision ?? machine.generation.recoveryRevision;
+}
+
 function baseAfter({ index, term }: EntryId): EntryId {
   return { index: logIndex(index + ENTRIES_AFTER_SEAL), term };
 }
@@ -169,7 +201,8 @@ function confOf({ member }: FoundCommand): ConfState {
   return { ...NO_CONF, voters: [member.id] };
 }
 
-function entryAfter({ index, term }: EntryId, command: FoundCommand): Entry {
+/** The first entry of a generation. */
+export function entryAfter({ index, term }: EntryId, command: FoundCommand): Entry {
   const data = encodeEnvelope({
     proposer: command.member.id,
     incarnation: 0,

@@ -1,4 +1,5 @@
 import type { StoreError } from "../base/errors.ts";
+import type { Entry } from "../raft/entry.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
 import type { Connection } from "../transport/network.ts";
@@ -11,7 +12,7 @@ export interface ReplicaObserver {
   /** The first entry of a new term was applied. So everything that earlier leaders have committed is applied too. */
   onTermApplied?(): void;
   /** An observer may change this property at any time, but must have it when the replica starts. */
-  onApplied?: ((applied: Applied) => void) | undefined;
+  onApplied?: ((applied: Applied, entry: Entry) => void) | undefined;
   /** The role, the term or the leader changed. */
   onRoleChange?(soft: SoftState): void;
   /** The member list, the cluster id or the generation may have changed. Other changes of a member, such as its name, are not reported. */

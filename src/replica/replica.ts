@@ -530,7 +530,7 @@ export class Replica {
     }
     // The observers may react with new proposals, so they come after all waiting callers.
     if (isNewTerm) for (const observer of this.#observers) observer.onTermApplied?.();
-    for (const observer of this.#applyObservers) observer.onApplied?.(applied);
+    for (const observer of this.#applyObservers) observer.onApplied?.(applied, entry);
     const kind = applied.envelope?.command.kind;
     if (
       isNewTerm ||

@@ -55,6 +55,8 @@ export function revisionAbove(known: number, wallNow: number): number {
 export interface RestoreOptions {
   /** Unix time in milliseconds, if only one member is restored. The default revision is then `revisionAbove`. */
   readonly wallNow?: number | undefined;
+  /** The highest revision that the old cluster is known to have had. The default revision is above it. */
+  readonly knownRevision?: number | undefined;
   readonly name: string;
   /** The new cluster. */
   readonly bootstrap: Exclude<Bootstrap, { readonly kind: "join" }>;
@@ -103,10 +105,9 @@ export async function restoreDataDir(
   const initial = initialStateOf(world, options, options.peerUrl);
   const snapshot = await inspectSnapshot(source(), checksum);
   const { wallNow } = options;
-  const revision =
-    wallNow === undefined || options.bumpRevision !== undefined
-      ? snapshot.revision + bumpRevision
-      : revisionAbove(snapshot.revision, wallNow);
+  const known = Math.max(snapshot.revision, options.knownRevision ?? 0);
+  const byDefault = wallNow === undefined ? known + BUMP_REVISION : revisionAbove(known, wallNow);
+  const revision = options.bumpRevision === undefined ? byDefault : snapshot.revision + bumpRevision;
   const data = [snapshot.hash, revision, options.withoutUsers === true].join();
   const clusterId = restoredClusterId(world, initial.clusterId, data);
   if ([initial.clusterId, clusterId].includes(snapshot.peerClusterId)) {

@@ -182,7 +182,8 @@ export class Server implements Service {
     };
     const guard = (this.targetGuard =
       backup && new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget: autopilot?.isFounder === true }));
-    const backups = (this.backups = guard && new Backups({ ...deps, backup: backup!, guard }));
+    const backups = (this.backups =
+      guard && new Backups({ ...deps, backup: backup!, guard, origin: autopilot?.opened.origin }));
     if (guard !== undefined || autopilot !== undefined) replica.fence = () => this.#fence();
     this.#listeners = new Listeners(this, deps);
     this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });

@@ -46,7 +46,7 @@ export const COMPACTED_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 1);
 /** The id of the cluster, from the first entry of its log. */
 export const CLUSTER_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 2);
 
-/** The `Generation`. Absent while it is `FIRST_STATE_NUMBER`. */
+/** The `Generation`. Absent while it is `FIRST_GENERATION`. */
 export const GENERATION_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 3);
 
 /** A cluster begins a new generation after a clean stop of all its replicas, and at a recovery. */
@@ -65,7 +65,7 @@ export interface Generation {
   readonly targetId: number;
 }
 
-export const FIRST_STATE_NUMBER: Generation = {
+export const FIRST_GENERATION: Generation = {
   number: 1,
   isSealed: false,
   markerTime: 0,

@@ -66,7 +66,7 @@ import {
   encodeGeneration,
   encodeMember,
   encodeMeta,
-  FIRST_STATE_NUMBER,
+  FIRST_GENERATION,
   GENERATION_KEY,
   type Generation,
   META_KEY,
@@ -174,7 +174,7 @@ export class StateMachineLoader {
   #meta: StateMachineMeta = EMPTY_META;
   #compacted = -1;
   #clusterId: ClusterId = NO_CLUSTER;
-  #generation: Generation = FIRST_STATE_NUMBER;
+  #generation: Generation = FIRST_GENERATION;
   #highestRevision = 0;
   #isFromCheckpoint = false;
 

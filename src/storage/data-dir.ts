@@ -65,6 +65,8 @@ export interface CreateOptions {
   readonly seed?: readonly StateRecord[];
   /** More records, if the member does not start empty. Their keys must differ from those in `seed`. */
   readonly records?: AsyncIterable<StateRecord>;
+  /** Instead of `seed` and `records`: the path of a closed state that ends at `base`. It is moved. */
+  readonly state?: string;
   readonly checksum: Checksum;
 }
 
@@ -145,7 +147,8 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
   } finally {
     await segment.close();
   }
-  await createState(disk, at(statePath(FIRST_STATE_NUMBER)), base, firstRecords(options), checksum);
+  if (options.state !== undefined) await disk.rename(options.state, at(statePath(FIRST_STATE_NUMBER)));
+  else await createState(disk, at(statePath(FIRST_STATE_NUMBER)), base, firstRecords(options), checksum);
   await Tail.create(disk, at(TAIL), { number: 1, crc: first.crc }, checksum);
 
   await disk.rename(at(statePath(FIRST_STATE_NUMBER)), statePath(FIRST_STATE_NUMBER));

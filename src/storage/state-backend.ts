@@ -691,8 +691,9 @@ export async function createState(
   at: { readonly index: LogIndex; readonly term: Term },
   records: Iterable<StateRecord> | AsyncIterable<StateRecord>,
   checksum: Checksum,
-): Promise<void> {
+): Promise<Inventory> {
   const database = await disk.openDatabase(path, { create: true });
+  const inventory = new Inventory();
   const tally = new KeyspaceChecksum();
   let writer = database.writer();
   let bytes = 0;
@@ -708,8 +709,12 @@ export async function createState(
       if (key[0] === REVISION_SPACE) {
         const [main, sub] = [mainOf(key), get32(key, 9)];
         tally.advanceHighest(main, sub);
+        inventory.addRevision(main, key.length + RECORD_CRC_BYTES + value.length);
         packer.add(main, sub, withHeadroom(value));
-      } else put(key, withRecordCrc(key, value, checksum));
+      } else {
+        inventory.namedBytes += key.length + RECORD_CRC_BYTES + value.length;
+        put(key, withRecordCrc(key, value, checksum));
+      }
       if (bytes < CREATE_BATCH_BYTES) continue;
       // Fsync every batch, because LevelDB does not sync the log file that it leaves behind.
       await writer.write({ sync: true });
@@ -717,8 +722,10 @@ export async function createState(
       bytes = 0;
     }
     packer.end();
+    inventory.blocks.change(packer.blocks);
     writer.put(META_KEY, encodeMeta({ ...at, tally }, checksum));
     await writer.write({ sync: true });
+    return inventory;
   } finally {
     await database.close();
   }

@@ -39,7 +39,7 @@ type Budget = Partial<Record<Fault | "write" | "backup" | "copy" | "seal" | "rec
 /** The data of a member, or a backup. */
 interface Copy extends Position {
   /** One word for each command since the first generation. It also stands for the state hash. */
-  readonly log: string;
+  readonly history: string;
   readonly markerTime: number;
 }
 
@@ -100,7 +100,16 @@ interface State {
 
 const ID = clusterId(1);
 const TOKEN = "production";
-const EMPTY: Copy = { generation: 0, isSealed: false, term: 1, index: 0, revision: 1, time: 0, log: "", markerTime: 0 };
+const EMPTY: Copy = {
+  generation: 0,
+  isSealed: false,
+  term: 1,
+  index: 0,
+  revision: 1,
+  time: 0,
+  history: "",
+  markerTime: 0,
+};
 
 export class GenerationsModel extends ActionModel<State> {
   readonly #o: Options;
@@ -194,7 +203,7 @@ export class GenerationsModel extends ActionModel<State> {
     if (machines.every(isServing) && Math.min(a.member.copy.generation, b.member.copy.generation) >= recovered)
       throw new Error("two clusters serve, without a recovery");
     const [x, y] = [a.member.copy, b.member.copy];
-    if (a.cluster!.peerId === b.cluster!.peerId && !x.log.startsWith(y.log) && !y.log.startsWith(x.log))
+    if (a.cluster!.peerId === b.cluster!.peerId && !x.history.startsWith(y.history) && !y.history.startsWith(x.history))
       throw new Error("two different logs have one peer id");
     // A sealed member never runs again.
     if (a.member.id === b.member.id && !(x.isSealed && y.isSealed)) throw new Error("a member id is used twice");
@@ -305,18 +314,20 @@ const diskOf = (id: number): number => Math.floor(id / 100);
 
 function append(machine: Machine, word: string, change: Partial<Copy>): Copy {
   const member = machine.directory.member!;
-  const copy = { ...member.copy, ...change, index: member.copy.index + 1, log: `${member.copy.log}${word} ` };
+  const copy = { ...member.copy, ...change, index: member.copy.index + 1, history: `${member.copy.history}${word} ` };
   machine.directory = { ...machine.directory, member: { ...member, copy } };
   return copy;
 }
 
 function write(state: State, self: Machine): void {
-  const { generation, revision, log } = append(self, self.name, { revision: self.directory.member!.copy.revision + 1 });
+  const { generation, revision, history } = append(self, self.name, {
+    revision: self.directory.member!.copy.revision + 1,
+  });
   if (generation < state.recovered) return;
   if (generation < state.newest) throw new Error("two generations serve, without a recovery");
   if (revision <= state.token) throw new Error("a fencing token goes back");
   state.token = revision;
-  state.acknowledged = log;
+  state.acknowledged = history;
 }
 
 /** The cluster has several members, so its seal names the marker. That of a lone member does not. */
@@ -349,13 +360,19 @@ function replicate(_: State, { directory }: Machine, peer: Machine): void {
 function begin(from: Copy, origin: Origin): Copy {
   const { generation, member, recovery } = origin.command;
   const revision = recovery?.revision ?? from.revision;
-  return { ...EMPTY, generation, index: origin.base.index + 1, revision, log: `${from.log}found-${member.id} ` };
+  return {
+    ...EMPTY,
+    generation,
+    index: origin.base.index + 1,
+    revision,
+    history: `${from.history}found-${member.id} `,
+  };
 }
 
 function originOf(from: Copy, founding: Omit<Founding, "id">, founder: number): Origin {
   const applied = { index: logIndex(from.index), term: term(from.term) };
   return originAfter(
-    { applied, stateHash: from.log },
+    { applied, stateHash: from.history },
     foundCommand({ ...founding, id: ID }, memberId(founder), "", []),
   );
 }
@@ -365,7 +382,7 @@ function rejoin({ directory }: Machine, peer: Machine): void {
   const { cluster, member, predecessor } = directory;
   const origin = originOf(predecessor!, { generation: cluster!.generation, source: undefined }, member!.id);
   const sealed = peer.directory.member!.copy;
-  const fits = fitsOrigin(origin, { index: sealed.index, stateHash: sealed.log });
+  const fits = fitsOrigin(origin, { index: sealed.index, stateHash: sealed.history });
   peer.directory =
     fits && !member!.copy.isSealed
       ? { cluster, member: { id: draw(peer), copy: begin(sealed, origin), isVoter: false } }
@@ -426,8 +443,9 @@ function replaceLog(state: State, self: Machine): void {
   const from = (source?.position as Copy | undefined) ?? EMPTY;
   if (generation <= (self.directory.cluster?.generation ?? 0)) throw new Error("a generation is founded twice");
   if (generation >= state.recovered) {
-    if (recovery !== undefined) state.acknowledged = from.log;
-    if (!from.log.startsWith(state.acknowledged)) throw new Error("an acknowledged write is lost, without a recovery");
+    if (recovery !== undefined) state.acknowledged = from.history;
+    if (!from.history.startsWith(state.acknowledged))
+      throw new Error("an acknowledged write is lost, without a recovery");
   }
   const id = draw(self);
   self.directory = {

@@ -582,7 +582,9 @@ class LiveProgram implements Live<ToProgram, View> {
             ? ({ ok: false, error: answer } as const)
             : ({ ok: true, result: answer.result as Result } as const);
         const envelope = envelopeOf(request as Command);
-        queues.onApplied?.({ index: logIndex(1), term: term(1), position: 0, isLast: true, envelope, outcome });
+        const id = { index: logIndex(1), term: term(1) };
+        const entry = { ...id, kind: "normal", data: new Uint8Array() } as const;
+        queues.onApplied?.({ ...id, position: 0, isLast: true, envelope, outcome }, entry);
       },
       state: () => print(queues, ["_o_"]),
     };

@@ -2279,7 +2279,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "uploads-to-any-target",
     "a later leader uploads the seal to a target of its own",
-    { in: "Backups.#upload", find: "isSealedElsewhere(markerTime, marker)", replace: "false" },
+    { in: "requireSealedHere", find: "isSealedElsewhere(markerTime, marker)", replace: "false" },
     "only with the target of the leader",
   ),
   generation(
@@ -2321,7 +2321,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "exits-before-upload",
     "the leader exits before the seal is in the target",
-    { in: "Backups.uploadSeal", find: "this.#verified?.isSealed === true", replace: "true" },
+    { in: "Backups.uploadSeal", find: "this.#hasUploadedSeal", replace: "true" },
     "new ones with empty disks go on",
   ),
   generation(
@@ -2349,7 +2349,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "uses-corrupt",
     "a recovery does not skip a corrupt backup",
-    { in: "Founder.withoutCorrupt", find: "!this.corrupt.has(nameOf(each))", replace: "true" },
+    { in: "Founder.withoutCorrupt", find: "this.corrupt.size === 0", replace: "true" },
     "newest backup that is not corrupt",
   ),
   generation(
@@ -2403,8 +2403,8 @@ export const MUTANTS: readonly Mutant[] = [
   backup(
     "skips-verification",
     "older backups are deleted for one that was not verified",
-    { in: "Backups.#backUp", find: "await this.#verify(backup);", replace: "" },
-    "corrupt when it is read back",
+    { in: "Backups.#beginChain", find: "await this.#readBack(snapshot);", replace: "" },
+    "a snapshot that is corrupt when it is read back",
   ),
   backup(
     "uses-foreign-target",
@@ -2761,7 +2761,7 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "backup-is-no-marker",
     "a later backup does not count like its expired marker",
-    { in: "newestGeneration", find: "backups[0]?.generation ?? 0", replace: "0" },
+    { in: "newestGeneration", find: "newestUpload(contents)?.generation ?? 0", replace: "0" },
     "expired-after-recovery",
   ),
   modelled(
@@ -2854,20 +2854,20 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "uploads-seal-again",
     "a restart uploads the data that the seal has",
-    { in: "Backups.#isCurrent", find: "|| this.#isLastSeal(backup)", replace: "" },
-    "of one replica copies, downloads",
+    { in: "LogTail.continues", find: "this.reaches(0)", replace: "false" },
+    "of one replica copies and uploads",
   ),
   restart(
     "seal-covers-writes",
     "the seal counts as the backup of later writes",
-    { in: "Backups.#hasAllWrites", find: "changedAt === 0 &&", replace: "" },
+    { in: "Backups.#hasAllWrites", find: "&& changedAt === 0", replace: "" },
     "uploads the first write",
   ),
   restart(
     "lists-all-markers",
     "each start lists all markers",
     { in: "Catalog.contents", find: "backups[0]?.generation ?? 0", replace: "0" },
-    "of one replica copies, downloads",
+    "of one replica copies and uploads",
   ),
   restart(
     "turns-without-search",
@@ -2906,7 +2906,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "adopts-unmarked-backups",
     "a cluster takes a target whose backups have no marker",
-    { in: "ownershipOf", find: "backups.length > 0", replace: "false" },
+    { in: "ownershipOf", find: "newestUpload(contents) !== undefined", replace: "false" },
     "which has no markers, is refused",
   ),
   restart(

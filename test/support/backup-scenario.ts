@@ -1,5 +1,6 @@
 /** Scenarios of replicas that have the world's backup target. */
-import { BACKUPS, newestFirst, type Position, positionOf } from "../../src/backup/names.ts";
+import { newestObjectFirst } from "../../src/backup/chain.ts";
+import { BACKUPS, type Backup, positionOf } from "../../src/backup/names.ts";
 import type { BackupOptions } from "../../src/backup/options.ts";
 import type { Rig } from "./replica-scenario.ts";
 import type { ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
@@ -15,9 +16,9 @@ export const withBackup =
   });
 
 /** Newest first. */
-export function backupsOf({ world }: Pick<Rig, "world">): Position[] {
+export function backupsOf({ world }: Pick<Rig, "world">): Backup[] {
   const names = [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(BACKUPS));
-  return names.map((name) => positionOf(name)!).sort(newestFirst);
+  return names.map((name) => positionOf(name)!).sort(newestObjectFirst);
 }
 
 /** Flips a bit in the middle of an object. */

@@ -89,7 +89,7 @@ export function registerServer(program: QuorateCommand): void {
     .switch("manual-bootstrap", "with --autopilot and a list: wait for the bootstrap command, and let any replica vote")
     .setting("swap-after", "<duration>", "with --autopilot: when a silent voter is swapped (5s)", parseDuration)
     .setting("backup-url", "<url>", "back up automatically to s3://BUCKET/PREFIX or file:PATH")
-    .setting("backup-interval", "<duration>", "with --backup-url: the time between two backups (1m)", parseDuration)
+    .setting("backup-interval", "<duration>", "with --backup-url: the time between two uploads (5s)", parseDuration)
     .setting("reroute", "<list>", "dial peers through a proxy or a tunnel, as peer-url=url,...", parseReroute)
     .option(
       "--skip-wait-for-peers",

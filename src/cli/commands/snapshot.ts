@@ -16,6 +16,7 @@ interface RestoreFlags {
   readonly initialClusterToken?: string;
   readonly initialAdvertisePeerUrls?: string;
   readonly config?: string;
+  readonly to?: string;
   readonly bumpRevision?: number;
   readonly markCompacted?: boolean;
   readonly withoutUsers?: boolean;
@@ -82,12 +83,17 @@ export function registerSnapshot(program: QuorateCommand): void {
     .option("--initial-cluster-token <text>", "token of the new cluster; must differ from the token of the old one")
     .option("--initial-advertise-peer-urls <url>", "this member's address in --initial-cluster")
     .setting("config", "<file>", "cluster.config.json of the new cluster, instead of the flags")
+    .option(
+      "--to <moment>",
+      "with the URL of a target: the state at this revision, or time such as 2026-12-28T09:30:00Z",
+    )
     .option("--bump-revision <n>", "add this to the revision (default: from the clock); 0 keeps it", wholeNumber(0))
     .option("--mark-compacted", "mark all older revisions as compacted; --bump-revision always does this")
     .option("--without-users", "restore no users and roles, for example because the root password is lost")
     .examples(
       "$ quorate snapshot restore backup.snap --data-dir data/restored",
       "$ quorate snapshot restore backup.snap --config restored.config.json",
+      "$ quorate snapshot restore s3://bucket/my-app --to 2026-12-28T09:30:00Z --data-dir data/restored",
       "$ quorate snapshot restore backup.snap --name n1 --data-dir data/n1 \\",
       "    --initial-cluster n1=ws://n1:7401,n2=ws://n2:7401,n3=ws://n3:7401 \\",
       "    --initial-cluster-token second",
@@ -137,33 +143,39 @@ async function save(file: string, command: Command): Promise<void> {
 
 async function restore(given: string, options: RestoreFlags): Promise<void> {
   const { markCompacted, withoutUsers } = options;
-  const [{ newestAt, requireNewDir, restoreSnapshot, snapshotStatus }, { formatId }, { revisionAbove }] =
+  const [{ requireNewDir, restoreFrom }, { openSnapshot, statusOf }, { formatId }, { revisionAbove }, { parseMoment }] =
     await Promise.all([
       import("../../node/snapshot.ts"),
+      import("../../node/open-snapshot.ts"),
       import("../../base/ids.ts"),
       import("../../replica/restore.ts"),
+      import("../../backup/moment.ts"),
     ]);
+  const to = options.to === undefined ? undefined : parseMoment(options.to);
   const { targets, cluster } = await planOf(options);
   // Check all directories first. Otherwise the command could stop half-way at one that is not empty.
   for (const { dir } of targets) await requireNewDir(dir);
-  const file = await newestAt(given);
+  await using source = await openSnapshot(given, to);
   const { isBackupUrl } = await import("../../platform/node/backup-url.ts");
   let { bumpRevision } = options;
   let warning = "";
   const { peers: all } = targets[0]!;
   if (bumpRevision === undefined && all !== undefined) {
-    const { revision } = await snapshotStatus(file);
-    const bump = revisionAbove(revision, Date.now()) - revision;
+    const { revision } = await statusOf(source);
+    const bump = revisionAbove(Math.max(revision, source.knownRevision), Date.now()) - revision;
     if (targets.length === all.length) bumpRevision = bump;
     else {
       warning = `warning: if this cluster was restored before, its fencing tokens may go back. Then restore each member with --bump-revision ${bump}\n`;
     }
   }
   for (const { name, dir, peers, clusterToken } of targets) {
-    const { memberId, revision } = await restoreSnapshot({
-      ...{ file, dir, name, peers, clusterToken, bumpRevision, withoutUsers },
+    const { memberId, revision, snapshot } = await restoreFrom(source, {
+      ...{ dir, name, peers, clusterToken, bumpRevision, withoutUsers },
       ...(markCompacted === true ? { markCompacted } : {}),
     });
+    if (source.time !== undefined && name === targets[0]!.name) {
+      process.stderr.write(`source: revision ${snapshot.revision}, from ${new Date(source.time).toISOString()}\n`);
+    }
     process.stderr.write(`restored member ${name} (${formatId(memberId)}) at revision ${revision} into ${dir}\n`);
   }
   if (isBackupUrl(given)) warning += "This is a new cluster, so give it a new backup URL: it cannot use the old one\n";

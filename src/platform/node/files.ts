@@ -1,8 +1,9 @@
 /** Single files outside data directories, such as snapshots. Also the helpers for fsync and for reading text files. */
 
 import { createReadStream, fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
-import { open, rename, rm, stat } from "node:fs/promises";
-import { dirname, resolve } from "node:path";
+import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { isError, StoreError } from "../../base/errors.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
@@ -127,4 +128,10 @@ export function replaceText(file: string, text: string): void {
 
 export function absolutePath(...parts: readonly string[]): string {
   return resolve(...parts);
+}
+
+/** A new directory below the system's temporary one. Only its owner can read it. */
+export async function temporaryDirectory(prefix: string): Promise<{ dir: string; remove: () => Promise<void> }> {
+  const dir = await mkdtemp(join(tmpdir(), prefix));
+  return { dir, remove: () => rm(dir, { recursive: true, force: true }) };
 }

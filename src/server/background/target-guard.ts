@@ -78,11 +78,11 @@ export class TargetGuard implements ReplicaObserver {
 
   /**
    * For the leader: reads the target, and claims it if the cluster is older than the target. Throws `CLUSTER_MISMATCH` if
-   * the cluster must not write there, and the errors of `Catalog`.
+   * the cluster must not write there, and the errors of `Catalog`. Without `lists`, the result may lack the backups.
    */
-  async requireOwn(): Promise<Contents & { readonly marker: Marker }> {
+  async requireOwn(lists: boolean = true): Promise<Contents & { readonly marker: Marker }> {
     const { clock, replica, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#o;
-    let contents = this.#accept(await this.catalog.contents());
+    let contents = this.#accept(await (lists ? this.catalog.contents() : this.catalog.rereadMarker()));
     if (this.ownership?.kind === "unclaimed") {
       const { clusterId: id, revision, generation } = replica.machine;
       const time = Math.round(clock.wallNow());
@@ -96,7 +96,7 @@ export class TargetGuard implements ReplicaObserver {
     if (targetId !== this.#targetId && !isSealed) {
       await replica.propose({ kind: "clusterTarget", targetId: this.#targetId }, clock.now() + PROPOSE_TIMEOUT_MS);
     }
-    return { marker: contents.marker!, backups: contents.backups };
+    return { ...contents, marker: contents.marker! };
   }
 
   async #readFirst(): Promise<void> {

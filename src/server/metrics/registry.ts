@@ -188,7 +188,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   lastBackupAt: gauge(
     "quorate_last_backup_timestamp_seconds",
     "when a backup last had all data of this member, as Unix time in seconds; 0 if none has since the member started",
-    ({ snapshots, backups }) => Math.max(snapshots.lastBackupAt, backups?.currentAt ?? 0),
+    ({ snapshots, backups }) => Math.max(snapshots.lastBackupAt, backups?.currentAt() ?? 0),
     1e-3,
   ),
   backupIntervalMs: statOnly(({ backups }) => backups?.intervalMs ?? 0),

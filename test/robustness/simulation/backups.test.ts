@@ -1,17 +1,32 @@
 /** Automatic backups, on virtual time. */
-import { expect, test } from "vitest";
-import { nameOf } from "../../../src/backup/names.ts";
+import { describe, expect, test } from "vitest";
+import { Catalog } from "../../../src/backup/catalog.ts";
+import { restorable } from "../../../src/backup/chain.ts";
+import { MARKERS, nameOf } from "../../../src/backup/names.ts";
+import { deferred } from "../../../src/base/deferred.ts";
 import { describeBackups } from "../../../src/health/backup.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
+const CHECK_MS = 60_000;
+const NO_HISTORY = { keepLast: 1, keepHourly: 0, keepDaily: 0 };
+const snapshotsOf = (rig: Rig) => backupsOf(rig).filter(({ log }) => log === undefined);
 const statsOf = async ({ world, replicas }: Rig) => (await world.settle(replicas.get("a").client.stats())).members;
 
 async function backedUp(rig: Rig, value: string, limitMs = INTERVAL_MS + 1_100): Promise<void> {
   const { header } = await rig.put("a", value);
   await rig.until(() => backupsOf(rig)[0]?.revision === header.revision, limitMs);
   await rig.world.runFor(200);
+}
+
+/** Makes the log longer by so many MB, and keeps the state small. */
+async function overwrite({ world, replicas }: Rig, megabytes: number): Promise<void> {
+  const { client } = replicas.get("a");
+  for (let i = 0; i < megabytes; i++) {
+    await world.settle(client.put("large", new Uint8Array(1_000_000)));
+    await world.settle(client.compact((await world.settle(client.delete("large"))).header.revision));
+  }
 }
 
 test("a write is in the target after one interval, and an idle cluster uploads nothing", async () => {
@@ -24,18 +39,19 @@ test("a write is in the target after one interval, and an idle cluster uploads n
   expect(rig.warnings).toEqual([]);
 });
 
-test("new leaders keep the schedule, and retention thins out", async () => {
-  const rig = await started(2, THREE, withBackup({ keepLast: 2 }));
-  const seen = new Set<string>();
+test("new leaders keep the schedule, and continue the chain", async () => {
+  const rig = await started(2, THREE, withBackup());
+  await backedUp(rig, "2");
+  const before = backupsOf(rig).length;
   for (let second = 0; second < 30; second++) {
     await rig.put("a", String(second));
     void rig.replicas.get(rig.replicas.leader!).autopilot.member!.replica.transferLeadership();
     await rig.world.runFor(1_000);
-    for (const backup of backupsOf(rig)) seen.add(nameOf(backup));
   }
-  expect(seen.size).toBeGreaterThanOrEqual(5);
-  expect(seen.size).toBeLessThanOrEqual(8);
-  expect(backupsOf(rig).map(nameOf)).toEqual([...seen].slice(-2).reverse());
+  expect(backupsOf(rig).length - before).toBeGreaterThanOrEqual(5);
+  expect(backupsOf(rig).length - before).toBeLessThanOrEqual(8);
+  expect(snapshotsOf(rig)).toHaveLength(1);
+  expect(restorable(backupsOf(rig))).toEqual(backupsOf(rig));
 });
 
 test.each(["down", "hanging", "full", "lossy"] as const)(
@@ -56,16 +72,132 @@ test.each(["down", "hanging", "full", "lossy"] as const)(
   },
 );
 
-test("an upload that is corrupt when it is read back is deleted, and no older one is", async () => {
-  const rig = await started(4, THREE, withBackup({ keepLast: 1 }));
+test.each(["log object", "snapshot"])(
+  "a %s that is corrupt when it is read back is deleted, and no older one is",
+  async (kind) => {
+    const rig = await started(4, ["a"], withBackup(NO_HISTORY));
+    await backedUp(rig, "2");
+    if (kind === "snapshot") await overwrite(rig, 5);
+    else await rig.put("a", "3");
+    const ofKind = () => backupsOf(rig).filter(({ log }) => (log === undefined) === (kind === "snapshot"));
+    const count = ofKind().length;
+    await rig.until(() => ofKind().length > count, CHECK_MS + INTERVAL_MS);
+    const bad = nameOf(ofKind()[0]!);
+    const others = backupsOf(rig).filter((each) => nameOf(each) !== bad);
+    corrupt(rig, bad);
+    await rig.world.runFor(900);
+    expect(backupsOf(rig)).toEqual(others);
+    expect(rig.warnings.join()).toContain("an upload was corrupt when it was read back");
+  },
+);
+
+test("a long log gets a snapshot, and only then does retention thin out", async () => {
+  const rig = await started(7, ["a"], withBackup(NO_HISTORY));
   await backedUp(rig, "2");
-  const before = backupsOf(rig);
-  await rig.put("a", "3");
-  await rig.until(() => backupsOf(rig).length > before.length, 2 * INTERVAL_MS);
+  const [first] = snapshotsOf(rig);
+  await overwrite(rig, 3);
+  await rig.world.runFor(CHECK_MS);
+  expect(snapshotsOf(rig)).toEqual([first]);
+  await overwrite(rig, 2);
+  await rig.world.runFor(CHECK_MS + INTERVAL_MS);
+  expect(snapshotsOf(rig)).toHaveLength(1);
+  expect(backupsOf(rig).at(-1)!.index).toBeGreaterThan(first!.index);
+});
+
+test("a quiet cluster merges its log objects, and a reader that they overtake reads on", async () => {
+  const rig = await started(8, ["a"], withBackup({ intervalMs: 100 }));
+  const { world } = rig;
+  const write = async (count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) await backedUp(rig, `${i}`);
+  };
+  await write(5);
+  const catalog = new Catalog(world.host("reader").boot(), world.backupTarget.through(world.clock));
+  const [state] = backupsOf(rig);
+  const merged = deferred<void>();
+  const reading = catalog.readChain(state!, async ({ base, log }) => {
+    await merged.promise;
+    const indexes: number[] = [base.index];
+    for await (const entries of log) indexes.push(...entries.map(({ index }) => index));
+    return indexes;
+  });
+  await write(45);
+  expect(backupsOf(rig).length).toBeLessThan(25);
+  expect(backupsOf(rig)).not.toContainEqual(state);
+  merged.resolve();
+  const indexes = await world.settle(reading);
+  expect(indexes).toEqual(indexes.map((_, at) => state!.index - indexes.length + 1 + at));
+  expect(indexes.length).toBeGreaterThanOrEqual(5);
+});
+
+describe.each(["missing", "corrupt"])("with an object of the chain that is %s,", (how) => {
+  /** The object with the value "3" is lost. */
+  async function broken(seed: number) {
+    const rig = await started(seed, ["a"], withBackup());
+    for (const value of ["2", "3", "4"]) await backedUp(rig, value);
+    const lost = backupsOf(rig)[1]!;
+    const damage = () =>
+      how === "missing" ? rig.world.backupTarget.objects.delete(nameOf(lost)) : corrupt(rig, nameOf(lost));
+    return { rig, lost, damage };
+  }
+
+  test("a running leader uploads a new snapshot", async () => {
+    const { rig, lost, damage } = await broken(9);
+    damage();
+    await rig.until(() => snapshotsOf(rig)[0]!.revision > lost.revision, CHECK_MS);
+    expect(rig.warnings.join()).toContain(`a backup is ${how}`);
+  });
+
+  test("a clean stop uploads a new snapshot", async () => {
+    const { rig, damage } = await broken(10);
+    damage();
+    await rig.close("a");
+    await rig.start(["x"]);
+    expect([await rig.get("x"), rig.replicas.failures]).toEqual(["4", []]);
+  });
+
+  test("nothing starts by itself, and recover takes what comes before it and says what is lost", async () => {
+    const { rig, lost, damage } = await broken(11);
+    await rig.close("a");
+    damage();
+    await rig.start(["x"]);
+    await rig.world.runFor(15_000);
+    expect(rig.stateOf("x")).toMatchObject({ isReady: false, reason: expect.stringContaining("recover") });
+    const { mayLose } = await rig.world.settle(rig.replicas.get("x").autopilot.recover({}));
+    expect(mayLose).toContain(`certainly the revisions ${lost.revision} to ${lost.revision + 1}`);
+    expect(await rig.get("x")).toBe("2");
+  });
+});
+
+test("a corrupt seal is not the backup of the next generation", async () => {
+  const rig = await started(12, ["a"], withBackup());
+  await backedUp(rig, "2");
+  await rig.close("a");
   corrupt(rig, nameOf(backupsOf(rig)[0]!));
-  await rig.world.runFor(200);
+  await rig.start(["a"]);
+  await rig.until(() => snapshotsOf(rig)[0]!.generation === 2, 1_000);
+});
+
+test("while the target hangs, the leader's memory is bounded, and then a snapshot closes the gap", async () => {
+  const rig = await started(13, ["a"], withBackup());
+  await backedUp(rig, "2");
+  rig.world.backupTarget.fault = "hanging";
+  await overwrite(rig, 40);
+  expect(rig.replicas.get("a").autopilot.member!.backups!.heldBytes).toBeLessThanOrEqual(32 << 20);
+  const { header } = await rig.put("a", "3");
+  rig.world.backupTarget.fault = undefined;
+  await rig.until(() => restorable(backupsOf(rig))[0]!.revision === header.revision, 2 * CHECK_MS);
+});
+
+test("a leader that is superseded during its snapshot deletes nothing", async () => {
+  const rig = await started(14, ["a"], withBackup(NO_HISTORY));
+  const { objects } = rig.world.backupTarget;
+  await backedUp(rig, "2");
+  await overwrite(rig, 5);
+  await rig.until(() => snapshotsOf(rig).length === 2, CHECK_MS + INTERVAL_MS);
+  const before = backupsOf(rig);
+  objects.set(`${MARKERS}2`, objects.get(`${MARKERS}1`)!);
+  await rig.world.runFor(INTERVAL_MS);
   expect(backupsOf(rig)).toEqual(before);
-  expect(rig.warnings.join()).toContain("the snapshot cannot be used");
 });
 
 test("a cluster writes nothing to the target of another one", async () => {

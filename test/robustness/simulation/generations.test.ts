@@ -294,8 +294,8 @@ describe("a clean stop of all replicas", () => {
     await rig.until(() => markersOf(rig).length === 2, 5_000);
     rig.wipe("x");
     // As if the upload of the seal had failed.
-    rig.world.backupTarget.objects.delete(nameOf(backupsOf(rig)[0]!));
-    expect(backupsOf(rig)).toMatchObject([{ generation: 1, isSealed: false }]);
+    for (const each of backupsOf(rig)) if (each.isSealed) rig.world.backupTarget.objects.delete(nameOf(each));
+    expect(backupsOf(rig)[0]).toMatchObject({ generation: 1, isSealed: false });
     await rig.start(["a"]);
     await expectWaiting(rig, /a later generation has replaced this one.*recover/);
     expect(await recover(rig, "a")).toMatchObject({ source: { kind: "replica", name: "a" } });
@@ -375,7 +375,7 @@ describe("recover", () => {
     const plan = { source: { kind: "backup", name: nameOf(good!), time: good!.time }, corrupt: [bad], generation: 2 };
     expect(await recover(rig, "y", { dryRun: true })).toMatchObject({
       ...plan,
-      mayLose: "all writes after the backup",
+      mayLose: expect.stringMatching(/^all writes after the backup.*certainly the revisions/),
     });
     await expectWaiting(rig, /quorate recover ws:\/\/[xyz]:7401/);
     expect(await recover(rig, "y")).toMatchObject(plan);
@@ -463,7 +463,7 @@ describe("recover", () => {
   test.each(["sees it in the target", "meets it"])(
     "an old quorum stops when it %s, and leaves the new backups alone",
     async (how) => {
-      const rig = await started(37, THREE, withBackup({ keepLast: 1 }));
+      const rig = await started(37, THREE, withBackup({ keepLast: 1, keepHourly: 0, keepDaily: 0 }));
       await backedUp(rig, "a", "2");
       const heal = partition(rig, THREE, NEW);
       if (how === "meets it") for (const host of THREE) rig.replicas.withoutTarget.add(host);
@@ -482,7 +482,7 @@ describe("recover", () => {
         20_000,
       );
       expect(await rig.get("a")).toBe("new");
-      expect(backupsOf(rig).map(({ generation }) => generation)).toEqual([2]);
+      expect(new Set(backupsOf(rig).map(({ generation }) => generation))).toEqual(new Set([2]));
       expect(rig.replicas.failures).toEqual([]);
     },
   );

@@ -89,21 +89,29 @@ describe("a restart with the disks", () => {
     ["three", THREE, withBackup()],
     ["five", FIVE, withBackup()],
     ["a list", THREE, asList(THREE)],
-  ])("of %s copies, downloads and uploads nothing, ten times", async (_, hosts, options) => {
-    const rig = await stopped(1, hosts, options);
-    const before = await statesOf(rig, hosts);
-    for (let restart = 0; restart < 10; restart++) {
-      const { moved, listed, options } = observed(rig);
-      await rig.start(hosts, options);
-      await whole(rig, 1_000);
-      await rig.world.runFor(3 * INTERVAL_MS);
-      expect({ moved, listsMarkers: listed.includes(MARKERS) }).toEqual({ moved: [], listsMarkers: false });
-      await expectAgreement(rig, `restart ${restart}`);
-      await closeAll(rig);
-    }
-    expect(await statesOf(rig, hosts)).toEqual(before);
-    expect(rig.warnings.filter((line) => !/not connected|rejected/.test(line))).toEqual([]);
-  });
+  ])(
+    "of %s copies and uploads nothing, and downloads only the small object of the seal, ten times",
+    async (_, hosts, options) => {
+      const rig = await stopped(1, hosts, options);
+      const before = await statesOf(rig, hosts);
+      for (let restart = 0; restart < 10; restart++) {
+        const { moved, listed, options } = observed(rig);
+        const seal = backupsOf(rig)[0]!;
+        expect(seal.log?.bytes).toBeLessThan(restart === 0 ? LARGE.length + 2_000 : 2_000);
+        await rig.start(hosts, options);
+        await whole(rig, 1_000);
+        await rig.world.runFor(3 * INTERVAL_MS);
+        expect({ moved, listsMarkers: listed.includes(MARKERS) }).toEqual({
+          moved: [nameOf(seal)],
+          listsMarkers: false,
+        });
+        await expectAgreement(rig, `restart ${restart}`);
+        await closeAll(rig);
+      }
+      expect(await statesOf(rig, hosts)).toEqual(before);
+      expect(rig.warnings.filter((line) => !/not connected|rejected/.test(line))).toEqual([]);
+    },
+  );
 
   test("one after the other copies nothing either, although the first has gone on alone", async () => {
     const rig = await stopped(2, THREE);
@@ -147,7 +155,7 @@ describe("a restart with the disks", () => {
     rig.world.host("a").disk.stall(2_000);
     await rig.start(["x"], options);
     await rig.ready(10_000);
-    expect([moved, rig.replicas.voters]).toEqual([[], ["a"]]);
+    expect([moved.filter((name) => !name.endsWith("-sealed.log")), rig.replicas.voters]).toEqual([[], ["a"]]);
   });
 
   test("a disk joins in place if an empty replica has founded the generation from the backup", async () => {
@@ -566,7 +574,7 @@ describe("a stop of all replicas", () => {
   });
 
   test("of a list, one after the other, says so although the last has no quorum", async () => {
-    const rig = await started(51, THREE, asList(THREE));
+    const rig = await started(51, THREE, () => ({ peers: listOf(THREE), backup: { intervalMs: 60_000 } }));
     for (const host of THREE) {
       await rig.close(host);
       await rig.world.runFor(3_000);

@@ -9,7 +9,7 @@ import type { Authorizer } from "../../../src/server/auth/authorizer.ts";
 import type { QuotaEnforcer } from "../../../src/server/background/quota.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
 import type { Call, Handlers, Responder } from "../../../src/server/services/handlers.ts";
-import { FIRST_STATE_NUMBER } from "../../../src/state-machine/records.ts";
+import { FIRST_GENERATION } from "../../../src/state-machine/records.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { responseOf } from "../../support/client-rig.ts";
 
@@ -34,7 +34,7 @@ function dispatcherOf(): { readonly dispatcher: Dispatcher; readonly calls: Call
       throw new StoreError("EMPTY_KEY");
     },
   };
-  const replica = { machine: { users: { permissions: {} }, generation: FIRST_STATE_NUMBER } } as Replica;
+  const replica = { machine: { users: { permissions: {} }, generation: FIRST_GENERATION } } as Replica;
   return {
     dispatcher: new Dispatcher(replica, OPEN, NO_QUOTA, {} as Responder, clock, 7_000, handlers as unknown as Handlers),
     calls,

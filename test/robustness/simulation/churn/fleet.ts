@@ -13,7 +13,7 @@ import { isJoint, isMember } from "../../../../src/raft/membership.ts";
 import type { ConfState } from "../../../../src/raft/membership-types.ts";
 import type { ServerOptions } from "../../../../src/server/options.ts";
 import type { Server } from "../../../../src/server/server.ts";
-import { FIRST_STATE_NUMBER, type Generation } from "../../../../src/state-machine/records.ts";
+import { FIRST_GENERATION, type Generation } from "../../../../src/state-machine/records.ts";
 import type { MemoryTarget } from "../../../../src/testing/memory-target.ts";
 import type { FaultControls, LinkFaults } from "../../../../src/testing/nemesis.ts";
 import type { CrashMode, SimulatedWorld } from "../../../../src/testing/world.ts";
@@ -96,7 +96,7 @@ export class Fleet implements FaultControls {
   /** By generation, because the log of a generation goes on after its seal. */
   readonly hashes = new Map<number, HashAgreement>();
   /** The newest generation that any member has had. */
-  generation: Generation = FIRST_STATE_NUMBER;
+  generation: Generation = FIRST_GENERATION;
   /** The id of each cluster that a member has ever had. */
   readonly clusters = new Set<ClusterId>();
   /** The peer ids that the members of each generation have had. */

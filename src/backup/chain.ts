@@ -1,0 +1,87 @@
+/**
+ * A chain is a snapshot, and the log objects that follow it without a gap. These pure functions find chains by the names
+ * of the objects alone (docs/internals/decisions/0057).
+ */
+import { type Backup, nameOf, newestFirst, type Position } from "./names.ts";
+
+/** The log may grow to this share of the state. A byte of it takes about three times as long to restore. */
+const LOG_SHARE = 0.1;
+/** This much log takes a fraction of a second to replay, however small the state is. */
+const LOG_BYTES_MIN = 4 << 20;
+export const CHAIN_OBJECTS_MAX = 256;
+/** A merge replaces at least this many objects, and the result is at least this many times as large as the first. */
+const MERGE_FACTOR = 16;
+const MERGE_BYTES_MAX = 2 << 20;
+
+/** Like `newestFirst`. Of the objects that end at one entry, a snapshot is newer than the log before it. */
+export function newestObjectFirst(a: Backup, b: Backup): number {
+  const begin = ({ log, index }: Backup): number => log?.after ?? index - 0.5;
+  return newestFirst(a, b) || begin(b) - begin(a) || b.time - a.time;
+}
+
+/** Whether the log object has the entries that come after this state. Objects may overlap, because committed entries never differ. */
+export function follows({ log, generation, index }: Backup, state: Position): boolean {
+  if (log === undefined) return false;
+  if (generation === state.generation) return log.after <= state.index && state.index <= index;
+  return log.after === 0 && state.isSealed && generation === state.generation + 1;
+}
+
+/** The objects that a chain reaches, newest first. Each log object follows the next one in this list. */
+export function restorable(objects: readonly Backup[]): readonly Backup[] {
+  const reached: Backup[] = [];
+  for (const object of objects.toSorted(newestObjectFirst).reverse()) {
+    const last = reached.at(-1);
+    if (object.log === undefined || (last !== undefined && follows(object, last))) reached.push(object);
+  }
+  return reached.reverse();
+}
+
+/** The chain that ends with `backups[at]`, oldest first. `backups` is a result of `restorable`. */
+export function chainAt(backups: readonly Backup[], at: number): readonly Backup[] {
+  let first = at;
+  while (backups[first]?.log !== undefined) first += 1;
+  return backups.slice(at, first + 1).reverse();
+}
+
+/** The chain that gives this state, oldest first. Its last object may go on beyond the state. Undefined if there is none. */
+export function chainTo(objects: readonly Backup[], state: Position): readonly Backup[] | undefined {
+  const isLater = ({ generation, index }: Position): boolean =>
+    generation > state.generation || (generation === state.generation && index > state.index);
+  const chain = chainAt(restorable(objects.filter((each) => !isLater(each))), 0);
+  const last = chain.at(-1);
+  if (last === undefined) return undefined;
+  if (last.generation === state.generation && last.index === state.index) return chain;
+  const rest = objects.find((each) => each.generation === state.generation && isLater(each) && follows(each, last));
+  return rest && [...chain, rest];
+}
+
+export function logBytesOf(objects: readonly Backup[]): number {
+  return objects.reduce((sum, { log }) => sum + (log?.bytes ?? 0), 0);
+}
+
+/** Whether a new snapshot would make a restore clearly faster. */
+export function isTooLong(chain: readonly Backup[], stateBytes: number): boolean {
+  return chain.length > CHAIN_OBJECTS_MAX || logBytesOf(chain) > Math.max(LOG_BYTES_MIN, LOG_SHARE * stateBytes);
+}
+
+/**
+ * The last objects of a chain that the next upload should replace, by having their entries too. Without this, a quiet
+ * cluster would leave 17,280 objects a day to list and to fetch. `isAtHand` says whether the leader still has the entries
+ * of an object.
+ */
+export function mergeable(chain: readonly Backup[], isAtHand: (object: Backup) => boolean): readonly Backup[] {
+  let count = 0;
+  let bytes = 0;
+  for (const [newer, object] of chain.toReversed().entries()) {
+    if (object.log === undefined || !isAtHand(object)) break;
+    bytes += object.log.bytes;
+    if (bytes > MERGE_BYTES_MAX) break;
+    if (newer + 1 >= MERGE_FACTOR && bytes >= MERGE_FACTOR * object.log.bytes) count = newer + 1;
+  }
+  return chain.slice(chain.length - count);
+}
+
+export function without(objects: readonly Backup[], others: readonly Backup[]): readonly Backup[] {
+  const names = new Set(others.map(nameOf));
+  return objects.filter((each) => !names.has(nameOf(each)));
+}

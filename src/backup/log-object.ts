@@ -1,0 +1,100 @@
+/**
+ * The format of a log object in a backup target (docs/internals/file-format.md). Integers are big endian.
+ *
+ *    object   "QLOG\r\n\x1a" | version: 1 byte | generation: 8 bytes | last index: 8 bytes | length: 4 bytes | `verifiedFrom`
+ *             | number of entries: 4 bytes | entries | CRC-32 of everything before it: 4 bytes
+ *    entry    term: 8 bytes | revision: 8 bytes | time: 8 bytes | state hash: 8 bytes | length: 4 bytes | data
+ */
+import { ByteReader, type ByteWriter, encode } from "../base/binary.ts";
+import { get32, put32 } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
+import { type LogIndex, logIndex, type Term } from "../base/ids.ts";
+import type { Checksum } from "../platform/checksum.ts";
+import { tooNew } from "../storage/corruption.ts";
+import { type Backup, nameOf } from "./names.ts";
+
+const MAGIC = [0x51, 0x4c, 0x4f, 0x47, 0x0d, 0x0a, 0x1a];
+const VERSION = 1;
+const CRC_BYTES = 4;
+export const ENTRY_HEADER_BYTES = 36;
+
+/** A committed entry, and the state after it. */
+export interface LoggedEntry {
+  readonly index: LogIndex;
+  readonly term: Term;
+  readonly revision: number;
+  /** When the uploader applied it, as Unix time in milliseconds. So it was committed by then. */
+  readonly time: number;
+  readonly stateHash: string;
+  /** What the state machine applies. Of a configuration change, that is only its command. */
+  readonly data: Uint8Array;
+}
+
+export interface LogObject {
+  /** The name of a snapshot. The leaders have read back the chain from there up to this object. Empty if there is none. */
+  readonly verifiedFrom: string;
+  /** Their indexes have no gap. */
+  readonly entries: readonly LoggedEntry[];
+}
+
+export function encodeLogObject(
+  { generation, index }: Pick<Backup, "generation" | "index">,
+  { verifiedFrom, entries }: LogObject,
+  checksum: Checksum,
+): Uint8Array {
+  const bytes = encode((writer: ByteWriter) => {
+    for (const byte of [...MAGIC, VERSION]) writer.u8(byte);
+    writer.counter(generation);
+    writer.counter(index);
+    writer.text(verifiedFrom);
+    writer.u32(entries.length);
+    for (const entry of entries) {
+      writer.counter(entry.term);
+      writer.counter(entry.revision);
+      writer.counter(entry.time);
+      writer.u64(BigInt(`0x${entry.stateHash}`));
+      writer.bytes(entry.data);
+    }
+    writer.u32(0);
+  }, undefined);
+  put32(bytes, bytes.length - CRC_BYTES, checksum(bytes.subarray(0, -CRC_BYTES)));
+  return bytes;
+}
+
+/** The entries are views of `bytes`. Throws `SNAPSHOT_CORRUPT`, also if the name does not fit, and `FORMAT_TOO_NEW`. */
+export function decodeLogObject(backup: Backup, bytes: Uint8Array, checksum: Checksum): LogObject {
+  const corrupt = (what: string): StoreError =>
+    new StoreError("SNAPSHOT_CORRUPT", { message: `quorate: ${nameOf(backup)} cannot be used: ${what}` });
+  if (bytes.length !== backup.log?.bytes || bytes.length < CRC_BYTES) throw corrupt("it has the wrong length");
+  const body = bytes.subarray(0, -CRC_BYTES);
+  if (get32(bytes, body.length) !== checksum(body) >>> 0) throw corrupt("its checksum does not match");
+  try {
+    return read(backup, new ByteReader(body));
+  } catch (error) {
+    throw error instanceof RangeError ? corrupt(error.message) : error;
+  }
+}
+
+function read(backup: Backup, reader: ByteReader): LogObject {
+  if (!MAGIC.every((byte) => reader.u8() === byte)) throw new RangeError("it is not a log object");
+  const version = reader.u8();
+  if (version > VERSION) throw tooNew(nameOf(backup), version, VERSION);
+  const [generation, index, verifiedFrom] = [reader.counter(), reader.counter(), reader.text()];
+  const count = reader.count(ENTRY_HEADER_BYTES);
+  const { after } = backup.log!;
+  const hasLength = after === 0 ? count > 0 && count < index : count === index - after;
+  const misnamed = new RangeError("it is not the object that its name says");
+  if (generation !== backup.generation || index !== backup.index || !hasLength) throw misnamed;
+  const entries = Array.from({ length: count }, (_, at) => ({
+    index: logIndex(index - count + 1 + at),
+    term: reader.counter<Term>(),
+    revision: reader.counter(),
+    time: reader.counter(),
+    stateHash: reader.u64().toString(16).padStart(16, "0"),
+    data: reader.bytes(),
+  }));
+  reader.end();
+  const last = entries.at(-1) ?? backup;
+  if (last.term !== backup.term || last.revision !== backup.revision) throw misnamed;
+  return { verifiedFrom, entries };
+}

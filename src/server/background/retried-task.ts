@@ -1,0 +1,63 @@
+/** Background work that runs when it is due, one run at a time, and is retried after a failure. It has no timer while nothing is due. */
+import type { Clock, Timer } from "../../platform/clock.ts";
+
+export interface RetriedTaskOptions {
+  readonly clock: Clock;
+  /** By `clock.now()`. Infinity if there is nothing to do. */
+  readonly dueAt: () => number;
+  readonly run: () => Promise<void>;
+  /** The wait after this many failures in a row. */
+  readonly backoffMs: (failures: number) => number;
+  /** A run has ended. Call `update` from here. */
+  readonly onEnd: (failure: { readonly error: unknown } | undefined) => void;
+}
+
+export class RetriedTask {
+  /** How many runs in a row have failed. 0 while nothing is due. */
+  failures = 0;
+  readonly #o: RetriedTaskOptions;
+  #state:
+    | { readonly kind: "idle" | "running" }
+    | { readonly kind: "waiting"; readonly at: number; readonly timer: Timer } = { kind: "idle" };
+  #retryAt = 0;
+
+  constructor(options: RetriedTaskOptions) {
+    this.#o = options;
+  }
+
+  /** Call this whenever `dueAt` may have changed. */
+  update(): void {
+    const state = this.#state;
+    if (state.kind === "running") return;
+    const { clock, dueAt } = this.#o;
+    const at = Math.max(dueAt(), this.#retryAt);
+    if (state.kind === "waiting" && state.at === at) return;
+    if (state.kind === "waiting") state.timer.cancel();
+    if (at === Infinity) {
+      this.failures = 0;
+      if (state.kind === "waiting") this.#state = { kind: "idle" };
+      return;
+    }
+    this.#state = { kind: "waiting", at, timer: clock.after(Math.max(0, at - clock.now()), () => void this.#run()) };
+  }
+
+  /** Ends the backoff, from the next `update` on. */
+  hurry(): void {
+    this.#retryAt = 0;
+  }
+
+  async #run(): Promise<void> {
+    const { clock, dueAt, run, backoffMs, onEnd } = this.#o;
+    this.#state = { kind: "idle" };
+    if (dueAt() === Infinity) return;
+    this.#state = { kind: "running" };
+    const failure = await run().then(
+      () => undefined,
+      (error: unknown) => ({ error }),
+    );
+    this.#state = { kind: "idle" };
+    this.failures = failure === undefined ? 0 : this.failures + 1;
+    this.#retryAt = failure === undefined ? 0 : clock.now() + backoffMs(this.failures);
+    onEnd(failure);
+  }
+}

@@ -1,0 +1,56 @@
+import { expect, test } from "vitest";
+import { decodeLogObject, encodeLogObject } from "../../../src/backup/log-object.ts";
+import { LogTail } from "../../../src/backup/log-tail.ts";
+import { put32, toHex } from "../../../src/base/bytes.ts";
+import { logIndex, term } from "../../../src/base/ids.ts";
+import { nodeChecksum } from "../../../src/platform/node/checksum.ts";
+import { FROZEN } from "../../support/frozen.ts";
+
+const entry = (index: number, data = Uint8Array.of(index)) => ({
+  ...{ index: logIndex(index), term: term(2), revision: 3, time: 4, stateHash: "00112233445566ff", data },
+});
+const OBJECT = { verifiedFrom: "s", entries: [entry(6), entry(7)] };
+const POSITION = { generation: 1, isSealed: false, term: 2, index: 7, revision: 3, time: 5 };
+const BYTES = encodeLogObject(POSITION, OBJECT, nodeChecksum);
+const BACKUP = { ...POSITION, log: { after: 5, bytes: BYTES.length } };
+const codeOf = (bytes: Uint8Array, backup = BACKUP): unknown => {
+  try {
+    return decodeLogObject(backup, bytes, nodeChecksum);
+  } catch (error) {
+    return (error as { code: string }).code;
+  }
+};
+
+test("golden bytes of a log object", () => {
+  const header = ["514c4f470d0a1a", "01", "0000000000000001", "0000000000000007", "00000001", "73", "00000002"];
+  const fields = ["0000000000000002", "0000000000000003", "0000000000000004", "00112233445566ff", "00000001"];
+  expect(toHex(BYTES.subarray(0, -4)), FROZEN).toBe([...header, ...fields, "06", ...fields, "07"].join(""));
+  expect(decodeLogObject(BACKUP, BYTES, nodeChecksum)).toEqual(OBJECT);
+});
+
+test("each changed byte, each shorter object and each other name is corrupt", () => {
+  for (let at = 0; at < BYTES.length; at++) {
+    expect(codeOf(BYTES.with(at, BYTES[at]! ^ 1))).toBe("SNAPSHOT_CORRUPT");
+    expect(codeOf(BYTES.subarray(0, at), { ...BACKUP, log: { after: 5, bytes: at } })).toBe("SNAPSHOT_CORRUPT");
+  }
+  const others = [{ generation: 2 }, { term: 3 }, { index: 8 }, { revision: 4 }, { log: { ...BACKUP.log, after: 4 } }];
+  for (const other of others) expect(codeOf(BYTES, { ...BACKUP, ...other })).toBe("SNAPSHOT_CORRUPT");
+});
+
+test("a later version is too new, and not corrupt", () => {
+  const bytes = BYTES.with(7, 2);
+  put32(bytes, bytes.length - 4, nodeChecksum(bytes.subarray(0, -4)));
+  expect(codeOf(bytes)).toBe("FORMAT_TOO_NEW");
+});
+
+test.each([
+  ["are uploaded", Infinity, 3],
+  ["are not uploaded", 0, 31],
+])("a tail keeps a bounded number of entries that %s", (_, uploaded, kept) => {
+  const tail = new LogTail(2, 100, true);
+  const data = new Uint8Array(1 << 20);
+  expect(tail.continues({ ...POSITION, isSealed: true })).toBe(true);
+  for (let index = 101; index <= 150; index++) tail.push({ ...entry(index, data), isSealed: false }, uploaded);
+  expect([tail.reaches(150 - kept), tail.reaches(149 - kept), tail.reaches(0)]).toEqual([true, false, false]);
+  expect(tail.entriesAfter(147, 1.5 * data.length).map(({ index }) => index)).toEqual([148, 149]);
+});
