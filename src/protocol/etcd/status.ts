@@ -88,10 +88,12 @@ export function grpcErrorOf(error: unknown, request?: Request): GrpcError {
     return new GrpcError(GRPC.UNKNOWN, message);
   const code = STATUS_BY_MESSAGE[message] ?? STATUS_OVERRIDES[error.code] ?? GRPC[error.status];
   const isRetriedByClients = code === GRPC.CANCELLED || code === GRPC.DEADLINE_EXCEEDED;
+  // etcd says this only to reads. There, a write that a deposed leader has lost times out.
+  const isLeaderChange = message === ERRORS.LEADER_CHANGED.message;
   if (
     request !== undefined &&
     ruleOf(request, "changes") !== "nothing" &&
-    (error.outcome === "unknown" || isRetriedByClients)
+    (error.outcome === "unknown" || isRetriedByClients || isLeaderChange)
   ) {
     return new GrpcError(GRPC.UNAVAILABLE, ERRORS.TIMEOUT.message);
   }

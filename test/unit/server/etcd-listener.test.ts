@@ -36,6 +36,7 @@ describe("errors", () => {
   test.each([
     ["TIMEOUT", "unknown"],
     ["LEADER_CHANGED", "unknown"],
+    ["LEADER_CHANGED", "rejected"],
     ["STOPPED", "unknown"],
     ["CANCELLED", "unknown"],
     ["DEADLINE_EXCEEDED", "rejected"],
