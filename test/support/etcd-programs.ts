@@ -91,6 +91,17 @@ export const buildEtcd = (): string => buildModule("etcd");
 export const buildH2spec = (): string => buildModule("h2spec", "github.com/summerwind/h2spec/cmd/h2spec");
 export const buildControlPlane = (): string => buildModule("control-plane");
 
+/** The driver of etcd's robustness suite. It is optimized, because its linearizability checker needs much CPU time. */
+export function buildRobustness(): string {
+  const sources = fileURLToPath(new URL("../robustness/etcd", import.meta.url));
+  const binary = join(CACHE, "robustness");
+  mkdirSync(CACHE, { recursive: true });
+  fetch("go", "-C", sources, "mod", "download");
+  const flags = ["-buildvcs=false", "-tags=grpcnotrace", "-gcflags=all=-dwarf=false", "-ldflags=-w"];
+  run("env", ...BUILD_ENV, "go", "build", "-C", sources, ...flags, "-o", binary);
+  return binary;
+}
+
 const KUBERNETES = "v0.37.4";
 
 /**

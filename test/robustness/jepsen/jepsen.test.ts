@@ -20,7 +20,7 @@ const jepsen = (...args: readonly string[]): Promise<Ran> =>
 describe("npm run jepsen", () => {
   test("a short run under faults keeps every guarantee, and writes its history, fault schedule and report", async () => {
     const out = temporaryDir();
-    const faults = "kill,partition,pause,broken connections,slow links,clock jump";
+    const faults = "kill,partition,pause,broken connections,slow links,clock jump,snapshot catch-up";
     const exported = join(out, "exported.jsonl");
     const { code, stdout, stderr } = await jepsen(
       ...["--seconds", "12", "--faults", faults, "--seed", "11", "--out", out, "--history", exported, "--json"],
@@ -31,6 +31,7 @@ describe("npm run jepsen", () => {
     const [run] = runs;
     expect(run!.operations.ok).toBeGreaterThan(50);
     expect(Object.values(run!.faults).reduce((sum, count) => sum + count, 0)).toBeGreaterThan(0);
+    expect(run!.rareEvents["snapshot install"]).toBeGreaterThan(0);
     for (const guarantee of [
       "linearizability",
       "operations succeed while a quorum is connected",

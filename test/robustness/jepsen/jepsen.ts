@@ -33,7 +33,7 @@ import { ROOT_USER } from "../framework/workloads/permissions.ts";
 import { TURN_WORKLOADS, type TurnWorkload } from "../framework/workloads/turns.ts";
 import { WatchWorkload } from "../framework/workloads/watches.ts";
 import { type CrashPreset, CrashWorkload } from "./crash.ts";
-import { canMount, ProcessCluster } from "./process-cluster.ts";
+import { canMount, ProcessCluster, TRAILING_ENTRIES } from "./process-cluster.ts";
 
 export interface JepsenOptions {
   readonly nodes: number;
@@ -93,6 +93,7 @@ export const JEPSEN_FAULTS: readonly string[] = [
   "clock jump",
   "leader isolation",
   "leader pause",
+  "snapshot catch-up",
 ];
 
 const ELECTION_MS = 1_000;
@@ -109,9 +110,11 @@ const LIBFAKETIME: readonly string[] = [
   "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1",
   "/usr/lib64/faketime/libfaketimeMT.so.1",
 ];
-/** Settings that make snapshot catch-up, and faults during flushes, occur within minutes instead of hours. */
-const FLAGS: readonly string[] = [
-  ...["--trailing-entries", "200", "--flush-interval-ms", "300", "--election-timeout", `${ELECTION_MS}`],
+/** Settings that make log compactions, and faults during flushes, occur within seconds. */
+export const MEMBER_FLAGS: readonly string[] = [
+  `--trailing-entries=${TRAILING_ENTRIES}`,
+  "--flush-interval-ms=300",
+  `--election-timeout=${ELECTION_MS}`,
 ];
 
 export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
@@ -130,7 +133,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   };
   const random = (label: string): RandomSource => prng((seed ^ crc32(encodeUtf8(label))) >>> 0);
   const history = new History<RunRecord>();
-  const { kinds, skipped, faketime, smallDisks } = allowed(options.faults, dir);
+  const { kinds, skipped, faketime, smallDisks } = allowed(options.faults, dir, nodes);
   const roles = new Map<string, string>();
   const cluster = new ProcessCluster({
     nodes,
@@ -148,8 +151,8 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     smallDisks,
     ...(options.workloads.includes("permissions") ? { user: ROOT_USER } : {}),
     // Failover times count only with the default settings.
-    flags: options.crash === undefined ? FLAGS : [],
-    ...(faketime === undefined ? {} : { faketime }),
+    flags: options.crash === undefined ? MEMBER_FLAGS : [],
+    faketime,
     ...(options.oldMain === undefined ? {} : { oldMain: options.oldMain }),
   });
   const verdicts: Record<string, Verdict> = {};
@@ -247,6 +250,11 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
       for (const kv of kvs) kv.start();
     }
     const from = time.now();
+    // Once without other faults, because they may prevent the snapshot.
+    if (kinds.includes("snapshot catch-up")) {
+      const installed = await cluster.forceSnapshot(SETTLE_MS);
+      verdicts["a member that lags installs a snapshot"] = installed ? OK : violation(`none within ${SETTLE_MS} ms`);
+    }
     if (kinds.length > 0) nemesis.start();
     await crash?.runRounds(options.onProgress);
     for (let second = 1; crash === undefined && second <= options.seconds; second++) {
@@ -329,10 +337,11 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   return { summary, history };
 }
 
-/** Which of the requested faults this machine allows. */
-function allowed(
+/** Which of the requested faults this machine and this number of members allow. */
+export function allowed(
   requested: readonly string[],
   dir: string,
+  nodes: number,
 ): {
   readonly kinds: readonly string[];
   readonly skipped: Readonly<Record<string, string>>;
@@ -347,11 +356,12 @@ function allowed(
   const smallDisks = requested.includes("disk full") && canMount(dir);
   if (requested.includes("disk full") && !smallDisks)
     skipped["disk full"] = "no small file system can be mounted (needs root)";
+  if (requested.includes("snapshot catch-up") && nodes < 3) skipped["snapshot catch-up"] = "needs three members";
   return { kinds: requested.filter((kind) => skipped[kind] === undefined), skipped, faketime, smallDisks };
 }
 
 /** Faults of real processes that have no counterpart in the simulator. Append new rows. */
-function customFaults(cluster: ProcessCluster): Readonly<Record<string, CustomFault>> {
+export function customFaults(cluster: ProcessCluster): Readonly<Record<string, CustomFault>> {
   return {
     "broken connections": async ({ random, durationMs, begin, end, wait }) => {
       begin("");
@@ -387,6 +397,10 @@ function customFaults(cluster: ProcessCluster): Readonly<Record<string, CustomFa
         await wait(1_500);
       }
       end("");
+    },
+    "snapshot catch-up": async ({ begin, end }) => {
+      begin("");
+      end((await cluster.forceSnapshot(5 * ELECTION_MS)) ? "" : "none was installed in time");
     },
   };
 }

@@ -128,6 +128,7 @@ async function main(): Promise<number> {
     for (const [fault, why] of Object.entries(summary.skipped)) say(`  skipped: ${fault}: ${why}`);
     const { ok: done, failed, unknown } = summary.operations as Record<string, number>;
     say(`  ${done} operations (${failed} rejected, ${unknown} unknown), faults ${JSON.stringify(summary.faults)}`);
+    say(`  ${summary.rareEvents["snapshot install"] ?? 0} snapshots installed`);
     say(`  ${join(out, "report.html")}`);
     if (!summary.ok) say(replay);
     results.push({ ...summary, report: join(out, "report.html") });

@@ -33,6 +33,8 @@ import { FaultProxy } from "./proxy.ts";
 
 export interface ProcessClusterOptions {
   readonly nodes: number;
+  /** The autopilot manages the membership. Three members vote, and up to two more are standbys. */
+  readonly autopilot?: boolean;
   /** The data directory, with one subdirectory per member. */
   readonly dir: string;
   /** The command line to start: `dist/cli/main.js`. */
@@ -47,7 +49,7 @@ export interface ProcessClusterOptions {
   /** Each member's directory becomes its own file system, small enough to fill. Needs root. */
   readonly smallDisks?: boolean;
   /** The path of libfaketime, for clock faults. */
-  readonly faketime?: string;
+  readonly faketime?: string | undefined;
   /** The user of the harness and of joining members, for workloads that enable authentication. */
   readonly user?: Credentials;
   /** More flags for every member. */
@@ -74,6 +76,9 @@ const DISK_BYTES = 96 << 20;
 const STATUS_MS = 200;
 const ADMIN_MS = 300;
 const CALL_MS = 3_000;
+/** A member compacts its log after its next flush. */
+const LOG_COMPACTION_MS = 500;
+const INSTALL_MS = 10_000;
 /** The delay before restarting a member that found no cluster to join. */
 const JOIN_AGAIN_MS = 500;
 /** Links slower than this count as partitioned when deciding whether a quorum is connected. */
@@ -89,6 +94,10 @@ const REMOVED = /was removed from the cluster/;
 const JOIN_FAILED =
   /no endpoint could be reached|connection was lost|timed out|deadline exceeded|no leader|leader changed|server stopped|unhealthy cluster/i;
 const TOKEN = "jepsen";
+/** `forceSnapshot` expects this value of `--trailing-entries`. */
+export const TRAILING_ENTRIES = 200;
+/** Short, so that faults cause swaps. */
+const SWAP_AFTER = "2s";
 
 export class ProcessCluster implements FaultControls {
   readonly proxy: FaultProxy = new FaultProxy();
@@ -287,6 +296,7 @@ export class ProcessCluster implements FaultControls {
         rate === 1 ? { ...jumping, DONT_FAKE_MONOTONIC: "1" } : { FAKETIME: `+0 x${rate.toFixed(3)}` },
       );
     }
+    if (this.#o.autopilot === true) args.push("--autopilot", "--swap-after", SWAP_AFTER);
     args.push(...flags);
     const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"], env });
     const started: Process = { child, said: [], isUp: false, exitRequested: false };
@@ -294,12 +304,15 @@ export class ProcessCluster implements FaultControls {
     this.#children.add(child);
     this.#o.note("boot", name, `pid ${child.pid}`);
     createInterface({ input: child.stdout }).on("line", (line) => {
-      const said = JSON.parse(line) as { readonly id: string };
+      const said = JSON.parse(line) as { readonly id: string; readonly role?: string };
+      if (this.#processes.get(name) !== started) return;
+      const id = formatId(BigInt(`0x${said.id}`));
+      // With the autopilot, a process has a member's id only while it has the data, and the id may change.
+      if ([undefined, "voter", "standby"].includes(said.role)) this.#ids.set(name, id);
       // "waiting" for a quorum or "ready": either way it listens.
-      if (started.isUp || this.#processes.get(name) !== started) return;
+      if (started.isUp) return;
       started.isUp = true;
-      this.#ids.set(name, formatId(BigInt(`0x${said.id}`)));
-      this.#o.note("start", this.#ids.get(name)!, name);
+      this.#o.note("start", id, name);
       this.#healthChanged();
     });
     createInterface({ input: child.stderr }).on("line", (line) => {
@@ -426,6 +439,7 @@ export class ProcessCluster implements FaultControls {
   replace(name: string): Promise<void> {
     return this.#change(this.#corruptedName ?? name, async (name) => {
       this.kill(name);
+      if (this.#o.autopilot === true) return this.#loseDisk(name);
       await this.#remove(name);
       if (this.#corruptedName === name) this.#corruptedName = undefined;
       this.#generations += 1;
@@ -457,7 +471,65 @@ export class ProcessCluster implements FaultControls {
     this.#admin?.moveLeader(BigInt(`0x${id}`) as MemberId, { timeoutMs: CALL_MS }).catch(() => {});
   }
 
+  /**
+   * Makes a member lag so far that it needs a snapshot. Resolves with whether one was installed in time. A partition alone is
+   * not enough, because the others retain their logs for a member that disconnects. They forget it when they restart.
+   */
+  async forceSnapshot(limitMs: number): Promise<boolean> {
+    const end = this.#o.clock.now() + limitMs;
+    const left = (): number => end - this.#o.clock.now();
+    const before = this.counters.get("snapshot install");
+    const isInstalled = (): boolean => this.counters.get("snapshot install") > before;
+    const lagging = this.#names[randomInt(this.#o.random, 0, this.#names.length - 1)]!;
+    const others = this.#names.filter((name) => name !== lagging);
+    // Another try is needed if the others had not compacted their logs yet.
+    while (!isInstalled() && left() > 0) {
+      for (const name of others) {
+        this.partition(lagging, name);
+        this.partition(name, lagging);
+        this.kill(name);
+      }
+      for (const name of others) this.start(name);
+      await this.appendEntries(2 * TRAILING_ENTRIES, left());
+      await this.#pause(LOG_COMPACTION_MS);
+      this.heal();
+      await this.until(isInstalled, Math.min(left(), INSTALL_MS));
+    }
+    return isInstalled();
+  }
+
+  /** Commits writes that change nothing. Resolves with whether so many succeeded in time. */
+  async appendEntries(count: number, limitMs: number): Promise<boolean> {
+    const end = this.#o.clock.now() + limitMs;
+    let done = 0;
+    while (done < count && this.#o.clock.now() < end && !this.#closed) {
+      const batch = Array.from({ length: Math.min(count - done, 50) }, () => this.#admin!.delete("no such key"));
+      const results = await Promise.allSettled(batch);
+      done += results.filter(({ status }) => status === "fulfilled").length;
+      if (results.some(({ status }) => status === "rejected")) await this.#pause(ADMIN_MS);
+    }
+    return done >= count;
+  }
+
   // --- members ---
+
+  /** The autopilot replaces the member. Resolves when it has the data again, so that a quorum always keeps its disks. */
+  async #loseDisk(name: string): Promise<void> {
+    // Another fault may start the member meanwhile.
+    while (this.#processes.has(name) || this.#dying.has(name)) {
+      this.kill(name);
+      await this.#dying.get(name);
+    }
+    rmSync(join(this.#o.dir, name, "data"), { recursive: true, force: true });
+    if (this.#corruptedName === name) this.#corruptedName = undefined;
+    const oldId = this.#ids.get(name);
+    this.start(name);
+    const isReplaced = async (): Promise<boolean> => {
+      const members = await this.#members();
+      return members?.every(({ id }) => formatId(id) !== oldId) === true && this.isLed;
+    };
+    while (!this.#closed && !(await isReplaced())) await this.#pause(ADMIN_MS);
+  }
 
   async #remove(name: string): Promise<void> {
     this.#names = this.#names.filter((each) => each !== name);
