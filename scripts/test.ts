@@ -37,12 +37,11 @@ const root = fileURLToPath(new URL("..", import.meta.url));
 const USAGE = `usage: npm test -- [VITEST ARGUMENTS...]
        npm run test:all -- [--rest] [VITEST ARGUMENTS...]
        npm run test:nightly -- [VITEST ARGUMENTS...]`;
-/** The soak tests and the mutants of the nightly suite, as arguments of `npm run`. */
+/** The simulations of the nightly suite, as arguments of `npm run`. They run side by side: each uses one core, and a virtual clock. */
+const NIGHTLY_SIMULATIONS = ["sim -- --seconds 600", "sim -- --churn --seconds 300", "test:applications"];
+/** Its other soak tests, and the mutants. Each needs the machine for itself. */
 const NIGHTLY_RUNS = [
-  "sim -- --seconds 600",
-  "sim -- --churn --seconds 300",
   "jepsen -- --seconds 300 --faults all",
-  "test:applications",
   "test:replicas",
   "test:replicas -- --store seaweedfs",
   "test:mutation",
@@ -189,7 +188,10 @@ const finishGuard = isAll ? startCheck("microbenchmarks", [...RUN_TS, "bench/mic
 suites();
 await finishGuard?.();
 if (isNightly && !isNamed) {
-  for (const run of NIGHTLY_RUNS) check(`npm run ${run}`, [process.env.npm_execpath!, "run", ...run.split(" ")]);
+  const npm = (run: string): readonly string[] => [process.env.npm_execpath!, "run", ...run.split(" ")];
+  const simulations = NIGHTLY_SIMULATIONS.map((run) => startCheck(`npm run ${run}`, npm(run)));
+  for (const finish of simulations) await finish();
+  for (const run of NIGHTLY_RUNS) check(`npm run ${run}`, npm(run));
 }
 
 console.log("");

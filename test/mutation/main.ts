@@ -1,11 +1,11 @@
 /**
  * Mutation testing (`npm run test:mutation`): applies the mutants of test/mutation/table.ts one at a time to a copy of
  * the project, and runs each one's probe. A checker or an invariant must name the violated guarantee within two
- * minutes, and find nothing in the unmodified code.
+ * minutes, and find nothing in the unmodified code. Each core has a copy of its own.
  */
 import { spawn } from "node:child_process";
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { availableParallelism, tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../scripts/arguments.ts";
@@ -70,6 +70,33 @@ function run(dir: string, probe: Probe): Promise<ProbeResult> {
   });
 }
 
+/** Calls `work` for each item. Each copy of the project serves one call at a time. */
+async function inCopies<T>(
+  dirs: readonly string[],
+  items: readonly T[],
+  work: (item: T, dir: string) => Promise<void>,
+) {
+  const queue = [...items];
+  await Promise.all(
+    dirs.map(async (dir) => {
+      while (queue.length > 0) await work(queue.shift()!, dir);
+    }),
+  );
+}
+
+/** The probes to run on the unmodified code. The tests of one file share a run, because its start costs more than most tests. */
+function baselineProbes(probes: readonly Probe[]): readonly Probe[] {
+  const merged = new Map<string, Probe>();
+  for (const probe of probes) {
+    if (probe.kind !== "rule") merged.set(JSON.stringify(probe), probe);
+    else {
+      const names = probes.flatMap((each) => (each.kind === "rule" && each.file === probe.file ? [each.name] : []));
+      merged.set(probe.file, { ...probe, name: [...new Set(names)].join("|") });
+    }
+  }
+  return [...merged.values()];
+}
+
 async function main(): Promise<number> {
   const { values } = flags(
     {
@@ -86,11 +113,14 @@ async function main(): Promise<number> {
   if (unknown !== undefined) throw new Error(`unknown mutant "${unknown}"\n${USAGE}`);
   const mutants = MUTANTS.filter(({ id }) => wanted?.includes(id) ?? true);
   const say = (line: string): void => console.error(line);
-  const dir = copyProject();
-  const sources = readSources(dir);
+  const dirs = Array.from({ length: Math.min(availableParallelism(), mutants.length) }, copyProject);
+  const removeCopies = (): void => {
+    for (const dir of dirs) rmSync(dir, { recursive: true, force: true });
+  };
+  const sources = readSources(dirs[0]!);
   for (const signal of ["SIGINT", "SIGTERM"] as const) {
     process.once(signal, () => {
-      rmSync(dir, { recursive: true, force: true });
+      removeCopies();
       process.exit(1);
     });
   }
@@ -99,19 +129,18 @@ async function main(): Promise<number> {
   try {
     for (const mutant of mutants) applyMutant(mutant, sources);
     if (!values["no-baseline"]) {
-      const probes = new Map(mutants.map(({ probe }) => [JSON.stringify(probe), probe]));
-      let done = 0;
-      for (const probe of probes.values()) {
+      const probes = baselineProbes(mutants.map(({ probe }) => probe));
+      await inCopies(dirs, probes, async (probe, dir) => {
         const begun = performance.now();
         const finding = await run(dir, probe);
         const seconds = finding.cpuSeconds ?? (performance.now() - begun) / 1_000;
         baselines.push({ probe, seconds, finding });
         const name = JSON.stringify(probe).slice(0, 120);
-        say(`baseline ${++done}/${probes.size}: ${finding.verdict} in ${seconds.toFixed(0)} s  ${name}`);
+        say(`baseline ${baselines.length}/${probes.length}: ${finding.verdict} in ${seconds.toFixed(0)} s  ${name}`);
         if (finding.verdict !== "ok") say(`  ${finding.guarantee}: ${finding.message} (seed ${finding.seed})`);
-      }
+      });
     }
-    for (const mutant of mutants) {
+    await inCopies(dirs, mutants, async (mutant, dir) => {
       const planted = applyMutant(mutant, sources);
       for (const [file, text] of planted) writeFileSync(join(dir, file), text);
       const begun = performance.now();
@@ -136,9 +165,9 @@ async function main(): Promise<number> {
       say(
         `${rows.length}/${mutants.length} ${id} ${catalogue.join(" ")}: ${verdict}, seed ${finding.seed}, ${seconds.toFixed(0)} s`,
       );
-    }
+    });
   } finally {
-    rmSync(dir, { recursive: true, force: true });
+    removeCopies();
   }
   const missed = rows.filter(({ found }) => !found).map(({ id }) => id);
   const unsound = baselines.filter(({ finding }) => finding.verdict !== "ok");

@@ -1,16 +1,14 @@
 /**
  * Runs one probe and prints one line of JSON with the violated guarantee, if any. The runner (test/mutation/main.ts)
- * starts it in a copy of the project, once unmodified and once with a mutant.
+ * starts it in a copy of the project, once unmodified and once with a mutant. Each kind of probe imports only what it
+ * needs, because most probes take less time than all imports.
  */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { messageOf } from "../../src/base/errors.ts";
-import { caseOf } from "../model-check/cases.ts";
-import { search } from "../model-check/search.ts";
-import { type ChurnOptions, simulateChurn } from "../robustness/simulation/churn/run.ts";
-import { type SimOptions, simulate } from "../robustness/simulation/simulate.ts";
-import { checkProperty, type PropertyName, Violation } from "../unit/concurrency/properties/run.ts";
-import { chaos } from "../unit/raft/chaos.ts";
+import type { ChurnOptions } from "../robustness/simulation/churn/run.ts";
+import type { SimOptions } from "../robustness/simulation/simulate.ts";
+import type { PropertyName } from "../unit/concurrency/properties/run.ts";
 import { guaranteeOf } from "./guarantees.ts";
 
 export type Probe =
@@ -43,6 +41,7 @@ const WEAK = ["every call completes", "the cluster converges", "serves after the
 
 async function runProbe(probe: Probe): Promise<ProbeResult> {
   if (probe.kind === "core") {
+    const { chaos } = await import("../unit/raft/chaos.ts");
     const first = probe.first ?? 1;
     for (let seed = first; seed < first + probe.seeds; seed++) {
       try {
@@ -60,8 +59,8 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
   if (probe.kind === "property") return propertyProbe(probe.name);
   for (const seed of probe.seeds) {
     const report = await (probe.kind === "churn"
-      ? simulateChurn({ ...probe.options, seed })
-      : simulate({ ...probe.options, seed, fragments: false }));
+      ? (await import("../robustness/simulation/churn/run.ts")).simulateChurn({ ...probe.options, seed })
+      : (await import("../robustness/simulation/simulate.ts")).simulate({ ...probe.options, seed, fragments: false }));
     if (report.ok) continue;
     const broken = Object.entries(report.verdicts).filter(([, { verdict }]) => verdict === "violation");
     const [guarantee, verdict] = broken.find(([name]) => !WEAK.includes(name)) ?? broken[0] ?? ["", undefined];
@@ -79,6 +78,7 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
 }
 
 async function propertyProbe(name: PropertyName): Promise<ProbeResult> {
+  const { checkProperty, Violation } = await import("../unit/concurrency/properties/run.ts");
   const { counterexample, errorInstance, seed } = await checkProperty(name);
   if (counterexample === null) return { verdict: "ok", guarantee: "", message: "", seed: 0 };
   const [steps] = counterexample;
@@ -93,6 +93,8 @@ async function propertyProbe(name: PropertyName): Promise<ProbeResult> {
 }
 
 async function smallProbe(names: readonly string[]): Promise<ProbeResult> {
+  const { caseOf } = await import("../model-check/cases.ts");
+  const { search } = await import("../model-check/search.ts");
   for (const name of names) {
     const { violation: broken } = await search(await caseOf(name).model());
     if (broken === undefined) continue;

@@ -6,6 +6,8 @@ export default defineConfig({
     include: ["test/{unit/*,integration,robustness/simulation}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
+    // Each mutant changes few files, so the others need not be compiled again. The cache is removed with the copy.
+    experimental: { fsModuleCache: true, fsModuleCachePath: "module-cache" },
     tags: [{ name: "slow" }, { name: "nightly" }],
     // A timeout on a busy machine must not count as a detection.
     testTimeout: 120_000,
