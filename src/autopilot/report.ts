@@ -103,6 +103,8 @@ export interface Report {
   readonly isFounding?: boolean | undefined;
   /** It is a spare with the sealed state from which the generation has begun. */
   readonly needsNoSnapshot?: boolean | undefined;
+  /** It seals the cluster, and then founds the next generation from an earlier state. */
+  readonly isGoingBack?: boolean | undefined;
 }
 
 const found = tuple<Omit<FoundCommand, "kind">>(FOUND_FIELDS);
@@ -166,6 +168,7 @@ const REPORT: Field<Report> = tuple<Report>({
   isDrained: flag,
   isFounding: flag,
   needsNoSnapshot: flag,
+  isGoingBack: flag,
 });
 
 export function encodeReport(report: Report): Uint8Array {

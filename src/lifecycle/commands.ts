@@ -1,21 +1,24 @@
 /** Carries out `recover`: on a running replica, or on the sealed directory of a stopped one. */
 import { mayVote } from "../autopilot/decide.ts";
+import type { Report } from "../autopilot/report.ts";
 import { type Contents, isEmpty, newestUpload } from "../backup/catalog.ts";
-import { nameOf } from "../backup/names.ts";
+import { type Moment, parseMoment } from "../backup/moment.ts";
+import { nameOf, type Position } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
+import { StoreError } from "../base/errors.ts";
 import { clusterId, memberId } from "../base/ids.ts";
-import { check } from "../base/validate.ts";
+import { check, text } from "../base/validate.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
 import { randomId } from "../replica/bootstrap.ts";
 import { originAfter, restartInPlace } from "../replica/founding.ts";
 import { openMember } from "../replica/opening.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
-import { type Founder, foundCommand, sealedPosition } from "./founder.ts";
+import { type Founder, foundCommand, type OwnData, sealedPosition } from "./founder.ts";
 import { describe, type Founding, recoveryOf } from "./generations.ts";
-import type { RecoveryRequest } from "./links.ts";
-import { HAS_QUORUM, refusal, remainsOf } from "./recovery.ts";
+import type { RecoveryRequest, RecoveryResponse } from "./links.ts";
+import { HAS_QUORUM, NEW_LEADER, refusal, remainsOf, remainsOfLeader } from "./recovery.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
-import type { Search } from "./search.ts";
+import { isLeader, type Search } from "./search.ts";
 import type { Situation } from "./situation.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery } from "./status.ts";
 import { hasArrivedWithin, watchMs } from "./uploads.ts";
@@ -27,11 +30,16 @@ const RECOVER_WAIT_MS = 5_000;
 const RETRY_MS = 250;
 /** An upload that was in flight when a leader died may be seen this much later. */
 const LATE_UPLOAD_MS = 2_000;
+/** Before it goes back, a leader waits this long until the target has its writes. */
+const CATCH_UP_MS = 30_000;
+/** A leader merges log objects while it reads them to go back. An object that it has merged stays much longer. */
+const GO_BACK_ATTEMPTS = 3;
 
 /** What `recover` needs of a replica. */
 export interface RecoveringReplica {
   readonly clock: Clock;
   readonly founder: Founder;
+  data(): OwnData | undefined;
   /** Throws `STOPPED` if the replica closes. */
   look(): [Situation, Search];
   /** Ends early if the replica stops. */
@@ -44,9 +52,13 @@ export interface RecoveringReplica {
 }
 
 /** See `Node.recover`. */
-export async function recover(replica: RecoveringReplica, request: RecoveryRequest): Promise<Recovery> {
-  const { isForwarded, generation: named, hasAskedLeader = false, ...options } = request;
+export async function recover(replica: RecoveringReplica, request: RecoveryRequest): Promise<RecoveryResponse> {
+  const { to, isForwarded, generation: named, hasAskedLeader = false, ...options } = request;
   check(RECOVER_OPTIONS, options);
+  if (to !== undefined) {
+    check(text, to, "to");
+    return goBack(replica, request, parseMoment(to));
+  }
   const { clock, founder } = replica;
   const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
   let contents = await read(founder, named);
@@ -86,6 +98,101 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
     }
     if (!dryRun) await replica.found(founding);
     return { ...describe(founding), corrupt: [...founder.corrupt] };
+  }
+}
+
+/** `recover --to`. The leader does it if there is one. Otherwise it is a recovery from the chosen backup. */
+async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: Moment): Promise<RecoveryResponse> {
+  const contents = await read(replica.founder, request.generation);
+  if (contents === undefined) throw refusal("only a cluster with the option backup can go back");
+  const generation = newestGeneration(contents);
+  const situation = await waitForLeaderOrLoss(replica, contents);
+  const leader = leaderOf(situation);
+  if (leader !== undefined) {
+    if (request.isForwarded === true) throw refusal(NEW_LEADER);
+    return replica.forward(leader.peerUrl, { ...request, generation });
+  }
+  const mustSeal = isLeader(situation);
+  if (mustSeal) await uploadUpTo(replica, to);
+  else await requireSilence(replica, contents, request.hasAskedLeader === true);
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await foundAt(replica, to, { ...request, generation }, mustSeal);
+    } catch (error) {
+      const mayBeMerged = mustSeal && StoreError.is(error, "UNAVAILABLE") && error.outcome !== "unknown";
+      if (!mayBeMerged || attempt === GO_BACK_ATTEMPTS) throw error;
+    }
+  }
+}
+
+async function foundAt(
+  replica: RecoveringReplica,
+  to: Moment,
+  { generation, dryRun = false, lockDelayMs = LOCK_DELAY_MS }: RecoveryRequest,
+  mustSeal: boolean,
+): Promise<RecoveryResponse> {
+  const { clock, founder } = replica;
+  const position = await verifiedAt(founder, to);
+  const contents = founder.withoutCorrupt(await read(founder, generation));
+  // The founding must begin without an await in between.
+  const [situation, search] = replica.look();
+  const remains = mustSeal ? remainsOfLeader(situation, contents) : remainsOf(situation, search, contents);
+  if (typeof remains === "string") throw refusal(remains);
+  const { name, policy } = situation.config;
+  if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
+  const founding = { ...recoveryOf(remains, clock.wallNow(), lockDelayMs, { to, position }), mustSeal };
+  const recovery = { ...describe(founding), corrupt: [...founder.corrupt] };
+  if (dryRun) return recovery;
+  await replica.found(founding);
+  // The cluster has gone back, so a target that fails now must not fail the call.
+  const after = await founder.read().catch(() => undefined);
+  return { ...recovery, undoRevision: after?.backups.find((each) => each.generation < founding.generation)?.revision };
+}
+
+/** The last state that is not later than the moment, and whose chain is intact. */
+async function verifiedAt(founder: Founder, to: Moment): Promise<Position> {
+  for (;;) {
+    const position = await founder.positionAt(to);
+    if (position === undefined) {
+      const intact = founder.corrupt.size > 0 ? "intact " : "";
+      throw refusal(`the ${intact}backups do not go back that far: see \`quorate snapshot list\``);
+    }
+    const known = founder.corrupt.size;
+    if (await founder.verify(position)) return position;
+    if (founder.corrupt.size === known) throw refusal("a backup was deleted while it was read: try again");
+  }
+}
+
+/** The report of the leader, if that is another replica. */
+function leaderOf({ peers, view, isOver }: Situation): Report | undefined {
+  return isOver || view?.leader === undefined ? undefined : peers.find(({ id }) => id === view.leader);
+}
+
+/** Returns when the replica has a leader, or no reason against a recovery. An election is neither. */
+async function waitForLeaderOrLoss(replica: RecoveringReplica, contents: Contents): Promise<Situation> {
+  const { clock } = replica;
+  for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
+    const [situation, search] = replica.look();
+    const remains = remainsOf(situation, search, contents);
+    if (isLeader(situation) || leaderOf(situation) !== undefined || typeof remains !== "string") return situation;
+    if (clock.now() >= deadline) throw refusal(remains === HAS_QUORUM ? `${HAS_QUORUM}, but no leader` : remains);
+  }
+}
+
+/** For the leader. The moment may be more recent than its last upload. */
+async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<void> {
+  const { clock } = replica;
+  const own = replica.data();
+  if (own?.kind !== "running" || own.backups === undefined) throw refusal(NEW_LEADER);
+  const { revision, changedAt } = own.replica.machine;
+  // Writes up to such a moment would be lost. And a wrong time zone is likely.
+  if ("time" in to ? to.time > clock.wallNow() : to.revision > revision) {
+    throw refusal(`that moment is in the future. The cluster is at revision ${revision}`);
+  }
+  for (const deadline = clock.now() + CATCH_UP_MS; !own.backups.uploadUpTo(changedAt); await replica.pause(RETRY_MS)) {
+    if (!isLeader(replica.look()[0])) throw refusal(NEW_LEADER);
+    if (!own.backups.hasTarget || clock.now() >= deadline)
+      throw refusal(`its last writes are in no backup (${own.backups.whyIncomplete})`);
   }
 }
 

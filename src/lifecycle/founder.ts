@@ -10,16 +10,18 @@ import { fail } from "../base/assert.ts";
 import { messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, type MemberId } from "../base/ids.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
+import { sleep } from "../platform/clock.ts";
 import { randomId } from "../replica/bootstrap.ts";
 import { createFounder, originAfter, type Predecessor, restoreFounder } from "../replica/founding.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
 import type { Replica } from "../replica/replica.ts";
 import { snapshotHeadOf } from "../replica/snapshot-head.ts";
+import type { Backups } from "../server/background/backups.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import { snapshotFile } from "../storage/snapshot-file.ts";
 import { abandonFounding, beginFounding, commitFounding, writeClaims } from "./directory.ts";
-import { type Claim, type Founding, peerIdOf, withClaim } from "./generations.ts";
+import { type Claim, type Founding, isOvertaken, peerIdOf, withClaim } from "./generations.ts";
 import { Polled } from "./polled.ts";
 import type { Config, LastCall } from "./situation.ts";
 import type { Opening } from "./state.ts";
@@ -30,6 +32,9 @@ const BACKOFF_MIN_MS = 1_000;
 const BACKOFF_MAX_MS = 16_000;
 /** A replica that has lost a claim waits this long for the winner, before it looks for another one. */
 const LOST_WAIT_MS = 2_000;
+/** A cluster that goes back serves nobody while it uploads its seal. After this time, it goes on with the sealed data instead. */
+const SEAL_UPLOAD_MS = 30_000;
+const SEAL_POLL_MS = 10;
 
 export interface FounderOptions extends ReplicaWorld {
   readonly config: Config;
@@ -44,7 +49,7 @@ export interface FounderOptions extends ReplicaWorld {
 /** The data of the founder's own replica. */
 export type OwnData =
   | { readonly kind: "sealed"; readonly machine: StateMachine }
-  | { readonly kind: "running"; readonly replica: Replica };
+  | { readonly kind: "running"; readonly replica: Replica; readonly backups: Backups | undefined };
 
 export class Founder {
   /** The names of the backups that have turned out to be corrupt. */
@@ -124,7 +129,7 @@ export class Founder {
 
   /** Gives the founding in flight up, unless it may have won. */
   cancel(why: string): void {
-    this.#preparing?.abort(new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${why}` }));
+    this.#preparing?.abort(cancelled(why));
   }
 
   close(): void {
@@ -181,6 +186,7 @@ export class Founder {
       sealed === undefined
         ? await this.#copy(founding, own, signal, peerId, command)
         : (recovery?.revision ?? sealed.generation.recoveryRevision);
+    if (founding.mustSeal === true) await this.#seal(founding, own, signal);
     signal.throwIfAborted();
     this.#preparing = undefined;
     await this.#win(founding, peerId);
@@ -212,6 +218,26 @@ export class Founder {
     );
   }
 
+  /**
+   * Ends the running generation, with all its writes in the target. If this fails after the seal, the replicas go on as
+   * after a clean stop. Throws `CANCELLED`.
+   */
+  async #seal(founding: Founding, own: OwnData | undefined, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#o;
+    if (own?.kind !== "running" || own.backups === undefined) fail("lifecycle", "no member runs that could seal");
+    const { replica, backups } = own;
+    signal.throwIfAborted();
+    const sealing = backups.seal(replica.soft.term).catch((error: unknown) => {
+      throw cancelled(`the seal has failed: ${messageOf(error).replace(/^quorate: /, "")}`);
+    });
+    await unlessAborted(sealing, signal, () => signal.reason);
+    for (const deadline = clock.now() + SEAL_UPLOAD_MS; !backups.uploadSeal(); await sleep(clock, SEAL_POLL_MS)) {
+      signal.throwIfAborted();
+      if (!backups.hasTarget || clock.now() >= deadline) throw cancelled("the seal could not be uploaded");
+    }
+    if (isOvertaken(founding, replica.machine.revision)) throw cancelled("the revisions rise too fast: try again");
+  }
+
   /** Without a target, there is nothing to win. */
   async #win({ id, generation, source, recovery }: Founding, peerId: ClusterId): Promise<void> {
     const { disk, clock, config } = this.#o;
@@ -231,6 +257,10 @@ export class Founder {
     const message = `quorate: another replica has founded generation ${generation}. If that one is lost too, try again`;
     throw new StoreError("CLUSTER_MISMATCH", { message });
   }
+}
+
+function cancelled(why: string): StoreError {
+  return new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${why}` });
 }
 
 /** The first command of the generation, whose founder gets this id. */

@@ -5,6 +5,7 @@
 
 import type { ClusterIdentity } from "../autopilot/report.ts";
 import { type Contents, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import { isUpTo, type Moment } from "../backup/moment.ts";
 import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
 import type { ClusterId } from "../base/ids.ts";
@@ -30,6 +31,8 @@ export interface Founding {
   readonly recovery?: { readonly revision: number; readonly lockDelayMs: number } | undefined;
   /** The newest upload, if it is newer than the source, and no chain reaches it. */
   readonly unreachable?: Position | undefined;
+  /** The founder leads a cluster that goes back in time. It seals that, and uploads the seal, before it claims the marker. */
+  readonly mustSeal?: boolean | undefined;
 }
 
 /** What a replica knows of its cluster's generations. */
@@ -148,19 +151,32 @@ export interface Remains extends Pick<Knowledge, "contents"> {
   readonly revision: number;
 }
 
+/** The backup that the operator has chosen with a moment. */
+export interface Past {
+  readonly to: Moment;
+  readonly position: Position;
+}
+
 /** The plan of `recover`. All replicas that see the same survivors choose the same one. */
-export function recoveryOf(remains: Remains, wallNow: number, lockDelayMs: number): Founding {
+export function recoveryOf(remains: Remains, wallNow: number, lockDelayMs: number, past?: Past): Founding {
   const { id, survivors, contents } = remains;
   const ordered = survivors.toSorted((a, b) => (a.replica!.instance < b.replica!.instance ? -1 : 1));
   const all = [...ordered, ...(contents?.backups ?? []).map((position) => ({ position }))];
-  const [source] = all.toSorted((a, b) => newestFirst(a.position, b.position));
+  const [newest] = all.toSorted((a, b) => newestFirst(a.position, b.position));
+  const source = past === undefined ? newest : { position: past.position };
   const unusable = contents?.unusable ?? [];
   const copies = [...all.map(({ position }) => position), ...unusable];
   const known = [remains, ...copies, ...(contents?.marker ? [contents.marker] : [])];
   const highest = (field: "generation" | "revision"): number => Math.max(...known.map((each) => each[field]));
   const recovery = { revision: revisionAbove(highest("revision"), wallNow), lockDelayMs };
-  const unreachable = source && unusable.find((each) => newestFirst(each, source.position) < 0);
+  const wanted = past === undefined ? unusable : unusable.filter((each) => isUpTo(each, past.to));
+  const unreachable = source && wanted.find((each) => newestFirst(each, source.position) < 0);
   return { id, generation: highest("generation") + 1, source, recovery, unreachable };
+}
+
+/** A cluster that goes back serves until its seal. If it has reached the planned revision by then, fencing tokens would repeat. */
+export function isOvertaken({ recovery }: Pick<Founding, "recovery">, sealedRevision: number): boolean {
+  return sealedRevision >= recovery!.revision;
 }
 
 /** The plan, for the operator. */

@@ -166,6 +166,7 @@ export class Lifecycle implements Stage {
     const replica = {
       clock: this.#world.clock,
       founder: this.#founder,
+      data: () => this.#host.data,
       isLeaderAlive: (generation: number) => this.#requests!.isLeaderAlive(generation),
       look: () => this.#lookForCommand(),
       pause: (ms: number) => this.#pause(ms),

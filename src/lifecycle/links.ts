@@ -74,12 +74,19 @@ export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
 }
 
 export interface RecoveryRequest extends RecoverOptions {
+  /** The moment to go back to. See `parseMoment`. */
+  readonly to?: string | undefined;
   /** Another replica has got the call, and has found the newest state here. */
   readonly isForwarded?: boolean | undefined;
   /** The call is void unless this is still the newest generation in the backup target. */
   readonly generation?: number | undefined;
   /** A live leader has had the time to answer in the backup target, or there was no sign of one. */
   readonly hasAskedLeader?: boolean | undefined;
+}
+
+export interface RecoveryResponse extends Recovery {
+  /** After going back: the newest revision that the backup target has of the time before. */
+  readonly undoRevision?: number | undefined;
 }
 
 interface Link {

@@ -79,7 +79,8 @@ export class MemberHost {
   get data(): OwnData | undefined {
     const hosted = this.#hosted;
     if (hosted.kind === "loaded") return { kind: "sealed", machine: hosted.opened.machine };
-    return hosted.kind === "running" ? { kind: "running", replica: hosted.server.replica } : undefined;
+    if (hosted.kind !== "running") return undefined;
+    return { kind: "running", replica: hosted.server.replica, backups: hosted.server.backups };
   }
 
   get #loaded(): OpenedMember {

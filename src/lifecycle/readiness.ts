@@ -109,7 +109,9 @@ function whyNotReady(
 ): string | undefined {
   const { state, exit, id, cluster, member, view, plan, claimFailure, isOver } = situation;
   if (exit?.kind === "close") return "closing";
-  if (state.kind === "claiming") return foundingReason(state.founding.generation);
+  // A cluster that goes back serves until its seal.
+  if (state.kind === "claiming" && (state.founding.mustSeal !== true || isOver))
+    return foundingReason(state.founding.generation);
   if (state.kind === "opening" && state.isFounder) return foundingReason(cluster?.generation ?? 1);
   if (voter !== undefined && voter.phase !== "running") return "the member is stopping";
   if (isOver) return claimFailure ?? endedReason(situation, search);

@@ -6,12 +6,13 @@ import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
 import { badConfig, type StoreError } from "../base/errors.ts";
 import { type Remains, type Source, supersedes } from "./generations.ts";
 import { objectionOfTarget } from "./reasons.ts";
-import type { Search } from "./search.ts";
+import { isLeader, type Search } from "./search.ts";
 import { ownReport, quorumLoss, type Situation } from "./situation.ts";
 import { objectionTo } from "./startup.ts";
 import { isResting } from "./state.ts";
 
 export const HAS_QUORUM = "the cluster has a quorum";
+export const NEW_LEADER = "the leader has changed: try again";
 
 export function refusal(why: string): StoreError {
   return badConfig(`cannot recover the cluster: ${why}`);
@@ -66,6 +67,16 @@ export function remainsOf(situation: Situation, search: Search, contents: Conten
     generation: Math.max(0, ...clusters.map((each) => each.generation)),
     revision: Math.max(0, ...clusters.map((each) => each.recoveryRevision)),
   };
+}
+
+/** For going back with a running cluster: why its leader must not, or else what it knows. */
+export function remainsOfLeader(situation: Situation, contents: Contents | undefined): Remains | string {
+  const { config, state, exit, cluster, member } = situation;
+  if (!isResting(state)) return `${config.name} is ${busyWith(ownReport(situation))}`;
+  if (exit !== undefined) return `${config.name} is shutting down`;
+  if (cluster === undefined || !isLeader(situation)) return NEW_LEADER;
+  const { id, generation } = cluster;
+  return { id, contents, survivors: [], generation, revision: member!.position.revision };
 }
 
 const busyWith = ({ isFounding }: Report): string => (isFounding ? "founding the next generation" : "opening its data");

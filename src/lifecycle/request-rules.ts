@@ -14,6 +14,8 @@ import { hasData, isResting } from "./state.ts";
 export const LEADER_WAIT_MS = 10_000;
 /** A replica without data waits longer, because it may not reach a replica that has some. */
 export const EMPTY_WAIT_MS = 13_000;
+/** A leader goes back only after two reads. So for such a request, the others wait for one more. */
+export const SECOND_READ_MS = 5_000;
 /** Two reads show that the sender still waits only if they are at most this far apart. */
 export const FRESH_MS = 8_000;
 
@@ -22,10 +24,10 @@ export interface TargetRequest {
   readonly id: string;
   /** The newest generation that the sender has seen in the target. */
   readonly generation: number;
-  /** For how long the sender has waited. */
+  /** For how long the sender has waited and rewritten it. A pause of the sender does not count. */
   readonly ageMs: number;
   /** Undefined if the sender only asks whether a leader is alive. */
-  readonly options?: Pick<RecoveryRequest, "dryRun" | "lockDelayMs"> | undefined;
+  readonly options?: Pick<RecoveryRequest, "to" | "dryRun" | "lockDelayMs"> | undefined;
 }
 
 /** An earlier read of a request. */
@@ -62,9 +64,14 @@ export function stepFor(
 ): "refuse" | "carry out" | "wait" {
   const { id, generation, ageMs, options } = request;
   if (standing.kind === "bystander") return "wait";
-  // A leader of an earlier generation is about to find out that it is superseded.
-  if (standing.kind === "leader") return standing.generation < generation ? "wait" : "refuse";
   const isAwaited = earlier?.id === id && ageMs > earlier.ageMs && now - earlier.at <= FRESH_MS;
-  const isDue = ageMs >= (standing.hasData ? LEADER_WAIT_MS : EMPTY_WAIT_MS);
+  const goesBack = options?.to !== undefined;
+  if (standing.kind === "leader") {
+    // A leader of an earlier generation is about to find out that it is superseded.
+    if (standing.generation < generation) return "wait";
+    if (!goesBack) return "refuse";
+    return isAwaited || options.dryRun === true ? "carry out" : "wait";
+  }
+  const isDue = ageMs >= (standing.hasData ? LEADER_WAIT_MS : EMPTY_WAIT_MS) + (goesBack ? SECOND_READ_MS : 0);
   return options !== undefined && isAwaited && isDue ? "carry out" : "wait";
 }

@@ -15,7 +15,7 @@ import { count, isObject } from "../base/validate.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 import { sleep } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
-import type { RecoveryRequest } from "./links.ts";
+import type { RecoveryRequest, RecoveryResponse } from "./links.ts";
 import { HAS_QUORUM, refusal } from "./recovery.ts";
 import {
   FRESH_MS,
@@ -53,7 +53,7 @@ export async function recoverThroughTarget(
   world: SenderWorld & Pick<World, "checksum">,
   target: BackupTarget,
   options: NonNullable<TargetRequest["options"]>,
-): Promise<Recovery> {
+): Promise<RecoveryResponse> {
   const catalog = new Catalog(world, target);
   const contents = await catalog.contents();
   if (isEmpty(contents)) throw refusal("the backup target is empty. Is this the URL that the replicas have?");
@@ -97,14 +97,17 @@ class Sender {
     const write = (ageMs: number): Promise<void> =>
       this.#catalog.putText(REQUEST, `${JSON.stringify({ ...this.#request, ageMs })}\n`);
     await write(0);
-    for (const sentAt = this.#clock.now(); ; ) {
+    const sentAt = this.#clock.now();
+    for (let ageMs = 0; ; ) {
+      const writtenAt = this.#clock.now();
       await sleep(this.#clock, HEARTBEAT_MS);
       if ((await this.#catalog.text(takenName(id))) !== undefined) return;
       // The age must be the time for which a leader could see this request.
       if ((await readRequest(this.#catalog))?.id !== id)
         throw refusal("another recovery is requested at the same time");
-      const ageMs = Math.round(this.#clock.now() - sentAt);
-      if (ageMs >= limitMs) return;
+      if (this.#clock.now() - sentAt >= limitMs) return;
+      // A leader that goes back must see the age grow. So a pause must not use up the time that the others leave it.
+      ageMs += Math.min(2 * HEARTBEAT_MS, Math.round(this.#clock.now() - writtenAt));
       await write(ageMs);
     }
   }

@@ -8,8 +8,8 @@ import { isJoint } from "../raft/membership.ts";
 import { fitsOrigin } from "../replica/founding.ts";
 import { isRemovalDurable } from "../replica/removal.ts";
 import { type Founding, hasLaterBackup, type Knowledge, successorOf } from "./generations.ts";
-import { objectionToRecovery, ownSource } from "./recovery.ts";
-import { type Search, startupOf, turnsOver } from "./search.ts";
+import { NEW_LEADER, objectionToRecovery, ownSource } from "./recovery.ts";
+import { isLeader, type Search, startupOf, turnsOver } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
 import { mayRestartInPlace, type RunningMember, type Situation } from "./situation.ts";
 import { startupStep } from "./startup.ts";
@@ -141,18 +141,21 @@ function continueAfterSeal(from: Claiming["from"], situation: Situation, search:
   return { kind: "claiming", from, founding };
 }
 
-function mayClaim({ config, exit, target, claimFailure }: Situation): boolean {
+function mayClaim({ config, exit, reports, target, claimFailure }: Situation): boolean {
+  // Only the marker decides who goes on. This leaves it to the leader that has sealed for that purpose.
+  if (reports.some(({ isGoingBack }) => isGoingBack)) return false;
   const hasRead = target?.value !== undefined && target.failure === undefined;
   return hasRead && claimFailure === undefined && exit === undefined && mayVote(config.policy, config.name);
 }
 
 /** Why a replica should give its founding up, if it has not sent its claim yet. */
 export function objectionToFounding(founding: Founding, situation: Situation): string | undefined {
-  const { config, exit, reports, successor } = situation;
+  const { config, exit, member, reports, successor } = situation;
   if (exit?.kind === "close") return `${config.name} is closing`;
   const hasWon = ({ cluster }: Report): boolean =>
     cluster?.id === founding.id && cluster.generation === founding.generation;
   if (successor !== undefined || reports.some(hasWon)) return "another replica has founded the generation";
+  if (founding.mustSeal === true) return isLeader(situation) || member?.position.isSealed ? undefined : NEW_LEADER;
   return founding.recovery === undefined ? undefined : objectionToRecovery(situation);
 }
 

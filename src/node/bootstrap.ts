@@ -1,7 +1,6 @@
 import { badConfig } from "../base/errors.ts";
 import { recoverDirectory } from "../lifecycle/commands.ts";
-import { requestBootstrap, requestRecovery } from "../lifecycle/links.ts";
-import type { LocalReplica } from "../lifecycle/local-replica.ts";
+import { type RecoveryRequest, type RecoveryResponse, requestBootstrap, requestRecovery } from "../lifecycle/links.ts";
 import { recoverThroughTarget } from "../lifecycle/requests.ts";
 import type { RecoverOptions, Recovery } from "../lifecycle/status.ts";
 import { silent } from "../platform/log.ts";
@@ -19,8 +18,13 @@ export async function recoverStopped(dir: string, options: RecoverOptions): Prom
 }
 
 /** See `recoverThroughTarget`. */
-export async function recoverAt(backupUrl: string, options: RecoverOptions): Promise<Recovery> {
+export async function recoverAt(backupUrl: string, options: RecoveryRequest): Promise<RecoveryResponse> {
   return recoverThroughTarget(nodeWorld({ dir: "." }), await openBackupUrl(backupUrl), options);
+}
+
+export interface ReplicaCommands {
+  readonly bootstrap: () => Promise<void>;
+  readonly recover: (request: RecoveryRequest) => Promise<RecoveryResponse>;
 }
 
 /** The commands for the replica at this peer address. */
@@ -28,7 +32,7 @@ export async function commandsFor(
   url: string,
   secret: string | undefined,
   tls: ClientTls | undefined,
-): Promise<Pick<LocalReplica, "bootstrap" | "recover">> {
+): Promise<ReplicaCommands> {
   const network = new WebSocketNetwork({ tls: tls === undefined ? undefined : await openClientTls(tls, silent) });
   const world = { ...nodeWorld({ dir: "." }), network, secret };
   return { bootstrap: () => requestBootstrap(world, url), recover: (options) => requestRecovery(world, url, options) };

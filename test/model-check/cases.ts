@@ -486,6 +486,24 @@ export const CASES: readonly Case[] = [
     worlds: 15_369,
   },
   {
+    name: "autopilot/go-back",
+    what: "a leader goes back in time while it serves, beside a rival. A replica crashes at any step",
+    model: generations({ start: "running", budget: { write: 1, backup: 1, back: 1, crash: 1 } }),
+    worlds: 5_417,
+  },
+  {
+    name: "autopilot/go-back-late-claim",
+    what: "a leader goes back in time. Its claim gets no response, and may arrive late",
+    model: generations({ start: "running", budget: { write: 1, backup: 1, back: 1, timeout: 1 } }),
+    worlds: 5_196,
+  },
+  {
+    name: "autopilot/go-back-overtaken",
+    what: "a leader goes back in time, and its writes overtake the clock meanwhile",
+    model: generations({ start: "running", clock: "slow", budget: { write: 3, backup: 1, back: 1 } }),
+    worlds: 5_947,
+  },
+  {
     name: "autopilot/generations",
     what: "two seals and two recoveries, with a backup, a copy, a crash and a lost disk",
     model: generations({
@@ -689,6 +707,12 @@ export const CASES: readonly Case[] = [
     what: "the same faults and a restart, with a live leader and a survivor that does not reach it",
     model: requests({ replicas: ["leader", "survivor"], options: {}, budget: { kill: 1, timeout: 1, crash: 1 } }),
     worlds: 28_772,
+  },
+  {
+    name: "autopilot/request-go-back",
+    what: "a request to go back, a live leader, and a survivor that does not reach it. The sender pauses, or is killed",
+    model: requests({ replicas: ["leader", "survivor"], options: { to: "1" }, budget: { kill: 1, pause: 2 } }),
+    worlds: 18_976,
   },
   {
     name: "autopilot/request-superseded",

@@ -1,7 +1,8 @@
 /**
  * Model checking of seals, restarts in place and recoveries. The decisions are real code. The target, the disks and Raft are
  * modelled: a generation has one voter, and the other replica may hold a copy that lags. A replica keeps what it has read
- * from the target for any length of time, and may crash between any two steps of a founding.
+ * from the target for any length of time, and may crash between any two steps of a founding. While a leader goes back in
+ * time, the other replica does not hear of it.
  */
 
 import { isEmpty } from "../../src/backup/catalog.ts";
@@ -12,6 +13,7 @@ import { foundCommand } from "../../src/lifecycle/founder.ts";
 import {
   type Founding,
   hasLaterBackup,
+  isOvertaken,
   isSuperseded,
   type Knowledge,
   peerIdOf,
@@ -26,15 +28,18 @@ import { type Action, ActionModel, spend } from "./actions.ts";
 export interface Options {
   /** The first generation does not exist yet, runs on a, or is sealed on the disks of a and b and in the target. */
   readonly start: "empty" | "running" | "sealed";
-  /** With "stuck", only the revisions in the target and on the disks can keep the tokens from going back. */
-  readonly clock?: "stuck";
+  /**
+   * With "stuck", only the revisions in the target and on the disks can keep the tokens from going back. With "slow", the
+   * clock is above the first revision, but one write overtakes it.
+   */
+  readonly clock?: "stuck" | "slow";
   /** Whether b has another cluster token. */
   readonly hasPreview?: boolean;
   readonly budget: Budget;
 }
 
 type Fault = "crash" | "wipe" | "timeout" | "clone" | "expire";
-type Budget = Partial<Record<Fault | "write" | "backup" | "copy" | "seal" | "recover", number>>;
+type Budget = Partial<Record<Fault | "write" | "backup" | "copy" | "seal" | "recover" | "back", number>>;
 
 /** The data of a member, or a backup. */
 interface Copy extends Position {
@@ -71,6 +76,8 @@ interface Process {
   /** Its last claim. */
   last?: { readonly generation: number; readonly peerId: number } | undefined;
   attempt?: Attempt | undefined;
+  /** It has copied an earlier state, and goes back to that after the seal. */
+  plan?: Omit<Founding, "id" | "won"> | undefined;
 }
 
 interface Machine {
@@ -100,6 +107,9 @@ interface State {
 
 const ID = clusterId(1);
 const TOKEN = "production";
+/** The clock of revisions is at `SLOW_STEP` then. */
+const SLOW_CLOCK = Date.UTC(2026, 0) + 1;
+const SLOW_STEP = 100;
 const EMPTY: Copy = {
   generation: 0,
   isSealed: false,
@@ -142,7 +152,9 @@ export class GenerationsModel extends ActionModel<State> {
         all.push([enabled, `${name} ${what}`, (s) => change(s, s.machines[i]!, s.machines[1 - i]!)]);
 
       add(true, "reads the target", look);
-      add(budget.write && serves, "grants a lock", (s, self) => write(spend(s, "write"), self));
+      add(budget.write && serves, "grants a lock", (s, self) =>
+        write(spend(s, "write"), self, this.#o.clock === "slow" ? SLOW_STEP : 1),
+      );
       add(budget.seal && serves && mayUpload, "seals", (s, self) => seal(spend(s, "seal"), self));
       add(isSealed && mayUpload, "uploads its seal", upload);
       add(budget.backup && serves && mayUpload, "uploads a backup", (s, self) => upload(spend(s, "backup"), self));
@@ -151,7 +163,18 @@ export class GenerationsModel extends ActionModel<State> {
         replicate(spend(s, "copy"), self, peer),
       );
       add(mayJoin, "adds the other, which is sealed", (_, self, peer) => rejoin(self, peer));
-      add(step === undefined, "decides, and stores its claim if it has one", (_, self) => decide(self));
+      const { plan, seen } = process;
+      for (const { revision, index } of budget.back && serves && mayUpload && !plan ? seen!.backups : []) {
+        add(true, `copies the backup at index ${index}, to go back`, (s, self) =>
+          this.#planGoingBack(s, self, revision),
+        );
+      }
+      add(plan && serves && mayUpload, "seals, to go back", seal);
+      add(plan && isSealed && hasBackupOf(target, member.copy), "stores its claim, to go back", (_, self) =>
+        goBack(self),
+      );
+      add(plan, "gives up going back", (_, self) => giveUp(self));
+      add(step === undefined && !plan, "decides, and stores its claim if it has one", (_, self) => decide(self));
       add(budget.recover && step === undefined, "recovers, alone", (s, self) => this.#recover(s, self, [self]));
       add(budget.recover && step === undefined && other.directory.member, "recovers, with the other", (s, self) =>
         this.#recover(s, self, s.machines),
@@ -188,6 +211,17 @@ export class GenerationsModel extends ActionModel<State> {
     if (source?.replica === undefined || source.replica.name === self.name) storeClaim(self, founding);
   }
 
+  #planGoingBack(state: State, self: Machine, revision: number): void {
+    const { contents } = knowledgeOf(self);
+    const { copy } = self.directory.member!;
+    const remains = { id: ID, contents, survivors: [], generation: copy.generation, revision: copy.revision };
+    const past = { to: { revision }, position: contents!.backups.find((each) => each.revision === revision)! };
+    const { generation, source, recovery } = recoveryOf(remains, this.#o.clock === "slow" ? SLOW_CLOCK : 0, 0, past);
+    if (source!.position.revision > revision) throw new Error("a cluster goes back to a state after the moment");
+    spend(state, "back");
+    self.process.plan = { generation, source, recovery, mustSeal: true };
+  }
+
   protected override checkState({ machines, target, recovered }: State): void {
     const [a, b] = machines.map(({ directory }) => directory) as [Directory, Directory];
     if (target.markers.some(({ clusterToken }) => clusterToken !== TOKEN))
@@ -217,6 +251,8 @@ export class GenerationsModel extends ActionModel<State> {
     const mayFound = ({ clusterToken, random, directory }: Machine): boolean => {
       const seal = [directory.member?.copy, ...target.backups].find(isSeal);
       if (clusterToken !== TOKEN || (newest > 0 && seal === undefined)) return false;
+      // The founder of a marker with a raised revision has given up. So the operator must repeat the command.
+      if (marker?.generation === newest + 1 && marker.revision > (seal?.revision ?? 1)) return false;
       if (marker?.generation === newest + 1) return diskOf(marker.peerId) === diskOf(random);
       return newest === 0 ? marker === undefined : marker?.generation === newest && marker.time === seal!.markerTime;
     };
@@ -225,6 +261,7 @@ export class GenerationsModel extends ActionModel<State> {
     for (let round = 0; round < 2; round++) {
       for (const machine of machines) {
         const { process } = machine;
+        giveUp(machine);
         look(state, machine);
         if (process.attempt === undefined) decide(machine);
         while (process.attempt !== undefined) STEPS[process.attempt.step][1](state, machine);
@@ -319,9 +356,9 @@ function append(machine: Machine, word: string, change: Partial<Copy>): Copy {
   return copy;
 }
 
-function write(state: State, self: Machine): void {
+function write(state: State, self: Machine, revisions = 1): void {
   const { generation, revision, history } = append(self, self.name, {
-    revision: self.directory.member!.copy.revision + 1,
+    revision: self.directory.member!.copy.revision + revisions,
   });
   if (generation < state.recovered) return;
   if (generation < state.newest) throw new Error("two generations serve, without a recovery");
@@ -335,9 +372,13 @@ function seal(_: State, self: Machine): void {
   append(self, "seal", { isSealed: true, markerTime: self.process.seen!.markers.at(-1)!.time });
 }
 
+function hasBackupOf({ backups }: Target, copy: Copy): boolean {
+  return backups.some((each) => newestFirst(each, copy) === 0);
+}
+
 function upload({ target }: State, { directory }: Machine): void {
   const { copy } = directory.member!;
-  if (target.backups.some((each) => newestFirst(each, copy) === 0)) return;
+  if (hasBackupOf(target, copy)) return;
   target.backups = [...target.backups, copy].sort(newestFirst);
 }
 
@@ -400,14 +441,24 @@ function decide(self: Machine): void {
   if (founding !== undefined) storeClaim(self, founding);
 }
 
+function goBack(self: Machine): void {
+  const plan = self.process.plan!;
+  giveUp(self);
+  if (!isOvertaken(plan, self.directory.member!.copy.revision)) storeClaim(self, { ...plan, id: ID });
+}
+
+function giveUp({ process }: Machine): void {
+  process.plan = undefined;
+}
+
 function storeClaim(self: Machine, founding: Founding): void {
   const { process } = self;
-  const { generation, source, recovery } = founding;
+  const { generation, source, recovery, mustSeal } = founding;
   const last = process.last && { ...process.last, peerId: clusterId(process.last.peerId) };
   const peerId = peerIdOf(founding, last, () => clusterId(draw(self)));
   self.directory = { ...self.directory, claims: withClaim(knowledgeOf(self).claims ?? [], peerId).map(Number) };
   process.last = { generation, peerId: Number(peerId) };
-  process.attempt = { ...process.last, source, recovery, step: "stored" };
+  process.attempt = { ...process.last, source, recovery, mustSeal, step: "stored" };
 }
 
 /** What a founder does after each step. */
@@ -434,7 +485,9 @@ function claim(state: State, self: Machine): void {
   const attempt = self.process.attempt!;
   const hasWon = create(state, markerOf(self)).peerId === attempt.peerId;
   self.process.attempt = hasWon ? { ...attempt, step: "won" } : undefined;
-  if (hasWon && attempt.recovery !== undefined) state.recovered = Math.max(state.recovered, attempt.generation);
+  // After a seal, nothing excuses a second cluster or a repeated token.
+  if (hasWon && attempt.recovery !== undefined && !attempt.mustSeal)
+    state.recovered = Math.max(state.recovered, attempt.generation);
 }
 
 function replaceLog(state: State, self: Machine): void {
@@ -443,6 +496,8 @@ function replaceLog(state: State, self: Machine): void {
   const from = (source?.position as Copy | undefined) ?? EMPTY;
   if (generation <= (self.directory.cluster?.generation ?? 0)) throw new Error("a generation is founded twice");
   if (generation >= state.recovered) {
+    if (attempt.mustSeal && !state.target.backups.some(({ history }) => history.startsWith(state.acknowledged)))
+      throw new Error("going back cannot be undone");
     if (recovery !== undefined) state.acknowledged = from.history;
     if (!from.history.startsWith(state.acknowledged))
       throw new Error("an acknowledged write is lost, without a recovery");

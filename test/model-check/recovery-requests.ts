@@ -2,7 +2,13 @@
  * Model checking of requests in the backup target. `stepFor` is real code. The sender and the target are modelled: each of
  * their requests is one step, and time passes in ticks. No process knows the time of another one.
  */
-import { FRESH_MS, type Standing, stepFor, type TargetRequest } from "../../src/lifecycle/request-rules.ts";
+import {
+  FRESH_MS,
+  SECOND_READ_MS,
+  type Standing,
+  stepFor,
+  type TargetRequest,
+} from "../../src/lifecycle/request-rules.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {
@@ -13,7 +19,7 @@ export interface Options {
 }
 
 type Role = keyof typeof STANDINGS;
-type Budget = Partial<Record<"kill" | "timeout" | "crash", number>>;
+type Budget = Partial<Record<"kill" | "timeout" | "crash" | "pause", number>>;
 
 const STANDINGS = {
   leader: { kind: "leader", generation: 2 },
@@ -41,6 +47,8 @@ interface State {
   /** "sending": it must still write the request in this tick. "closing": it must still create the object `taken`. */
   sender: "sending" | "sleeping" | "closing" | "waiting" | "withdrawn" | "killed";
   ageMs: number;
+  /** The age at which the sender withdraws its request. */
+  readonly expiryMs: number;
   /** The age in the stored request, and the time since a put has last arrived. */
   stored?: number | undefined;
   sincePut: number;
@@ -57,7 +65,8 @@ export class RequestsModel extends ActionModel<State> {
 
   constructor(options: Options) {
     const replicas = options.replicas.map((role) => ({ role, sinceRead: 0 }));
-    super({ sender: "sending", ageMs: 0, sincePut: 0, isTaken: false, replicas, budget: options.budget });
+    const expiryMs = EXPIRY_MS + (options.options?.to === undefined ? 0 : SECOND_READ_MS);
+    super({ sender: "sending", ageMs: 0, expiryMs, sincePut: 0, isTaken: false, replicas, budget: options.budget });
     this.#o = options;
   }
 
@@ -72,6 +81,11 @@ export class RequestsModel extends ActionModel<State> {
       [(sender === "waiting" || sender === "withdrawn") && state.stored !== undefined, "the sender deletes it", remove],
       [state.late !== undefined, "a late put arrives", arrive],
       [mayTick(state), "time passes", tick],
+      [
+        mayTick(state) && sender === "sleeping" && budget.pause,
+        "time passes, and the sender is paused",
+        (s) => pass(spend(s, "pause")),
+      ],
     ];
     state.replicas.forEach(({ role, step }, i) => {
       all.push(
@@ -106,14 +120,15 @@ export class RequestsModel extends ActionModel<State> {
     if (role === "old leader") throw new Error("a superseded leader answers");
     if (step !== "carry out") return;
     if (this.#o.options === undefined) throw new Error("a question for the leader recovers the cluster");
-    if (this.#o.replicas.includes("leader")) throw new Error("a live cluster is recovered");
+    const goesBack = role === "leader" && this.#o.options.to !== undefined;
+    if (this.#o.replicas.includes("leader") && !goesBack) throw new Error("a live cluster is recovered");
   }
 
   /** A sender that still waits gets an answer in time, from a replica that reads the target in each tick. */
   protected override checkProgress(state: State): void {
     const isAnswerable = this.#o.options !== undefined || this.#o.replicas.includes("leader");
     const isOffering = (): boolean => state.sender === "sending" || state.sender === "sleeping";
-    if (!isAnswerable || !isOffering() || state.ageMs > EXPIRY_MS - 3 * TICK_MS) return;
+    if (!isAnswerable || !isOffering() || state.ageMs > state.expiryMs - 3 * TICK_MS) return;
     for (; isOffering() && !state.isTaken; tick(state)) {
       if (state.sender === "sending") send(state);
       for (const replica of state.replicas) {
@@ -126,7 +141,7 @@ export class RequestsModel extends ActionModel<State> {
 }
 
 function send(state: State): void {
-  if (state.isTaken || state.ageMs >= EXPIRY_MS) state.sender = "closing";
+  if (state.isTaken || state.ageMs >= state.expiryMs) state.sender = "closing";
   else Object.assign(state, { sender: "sleeping", stored: state.ageMs, sincePut: 0 });
 }
 
@@ -160,9 +175,13 @@ function mayTick({ sender, replicas }: State): boolean {
 }
 
 function tick(state: State): void {
+  if (state.sender === "sleeping") Object.assign(state, { sender: "sending", ageMs: state.ageMs + TICK_MS });
+  pass(state);
+}
+
+function pass(state: State): void {
   // All longer times are alike.
   const later = (ms: number): number => Math.min(ms + TICK_MS, FRESH_MS + 1);
-  if (state.sender === "sleeping") Object.assign(state, { sender: "sending", ageMs: state.ageMs + TICK_MS });
   state.sincePut = later(state.sincePut);
   for (const replica of state.replicas) replica.sinceRead = later(replica.sinceRead);
 }

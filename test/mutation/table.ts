@@ -2798,6 +2798,45 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "stepFor", find: "standing.generation < generation", replace: "false" },
     "request-superseded",
   ),
+  modelled(
+    "back-for-nobody",
+    "a leader goes back although the sender of the request is gone",
+    { in: "stepFor", find: "isAwaited || options.dryRun === true", replace: "true" },
+    "request-go-back",
+  ),
+  modelled(
+    "back-before-leader",
+    "a replica goes back before a live leader has read the request twice",
+    { in: "stepFor", find: "goesBack ? SECOND_READ_MS : 0", replace: "0" },
+    "request-go-back",
+  ),
+  modelled(
+    "back-overtaken",
+    "a cluster goes back to a revision that it has passed during the copy",
+    { in: "isOvertaken", find: "sealedRevision >= recovery!.revision", replace: "false" },
+    "go-back-overtaken",
+  ),
+  pilot(
+    "back-without-seal",
+    "a leader goes back without sealing its cluster",
+    { in: "Founder.#found", find: "founding.mustSeal === true", replace: "false" },
+    "serves while its leader copies",
+    "going-back",
+  ),
+  pilot(
+    "back-followers-restart",
+    "the followers restart in place while their leader goes back",
+    { in: "mayClaim", find: "reports.some(({ isGoingBack }) => isGoingBack)", replace: "false" },
+    "its followers leave the marker",
+    "going-back",
+  ),
+  pilot(
+    "back-after-merge",
+    "going back fails because the leader has merged log objects",
+    { in: "goBack", find: "attempt === GO_BACK_ATTEMPTS", replace: "true" },
+    "merges the chosen objects",
+    "going-back",
+  ),
   pilot(
     "recovers-beside-uploads",
     "recover does not watch the target for uploads",
@@ -2860,7 +2899,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "seal-covers-writes",
     "the seal counts as the backup of later writes",
-    { in: "Backups.#hasAllWrites", find: "&& changedAt === 0", replace: "" },
+    { in: "Backups.#hasWritesUpTo", find: "&& changedAt === 0", replace: "" },
     "uploads the first write",
   ),
   restart(

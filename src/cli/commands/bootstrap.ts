@@ -1,7 +1,7 @@
 /** `quorate bootstrap`: makes a waiting replica with the autopilot bootstrap a cluster. */
 
 import { StoreError } from "../../base/errors.ts";
-import type { LocalReplica } from "../../lifecycle/local-replica.ts";
+import type { ReplicaCommands } from "../../node/bootstrap.ts";
 import type { ClientTls } from "../../node/tls.ts";
 import { fail } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
@@ -11,7 +11,7 @@ export async function replicaAt(
   address: string,
   secretFile: string | undefined,
   tls: ClientTls | undefined,
-): Promise<Pick<LocalReplica, "bootstrap" | "recover"> & { readonly url: string }> {
+): Promise<ReplicaCommands & { readonly url: string }> {
   const [{ readSecret }, { commandsFor }] = await Promise.all([
     import("../config.ts"),
     import("../../node/bootstrap.ts"),

@@ -1,63 +1,104 @@
-/** `quorate recover`: makes the replicas that are left after a quorum loss found the next generation of their cluster. */
-import type { Recovery } from "../../lifecycle/status.ts";
+/** `quorate recover`: makes the replicas found the next generation of their cluster, after a quorum loss or a mistake. */
+import type { RecoveryRequest, RecoveryResponse } from "../../lifecycle/links.ts";
 import { fail } from "../exit.ts";
-import { parseDuration, type QuorateCommand } from "../globals.ts";
+import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
 import { replicaAt } from "./bootstrap.ts";
 
 interface RecoverFlags {
   readonly secretFile?: string;
   readonly dataDir?: string;
+  readonly to?: string;
+  readonly yes?: boolean;
   readonly dryRun?: boolean;
   readonly lockDelay?: number;
 }
 
 export function registerRecover(program: QuorateCommand): void {
   program
-    .subcommand("recover", "after a quorum loss: go on from the newest replica or backup, with the autopilot")
+    .subcommand("recover", "go on after a quorum loss, or go back in time after a mistake, with the autopilot")
     .argument("[url]", "the backup URL, or the peer address of any running replica")
     .setting("secret-file", "<file>", "file that holds the cluster secret")
     .option(
       "--dir, --data-dir <dir>",
       "instead of a URL: the sealed directory of a stopped replica, to go on without its backup target",
     )
+    .option("--to <moment>", "go back to this revision, or time such as 2026-12-28T09:30:00Z; the cluster may run")
+    .option("--yes", "with --to: do not ask for a confirmation")
     .option("--dry-run", "only say which state would be used, and what may be lost")
     .option("--lock-delay <duration>", "for how long no lock is granted afterwards (15s)", parseDuration)
     .examples(
       "$ quorate recover s3://bucket/my-app",
+      "$ quorate recover s3://bucket/my-app --to 2026-12-28T09:30:00Z",
       "$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run",
       "$ quorate recover --data-dir data",
     )
-    .run(
-      async (
-        { tls, format },
-        address: string | undefined,
-        { secretFile, dataDir, dryRun, lockDelay }: RecoverFlags,
-      ) => {
-        if ((address === undefined) === (dataDir === undefined))
-          fail("badArguments", "give a backup URL, a peer address, or --data-dir");
-        const options = { dryRun, lockDelayMs: lockDelay && Math.ceil(lockDelay) };
-        const [{ recoverAt, recoverStopped }, { isBackupUrl }] = await Promise.all([
-          import("../../node/bootstrap.ts"),
-          import("../../platform/node/backup-url.ts"),
-        ]);
-        let recovery: Recovery;
-        if (address === undefined) recovery = await recoverStopped(dataDir!, options);
-        else if (isBackupUrl(address)) recovery = await recoverAt(address, options);
-        else recovery = await (await replicaAt(address, secretFile, tls)).recover(options);
-        process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : textOf(recovery, dryRun === true)}\n`);
-      },
-    );
+    .run(async ({ tls, format }, address: string | undefined, flags: RecoverFlags) => {
+      const { dataDir, to, yes = false, dryRun = false, lockDelay } = flags;
+      if ((address === undefined) === (dataDir === undefined))
+        fail("badArguments", "give a backup URL, a peer address, or --data-dir");
+      const asks = to !== undefined && !yes && !dryRun;
+      if (to !== undefined) {
+        if (dataDir !== undefined) fail("badArguments", "--to needs the backup URL or a peer address");
+        (await import("../../backup/moment.ts")).parseMoment(to);
+        if (asks && !process.stdin.isTTY)
+          fail("badArguments", "--to discards all later writes: look with --dry-run, and confirm with --yes");
+      }
+      const recover = await recoverFor(address, flags, tls);
+      const request = { ...(to === undefined ? {} : { to }), lockDelayMs: lockDelay && Math.ceil(lockDelay) };
+      if (asks) await confirm(planOf(await recover({ ...request, dryRun: true }), true));
+      const recovery = await recover({ ...request, dryRun });
+      const plan = asks ? [] : planOf(recovery, to !== undefined);
+      const lines = [...plan, ...(dryRun ? ["Nothing was changed"] : resultOf(recovery))];
+      process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : lines.join("\n")}\n`);
+    });
 }
 
-function textOf({ source, corrupt, mayLose, generation, revision }: Recovery, isDryRun: boolean): string {
-  const age =
-    source?.time === undefined
-      ? "of unknown age"
-      : `${Math.max(0, Math.round((Date.now() - source.time) / 1_000))} s old`;
+async function recoverFor(
+  address: string | undefined,
+  { dataDir, secretFile }: RecoverFlags,
+  tls: Globals["tls"],
+): Promise<(request: RecoveryRequest) => Promise<RecoveryResponse>> {
+  const [{ recoverAt, recoverStopped }, { isBackupUrl }] = await Promise.all([
+    import("../../node/bootstrap.ts"),
+    import("../../platform/node/backup-url.ts"),
+  ]);
+  if (address === undefined) return (request) => recoverStopped(dataDir!, request);
+  if (!isBackupUrl(address)) return (await replicaAt(address, secretFile, tls)).recover;
+  return (request) => {
+    if (process.stderr.isTTY) process.stderr.write("Waiting for a replica to answer in the backup target...\n");
+    return recoverAt(address, request);
+  };
+}
+
+/** Returns only if the user agrees. */
+async function confirm(plan: readonly string[]): Promise<void> {
+  const { createInterface } = await import("node:readline");
+  process.stderr.write(`${plan.join("\n")}\n`);
+  const lines = createInterface({ input: process.stdin, output: process.stderr });
+  const answer = await new Promise<string>((resolve) => {
+    lines.once("close", () => resolve(""));
+    lines.question("Go back to this state? All sessions and locks end. [y/N] ", resolve);
+  });
+  lines.close();
+  if (!/^y(es)?$/i.test(answer.trim())) fail("interrupted", "nothing was changed");
+}
+
+function planOf({ source, corrupt, mayLose }: RecoveryResponse, goesBack: boolean): readonly string[] {
+  let when = "of unknown age";
+  if (source?.time !== undefined) {
+    const seconds = Math.max(0, Math.round((Date.now() - source.time) / 1_000));
+    when = `${goesBack ? `from ${new Date(source.time).toISOString()}, ` : ""}${seconds} s old`;
+  }
   return [
     ...corrupt.map((name) => `skipped: ${name} is corrupt`),
-    `source: ${source ? `${source.kind} ${source.name}, at revision ${source.revision}, ${age}` : "none"}`,
+    `source: ${source ? `${source.kind} ${source.name}, at revision ${source.revision}, ${when}` : "none"}`,
     `may be lost: ${mayLose ?? "nothing"}`,
-    isDryRun ? "Nothing was changed" : `Recovered: generation ${generation} begins at revision ${revision}`,
-  ].join("\n");
+  ];
+}
+
+function resultOf({ generation, revision, undoRevision }: RecoveryResponse): readonly string[] {
+  return [
+    `Recovered: generation ${generation} begins at revision ${revision}`,
+    ...(undoRevision === undefined ? [] : [`To undo this, run the command again with --to ${undoRevision}`]),
+  ];
 }

@@ -185,8 +185,20 @@ export class Backups implements ReplicaObserver {
     return this.#logged?.replace(/^quorate: /, "") ?? "the upload has not ended in time";
   }
 
+  /** Does not wait for the interval. Call it until it returns true: then a verified chain has the writes up to `changedAt`. */
+  uploadUpTo(changedAt: number): boolean {
+    if (this.#hasWritesUpTo(changedAt)) return true;
+    this.#shipAt = 0;
+    this.#update();
+    return false;
+  }
+
   get #hasAllWrites(): boolean {
-    const { generation, changedAt } = this.#o.replica.machine;
+    return this.#hasWritesUpTo(this.#o.replica.machine.changedAt);
+  }
+
+  #hasWritesUpTo(changedAt: number): boolean {
+    const { generation } = this.#o.replica.machine;
     const last = this.#chain.at(-1);
     if (last?.generation === generation.number) return last.index >= changedAt;
     return last?.generation === generation.number - 1 && last.isSealed && changedAt === 0;
@@ -220,7 +232,7 @@ export class Backups implements ReplicaObserver {
     }
     const command = { kind: "clusterSeal", markerTime: marker.time } as const;
     await replica.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
-    log.info({ generation: replica.machine.generation.number }, "all replicas are closing: sealed the data");
+    log.info({ generation: replica.machine.generation.number }, "sealed the data");
     this.uploadSeal();
   }
 

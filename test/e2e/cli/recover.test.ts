@@ -1,7 +1,7 @@
 /** `quorate recover`, on replicas with worker threads. */
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { Node, withLock } from "../../../src/index.ts";
+import { listBackups, Node, withLock } from "../../../src/index.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { quorate } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -33,6 +33,26 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   await empty.ready();
   const { kvs, header } = await empty.client().get("key");
   expect([kvs[0]?.text(), header.revision]).toEqual(["kept", result.revision]);
+});
+
+test("goes back through the target of a process without a port, only with --yes, and says how to undo that", async () => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  const node = await openNode({ dir: join(root, "data"), thread: true, backup: { url } });
+  await expect.poll(() => listBackups(url), { timeout: 60_000 }).not.toEqual([]);
+  const client = node.client();
+  const { revision } = (await client.put("key", "kept")).header;
+  await client.delete("key");
+  const goTo = (moment: string | number, ...flags: string[]) =>
+    quorate(["recover", url, "--to", `${moment}`, ...flags]);
+  expect(await goTo(revision)).toMatchObject({ code: 128, stderr: expect.stringContaining("confirm with --yes") });
+  expect(await goTo("09:30", "--yes")).toMatchObject({ code: 128, stderr: expect.stringContaining("with its zone") });
+  expect((await goTo(revision, "--dry-run")).stdout).toMatch(
+    new RegExp(`^source: backup \\S+, at revision ${revision}, from 2\\S+Z, .*\n.*\nNothing was changed\n$`),
+  );
+  expect(await client.getText("key")).toBeUndefined();
+  expect((await goTo(revision, "--yes")).stdout).toContain(`again with --to ${revision + 1}\n`);
+  expect(await client.getText("key")).toBe("kept");
 });
 
 test.each([false, true])(

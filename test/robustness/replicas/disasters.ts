@@ -41,12 +41,14 @@ async function comeBack({ platform, progress }: Run, replicas: number): Promise<
   await progress();
 }
 
+const show = (output: string): void => console.log(output.replace(/^(?=.)/gm, "    ").trimEnd());
+
 /** Waits until the replicas ask for the command, and runs it. Returns what it has printed. */
-async function recover(platform: Platform, replicas: readonly Replica[]): Promise<string> {
+async function recover(platform: Platform, replicas: readonly Replica[], usesUrl = false): Promise<string> {
   const asks = ({ probe }: Replica): boolean => probe?.isReady === false && / recover ws:/.test(probe.reason ?? "");
   await platform.until("each replica names the command", () => replicas.every(asks));
-  const output = await platform.recover(replicas.at(-1)!);
-  console.log(output.replace(/^(?=.)/gm, "    ").trimEnd());
+  const output = await (usesUrl ? platform.recoverThroughTarget() : platform.recover(replicas.at(-1)!));
+  show(output);
   await platform.until("they are ready", () => replicas.every((replica) => platform.ready.includes(replica)));
   return output;
 }
@@ -61,14 +63,19 @@ function acknowledgedSoFar(run: Run): (replica: Replica) => Promise<void> {
       const { body } = await replica.call<{ balance: number }>("GET", `/balances/${user}`);
       assert.ok(body.balance >= least, `${user} has ${body.balance}, but had ${least}`);
     }
-    await run.load.stop();
-    // Calls for a lock time out during the lock delay.
-    await run.platform.until(
-      "a lock is granted",
-      async () => (await replica.call("POST", "/balances/eve")).status === 200,
-    );
-    run.load = new Load(run.platform, "-later");
+    await loadAgain(run, replica, "-later");
   };
+}
+
+/** After a recovery: begins a load with its own users and flags. */
+async function loadAgain(run: Run, replica: Replica, suffix: string): Promise<void> {
+  await run.load.stop();
+  // Calls for a lock time out during the lock delay.
+  await run.platform.until(
+    "a lock is granted",
+    async () => (await replica.call("POST", "/balances/eve")).status === 200,
+  );
+  run.load = new Load(run.platform, suffix);
 }
 
 /** Kills all replicas, so many intervals after the writes that must survive. Returns what the command has printed. */
@@ -82,7 +89,7 @@ async function killAndRecover(run: Run, intervals: number, meanwhile?: () => Pro
   await load.stop();
   await meanwhile?.();
   const replicas = await Promise.all([1, 2, 3].map(() => platform.start()));
-  const output = await recover(platform, replicas);
+  const output = await recover(platform, replicas, true);
   await requireOlderWrites(replicas[0]!);
   await comeBack(run, 3);
   return output;
@@ -133,6 +140,54 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
       assert.ok(output.startsWith(`skipped: ${name} is corrupt\nsource: backup `));
     }),
   ),
+
+  "wrong-delete": scenario(3, async (run) => {
+    const { platform, load, step } = run;
+    const goTo = async (moment: string): Promise<string> => {
+      const output = await platform.recoverThroughTarget("--to", moment, "--yes");
+      show(output);
+      await platform.settled(3);
+      return /again with --to (\d+)/.exec(output)![1]!;
+    };
+    const allShow = (what: string, holds: (replica: Replica) => Promise<boolean>): Promise<void> =>
+      platform.until(what, async () => (await Promise.all(platform.replicas.map(holds))).every(Boolean));
+    await run.progress(() => load.flags.length);
+    const names = [...load.flags];
+    const requireOlderWrites = acknowledgedSoFar(run);
+    // A write is applied just before its response arrives, and its time is rounded up.
+    const moment = new Date(Date.now() + 1).toISOString();
+    const hasNoOldFlag = async (replica: Replica): Promise<boolean> => {
+      const { status, body } = await replica.call<object>("GET", "/flags");
+      return status === 200 && names.every((name) => !(name in body));
+    };
+    await step("somebody deletes all flags, and the load goes on", async () => {
+      await run.progress();
+      await platform.replicas[0]!.ask({ deletes: "flags/" });
+      await allShow("the flags are gone", hasNoOldFlag);
+    });
+    const deletedAt = load.flags.length;
+    await run.progress(() => load.flags.length);
+    // A few flags may have been on their way during the delete.
+    const later = load.flags.slice(deletedAt + 10);
+    let undo = "";
+    load.mayFail = true;
+    load.mayGoBack = true;
+    await step("one command goes back to before that, under load and without a restart", async () => {
+      undo = await goTo(moment);
+      await allShow("the flags are back", (replica) => hasFlags(replica, names));
+      await requireOlderWrites(platform.replicas[0]!);
+    });
+    await step("the same command goes forth again, to the last write before it went back", async () => {
+      await run.load.stop();
+      assert.equal((await platform.replicas[0]!.call("PUT", "/flags/last", "true")).status, 200);
+      await goTo(undo);
+      await allShow("the flags are gone again", hasNoOldFlag);
+      await allShow("the first command is undone", async (replica) => !(await hasFlags(replica, ["last"])));
+      await allShow("the flags after the delete are there", (replica) => hasFlags(replica, later));
+      await loadAgain(run, platform.replicas[0]!, "-last");
+      await run.progress();
+    });
+  }),
 
   // Only the leader is sure to have all acknowledged writes.
   "two-voters-lost": scenario(3, async (run) => {

@@ -16,6 +16,8 @@ export class Load {
   readonly flags: string[] = [];
   /** Calls may fail from now on. */
   mayFail = false;
+  /** Acknowledged deposits may be undone from now on. */
+  mayGoBack = false;
   slowestMs = 0;
   readonly #platform: Platform;
   readonly #suffix: string;
@@ -73,7 +75,8 @@ export class Load {
     } else if (choice < 9) {
       const least = account.acknowledged.at(-1) ?? 0;
       const { balance = least } = (await this.#call(replica, "GET", `/balances/${user}`)) ?? {};
-      if (balance < least) this.#platform.problems.push(`${replica.label} read ${balance} for ${user} after ${least}`);
+      if (balance < least && !this.mayGoBack)
+        this.#platform.problems.push(`${replica.label} read ${balance} for ${user} after ${least}`);
     } else {
       const flag = `flag-${++this.#lastFlag}${this.#suffix}`;
       if ((await this.#call(replica, "PUT", `/flags/${flag}`, "true")) !== undefined) this.flags.push(flag);

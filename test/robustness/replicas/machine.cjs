@@ -39,7 +39,8 @@ if (isMainThread) {
     opened = open({ ...options, backup, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) });
     return opened;
   };
-  process.on("message", async ({ blockMs, idleMs, times = 0, megabytes = 0 }) => {
+  process.on("message", async ({ blockMs, idleMs, times = 0, megabytes = 0, deletes }) => {
+    if (deletes !== undefined) await (await opened).client().delete(deletes, { prefix: true });
     const client = megabytes > 0 && (await opened).client();
     for (let i = 0; i < 4 * megabytes; i++) await client.put(`bulk/${i}`, randomBytes(250_000), { timeoutMs: 30_000 });
     for (let i = 0; i < times; i++) {

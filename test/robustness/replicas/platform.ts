@@ -76,9 +76,11 @@ export class Replica {
     return { status: response.status, body: (await response.json()) as T };
   }
 
-  /** Blocks the application's event loop, or writes so many megabytes. */
+  /** Blocks the application's event loop, writes so many megabytes, or deletes a prefix. */
   async ask(
-    order: Readonly<Record<"blockMs" | "idleMs" | "times", number> | Record<"megabytes", number>>,
+    order: Readonly<
+      Record<"blockMs" | "idleMs" | "times", number> | Record<"megabytes", number> | Record<"deletes", string>
+    >,
   ): Promise<void> {
     this.child.send(order);
     await once(this.child, "message");
@@ -145,6 +147,11 @@ export class Platform {
   /** Runs `quorate recover` on a replica, and returns what it has printed. */
   recover(replica: Replica, ...flags: readonly string[]): Promise<string> {
     return this.#command("recover", replica, flags);
+  }
+
+  /** Runs `quorate recover` with the backup URL, and returns what it has printed. */
+  async recoverThroughTarget(...flags: readonly string[]): Promise<string> {
+    return (await promisify(execFile)(process.execPath, [CLI, "recover", this.#s3!.urlOf("web"), ...flags])).stdout;
   }
 
   async #command(name: string, { machine }: Replica, flags: readonly string[]): Promise<string> {

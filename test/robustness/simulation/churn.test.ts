@@ -43,6 +43,16 @@ test.for<ChurnOptions>([
   expect(Object.keys(rareEvents)).toEqual(expect.arrayContaining(["restart in place", "join in place"]));
 });
 
+test.for<ChurnOptions>([
+  { seed: 13, bootstrap: "discovery", workload: "watches" },
+  { seed: 14, bootstrap: "list", workload: "lock" },
+])("a cluster goes back in time after its restarts (seed $seed)", async (options) => {
+  const defaults = { nodes: 3, backup: true, severity: "survivable", faults: ["restart"], seconds: 3 } as const;
+  const { verdicts, rareEvents } = await simulateChurn({ ...defaults, ...options, goesBack: true });
+  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+  expect(rareEvents["going back"]).toBe(1);
+});
+
 test("a voter that has missed the swaps of all other voters catches up (seed 451016986)", {
   tags: ["nightly"],
   timeout: 300_000,

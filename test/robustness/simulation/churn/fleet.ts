@@ -5,9 +5,12 @@ import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
+import type { RecoveryRequest } from "../../../../src/lifecycle/links.ts";
 import { type CloseOptions, handOver } from "../../../../src/lifecycle/local-replica.ts";
+import { recoverThroughTarget } from "../../../../src/lifecycle/requests.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import type { Logger } from "../../../../src/platform/log.ts";
+import { silent } from "../../../../src/platform/log.ts";
 import { SYSTEM_USER } from "../../../../src/protocol/identity.ts";
 import { isJoint, isMember } from "../../../../src/raft/membership.ts";
 import type { ConfState } from "../../../../src/raft/membership-types.ts";
@@ -235,10 +238,14 @@ export class Fleet implements FaultControls {
     this.#obstruct("target", fault !== undefined);
   }
 
-  /** The operator's command. */
-  recover({ host }: Pod): Promise<unknown> {
+  /** The operator's command, with the address of a pod, or else with the backup URL. */
+  recover(pod: Pod | undefined, request: RecoveryRequest = {}): Promise<unknown> {
     this.#hasCalledRecover = true;
-    return this.replicas.get(host).autopilot.recover({});
+    if (pod !== undefined) return this.replicas.get(pod.host).autopilot.recover(request);
+    const operator = this.world.host("operator");
+    operator.kill("process");
+    const process = operator.boot(silent);
+    return recoverThroughTarget(process, this.world.backupTarget.through(process.clock), request);
   }
 
   async #discover(): Promise<readonly string[]> {

@@ -2,6 +2,7 @@
 import { badConfig } from "../../../../src/base/errors.ts";
 import { formatId } from "../../../../src/base/ids.ts";
 import { randomInt } from "../../../../src/base/prng.ts";
+import type { Client } from "../../../../src/client/client.ts";
 import type { Logger } from "../../../../src/platform/log.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
 import { checkLinearizability } from "../../../../src/testing/checkers/linearizability.ts";
@@ -16,7 +17,7 @@ import { errorsAsViolations } from "../../framework/loads.ts";
 import type { SimReport } from "../simulate.ts";
 import { Applications, CHURN_WORKLOADS } from "./applications.ts";
 import { Churn, drawFaults, type Severity } from "./faults.ts";
-import { type Bootstrap, Fleet } from "./fleet.ts";
+import { type Bootstrap, Fleet, type Pod } from "./fleet.ts";
 
 /** Whatever is not given is drawn from the seed. */
 export interface ChurnOptions {
@@ -33,10 +34,14 @@ export interface ChurnOptions {
   readonly faults?: readonly string[] | undefined;
   /** Default with `faults`: false. */
   readonly backup?: boolean | undefined;
+  /** With a backup target: the run ends with `recover --to`. Default with `faults`: false. */
+  readonly goesBack?: boolean | undefined;
 }
 
 /** How long the cluster may take to recover after the faults, in addition to the autopilot's own delays. */
 const RECOVERY_MS = 30_000;
+/** How long `quorate recover` may take. */
+const COMMAND_MS = 120_000;
 /** A process may be added again after each fault that silences it, but not over and over. */
 const ADDS_PER_PROCESS = 3;
 /** The longest synchronous write of a good, a fair and a bad disk, in milliseconds. */
@@ -149,14 +154,20 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     Object.assign(verdicts, await recover(fleet, applications, recovers, events));
   }
   events.generations = fleet.generation.number;
+  const added = events["autopilot: add"] ?? 0;
+  const { processes = 0 } = applications.metrics;
+  const { fewestVoters } = fleet;
+  let fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
+  if ((bootstrap === "discovery" && fleet.hasTerminated) || fleet.generation.number > 1) fewest = 1;
+  const goesBack = options.goesBack ?? (options.faults === undefined && world.random("going back")() < 0.3);
+  // The workloads have been checked by now, so no history spans the jump.
+  if (isRecovered && hasBackup && goesBack) {
+    verdicts["one command goes back"] = unless(await goBack(fleet, recovers, events));
+  }
   const hashes = [...fleet.hashes.values()];
   for (const timer of timers) timer.cancel();
 
   const clusters = [...fleet.clusters].map(formatId);
-  const added = events["autopilot: add"] ?? 0;
-  const { processes = 0 } = applications.metrics;
-  let fewest = churn.hasLeft ? Math.max(2, voters - 2) : voters - 1;
-  if ((bootstrap === "discovery" && fleet.hasTerminated) || fleet.generation.number > 1) fewest = 1;
   Object.assign(verdicts, applications.checkHolders(), {
     "never two clusters": unless(clusters.length > 1 ? clusters : []),
     "a generation has one founder": unless(
@@ -166,7 +177,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     ),
     "only a seal or `recover` ends a generation": unless(fleet.usurpers.map((each) => `generation ${each} has begun`)),
     "no progress without a quorum": unless(withoutQuorum),
-    "only exits shrink the cluster": unless(fleet.fewestVoters < fewest ? [`to ${fleet.fewestVoters} voters`] : []),
+    "only exits shrink the cluster": unless(fewestVoters < fewest ? [`to ${fewestVoters} voters`] : []),
     "the membership does not flap": unless(
       added > ADDS_PER_PROCESS * processes ? [`${added} learners were added`] : [],
     ),
@@ -225,12 +236,52 @@ async function recover(
   const pod = fleet.pick(
     fleet.running.filter(({ name }) => options.bootstrap === "discovery" || founders.includes(name)),
   )!;
-  const failure = await world.settle(fleet.recover(pod)).then(() => undefined, String);
+  const usesUrl = options.hasBackup && world.random("operator")() < 0.5;
+  const failure = await world
+    .settle(fleet.recover(usesUrl ? undefined : pod), COMMAND_MS)
+    .then(() => undefined, String);
   if (failure !== undefined || !(await recovers())) {
     return { "one command recovers the cluster": violation(`${failure ?? "it has returned"}: ${statusText(fleet)}`) };
   }
   events["manual recovery"] = 1;
   return world.settle(errorsAsViolations(applications.checkProgress(undefined)));
+}
+
+/** Undoes a write. In half of the runs a replica crashes meanwhile, and the operator may have to repeat the command. */
+async function goBack(
+  fleet: Fleet,
+  recovers: () => Promise<boolean>,
+  events: Record<string, number>,
+): Promise<string[]> {
+  const { world, replicas, options, founders } = fleet;
+  const random = world.random("mistake");
+  const client = (): Client => replicas.get(fleet.pick(fleet.running)!.host).client;
+  const put = async (value: string): Promise<number> =>
+    (await world.settle(client().put("mistake", value))).header.revision;
+  // The backups of a generation begin with its first snapshot.
+  await world.runFor(5_000);
+  const [good, bad] = [await put("good"), await put("bad")];
+  const command = (pod: Pod | undefined): Promise<string | undefined> =>
+    fleet.recover(pod, { to: String(good) }).then(() => undefined, String);
+  const crashes = random() < 0.5;
+  const listed = fleet.running.filter(({ name }) => options.bootstrap === "discovery" || founders.includes(name));
+  // A call at a peer address would die with its replica.
+  const first = command(crashes || random() < 0.5 ? undefined : fleet.pick(listed));
+  if (crashes) {
+    const { leader } = fleet;
+    const isSealed = (): boolean => replicas.running.get(leader!)?.autopilot.state.isReady !== true;
+    await world.until(isSealed, COMMAND_MS);
+    await world.runFor(150 * random());
+    const host = random() < 0.7 ? leader! : fleet.pick(fleet.running)!.host;
+    fleet.kill(host, "power loss");
+    fleet.start(host);
+  }
+  let failure = await world.settle(first, COMMAND_MS);
+  if (crashes && failure !== undefined) failure = await world.settle(command(undefined), COMMAND_MS);
+  if (failure !== undefined || !(await recovers())) return [`${failure ?? "it has returned"}: ${statusText(fleet)}`];
+  events["going back"] = 1;
+  const { kvs, header } = await world.settle(client().get("mistake"));
+  return kvs[0]?.text() === "good" && header.revision > bad ? [] : [`${kvs[0]?.text()} at revision ${header.revision}`];
 }
 
 /**

@@ -1,0 +1,288 @@
+/** `quorate recover --to`, on virtual time (decision 58). */
+import { describe, expect, test } from "vitest";
+import { MARKERS, nameOf } from "../../../src/backup/names.ts";
+import type { RecoveryRequest, RecoveryResponse } from "../../../src/lifecycle/links.ts";
+import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
+import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { sleep } from "../../../src/platform/clock.ts";
+import { silent } from "../../../src/platform/log.ts";
+import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
+
+const WITHOUT_PORT = { listenPeerUrl: undefined, autopilot: {} };
+const generationsOf = ({ world }: Rig) =>
+  [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(MARKERS)).length;
+const revisionAt = async ({ world, replicas }: Rig, host: string) =>
+  (await world.settle(replicas.get(host).client.get("key"))).header.revision;
+
+/** The command with the backup URL. */
+function send({ world }: Rig, to: number | string, options: RecoveryRequest = {}) {
+  world.host("operator").kill("process");
+  const process = world.host("operator").boot(silent);
+  return recoverThroughTarget(process, world.backupTarget.through(process.clock), { ...options, to: String(to) });
+}
+const command = (...args: Parameters<typeof send>) => args[0].world.settle(send(...args), 120_000);
+
+/** The command with a peer address. */
+const call = ({ replicas }: Rig, host: string, to: number, options: RecoveryRequest = {}): Promise<RecoveryResponse> =>
+  replicas.get(host).autopilot.recover({ ...options, to: String(to) } as RecoveryRequest);
+const callOn = (...args: Parameters<typeof call>) => args[0].world.settle(call(...args), 120_000);
+
+/** Writes "good", and then "bad". Returns the revision of the first. */
+async function makeMistake(rig: Rig, host: string): Promise<number> {
+  // The backups begin with the first snapshot.
+  await rig.world.runFor(500);
+  const { revision } = (await rig.put(host, "good")).header;
+  await rig.put(host, "bad");
+  return revision;
+}
+
+/** Delays a call of the target. */
+type Hook = (method: "get" | "put", name: string) => Promise<unknown> | undefined;
+
+/** A cluster whose calls of the target first wait for `hook.current`. */
+async function hooked(seed: number, hosts: readonly string[], intervalMs = INTERVAL_MS) {
+  const hook: { current?: Hook } = {};
+  const rig = await started(seed, hosts, ({ world, platform }) => {
+    const inner = world.backupTarget.through(world.clock);
+    const target: BackupTarget = {
+      ...inner,
+      get: async (name, ...rest) => Promise.resolve(hook.current?.("get", name)).then(() => inner.get(name, ...rest)),
+      put: async (name, ...rest) => Promise.resolve(hook.current?.("put", name)).then(() => inner.put(name, ...rest)),
+    };
+    return { autopilot: platform, backup: { intervalMs, target } };
+  });
+  return { rig, hook };
+}
+
+/** The leader downloads the snapshot twice: to verify it, and to copy it. */
+function beforeCopy(work: () => Promise<unknown>): Hook {
+  let downloads = 0;
+  return (method, name) => (method === "get" && name.endsWith(".snap") && ++downloads === 2 ? work() : undefined);
+}
+
+describe("a healthy cluster", () => {
+  test.each([[["a"]], [THREE]])("goes back, and forth again, and its revisions rise (%j)", async (hosts) => {
+    const rig = await started(1, hosts, withBackup());
+    const good = await makeMistake(rig, "a");
+    const back = await command(rig, good);
+    expect(back).toMatchObject({ source: { revision: good }, generation: 2, undoRevision: good + 1 });
+    await rig.ready(15_000);
+    for (const host of hosts) expect(await rig.get(host)).toBe("good");
+    const { revision } = (await rig.put("a", "later")).header;
+    expect(revision).toBeGreaterThan(good + 1);
+
+    const forth = await command(rig, back.undoRevision!);
+    await rig.ready(15_000);
+    expect([await rig.get("a"), forth.undoRevision]).toEqual(["bad", revision]);
+    expect(await revisionAt(rig, "a")).toBeGreaterThan(revision);
+    await command(rig, forth.undoRevision!);
+    expect([await rig.get("a"), rig.replicas.failures]).toEqual(["later", []]);
+  });
+
+  test("goes back to a time, also to one after its last upload", async () => {
+    const rig = await started(2, ["a"], withBackup({ intervalMs: 3_600_000 }));
+    await rig.world.runFor(500);
+    await rig.put("a", "good");
+    await rig.world.runFor(100);
+    const to = new Date(rig.world.clock.wallNow()).toISOString();
+    await rig.world.runFor(100);
+    await rig.put("a", "bad");
+    await command(rig, to);
+    expect(await rig.get("a")).toBe("good");
+  });
+
+  test("is asked through a follower, and its followers leave the marker to the slow leader", async () => {
+    const { rig, hook } = await hooked(3, THREE);
+    const good = await makeMistake(rig, "a");
+    hook.current = (method, name) =>
+      method === "put" && name.includes("sealed") ? sleep(rig.world.clock, 4_000) : undefined;
+    expect(await callOn(rig, followersOf(rig)[0]!, good)).toMatchObject({ generation: 2 });
+    await rig.ready(15_000);
+    for (const host of THREE) expect(await rig.get(host)).toBe("good");
+  });
+
+  test("serves while its leader copies, and can undo the loss of these writes too", async () => {
+    const { rig, hook } = await hooked(4, ["a"]);
+    const good = await makeMistake(rig, "a");
+    await rig.world.runFor(2 * INTERVAL_MS);
+    let isCopying = false;
+    hook.current = beforeCopy(() => {
+      isCopying = true;
+      return sleep(rig.world.clock, 3_000);
+    });
+    const going = call(rig, "a", good);
+    await rig.until(() => isCopying, 5_000);
+    await rig.put("a", "meanwhile");
+    expect(rig.stateOf("a").isReady).toBe(true);
+    await expect(callOn(rig, "a", good)).rejects.toThrow("a is founding the next generation");
+    const { undoRevision } = await rig.world.settle(going);
+    expect(await rig.get("a")).toBe("good");
+    await callOn(rig, "a", undoRevision!);
+    expect(await rig.get("a")).toBe("meanwhile");
+  });
+
+  test("gives up if its revisions have passed the planned one meanwhile", async () => {
+    const { rig, hook } = await hooked(5, ["a"]);
+    const good = await makeMistake(rig, "a");
+    await rig.world.runFor(2 * INTERVAL_MS);
+    const { drift } = rig.world.host("a");
+    const { client } = rig.replicas.get("a");
+    const overtake = beforeCopy(async () => {
+      for (let i = 0; i < 120; i++) await client.put("other", "");
+    });
+    // The clock of revisions stands at 100, so the plan is only just above the cluster.
+    rig.world.backupTarget.latencyMs = 0;
+    hook.current = (method, name) => {
+      drift.jumpWall(Date.UTC(2026, 0) + 1 - drift.wallNow());
+      return overtake(method, name);
+    };
+    await expect(callOn(rig, "a", good)).rejects.toThrow("nothing was changed, because the revisions rise too fast");
+    expect([await rig.get("a"), await revisionAt(rig, "a")]).toEqual(["bad", good + 121]);
+  });
+
+  test("is not changed by a dry run, by a moment that is out of reach, or by a killed command", async () => {
+    const rig = await started(6, ["a"], withBackup());
+    const good = await makeMistake(rig, "a");
+    expect(await command(rig, good, { dryRun: true })).toMatchObject({ source: { revision: good }, generation: 2 });
+    await expect(command(rig, good + 2)).rejects.toThrow("in the future");
+    await expect(command(rig, "2999-01-01T00:00:00Z")).rejects.toThrow("in the future");
+    await expect(command(rig, "1999-01-01T00:00:00Z")).rejects.toThrow("do not go back that far");
+    await expect(command(rig, "yesterday")).rejects.toThrow("neither a revision nor a time");
+    void send(rig, good);
+    await rig.world.runFor(500);
+    rig.world.host("operator").kill("process");
+    await rig.world.runFor(30_000);
+    expect([await rig.get("a"), generationsOf(rig), backupsOf(rig)[0]!.isSealed]).toEqual(["bad", 1, false]);
+  });
+
+  test("without the option backup cannot go back", async () => {
+    const rig = await started(7, ["a"], () => WITHOUT_PORT);
+    await expect(callOn(rig, "a", 1)).rejects.toThrow("only a cluster with the option backup");
+  });
+
+  test("takes the state before a corrupt object, and says so", async () => {
+    const rig = await started(8, ["a"], withBackup());
+    await rig.world.runFor(2 * INTERVAL_MS);
+    const good = await makeMistake(rig, "a");
+    await rig.world.runFor(2 * INTERVAL_MS);
+    const name = nameOf(backupsOf(rig)[0]!);
+    corrupt(rig, name);
+    expect(await callOn(rig, "a", good + 1, { dryRun: true })).toMatchObject({
+      corrupt: [name],
+      mayLose: expect.stringContaining(`to ${good + 1}, because an object in the target is missing or corrupt`),
+    });
+  });
+
+  test("tries again if its leader merges the chosen objects while it reads them", async () => {
+    const { rig, hook } = await hooked(9, ["a"], 100);
+    await rig.world.runFor(1_000);
+    const good = await makeMistake(rig, "a");
+    const { client } = rig.replicas.get("a");
+    let chosen = "";
+    hook.current = beforeCopy(async () => {
+      chosen = nameOf(backupsOf(rig)[0]!);
+      for (let i = 0; i < 40; i++, await sleep(rig.world.clock, 110)) await client.put("other", "");
+    });
+    await callOn(rig, "a", good);
+    expect([await rig.get("a"), rig.world.backupTarget.objects.has(chosen)]).toEqual(["good", false]);
+  });
+
+  test("answers before a replica that does not reach it, even if the command pauses", async () => {
+    const rig = await started(10, ["a"], withBackup());
+    const good = await makeMistake(rig, "a");
+    await rig.world.runFor(2 * INTERVAL_MS);
+    await rig.start(["x"], WITHOUT_PORT);
+    const sent = send(rig, good).catch((error) => error);
+    await rig.world.runFor(100);
+    rig.world.host("operator").pause();
+    await rig.world.runFor(30_000);
+    rig.world.host("operator").resume();
+    await rig.world.settle(sent, 60_000);
+    expect(backupsOf(rig).some(({ generation, isSealed }) => generation === 1 && isSealed)).toBe(true);
+  });
+});
+
+describe("a fault while a cluster goes back", () => {
+  const STEPS: Record<string, (rig: Rig, leader: string) => boolean> = {
+    "the seal": ({ replicas }, leader) =>
+      replicas.get(leader).autopilot.member?.replica.machine.generation.isSealed === true,
+    "its upload": (rig) => backupsOf(rig)[0]!.isSealed,
+    "the claim": (rig) => generationsOf(rig) === 2,
+    "the copy is in place": (rig, leader) => rig.stateOf(leader).role === "joining",
+  };
+
+  /** Begins to go back, and returns after this step. */
+  async function interrupted(step: string) {
+    const rig = await started(20, THREE, withBackup());
+    const good = await makeMistake(rig, "a");
+    const leader = rig.replicas.leader!;
+    const going = call(rig, leader, good).catch((error) => error);
+    await rig.until(() => STEPS[step]!(rig, leader), 5_000);
+    return { rig, good, leader, going };
+  }
+
+  test.each([
+    ["the seal", "bad"],
+    ["its upload", "bad"],
+    ["the claim", undefined],
+    ["the copy is in place", "good"],
+  ])("a crash of the leader after %s leaves the value %s, and the command can be repeated", async (step, value) => {
+    const { rig, good, leader } = await interrupted(step);
+    rig.replicas.kill(leader, "power loss");
+    await rig.start([leader]);
+    if (value === undefined) await rig.until(() => /quorate recover/.test(rig.stateOf(leader).reason ?? ""), 30_000);
+    else {
+      await rig.ready(20_000);
+      expect(await rig.get(leader)).toBe(value);
+    }
+    await command(rig, good);
+    await rig.ready(20_000);
+    for (const host of THREE) expect(await rig.get(host)).toBe("good");
+    await callOn(rig, "a", good + 1);
+    expect([await rig.get("a"), rig.replicas.failures]).toEqual(["bad", []]);
+  });
+
+  test("if the target fails after the seal, the cluster goes on unchanged when it returns", async () => {
+    const { rig, going } = await interrupted("the seal");
+    rig.world.backupTarget.fault = "down";
+    expect(await rig.world.settle(going, 60_000)).toMatchObject({ code: "CANCELLED", outcome: "rejected" });
+    rig.world.backupTarget.fault = undefined;
+    await rig.ready(20_000);
+    expect(await rig.get("a")).toBe("bad");
+  });
+
+  test("if all replicas close after the seal, the next ones go on unchanged", async () => {
+    const { rig, going } = await interrupted("the seal");
+    await rig.world.settle(Promise.all(THREE.map((host) => rig.replicas.close(host))), 30_000);
+    expect(await going).toMatchObject({ code: "CANCELLED" });
+    await rig.start(["x"]);
+    expect([await rig.get("x"), rig.replicas.failures]).toEqual(["bad", []]);
+  });
+
+  test("a leader that loses its quorum changes nothing", async () => {
+    const rig = await started(21, THREE, withBackup());
+    const good = await makeMistake(rig, "a");
+    const [leader, followers] = [rig.replicas.leader!, followersOf(rig)];
+    partition(rig, [leader], followers);
+    await expect(callOn(rig, leader, good)).rejects.toThrow(/leader has changed|seal has failed/);
+    expect([await rig.get(followers[0]!), generationsOf(rig)]).toEqual(["bad", 1]);
+  });
+});
+
+test("a cluster without its quorum goes back whatever a survivor holds, and begins above its revision", async () => {
+  const rig = await started(30, THREE, withBackup());
+  const good = await makeMistake(rig, "a");
+  await rig.world.runFor(2 * INTERVAL_MS);
+  const survivor = rig.replicas.leader!;
+  rig.replicas.withoutTarget.add(survivor);
+  const { revision } = (await rig.put(survivor, "worse")).header;
+  for (const host of followersOf(rig)) rig.wipe(host);
+  await rig.world.runFor(5_000);
+  rig.replicas.withoutTarget.clear();
+  // With this clock, only the known revisions count.
+  const { drift } = rig.world.host(survivor);
+  drift.jumpWall(Date.UTC(2025, 0) - drift.wallNow());
+  expect(await command(rig, good)).toMatchObject({ source: { kind: "backup" }, revision: revision + 1e9 });
+  expect(await rig.get(survivor)).toBe("good");
+});
