@@ -1,4 +1,5 @@
 /** The member in a replica's directory. It is absent, loaded or running, and the states of the replica say which (state.ts). */
+
 import { Executor } from "../autopilot/executor.ts";
 import { type ClusterIdentity, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
 import { fail } from "../base/assert.ts";
@@ -19,7 +20,7 @@ import type { StateMachine } from "../state-machine/state-machine.ts";
 import type { Network } from "../transport/network.ts";
 import { finishFounding, forgetMember, removeClaim, retireData, writeCluster } from "./directory.ts";
 import { type OwnData, sealedPosition } from "./founder.ts";
-import { UPLOAD_SHARE } from "./shutdown.ts";
+import { backupIncomplete, UPLOAD_SHARE } from "./shutdown.ts";
 import { type Config, isForming, ownReport, type RunningMember, type Self } from "./situation.ts";
 import type { Opening, Retiring, Sealed, Starting, Stopping } from "./state.ts";
 
@@ -255,9 +256,7 @@ export class MemberHost {
     const failure = await this.#close(transferLeadership);
     if (failure !== undefined && failure.code !== "MEMBER_REMOVED") return failure;
     const why = answersForBackup ? backups.whyIncomplete : undefined;
-    if (why === undefined) return undefined;
-    const message = `quorate: all replicas have stopped, and the last writes are in no backup that the leader knows of (${why}). They are only in the data directories: keep these, and start again with them`;
-    return new StoreError("BACKUP_INCOMPLETE", { message });
+    return why === undefined ? undefined : backupIncomplete("the leader", why);
   }
 
   /** Returns the error with which the member has stopped, if any. */

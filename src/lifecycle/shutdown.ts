@@ -1,5 +1,5 @@
 /** How long a replica waits after `handover()` or `close()`. It is pure. The leader decides what happens meanwhile (autopilot/executor.ts). */
-import type { StoreError } from "../base/errors.ts";
+import { StoreError } from "../base/errors.ts";
 import type { CloseOptions } from "./local-replica.ts";
 import type { Search } from "./search.ts";
 import { type Exit, quorumLoss, type Self, type Situation } from "./situation.ts";
@@ -49,15 +49,31 @@ export function stoppingOf(situation: Situation, search: Search): Stopping | und
   const isNeeded = !isFree(situation, search);
   if (isNeeded && now < (isSealing ? exit.uploadDeadline : exit.deadline)) return undefined;
   const hasEnded = member?.position.isSealed === true || peers.every(({ shutdown }) => shutdown !== "no");
+  const isLast = hasEnded && !situation.isSuperseded;
   return {
     kind: "stopping",
     from: state,
-    error: undefined,
+    error: isLast ? missingSeal(situation) : undefined,
     // The executor has already tried to transfer the leadership, unless there was no time.
     transferLeadership: exit.transferLeadership && exit.timeoutMs === 0,
     isOverdue: isNeeded && exit.timeoutMs > 0,
-    isLast: hasEnded && !situation.isSuperseded,
+    isLast,
   };
+}
+
+/** The last stop may have failed to upload the seal. Its error must not vanish because the replica is started and stopped again. */
+function missingSeal({ state, target }: Situation): StoreError | undefined {
+  if (state.kind !== "sealed" || target?.hasEnded !== true) return undefined;
+  const { id, generation } = state.cluster;
+  const { marker, backups = [] } = target.value ?? {};
+  const hasData = backups.some((each) => each.generation + Number(each.isSealed) > generation);
+  if (hasData && marker?.id === id) return undefined;
+  return backupIncomplete("this replica", target.failure ?? "the target does not have the sealed data");
+}
+
+export function backupIncomplete(who: string, why: string): StoreError {
+  const message = `quorate: all replicas have stopped, and the last writes are in no backup that ${who} knows of (${why}). They may be only in the data directories: keep these, and start again with them`;
+  return new StoreError("BACKUP_INCOMPLETE", { message });
 }
 
 /** Whether `handover()` resolves. */
@@ -70,6 +86,8 @@ export function isHandedOver(situation: Situation, search: Search): boolean {
 /** Whether a replica that wants to exit gains nothing by waiting. */
 function isFree(situation: Situation, search: Search): boolean {
   const { config, state, exit, id, member, peers, view, plan } = situation;
+  // Only the target can tell whether it has the sealed data.
+  if (state.kind === "sealed" && situation.target?.hasEnded === false) return false;
   if (member === undefined) return state.kind !== "opening" && state.kind !== "starting";
   if (member.isUploadingSeal) return false;
   if (situation.isSuperseded) return true;

@@ -582,6 +582,21 @@ describe("a stop of all replicas", () => {
     expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: BACKUP_INCOMPLETE/)]);
   });
 
+  test.each(["down", "hanging", "full"] as const)(
+    "says so again after a start that has stayed sealed, because the target is %s",
+    async (fault) => {
+      const rig = await started(58, ["a"], withBackup({ intervalMs: 60_000 }));
+      const closing = rig.replicas.close("a");
+      await rig.until(() => memberOf(rig, "a").replica.machine.generation.isSealed, 5_000);
+      rig.world.backupTarget.fault = fault;
+      await rig.world.settle(closing, 21_000);
+      await rig.start(["a"]);
+      await rig.world.runFor(500);
+      await closeAll(rig, 21_000);
+      expect(rig.replicas.failures).toEqual(Array(2).fill(expect.stringContaining("BACKUP_INCOMPLETE")));
+    },
+  );
+
   test("has no error if a backup has all writes, although the target is down", async () => {
     const rig = await started(52, ["a"], withBackup());
     await rig.world.runFor(2 * INTERVAL_MS);
