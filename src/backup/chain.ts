@@ -5,9 +5,9 @@
 import { type Backup, nameOf, newestFirst, type Position } from "./names.ts";
 
 /** The log may grow to this share of the state. A byte of it takes about three times as long to restore. */
-const LOG_SHARE = 0.1;
+export const LOG_SHARE = 0.1;
 /** This much log takes a fraction of a second to replay, however small the state is. */
-const LOG_BYTES_MIN = 4 << 20;
+export const LOG_BYTES_MIN: number = 4 << 20;
 export const CHAIN_OBJECTS_MAX = 256;
 /** A merge replaces at least this many objects, and the result is at least this many times as large as the first. */
 const MERGE_FACTOR = 16;
@@ -84,4 +84,13 @@ export function mergeable(chain: readonly Backup[], isAtHand: (object: Backup) =
 export function without(objects: readonly Backup[], others: readonly Backup[]): readonly Backup[] {
   const names = new Set(others.map(nameOf));
   return objects.filter((each) => !names.has(nameOf(each)));
+}
+
+/** The oldest state since which every revision can be restored. `backups` is a result of `restorable`. */
+export function gaplessSince(backups: readonly Backup[]): Backup | undefined {
+  return backups.find((state, at) => {
+    const [next, previous] = [backups[at - 1], backups[at + 1]];
+    if (state.log !== undefined) return false;
+    return previous === undefined || (previous.revision !== state.revision && !(next && follows(next, previous)));
+  });
 }

@@ -129,6 +129,12 @@ export interface Stats extends Sample, Trends {
   readonly lastBackupAt: number;
   /** The interval of the automatic backups; 0 if there are none. */
   readonly backupIntervalMs: number;
+  /** The time of the newest automatic backup, as Unix time in milliseconds. 0 if there is none, or if this is not the leader. */
+  readonly lastUploadAt: number;
+  /** The same for the oldest one. */
+  readonly oldestBackupAt: number;
+  /** The same for the oldest one since which every moment can be restored. */
+  readonly backupsGaplessSince: number;
   /** How many automatic backups in a row have failed. Only the leader takes them. */
   readonly backupFailures: number;
 }
@@ -155,6 +161,8 @@ export interface MemberStats {
   readonly peers: readonly PeerStats[];
   /** What the autopilot knows and did. Absent if the member runs without it. */
   readonly autopilot?: AutopilotStatus | undefined;
+  /** The member's `backup.url`, which never has credentials. */
+  readonly backupUrl?: string | undefined;
   /** @internal */
   readonly ownCommand?: string | undefined;
   /** @internal */

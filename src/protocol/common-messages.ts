@@ -146,6 +146,7 @@ export const stats: Field<WireStats> = tuple<WireStats>({
   ownCommand: optional(text),
   starts: optional(listOf(tuple<StartCommand>({ name: text, command: text }))),
   autopilot: optional(autopilotStatus),
+  backupUrl: optional(text),
 });
 
 export const turnState: Field<AwaitTurnResult["state"]> = oneOf({ waiting: 0, first: 1, deleted: 2 }, "state");

@@ -246,6 +246,7 @@ export interface WireStats {
   /** The commands that restart each member on the same machine. */
   readonly starts?: readonly StartCommand[] | undefined;
   readonly autopilot?: AutopilotStatus | undefined;
+  readonly backupUrl?: string | undefined;
 }
 /** What the autopilot knows and what it did, as the leader last reported it. */
 export interface AutopilotStatus {

@@ -21,6 +21,7 @@ test("a single member backs up by itself, and a URL restores the newest backup o
   await using node = await Node.open({ dir: join(root, "data"), backup: { url, intervalMs: 50 } });
   const first = await backedUp(node, url, "1");
   const second = await backedUp(node, url, "2");
+  expect((await node.client().stats()).members).toMatchObject([{ backupUrl: url }]);
   await node.close();
   expect(await snapshotStatus(url)).toMatchObject({ revision: second });
   const older = (await listBackups(url)).find(({ revision }) => revision === first)!;

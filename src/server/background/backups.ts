@@ -10,6 +10,7 @@ import {
   CHAIN_OBJECTS_MAX,
   chainAt,
   chainTo,
+  gaplessSince,
   isTooLong,
   logBytesOf,
   mergeable,
@@ -92,6 +93,8 @@ export class Backups implements ReplicaObserver {
   /** `changedAt` at the last check, and how many checks have found a change since the chain was last read. */
   #scrub: { readonly changedAt: number; readonly checks: number } | undefined;
   #currentAt = 0;
+  /** As of the last listing. */
+  #reach = { oldestAt: 0, gaplessSince: 0 };
   #logged: string | undefined;
   /** A member owns the seal once it has led a sealed cluster. It then completes the upload, even without a quorum. */
   #seal: "none" | "owned" | "checked" = "none";
@@ -169,6 +172,13 @@ export class Backups implements ReplicaObserver {
   currentAt(): number {
     if (this.#isResponsible && this.failures === 0 && this.#hasAllWrites) this.#currentAt = this.#o.clock.wallNow();
     return this.#currentAt;
+  }
+
+  /** See `Stats`. Only the leader knows these times. */
+  get history():
+    | { readonly lastUploadAt: number; readonly oldestAt: number; readonly gaplessSince: number }
+    | undefined {
+    return this.#isResponsible ? { ...this.#reach, lastUploadAt: this.#chain.at(-1)?.time ?? 0 } : undefined;
   }
 
   /** False if the target never takes a backup of this cluster. A target that is down may come back. */
@@ -367,6 +377,8 @@ export class Backups implements ReplicaObserver {
     // An object that is uploaded meanwhile need not be in the listing.
     const expected = this.#verified;
     const contents = await this.#o.guard.requireOwn();
+    const backups = restorable(this.#withoutCorrupt(contents));
+    this.#reach = { oldestAt: backups.at(-1)?.time ?? 0, gaplessSince: gaplessSince(backups)?.time ?? 0 };
     const wasWhole = this.#isWhole;
     const missing = without(expected, uploadsOf(contents));
     this.#setVerified(without(this.#verified, missing));

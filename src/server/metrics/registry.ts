@@ -192,6 +192,9 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     1e-3,
   ),
   backupIntervalMs: statOnly(({ backups }) => backups?.intervalMs ?? 0),
+  lastUploadAt: statOnly(({ backups }) => backups?.history?.lastUploadAt ?? 0),
+  oldestBackupAt: statOnly(({ backups }) => backups?.history?.oldestAt ?? 0),
+  backupsGaplessSince: statOnly(({ backups }) => backups?.history?.gaplessSince ?? 0),
   backupFailures: gauge(
     "quorate_backup_failures",
     "how many automatic backups in a row have failed on this member, while it leads",

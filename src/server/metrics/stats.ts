@@ -30,6 +30,7 @@ export interface StatsCollectorOptions
     ConsistencyOptions {
   readonly log: Logger;
   readonly metrics: MetricsSink;
+  readonly backupUrl?: string | undefined;
   readonly ownCommand?: string | undefined;
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
 }
@@ -113,6 +114,7 @@ export class StatsCollector implements ReplicaObserver {
       ownCommand: isLocal ? ownCommand : undefined,
       starts: isLocal ? Object.entries(startCommands).map(([name, command]) => ({ name, command })) : undefined,
       autopilot: this.#o.autopilot?.status(),
+      backupUrl: this.#o.backupUrl,
     };
     return { kind: "stats", members: [stats] };
   }

@@ -35,7 +35,9 @@ test("a write is in the target after one interval, and an idle cluster uploads n
   const before = backupsOf(rig);
   await rig.world.runFor(4 * INTERVAL_MS);
   expect(backupsOf(rig)).toEqual(before);
-  expect(describeBackups(await statsOf(rig))).toMatch(/^every 5 s, the last was current [0-5] s ago$/);
+  expect(describeBackups(await statsOf(rig))).toMatch(
+    /^every 5 s, the last was current 0 s ago\. The last upload was 2\d s ago\. You can go back to any moment of the last 2\d s$/,
+  );
   expect(rig.warnings).toEqual([]);
 });
 
@@ -145,6 +147,8 @@ describe.each(["missing", "corrupt"])("with an object of the chain that is %s,",
     damage();
     await rig.until(() => snapshotsOf(rig)[0]!.revision > lost.revision, CHECK_MS);
     expect(rig.warnings.join()).toContain(`a backup is ${how}`);
+    await rig.world.runFor(1_000);
+    expect(describeBackups(await statsOf(rig))).toMatch(/go back \d\d s, and to any moment of the last [01] s$/);
   });
 
   test("a clean stop uploads a new snapshot", async () => {

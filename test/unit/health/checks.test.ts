@@ -41,6 +41,7 @@ const HEALTHY: Stats = {
     diskFreeBytes: 5e9,
   },
   ...{ diskBytes: 1e11, startedAt: NOW - DAY_MS, backupIntervalMs: 60_000, backupFailures: 2 },
+  ...{ lastUploadAt: 0, oldestBackupAt: 0, backupsGaplessSince: 0 },
   ...{ clientCertificateExpiresAt: NOW + 300 * DAY_MS, peerCertificateExpiresAt: NOW + 300 * DAY_MS, lastBackupAt: 0 },
 };
 
