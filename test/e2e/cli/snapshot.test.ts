@@ -7,7 +7,7 @@ import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
 import { humanBytes } from "../../../src/cli/output.ts";
 import { ProgressBar } from "../../../src/cli/progress.ts";
-import { Node } from "../../../src/index.ts";
+import { listBackups, Node } from "../../../src/index.ts";
 import { connect } from "../../../src/node/connect.ts";
 import { MAIN, quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
 import { openClient, openNode } from "../../support/node.ts";
@@ -32,6 +32,26 @@ test("automatic backups are listed, inspected and restored by their URL", async 
   expect(await quorate(["snapshot", "restore", url, "--data-dir", "restored"], { cwd })).toMatchObject({ code: 0 });
   const restored = await openNode({ dir: join(cwd, "restored") });
   expect((await restored.client().get("key")).kvs[0]?.text()).toBe("kept");
+});
+
+test("restore --to goes back to a revision or a time, and begins above all revisions in the target", async () => {
+  const cwd = temporaryDir();
+  const url = `file:${join(cwd, "backups")}`;
+  const first = await openNode({ dir: join(cwd, "first"), backup: { url, intervalMs: 3_600_000 } });
+  await expect.poll(async () => (await listBackups(url)).length, { timeout: 60_000 }).toBe(2);
+  const { revision } = (await first.client().put("key", "kept")).header;
+  await first.client().delete("key");
+  await first.close();
+  // As if a clock that was far ahead had begun a later generation.
+  const known = 2 ** 50;
+  writeFileSync(join(cwd, `backups/backups/g9-t1-i2-r${known}-${Date.now() + 3_600_000}-a1-b0.log`), "");
+  const restore = (dir: string, to: string) =>
+    quorate(["snapshot", "restore", url, "--data-dir", dir, "--to", to], { cwd });
+  expect((await restore("restored", `${revision}`)).stderr).toContain(`source: revision ${revision},`);
+  const { kvs, header } = await (await openNode({ dir: join(cwd, "restored") })).client().get("key");
+  expect([kvs[0]?.text(), header.revision > known]).toEqual(["kept", true]);
+  expect((await restore("now", new Date().toISOString())).stderr).toContain(`source: revision ${revision + 1},`);
+  expect((await restore("early", "2020-01-01T00:00:00Z")).stderr).toContain("do not go back that far");
 });
 
 test("a snapshot saved under load is inspected, restored as three members, and has all acknowledged writes", async () => {

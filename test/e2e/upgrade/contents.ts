@@ -1,4 +1,5 @@
 /** The contents of an earlier release's store, which every later release must preserve. */
+import { join } from "node:path";
 import { toHex } from "../../../src/base/bytes.ts";
 import type { Client } from "../../../src/index.ts";
 import { PASSWORD } from "../../support/users.ts";
@@ -10,6 +11,13 @@ export const REPLICA = {
   ...{ name: "second", listenPeerUrl: "ws://127.0.0.1:0" },
   autopilot: { voters: 1, closeTimeoutMs: 60_000 },
 };
+
+/** The options of the recorded replica that is sealed. */
+export const sealedOptions = (root: string, dir = "sealed") => ({
+  ...{ name: "sealed", dir: join(root, dir), listenClientUrl: "ws://127.0.0.1:0" },
+  ...{ listenPeerUrl: "ws://127.0.0.1:0", autopilot: true },
+  backup: { url: `file:${join(root, "target")}` },
+});
 
 /** Reads the store's contents as JSON, without the fields that change at each start. */
 export async function contentsOf(client: Client, revisions: readonly number[]): Promise<unknown> {

@@ -3,18 +3,20 @@
  * release wrote them, and never regenerated.
  *
  * The data directory is that of a killed member. Its first run left a flushed state, and its second a WAL with every
- * kind of entry. A second directory is that of a replica with the autopilot, which has taken over another's vote.
+ * kind of entry. A second directory is that of a replica with the autopilot, which has taken over another's vote. A third
+ * is sealed, and has a checkpoint. Its backup target has one snapshot, and then a log of two generations.
  */
 import { execFileSync, fork } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
-import { type Client, compare, connect, Node, op, saveSnapshot, withLock } from "../../../src/index.ts";
+import { type Client, compare, connect, listBackups, Node, op, saveSnapshot, withLock } from "../../../src/index.ts";
 import { enableUsers } from "../../support/users.ts";
-import { contentsOf, REPLICA, ROOT } from "./contents.ts";
+import { contentsOf, REPLICA, ROOT, sealedOptions } from "./contents.ts";
 
 const [release, dir] = process.argv.slice(2);
 if (release === undefined) throw new Error("usage: npx tsx test/e2e/upgrade/record.ts RELEASE");
@@ -52,8 +54,40 @@ async function live(made: string): Promise<never> {
   const contents = await contentsOf(root, revisions);
   writeFileSync(join(made, "contents.json"), JSON.stringify({ revisions, contents }, undefined, 1));
   await takeOverVote(join(made, "replica"));
+  await shipAndSeal(made);
   process.kill(process.pid, "SIGKILL");
   return await new Promise(() => {});
+}
+
+async function shipAndSeal(made: string): Promise<void> {
+  const options = sealedOptions(made);
+  const { url } = options.backup;
+  {
+    await using node = await Node.open(options);
+    await node.ready();
+    // The first snapshot, and the object that says that it was verified.
+    while ((await listBackups(url)).length < 2) await sleep(20);
+    await using client = await connect({ endpoints: node.clientUrl });
+    await writeAll(client, "first/");
+  }
+  {
+    await using node = await Node.open(options);
+    await node.ready();
+    await using client = await connect({ endpoints: node.clientUrl });
+    await writeAll(client, "second/");
+    // Only a store with many revisions gets a checkpoint.
+    const puts = Array.from({ length: 20 }, (_, at) => op.put(`many/${at}`, ""));
+    for (let i = 0; i < 600; i++)
+      await client
+        .txn()
+        .then(...puts)
+        .commit();
+    await enableUsers(client, { reader: "first/" });
+    await using root = await connect({ endpoints: node.clientUrl, ...ROOT });
+    writeFileSync(join(made, "sealed.json"), JSON.stringify(await contentsOf(root, []), undefined, 1));
+  }
+  const snapshots = (await listBackups(url)).filter((backup) => backup.url.endsWith(".snap"));
+  if (snapshots.length !== 1) throw new Error("the writes are not only in the log");
 }
 
 async function takeOverVote(dir: string): Promise<void> {
