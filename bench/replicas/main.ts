@@ -7,14 +7,17 @@
  * 4. What standbys cost: the puts per second of five replicas with two standbys against five without, and the resident
  *    memory of a standby against a spare's.
  * 5. Blue/green: the time from SIGTERM to three old replicas until the last has exited, with 2 MB and with 200 MB.
- * 6. The puts per second and the leader's peak memory while 200 MB are backed up to MinIO, against the time before.
+ * 6. The puts per second of 100 clients with backups to MinIO against without. And the puts and the leader's peak memory
+ *    while a snapshot of 200 MB is backed up, against the time between two.
  * 7. The time from the start of one replica, and of three, until all are ready with their own disks and 200 MB: after a clean
  *    stop against after `kill -9`. And the size of the largest directory after ten clean restarts against before.
+ * 8. What the backups of one replica with 200 MB cost: bytes and requests, a clean stop, a start on an empty disk with
+ *    30 ms for each request, and the writes that a crash loses.
  *
- * `--seconds N` is the length of one measurement (default 4), and `--rounds N` their number (default 3). `--only NAME`
- * runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup" or "restart". `--baseline DIR` also runs 5 and the
- * `kill -9` of 7 with the build of another checkout. In 5, only those of its runs count that the data survives. `--megabytes N`
- * replaces the 200 MB of 7.
+ * `--seconds N` is the length of one measurement (default 4, and 30 times that in 6 and 8), and `--rounds N` their number
+ * (default 3). `--only NAME` runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup", "restart" or "log".
+ * `--baseline DIR` also runs 5, 8 and the `kill -9` of 7 with the build of another checkout. In 5, only those of its runs
+ * count that the data survives. `--megabytes N` replaces the 200 MB of 6 to 8.
  */
 import type { ChildProcess } from "node:child_process";
 import { readdirSync, statSync } from "node:fs";
@@ -23,14 +26,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import Table from "cli-table3";
 import { count, flags } from "../../scripts/arguments.ts";
+import { LOG_BYTES_MIN, LOG_SHARE } from "../../src/backup/chain.ts";
 import { MARKERS } from "../../src/backup/names.ts";
+import { BACKUP_DEFAULTS } from "../../src/backup/options.ts";
 import type { AutopilotOptions, NodeOptions, Role } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../../test/support/build.ts";
-import { S3Server } from "../../test/support/s3-server.ts";
 import { machineLine } from "../support/machine.ts";
 import { Scratch, stop } from "../support/scratch.ts";
 import { formatNumber, median } from "../support/statistics.ts";
+import { MeteredStore } from "./metered-store.ts";
 
 const { values } = flags({
   options: {
@@ -43,6 +48,9 @@ const { values } = flags({
 });
 const ms = 1_000 * count(values.seconds, "seconds");
 const rounds = count(values.rounds, "rounds");
+const megabytes = count(values.megabytes, "megabytes");
+/** For what happens once a minute. */
+const windowMs = 30 * ms;
 const baseline = values.baseline && pathToFileURL(resolve(values.baseline, "dist/index.mjs")).href;
 /** Divisible by three, five and eight. */
 const CALLERS = 240;
@@ -239,36 +247,139 @@ async function measureBlueGreen(): Promise<void> {
     compare("blue/green with 200 MB, this build / baseline", ["200 MB", "baseline"], "ms", ["<=", 0.1]);
 }
 
-/** Under load, the upload and its verification take about 45 s. */
-const BACKUP_INTERVAL_MS = 90_000;
+const MINUTE_MS = 60_000;
+const DAY_MS = 1_440 * MINUTE_MS;
 
+/** Each round includes a check of the chain, and the snapshot that it begins. */
 async function measureBackup(): Promise<void> {
-  const s3 = await S3Server.start(join(scratch.dir, "s3"));
-  await using _ = { [Symbol.asyncDispose]: () => s3.stop() };
-  Object.assign(process.env, s3.env);
-  const { voters } = await startCluster({}, { backup: { url: s3.urlOf("bench"), intervalMs: BACKUP_INTERVAL_MS } });
-  const leader = voters[(await statusesOf(voters)).findIndex(({ isLeader }) => isLeader)]!;
-  await ask(leader, "fill", { megabytes: 200 });
-  await putsPerSecond(voters);
+  await using store = await MeteredStore.start(join(scratch.dir, "s3"));
   for (let round = 0; round < rounds; round++) {
-    const slices = [];
-    do {
-      const time = Date.now() + 500;
-      const rates = voters.map((voter) => ask<number>(voter, "write", { ms: 1_000, callers: CALLERS / voters.length }));
-      const rate = (await Promise.all(rates)).reduce((a, b) => a + b);
-      slices.push({ time, rate, ...(await ask<{ bytes: number; lastBackupAt: number }>(leader, "sample")) });
-    } while (slices.at(-1)!.lastBackupAt <= slices[0]!.time);
-    const { lastBackupAt } = slices.at(-1)!;
-    for (const when of ["before", "during"]) {
-      const part = slices.filter(({ time }) => time < lastBackupAt === (when === "before"));
-      record(`puts ${when} a backup`, part.reduce((sum, { rate }) => sum + rate, 0) / part.length);
-      record(`memory ${when} a backup`, Math.max(...part.map(({ bytes }) => bytes)) / 1e6);
+    for (const how of ["without", "with"]) {
+      const { voters } = await startCluster({}, how === "with" ? { backup: { url: store.urlOf(`${round}`) } } : {});
+      const leader = voters[(await statusesOf(voters)).findIndex(({ isLeader }) => isLeader)]!;
+      await ask(leader, "fill", { megabytes });
+      await putsPerSecond(voters);
+      const slices = [];
+      for (let second = 0; second < windowMs / 1_000; second++) {
+        const startedAt = performance.now();
+        const rates = voters.map((voter, i) => ask<number>(voter, "write", { ms: 1_000, callers: i === 0 ? 34 : 33 }));
+        const rate = (await Promise.all(rates)).reduce((a, b) => a + b);
+        slices.push({ rate, bytes: await ask<number>(leader, "sample"), isDuring: store.snapshotAt > startedAt });
+      }
+      await killAll(voters);
+      const parts: [string, typeof slices][] = [[`${how} backup`, slices]];
+      if (how === "with") {
+        parts.push(["during a snapshot", slices.filter(({ isDuring }) => isDuring)]);
+        parts.push(["between snapshots", slices.filter(({ isDuring }) => !isDuring)]);
+      }
+      for (const [when, part] of parts.filter(([, each]) => each.length > 0)) {
+        record(`puts ${when}`, part.reduce((sum, { rate }) => sum + rate, 0) / part.length);
+        record(`memory ${when}`, Math.max(...part.map(({ bytes }) => bytes)) / 1e6);
+      }
     }
   }
-  await killAll(voters);
-  const pair = (name: string) => [`${name} during a backup`, `${name} before a backup`] as const;
-  compare("puts, during a backup of 200 MB / before", pair("puts"), "per s", [">=", 0.8]);
-  compare("the leader's peak memory, during - before", pair("memory"), "MB", ["<=", 50]);
+  const pair = (name: string) => [`${name} during a snapshot`, `${name} between snapshots`] as const;
+  compare("puts of 100 clients, with backup / without", ["puts with backup", "puts without backup"], "per s", [
+    ">=",
+    0.9,
+  ]);
+  compare("puts, during a snapshot / between", pair("puts"), "per s", [">=", 0.8]);
+  compare("the leader's peak memory, during - between", pair("memory"), "MB", ["<=", 50]);
+}
+
+/** One replica with a backup target. Records its samples with this suffix. Returns the puts that make the longest chain. */
+async function shipping(store: MeteredStore, build: string, library?: string, longestPuts?: number): Promise<number> {
+  const backup = { url: store.urlOf(build) };
+  const dir = join(scratch.dir, build);
+  const open = (more: NodeOptions = {}) => start({ library, dir, autopilot: true, backup, ...more });
+  async function backedUp(replica: ChildProcess): Promise<void> {
+    const revision = await ask<number>(replica, "revision");
+    while ((await store.chainOf(build)).revision < revision) await sleep(200);
+    while (performance.now() < store.snapshotAt + 2_000) await sleep(200);
+  }
+  async function perDay(what: string, work: () => Promise<unknown>): Promise<number> {
+    const { bytes, requests } = store;
+    await work();
+    record(`requests a day, ${what}, ${build}`, ((store.requests - requests) * DAY_MS) / windowMs);
+    return ((store.bytes - bytes) * DAY_MS) / windowMs;
+  }
+
+  // Filled without a target, so that the chain begins with one snapshot.
+  let replica = await open({ backup: undefined });
+  await ask(replica, "fill", { megabytes });
+  await stop(replica);
+  const bytesBefore = store.bytes;
+  replica = await open();
+  await backedUp(replica);
+  const snapshotBytes = store.bytes - bytesBefore;
+  const limit = Math.max(LOG_BYTES_MIN, LOG_SHARE * megabytes * 1e6);
+
+  record(`MB a day, idle, ${build}`, (await perDay("idle", () => sleep(windowMs))) / 1e6);
+  let bytes = await perDay("quiet", () => ask(replica, "trickle", { ms: windowMs, pauseMs: 1_000 }));
+  if (library === undefined) {
+    // What is too rare for the window: snapshots, and upper bounds for larger merges, the scrub and a longer listing.
+    const logBytes = ((await store.chainOf(build)).logBytes * DAY_MS) / windowMs;
+    bytes += (snapshotBytes * logBytes) / limit + 6 * logBytes + 1_440 * (2 ** 20 + 1_000 * 400);
+  }
+  record(`MB a day, quiet, ${build}`, bytes / 1e6);
+
+  for (let round = 0; round < rounds; round++) {
+    const trickle = { ms: (library === undefined ? 5_000 : MINUTE_MS) * (1 + (round + 0.5) / rounds), pauseMs: 100 };
+    const writes = await ask<{ time: number; revision: number }[]>(replica, "trickle", trickle);
+    await stop(replica, "SIGKILL");
+    const { revision } = await store.chainOf(build);
+    const lost = writes.filter((write) => write.revision > revision);
+    record(`lost, ${build}`, lost.length === 0 ? 0 : lost.at(-1)!.time - lost[0]!.time + trickle.pauseMs);
+    replica = await open();
+    await backedUp(replica);
+  }
+
+  for (let round = 0; round < rounds; round++) {
+    await ask(replica, "trickle", { ms: 1, pauseMs: 1 });
+    const startedAt = performance.now();
+    await stop(replica);
+    record(`stop, ${build}`, performance.now() - startedAt);
+    replica = await open();
+    await backedUp(replica);
+  }
+
+  // A short interval makes many objects. Small writes take longest to replay.
+  await stop(replica);
+  replica = await open(library === undefined ? { backup: { ...backup, intervalMs: 200 } } : {});
+  let puts = 0;
+  while (longestPuts === undefined ? (await store.chainOf(build)).logBytes < 0.9 * limit : puts < longestPuts) {
+    puts += await ask<number>(replica, "puts", { count: 500, callers: 2 });
+  }
+  await stop(replica);
+  console.error(`the longest chain of ${build}:`, await store.chainOf(build));
+  store.delayMs = 30;
+  for (let round = 0; round < rounds; round++) {
+    const startedAt = performance.now();
+    replica = await open({ dir: `${dir}-empty-${round}` });
+    record(`start, ${build}`, performance.now() - startedAt);
+    if ((await ask<number>(replica, "filled")) !== megabytes) throw new Error("the data has not survived");
+    await stop(replica);
+  }
+  store.delayMs = 0;
+  return puts;
+}
+
+async function measureShipping(): Promise<void> {
+  await using store = await MeteredStore.start(join(scratch.dir, "s3-log"));
+  const puts = await shipping(store, "new");
+  if (baseline !== undefined) await shipping(store, "baseline", baseline, puts);
+  const pair = (name: string) => [`${name}, new`, `${name}, baseline`] as const;
+  compare("bytes with one write a second / baseline", pair("MB a day, quiet"), "MB a day", ["<=", 0.01]);
+  compare("requests of an idle cluster / baseline", pair("requests a day, idle"), "a day", ["<=", 1]);
+  compare("a clean stop / baseline", pair("stop"), "ms", ["<=", 0.2]);
+  compare("a start on an empty disk, longest chain / baseline", pair("start"), "ms", ["<=", 1.5]);
+  record("most lost", Math.max(...samples.get("lost, new")!));
+  record("an interval and an upload", BACKUP_DEFAULTS.intervalMs + 500);
+  compare("writes lost at most / an interval and an upload", ["most lost", "an interval and an upload"], "ms", [
+    "<=",
+    1,
+  ]);
+  compare("writes lost / baseline", pair("lost"), "ms");
 }
 
 const RESTARTS = 10;
@@ -317,7 +428,6 @@ async function restartable(size: number, megabytes: number, library?: string) {
 }
 
 async function measureRestart(): Promise<void> {
-  const megabytes = count(values.megabytes, "megabytes");
   for (const size of [1, 3]) {
     const of = (what: string): string => `${size === 1 ? "one replica" : "three replicas"}, ${what}`;
     const cluster = await restartable(size, megabytes);
@@ -351,6 +461,7 @@ const PARTS = {
   standbys: measureStandbys,
   "blue-green": measureBlueGreen,
   backup: measureBackup,
+  log: measureShipping,
   restart: measureRestart,
 };
 const chosen = Object.entries(PARTS).filter(([name]) => name === (values.only ?? name));

@@ -58,11 +58,29 @@ const commands = {
     await Promise.all(Array.from({ length: callers }, loop));
     return puts / ((performance.now() - start) / 1_000);
   },
-  /** Compacts, so that the data does not grow. Returns the resident bytes, and when the last verified backup began. */
+  async puts({ count, callers }) {
+    let puts = 0;
+    const loop = async () => {
+      while (puts < count) await client.put(`key/${puts++}`, value);
+    };
+    await Promise.all(Array.from({ length: callers }, loop));
+    return puts;
+  },
+  /** One put after each pause. Returns their revisions, and when they were acknowledged. */
+  async trickle({ ms, pauseMs }) {
+    const writes = [];
+    for (const end = performance.now() + ms; performance.now() < end; ) {
+      await new Promise((resolve) => setTimeout(resolve, pauseMs));
+      const { revision } = (await client.put("key/0", value)).header;
+      writes.push({ revision, time: performance.now() });
+    }
+    return writes;
+  },
+  revision: async () => (await client.get("key/0")).header.revision,
+  /** Compacts, so that the data does not grow. Returns the resident bytes. */
   async sample() {
     await client.compact((await client.put("key/0", value)).header.revision);
-    const times = (await client.stats()).members.map(({ now }) => now?.lastBackupAt ?? 0);
-    return { bytes: process.memoryUsage.rss(), lastBackupAt: Math.max(...times) };
+    return process.memoryUsage.rss();
   },
   /** Returns the resident bytes after some work. */
   async memory() {
