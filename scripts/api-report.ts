@@ -12,7 +12,7 @@ const REPORTS = [
   // This report also shows the declarations that exports derive from, such as the table of error codes.
   { name: "quorate", entry: "index.d.ts", includeForgottenExports: true },
   // `quorate/client` has its own `connect`. Its other exports are those of `quorate`.
-  { name: "quorate-client", entry: "browser/connect.d.ts", includeForgottenExports: false },
+  { name: "quorate-client", entry: "client/connect-browser.d.ts", includeForgottenExports: false },
   { name: "quorate-testing", entry: "testing/index.d.ts", includeForgottenExports: false },
 ];
 
