@@ -1,11 +1,12 @@
 /**
  * Chooses faults while a run goes on. Bugs hide in short windows, such as between a read and a write, which a fault at
  * a random time rarely hits. So faults aim at *sites*: a moment, in one program, for one folder of keys. Each site gets
- * about the same number of faults, however often the programs pass it.
+ * about the same number of faults, however often the programs pass it. Each lock also has pauses of its own.
  */
 import { type RandomSource, randomInt } from "../../base/prng.ts";
 import { canStrike, type Fault, isInstant, type Moment, type Trigger } from "./faults.ts";
-import { folderOf, withoutIds } from "./journal.ts";
+import { HolderPauses, isStep } from "./holder-pauses.ts";
+import { folderOf, type HeldLock, withoutIds } from "./journal.ts";
 
 export interface AimOptions {
   readonly seed: number;
@@ -22,13 +23,15 @@ export interface Opportunity {
   readonly group: string;
   readonly moment: Trigger;
   readonly key: string;
-  readonly holdsLock: boolean;
+  readonly lock: HeldLock | undefined;
   readonly atMs: number;
   /** Whether a clock jump or a compaction could matter to the program. */
   readonly readsClock: boolean;
   readonly watches: boolean;
   /** Whether the machine embeds a member, and a fault is holding up another member. */
   readonly risksQuorum: boolean;
+  /** Whether faults are holding up all other machines that run the program. */
+  arePeersHeldUp(): boolean;
   /** The timeout of the call, if the moment belongs to a call of the store. */
   readonly timeoutMs: number | undefined;
 }
@@ -102,6 +105,8 @@ export class Aim {
   readonly #allKinds: readonly Fault["kind"][];
   readonly #sides: readonly { readonly kind: Fault["kind"]; fromMs: number; left: number }[];
   readonly #slowAt: readonly Trigger[];
+  readonly #locks = new Map<string, HolderPauses>();
+  readonly #seed: number;
   #focused = 0;
   #faults = 0;
 
@@ -117,6 +122,7 @@ export class Aim {
     this.#steady = this.#pick([3, 6, 10]);
     this.#early = this.#pick([0, 2, 4]);
     this.#allKinds = kinds;
+    this.#seed = seed;
     // With few kinds, each seed has a side focus.
     const sides = SIDE_FOCUSES.filter((kind) => (kind === undefined ? focuses.length > 0 : kinds.includes(kind)));
     const fromMs = this.#pick([0, 0.25, 0.5]) * random() * untilMs;
@@ -144,9 +150,29 @@ export class Aim {
 
   /** `ttlMs` is the longest TTL that the programs have used so far. */
   at(opportunity: Opportunity, ttlMs: number): Fault | undefined {
-    const { group, moment, key, holdsLock, atMs } = opportunity;
-    if (atMs > this.#untilMs || this.#faults >= FAULTS_MAX) return undefined;
-    const name = `${group} ${moment} ${withoutIds(folderOf(key))} ${holdsLock}`;
+    if (opportunity.atMs > this.#untilMs) return undefined;
+    return this.#atSite(opportunity, ttlMs) ?? this.#pauseOfHolder(opportunity, ttlMs);
+  }
+
+  #pauseOfHolder(opportunity: Opportunity, ttlMs: number): Fault | undefined {
+    const { machine, group, moment, key, lock, atMs } = opportunity;
+    if (lock === undefined || !isStep(moment) || !this.#allKinds.includes("pause")) return undefined;
+    const name = `${group} ${withoutIds(lock.tenure.name)} ${lock.isCause}`;
+    const pauses = this.#locks.get(name) ?? new HolderPauses(this.#seed, this.#random);
+    this.#locks.set(name, pauses);
+    const allowsTakeover = (): boolean => !opportunity.risksQuorum && !opportunity.arePeersHeldUp();
+    const durationMs = pauses.before({ lock, moment, atMs, allowsTakeover }, ttlMs);
+    if (durationMs === undefined) return undefined;
+    const fault: Fault = { kind: "pause", machines: [machine], atMs: Math.floor(atMs), on: moment };
+    // With the whole key, the fault still finds its step when shrinking has changed the timing.
+    const prefix = withoutIds(key) === key ? key : folderOf(key);
+    return { ...fault, ...(prefix !== "" && { key: prefix }), durationMs };
+  }
+
+  #atSite(opportunity: Opportunity, ttlMs: number): Fault | undefined {
+    const { group, moment, key, lock, atMs } = opportunity;
+    if (this.#faults >= FAULTS_MAX) return undefined;
+    const name = `${group} ${moment} ${withoutIds(folderOf(key))} ${lock !== undefined}`;
     const site = this.#sites.get(name) ?? { visits: 0, lastMs: atMs, chances: FOCUSED_VISITS };
     this.#sites.set(name, site);
     site.visits += 1;

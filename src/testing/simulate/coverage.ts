@@ -1,7 +1,7 @@
 /** What runs have covered, as data and in a few lines. A pass says little without it. */
 import type { Span } from "../../protocol/range.ts";
 import { isConstant } from "./checks.ts";
-import { type Entry, type Journal, type LongTimer, overlap, seconds, withoutIds } from "./journal.ts";
+import { type Entry, type Journal, type LongTimer, overlap, seconds, type Tenure, withoutIds } from "./journal.ts";
 import { spanText } from "./requests.ts";
 
 /** What a run has tested, and what it has not. In keys and names, `*` stands for an id. */
@@ -10,7 +10,10 @@ export interface Coverage {
   readonly faults: Readonly<Record<string, Readonly<Record<string, number>>>>;
   /** For each lock and leadership: how often it was acquired, and how often its holder lost it. */
   readonly locks: Readonly<Record<string, { readonly acquired: number; readonly lost: number }>>;
-  /** For each key that was written under a lock: true if the check `unfencedWrite` has judged it, or else why not. */
+  /**
+   * For each key that was written under a lock: true if the check `unfencedWrite` has judged it, or else why not. A lock
+   * that guards something else is listed as "writes under NAME" or "requests under NAME".
+   */
   readonly unfencedWrite: Readonly<Record<string, true | string>>;
   /** For each leadership: true if the check `twoLeaders` has judged it, or else why not. */
   readonly twoLeaders: Readonly<Record<string, true | string>>;
@@ -65,9 +68,7 @@ export function coverageOf({ journal, groupOf, checks, timers }: CoverageOptions
       ...keysUnderLocks(entries).map(
         ([key, verdict]) => [withoutIds(key), unless(checks.unfencedWrite, verdict)] as const,
       ),
-      ...tenures.flatMap(({ name, isShared }) =>
-        isShared ? [[`writes under ${withoutIds(name)}`, "the lock is shared"] as const] : [],
-      ),
+      ...unseenUnderLocks(journal),
     ]),
     twoLeaders: tally(
       leaders.map((each) => [
@@ -110,6 +111,21 @@ export function timersOf(all: readonly LongTimer[], endMs: number, durationMs: n
 
 const durationText = (ms: number): string => (ms < 3_600_000 ? seconds(ms) : `${(ms / 3_600_000).toFixed(1)} h`);
 
+const NO_WRITES = "its holders write no key of the store";
+
+/** The locks that guard something which the check `unfencedWrite` cannot judge, each with the reason. */
+function unseenUnderLocks({ tenures, entries }: Journal): (readonly [string, string])[] {
+  const namesOf = (some: readonly Tenure[]): Set<string> => new Set(some.map(({ name }) => withoutIds(name)));
+  const writing = namesOf(entries.flatMap(({ access }) => (access?.writes.length ? access.under : [])));
+  const shared = namesOf(tenures.filter(({ isShared }) => isShared));
+  const calling = namesOf(tenures.filter(({ callsOutside }) => callsOutside));
+  return [...namesOf(tenures)].flatMap((name): (readonly [string, string])[] => {
+    if (shared.has(name)) return [[`writes under ${name}`, "the lock is shared"]];
+    if (calling.has(name)) return [[`requests under ${name}`, "no check sees what an HTTP request or a point changes"]];
+    return writing.has(name) ? [] : [[`writes under ${name}`, NO_WRITES]];
+  });
+}
+
 /** For each key that was written under a lock: true, or which evidence the check `unfencedWrite` lacks. */
 function keysUnderLocks(entries: readonly Entry[]): (readonly [string, true | string])[] {
   type Use = { readonly span: Span; readonly writes: Entry[]; readonly holders: Set<string> };
@@ -142,10 +158,15 @@ function keysUnderLocks(entries: readonly Entry[]): (readonly [string, true | st
 
 export function merged(all: readonly Coverage[]): Coverage {
   const fields = tally(all.flatMap(({ notSimulated: _, ...fields }) => Object.entries(fields)));
-  return {
-    ...fields,
-    notSimulated: [...new Set(all.flatMap(({ notSimulated }) => notSimulated))],
-  } as unknown as Coverage;
+  const sum = fields as unknown as Omit<Coverage, "notSimulated">;
+  const unfencedWrite = { ...sum.unfencedWrite };
+  // In one run, faults may have kept the holders from writing.
+  for (const name of Object.keys(sum.locks)) {
+    const item = `writes under ${name}`;
+    const isInEachRun = all.every((run) => !Object.hasOwn(run.locks, name) || item in run.unfencedWrite);
+    if (unfencedWrite[item] === NO_WRITES && !isInEachRun) delete unfencedWrite[item];
+  }
+  return { ...sum, unfencedWrite, notSimulated: [...new Set(all.flatMap(({ notSimulated }) => notSimulated))] };
 }
 
 /** A line names this many items. The result of `simulate` has all. */

@@ -13,6 +13,7 @@ const CONNECT_TIMEOUT_MS = 10_000;
 /** Users come when a service is deployed. So up to this time, a request waits for the first start of its server. */
 const STARTUP_MS = 10_000;
 const RETRY_MS = 20;
+const RESUMES_SOON_MS = 2_000;
 const FIRST_FREE_PORT = 32_768;
 const OWN_HOST = /^(localhost|127\.0\.0\.1|0\.0\.0\.0|::1?)$/;
 
@@ -78,6 +79,22 @@ export class HttpNetwork {
     );
   }
 
+  /**
+   * A load balancer may choose any server, also a paused or a partitioned one. This one avoids the paused holder of a lock
+   * until shortly before it resumes. Otherwise all callers would soon wait for it, and no other machine would take over.
+   */
+  #choose(open: readonly Server[]): Server | undefined {
+    const { strikes, now } = this.#owner.journal;
+    const isAvoided = ({ process }: Server): boolean =>
+      process.tenures.length > 0 &&
+      strikes.some(
+        ({ fault, machines, endsAtMs }) =>
+          fault.kind === "pause" && machines.includes(process.name) && endsAtMs > now() + RESUMES_SOON_MS,
+      );
+    const choices = open.every(isAvoided) ? open : open.filter((server) => !isAvoided(server));
+    return choices[Math.floor(this.#random() * choices.length)];
+  }
+
   #listen(process: Process, wanted: number, accept: (out: Sink, from: string) => Sink): Listening {
     process.requireEvent();
     const { journal } = this.#owner;
@@ -130,9 +147,7 @@ export class HttpNetwork {
     const note = (result: string): unknown =>
       journal.add(process.name, "request", `sends ${key} to ${hostname}${result}`);
     const connect = (): void => {
-      const open = this.#openOn(names, port);
-      // As behind a load balancer whose health checks have not noticed a pause or a partition yet.
-      const server = open[Math.floor(this.#random() * open.length)];
+      const server = this.#choose(this.#openOn(names, port));
       if (server !== undefined) {
         network.dial(server.url, { maxFrameBytes: MAX_FRAME_BYTES, timeoutMs: CONNECT_TIMEOUT_MS }).then(
           (connection) => end.open(connection),
@@ -149,6 +164,7 @@ export class HttpNetwork {
       onFirstOut: (bytes) => {
         key = requestOf(bytes);
         process.noteRequest(hostname, key);
+        process.noteOutsideCall();
         const effect = this.#reach(process, "before request", key);
         if (effect !== "reset") clock.defer(connect);
         return effect;

@@ -50,10 +50,21 @@ export interface Tenure {
   abortedAtMs?: number;
   /** Whether a transaction had the key in its condition. */
   isFencing?: boolean;
+  /** Whether its code has sent an HTTP request, or has passed a point. */
+  callsOutside?: boolean;
   /** When code that the tenure had started ran after the signal had aborted. */
   readonly lateSteps: number[];
   /** The requests of code that a leader had started, after the leadership was released. */
   readonly leftovers: { readonly atMs: number; readonly site: string }[];
+}
+
+/** A lock or a leadership that a process holds while it takes a step. */
+export interface HeldLock {
+  readonly tenure: Tenure;
+  /** False if another task of the process takes the step. */
+  readonly isCause: boolean;
+  /** Whether another machine has asked for the lock after this one. */
+  readonly isContended: boolean;
 }
 
 /** A fault that has struck. */

@@ -21,7 +21,7 @@ import type { Response } from "../../protocol/responses.ts";
 import type { HostClock } from "../virtual-clock.ts";
 import type { ProcessWorld, SimulatedWorld } from "../world.ts";
 import { delayOf, type Fault, type Trigger } from "./faults.ts";
-import { folderOf, type Journal, keyText, nameOf, overlap, type Tenure, withoutIds } from "./journal.ts";
+import { folderOf, type HeldLock, type Journal, keyText, nameOf, overlap, type Tenure, withoutIds } from "./journal.ts";
 import {
   comparedKeys,
   describe,
@@ -38,8 +38,11 @@ import {
 export interface ProcessOwner {
   readonly world: SimulatedWorld;
   readonly journal: Journal;
-  /** The prefixes of the lock queues. Requests for these keys come from quorate, not from the application. */
-  readonly queues: Set<string>;
+  /**
+   * The prefixes of the lock queues, each with the machine that has entered it last. Requests for these keys come from
+   * quorate, not from the application.
+   */
+  readonly queues: Map<string, string>;
   /** Opens a client over the simulated network. */
   connect(process: Process, options: ConnectionOptions): Promise<Client>;
   /** What `listen` and `http.request` do on a machine. */
@@ -156,6 +159,14 @@ export class Process implements SandboxHost {
     if (!this.hasReturned) return false;
     for (const isActive of this.#pending) if (isActive()) return false;
     return true;
+  }
+
+  /** The lock whose code is running. Otherwise the newest one, because any task may rely on a lock of its process. */
+  get heldLock(): HeldLock | undefined {
+    const tenure = this.tenures.find((each) => each === this.#cause) ?? this.tenures.at(-1);
+    if (tenure === undefined) return undefined;
+    const isContended = this.owner.queues.get(queueOf(toByteString(tenure.key))) !== this.name;
+    return { tenure, isCause: tenure === this.#cause, isContended };
   }
 
   /** Runs code of the application in a new event, unless the process has stopped by then. */
@@ -283,12 +294,15 @@ export class Process implements SandboxHost {
   /** What `sim.point` does on this machine. */
   point(name: string): Promise<void> {
     this.noteRequest("point", name);
+    const cause = this.#cause;
     const resume = this.continuation();
     const release = this.keepAlive();
     return new Promise<void>((resolve) =>
       this.#clock.after(DELIVERY_MS, () => {
         this.owner.journal.add(this.name, "request", `reaches the point "${name}"`);
         this.owner.journal.operations += 1;
+        this.#cause = cause;
+        this.noteOutsideCall();
         this.#clock.after(delayOf(this.owner.reach(this, "point", name)), () => resume(resolve));
       }),
     ).then(release);
@@ -306,6 +320,11 @@ export class Process implements SandboxHost {
     if (cause?.endedAtMs !== undefined) cause.leftovers.push({ atMs: journal.now(), site });
     else if (cause === undefined || !journal.isLeadersWork.has(site))
       journal.isLeadersWork.set(site, cause !== undefined);
+  }
+
+  /** The application sends an HTTP request, or passes a point. The check `unfencedWrite` cannot see what that does. */
+  noteOutsideCall(): void {
+    if (this.#cause !== undefined && this.tenures.includes(this.#cause)) this.#cause.callsOutside = true;
   }
 
   /** Routes the client's requests, watches and locks through this process. `options` are those of `connect()`. */
@@ -500,7 +519,7 @@ export class Process implements SandboxHost {
   #isForLock(request: Request, ops: readonly KeyOp[]): boolean {
     const entered =
       request.kind === "txn" || request.kind === "enqueue" ? ops.flatMap((op) => queueEnteredBy(op) ?? []) : [];
-    for (const queue of entered) this.owner.queues.add(queue);
+    for (const queue of entered) this.owner.queues.set(queue, this.name);
     for (const op of entered.length > 0 ? ops : [])
       if (op.kind === "put" && (permitsOf(op.value) ?? 1) > 1) this.#sharedKeys.add(toByteString(op.key));
     if (entered.length === 0 && !ops.every(({ key }) => this.#isInQueue(toByteString(key)))) return false;
@@ -514,7 +533,7 @@ export class Process implements SandboxHost {
   }
 
   #isInQueue(key: string): boolean {
-    return this.owner.queues.has(key.replace(/[0-9a-f]*$/, ""));
+    return this.owner.queues.has(queueOf(key));
   }
 
   #watch(watch: Watch, given: string | Uint8Array, prefix: Uint8Array | undefined): Watch {
@@ -579,6 +598,9 @@ export class Process implements SandboxHost {
     });
   }
 }
+
+/** The key of a holder or a waiter ends with the id of its lease. */
+const queueOf = (key: string): string => key.replace(/[0-9a-f]*$/, "");
 
 interface Limits {
   readonly timeoutMs: number;

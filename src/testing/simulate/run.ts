@@ -20,10 +20,10 @@ import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Server } from "../../server/server.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
-import { Aim } from "./aim.ts";
+import { ArmedFaults } from "./arming.ts";
 import { NOT_SIMULATED } from "./checks.ts";
 import { timersOf } from "./coverage.ts";
-import { canStrike, checkTargets, type Fault, momentOf, type Trigger } from "./faults.ts";
+import { checkTargets, type Fault, type Trigger } from "./faults.ts";
 import { HttpNetwork, type HttpOwner } from "./http.ts";
 import { Injector } from "./injector.ts";
 import { Journal, keyText, type LongTimer, nameOf, type Problem, seconds, type Tenure } from "./journal.ts";
@@ -70,11 +70,7 @@ const LATENCY_MS = [0.5, 5] as const;
 /** The programs start within this time. */
 const STAGGER_MS = 20;
 const RESTART_MS = 1_000;
-/** Random faults begin only in this first part of the run. */
-const FAULTY_SHARE = 2 / 3;
 const DEFAULT_TTL_MS = 10_000;
-/** If a fault strikes the leader of the members, leases last this much longer, because its successor renews them. */
-const FAILOVER_MS = 3_000;
 /** Faults outlast TTLs up to these, in seconds. A longer lease hardly detects failures, and would make runs slow. */
 const LEASE_TTL_MAX = 60;
 const LOCK_TTL_MAX = 600;
@@ -93,7 +89,7 @@ const FIRST_PID = 5_000_000;
 export class Run implements ProcessOwner, HttpOwner {
   readonly world: SimulatedWorld;
   readonly journal: Journal = new Journal(() => this.world.clock.now() - this.#startedAt);
-  readonly queues: Set<string> = new Set();
+  readonly queues: ProcessOwner["queues"] = new Map();
   readonly leased: ProcessOwner["leased"] = new Map();
   readonly declared: Declarations = new Declarations();
   /** The names of the members. */
@@ -123,14 +119,11 @@ export class Run implements ProcessOwner, HttpOwner {
   /** The tenures whose keys exist, each with the revision up to which that is known. */
   readonly #live = new Map<Tenure, number>();
   readonly #replicas = new WeakMap<Server, ReturnType<Server["metricSources"]>["replica"]>();
-  /** The last moment of each kind on each machine, in whole milliseconds. */
-  readonly #lastReached = new Map<string, number>();
   #cluster!: Members;
   #injector!: Injector;
-  #aim: Aim | undefined;
+  /** Undefined until the programs start. */
+  #armed: ArmedFaults | undefined;
   #restoreGlobals: (() => string[]) | undefined;
-  /** The faults that wait for a moment. */
-  #armed: Fault[] = [];
   #startedAt = 0;
   #phase: "setup" | "running" | "stopping" | "over" = "setup";
   #ttlMs = DEFAULT_TTL_MS;
@@ -292,14 +285,25 @@ export class Run implements ProcessOwner, HttpOwner {
   async #runPrograms(): Promise<void> {
     const { world, journal } = this;
     const { machines } = this.declared;
-    const { durationMs } = this.#options;
+    const { seed, durationMs, kinds } = this.#options;
     this.#startedAt = world.clock.now();
     // The story is about the programs.
     journal.entries.length = 0;
     journal.operations = 0;
     this.#phase = "running";
     for (const { name } of machines) this.#startProgram(name);
-    this.#schedule();
+    this.#armed = new ArmedFaults({
+      world,
+      journal,
+      injector: this.#injector,
+      machines,
+      members: this.members,
+      seed,
+      durationMs,
+      schedule: this.#options.faults,
+      kinds,
+      ttlMs: () => this.#ttlMs,
+    });
     const all = (names: readonly string[], is: (process: Process) => boolean): boolean =>
       names
         .map((name) => this.#processes.get(name)!)
@@ -314,6 +318,7 @@ export class Run implements ProcessOwner, HttpOwner {
       return journal.now() > Math.max(durationMs, lastAtMs, this.#injector.endsAtMs + recoveryMs());
     });
     this.#phase = "stopping";
+    this.#armed.disarm();
     this.stopMs = journal.now();
     this.timers = timersOf(journal.timers, this.stopMs, durationMs);
     // Callers stop before their servers. The test's own servers, such as a fake API, come last.
@@ -358,61 +363,8 @@ export class Run implements ProcessOwner, HttpOwner {
     poll.cancel();
   }
 
-  #schedule(): void {
-    const { world } = this;
-    const { kinds, durationMs } = this.#options;
-    let { faults } = this.#options;
-    if (faults === undefined) {
-      const { machines } = this.declared;
-      const names = (isExposed: boolean): string[] =>
-        machines.filter(({ faults = true }) => faults === isExposed).map(({ name }) => name);
-      this.#aim = new Aim({
-        seed: this.seed,
-        random: world.random("faults"),
-        kinds,
-        untilMs: durationMs * FAULTY_SHARE,
-      });
-      faults = this.#aim.timed(
-        names(true),
-        this.members.filter((name) => !names(false).includes(name)),
-        this.#ttlMs,
-      );
-    }
-    this.#armed = faults.filter((fault) => momentOf(fault) !== undefined && canStrike(fault.kind, momentOf(fault)));
-    for (const fault of faults) {
-      if (momentOf(fault) !== undefined) continue;
-      world.clock.after(fault.atMs, () => {
-        if (this.#phase === "running") this.#injector.strike(fault, fault.machines);
-      });
-    }
-  }
-
   reach(process: Process, moment: Trigger, key: string, timeoutMs?: number): Fault | undefined {
-    const { name, tenures, readsClock, watches } = process;
-    if (this.#phase !== "running" || name === TEST) return undefined;
-    const host = this.world.host(name);
-    if (!host.up || host.paused) return undefined;
-    const atMs = this.journal.now();
-    const index = this.#armed.findIndex(
-      (fault) =>
-        fault.atMs <= atMs &&
-        momentOf(fault) === moment &&
-        fault.machines.includes(name) &&
-        key.startsWith(fault.key ?? ""),
-    );
-    let fault = index < 0 ? undefined : this.#armed.splice(index, 1)[0];
-    if (this.#aim !== undefined) {
-      const { group, faults = true } = this.#declaredAs(name);
-      // A schedule has whole milliseconds. So it can name only the first such moment in a millisecond.
-      const isFirst = this.#lastReached.get(`${name} ${moment}`) !== Math.floor(atMs);
-      this.#lastReached.set(`${name} ${moment}`, Math.floor(atMs));
-      const risksQuorum = this.#embedded.has(name) && this.#injector.holdsUp(this.members);
-      const ttlMs = this.#ttlMs + (this.#embedded.has(name) ? FAILOVER_MS : 0);
-      const at = { machine: name, group, moment, key, holdsLock: tenures.length > 0, atMs };
-      if (faults && isFirst) fault = this.#aim.at({ ...at, readsClock, watches, risksQuorum, timeoutMs }, ttlMs);
-    }
-    const struck = fault;
-    return struck && outsideSandbox(() => this.#injector.strike(struck, [name], { moment, key })) ? struck : undefined;
+    return process.name === TEST ? undefined : this.#armed?.reach(process, moment, key, timeoutMs);
   }
 
   #prepareCompaction(): () => void {

@@ -1,10 +1,11 @@
 /** Realistic bugs, each in a short program with ordinary timers, and each with its correction. */
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import pRetry from "p-retry";
 import { type Client, compare, op, StoreError, withLeadership, withLock } from "../../../src/index.ts";
-import type { Simulation, SimulationFailure } from "../../../src/testing/index.ts";
+import type { Program, Simulation, SimulationFailure } from "../../../src/testing/index.ts";
 
 export interface Bug {
   readonly name: string;
@@ -14,6 +15,26 @@ export interface Bug {
 }
 
 const numberAt = async (client: Client, key: string): Promise<number> => Number((await client.getText(key)) ?? 0);
+
+/** A database with one row. A query with a fencing token is rejected if the row has another one, after a read has raised it. */
+function serveRow(): void {
+  const row = { balance: 0, token: 0 };
+  createServer((request, response) => {
+    const query = new URL(request.url!, "http://db").searchParams;
+    const token = Number(query.get("token") ?? row.token);
+    if (!query.has("balance")) row.token = Math.max(row.token, token);
+    if (token !== row.token) return void response.writeHead(409).end();
+    row.balance = Number(query.get("balance") ?? row.balance);
+    response.end(`${row.balance}`);
+  }).listen(80);
+}
+
+async function post(url: string): Promise<number> {
+  const response = await fetch(url, { method: "POST" });
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${url} responds with ${response.status}`);
+  return Number(text);
+}
 
 export const BUGS: readonly Bug[] = [
   {
@@ -35,6 +56,37 @@ export const BUGS: readonly Bug[] = [
           });
         while (!signal.aborted) await pRetry(credit, { retries: 3 });
       });
+    },
+  },
+  {
+    name: "a stale write to a database, in a service that runs queries at its start",
+    check: "finally",
+    scenario(sim, isFixed) {
+      const confirmed: number[] = [];
+      sim.machine("db", serveRow, { faults: false });
+      sim.machines("web", 3, async ({ client }) => {
+        for (const step of ["create-table", "create-index"]) await post(`http://db/query?${step}`);
+        const deposit = (): Promise<number> =>
+          withLock(client, "locks/ada", async ({ fencingToken }) => {
+            const query = `http://db/query?${isFixed ? `token=${fencingToken}` : ""}`;
+            return post(`${query}&balance=${(await post(query)) + 1}`);
+          });
+        createServer((_, response) =>
+          deposit().then(
+            (balance) => response.end(`${balance}`),
+            () => response.writeHead(503).end(),
+          ),
+        ).listen(80);
+      });
+      const user: Program = async ({ signal }) => {
+        for (; !signal.aborted; await sleep(1_000))
+          await post("http://web").then(
+            (balance) => confirmed.push(balance),
+            () => {},
+          );
+      };
+      sim.machines("user", 2, user, { faults: false });
+      sim.finally(() => assert.equal(new Set(confirmed).size, confirmed.length, "a deposit is lost"));
     },
   },
   {
