@@ -130,7 +130,7 @@ const PURE_FOLDERS =
   /^src\/(base|protocol|raft|health|kv|lease|state-machine)\/|^src\/autopilot\/(decide|observer|zones)\.|^src\/lifecycle\/(state|transitions|situation|search|startup|generations|recovery|request-rules|shutdown|readiness|reasons)\.|^src\/backup\/names\./;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
-  /^src\/((platform|transport)\/(node|browser)\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;
+  /^src\/((platform|transport)\/(node|browser)\/|testing\/sandbox\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;
 
 /** Named exceptions, each with its reason. */
 const ALLOWED: readonly { readonly file: string; readonly what: string; readonly because: string }[] = [

@@ -1,5 +1,5 @@
 /** Decides when the faults of a run strike: those of its schedule, or else those that `Aim` chooses. */
-import { outsideSandbox } from "../../platform/node/sandbox.ts";
+import { outsideSandbox } from "../sandbox/sandbox.ts";
 import type { SimulatedWorld } from "../world.ts";
 import { Aim } from "./aim.ts";
 import { canStrike, type Fault, momentOf, type Trigger } from "./faults.ts";
@@ -72,7 +72,9 @@ export class ArmedFaults {
     const host = world.host(name);
     if (!this.#isArmed || !host.up || host.paused) return undefined;
     const fault =
-      this.#aim === undefined ? this.#scheduled(name, moment, key) : this.#aimed(this.#aim, process, moment, key, timeoutMs);
+      this.#aim === undefined
+        ? this.#scheduled(name, moment, key)
+        : this.#aimed(this.#aim, process, moment, key, timeoutMs);
     return fault && outsideSandbox(() => injector.strike(fault, [name], { moment, key })) ? fault : undefined;
   }
 

@@ -1,9 +1,9 @@
 /** HTTP between the machines of a run: host names, connections on the simulated network, and their moments. */
 import { toByteString } from "../../base/bytes.ts";
 import type { RandomSource } from "../../base/prng.ts";
-import type { HttpHost, Listening, Sink } from "../../platform/node/sandbox-http.ts";
 import type { Connection } from "../../transport/network.ts";
 import { MAX_FRAME_BYTES } from "../cluster.ts";
+import type { HttpHost, Listening, Sink } from "../sandbox/http.ts";
 import { delayOf, type Moment } from "./faults.ts";
 import type { Process, ProcessOwner } from "./process.ts";
 import type { Declared } from "./scenario.ts";

@@ -12,13 +12,13 @@ import {
   type SimulatedNodeOptions,
   simulatedNodes,
 } from "../../lifecycle/simulated.ts";
-import { withOwnFiles } from "../../platform/node/call-site.ts";
-import { type EntryFiles, type Start, sharedLoad } from "../../platform/node/entry-file.ts";
-import { currentHost, outsideSandbox, watchGlobals } from "../../platform/node/sandbox.ts";
-import type { HttpHost } from "../../platform/node/sandbox-http.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Server } from "../../server/server.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
+import { withOwnFiles } from "../sandbox/call-site.ts";
+import { type EntryFiles, type Start, sharedLoad } from "../sandbox/entry-file.ts";
+import type { HttpHost } from "../sandbox/http.ts";
+import { currentHost, outsideSandbox, watchGlobals } from "../sandbox/sandbox.ts";
 import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
 import { ArmedFaults } from "./arming.ts";
 import { NOT_SIMULATED } from "./checks.ts";

@@ -1,10 +1,10 @@
 /** Jepsen-style tests for an application (docs/guide/testing.md, docs/internals/decisions/0050 and 0055). */
 import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { check, count, flag, func, listOf, object, type Schema, schema, text } from "../../base/validate.ts";
-import { withOwnFiles } from "../../platform/node/call-site.ts";
-import { EntryFiles } from "../../platform/node/entry-file.ts";
-import { withSandboxes } from "../../platform/node/sandbox.ts";
-import { replayCommand, seedToReplay, unixTimeOf, writeTimeline } from "../../platform/node/test-runner.ts";
+import { withOwnFiles } from "../sandbox/call-site.ts";
+import { EntryFiles } from "../sandbox/entry-file.ts";
+import { withSandboxes } from "../sandbox/sandbox.ts";
+import { replayCommand, seedToReplay, unixTimeOf, writeTimeline } from "../sandbox/test-runner.ts";
 import { crashLoop, divergence, idle, twoLeaders, unfencedWrite } from "./checks.ts";
 import { type Coverage, coverageOf, coverageText, merged } from "./coverage.ts";
 import { ALL_KINDS, FAULTS, type Fault, KIND, milliseconds } from "./faults.ts";

@@ -16,12 +16,12 @@ import { format, stripVTControlCharacters } from "node:util";
 import { runInThisContext } from "node:vm";
 import type { Worker } from "node:worker_threads";
 import { badConfig } from "../../base/errors.ts";
-import type { Timer } from "../clock.ts";
-import type { Random } from "../random.ts";
-import { MAX_TIMER_MS } from "./clock.ts";
+import type { Timer } from "../../platform/clock.ts";
+import { MAX_TIMER_MS } from "../../platform/node/clock.ts";
+import { clearTimeout, nextTick, setImmediate } from "../../platform/node/real-time.ts";
+import type { Random } from "../../platform/random.ts";
 import { Globals } from "./globals.ts";
-import { clearTimeout, nextTick, setImmediate } from "./real-time.ts";
-import { NETWORK_PATCHES, type NetworkHost } from "./sandbox-http.ts";
+import { NETWORK_PATCHES, type NetworkHost } from "./http.ts";
 
 /** What a simulated machine provides to the code that runs on it. */
 export interface SandboxHost extends NetworkHost {

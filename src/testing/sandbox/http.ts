@@ -6,8 +6,8 @@ import dns from "node:dns";
 import http from "node:http";
 import net from "node:net";
 import { Duplex } from "node:stream";
-import { clearTimeout, nextTick, setImmediate, setTimeout } from "./real-time.ts";
-import { fetchOverHttp } from "./sandbox-fetch.ts";
+import { clearTimeout, nextTick, setImmediate, setTimeout } from "../../platform/node/real-time.ts";
+import { fetchOverHttp } from "./fetch.ts";
 
 /** One direction of a connection: what a socket sends to the network, or the network to a socket. */
 export interface Sink {
