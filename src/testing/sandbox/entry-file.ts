@@ -7,14 +7,15 @@ import { createRequire, isBuiltin } from "node:module";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { parseEnv } from "node:util";
+import vm from "node:vm";
 import type * as Esbuild from "esbuild";
 import { badConfig, messageOf } from "../../base/errors.ts";
 import { addSourceMap, framesOf } from "./call-site.ts";
-import { outsideSandbox } from "./sandbox.ts";
+import { globalThisOf, outsideSandbox, type SandboxHost } from "./sandbox.ts";
+import { guardSqlite, isSqlite } from "./sqlite.ts";
 
 /** The process that runs the entry file. */
-interface EntryHost {
-  readonly identity: { readonly name: string; readonly pid: number };
+interface EntryHost extends SandboxHost {
   exitCode: number | undefined;
 }
 
@@ -32,10 +33,16 @@ export type Start = (host: EntryHost, options: StartOptions) => Promise<void>;
 const LOADED_ONCE = /^reflect-metadata(\/|$)/;
 /** In a bundle, no file has the `module` that Node.js would give it. */
 const IS_MAIN = /\brequire\.main *[!=]==? *module\b(?!\.)|(?<![.\w])module *[!=]==? *require\.main\b(?!\.)/g;
-const PARAMETERS = "require, process, __quorateMetaOf";
+const PARAMETERS = "require, process, globalThis, global, __quorateMetaOf";
+
 /** The functions of the bundle come from the application's files, so their code is the application's own. */
-// biome-ignore lint/security/noGlobalEval: in Jest, only this evaluates code beside the globals that are simulated
-const evaluate: (code: string) => (...args: unknown[]) => Promise<void> = globalThis.eval;
+function evaluate(code: string, filename: string): (...args: unknown[]) => Promise<void> {
+  const importModuleDynamically = vm.constants?.USE_MAIN_CONTEXT_DEFAULT_LOADER;
+  if (vm.runInThisContext("globalThis") === globalThis)
+    return vm.runInThisContext(code, { filename, importModuleDynamically });
+  // biome-ignore lint/security/noGlobalEval: in Jest, only this evaluates code beside the globals that are simulated
+  return globalThis.eval(`${code}\n//# sourceURL=${basename(filename)}`);
+}
 
 /** The entry files of one call of `simulate`. Each is bundled at its first use. */
 export class EntryFiles implements Disposable {
@@ -58,17 +65,21 @@ export class EntryFiles implements Disposable {
     if (found === undefined) throw badConfig(`there is no entry file ${[...new Set(paths)].join(" or ")}`);
     const file = realpathSync(found);
     const [map, code] = await bundle(file);
-    const [url, free] = addSourceMap(map);
+    const [filename, free] = addSourceMap(file, map);
     this.#frees.push(free);
-    const main = evaluate(`${code}\n//# sourceURL=${url}`);
+    const main = evaluate(code, filename);
     const start: Start = (host, options) => {
       const own = processOf(file, host, options);
       const metaOf = (filename: string): object => ({
-        ...{ filename, dirname: dirname(filename), url: pathToFileURL(filename).href, main: filename === file },
+        filename,
+        dirname: dirname(filename),
+        url: pathToFileURL(filename).href,
+        main: filename === file,
         resolve: (name: string) => pathToFileURL(createRequire(filename).resolve(name)).href,
       });
       const require = Object.assign(requireOf(file, own, options), { main: { filename: file, path: dirname(file) } });
-      return main(require, own, metaOf);
+      const global = globalThisOf(host);
+      return main(require, own, global, global, metaOf);
     };
     this.#starts.set(name, start);
     return start;
@@ -125,9 +136,10 @@ function requireOf(file: string | URL, own: object, options: StartOptions): Node
       return Object.assign(Object.create(loaded as object), loaded, {
         createRequire: (from: string) => requireOf(from, own, options),
       });
-    if (!isBuiltin(name) && !/reflect-metadata|\.json$/.test(name) && ownEntryOf(real.resolve(name)) === undefined)
-      options.onShared(name.endsWith(".node") ? basename(name) : name);
-    return loaded;
+    const path = real.resolve(name);
+    if (!isBuiltin(name) && !/reflect-metadata|\.json$/.test(name) && ownEntryOf(path) === undefined)
+      options.onShared(name.endsWith(".node") ? basename(name) : name.replace(/^.*node_modules[\\/]/, ""));
+    return isSqlite(path) ? guardSqlite(loaded as object) : loaded;
   };
   return Object.assign(load, real);
 }
@@ -139,6 +151,13 @@ function ownEntryOf(file: string): string | undefined {
   if (name === undefined || !existsSync(manifest)) return undefined;
   if (JSON.parse(readFileSync(manifest, "utf8")).name !== "quorate") return undefined;
   return join(file, name === "testing" ? "../testing.cjs" : "../index.cjs");
+}
+
+/** The package `bindings` finds a native addon beside the file of its caller. In a bundle, it would find none. */
+function usesBindings(file: string): boolean {
+  const [root] = /^.*[\\/]node_modules[\\/](@[^\\/]+[\\/])?[^\\/]+/.exec(file) ?? [];
+  if (root === undefined || !existsSync(join(root, "binding.gyp"))) return false;
+  return JSON.parse(readFileSync(join(root, "package.json"), "utf8")).dependencies?.bindings !== undefined;
 }
 
 function esbuildFor(file: string): typeof Esbuild {
@@ -159,10 +178,19 @@ async function bundle(file: string): Promise<readonly [string, string]> {
     .build({
       // Through an import, so that the bundle has no exports.
       stdin: { contents: `import ${JSON.stringify(file)};`, resolveDir: dirname(file) },
-      ...{ bundle: true, platform: "node", format: "esm", target: `node${process.versions.node}`, keepNames: true },
+      bundle: true,
+      platform: "node",
+      format: "esm",
+      target: `node${process.versions.node}`,
+      keepNames: true,
       // Run what Node.js would run, whatever a package says about its side effects or offers to bundlers.
-      ...{ conditions: [], ignoreAnnotations: true, supported: { "dynamic-import": false } },
-      ...{ write: false, outfile: resolve("bundle.js"), sourcemap: "external", sourcesContent: false },
+      conditions: [],
+      ignoreAnnotations: true,
+      supported: { "dynamic-import": false },
+      write: false,
+      outfile: resolve("bundle.js"),
+      sourcemap: "external",
+      sourcesContent: false,
       absWorkingDir: process.cwd(),
       banner: { js: `(async function (${PARAMETERS}) {` },
       footer: { js: "})" },
@@ -196,8 +224,9 @@ function setUp(build: Esbuild.PluginBuild, entry: string): void {
     // Libraries try to load their optional dependencies. That must fail when it runs, as it does in Node.js.
     if (found.errors.length > 0) return kind === "import-statement" ? undefined : shared(path);
     const own = ownEntryOf(found.path);
-    if (own !== undefined || LOADED_ONCE.test(path) || found.path.endsWith(".node")) return shared(own ?? found.path);
-    return undefined;
+    if (own !== undefined) return shared(own);
+    const isNative = found.path.endsWith(".node") || isSqlite(found.path) || usesBindings(found.path);
+    return isNative || LOADED_ONCE.test(path) ? shared(found.path) : undefined;
   });
   // Each file needs its own `import.meta`. The declaration takes no line, so that stack traces stay right.
   build.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {

@@ -126,7 +126,8 @@ function listen(host: NetworkHost, args: unknown[], real: () => unknown, server:
   Object.assign(server, {
     address: () => (listening === undefined ? null : { address: LOOPBACK, family: "IPv4", port: listening.port }),
     getConnections: (done: (error: null, count: number) => void) => nextTick(done, null, sockets.size),
-    ...{ ref: setRef(true), unref: setRef(false) },
+    ref: setRef(true),
+    unref: setRef(false),
   });
   // Node.js caches this header for the whole process, and starts a timer for the cache.
   server.prependListener("request", (_, response) => {

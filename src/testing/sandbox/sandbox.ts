@@ -10,7 +10,7 @@ import { EventEmitter } from "node:events";
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import os from "node:os";
-import { performance as nodePerformance } from "node:perf_hooks";
+import perfHooks, { type EventLoopUtilization, performance as nodePerformance } from "node:perf_hooks";
 import timers from "node:timers";
 import { format, stripVTControlCharacters } from "node:util";
 import { runInThisContext } from "node:vm";
@@ -20,6 +20,7 @@ import type { Timer } from "../../platform/clock.ts";
 import { MAX_TIMER_MS } from "../../platform/node/clock.ts";
 import { clearTimeout, nextTick, setImmediate } from "../../platform/node/real-time.ts";
 import type { Random } from "../../platform/random.ts";
+import { nodeCall } from "./call-site.ts";
 import { Globals } from "./globals.ts";
 import { NETWORK_PATCHES, type NetworkHost } from "./http.ts";
 
@@ -70,13 +71,15 @@ interface NodeTick {
 /** An immediate takes some time. Otherwise a loop that polls with immediates would stop the simulated clock. */
 const IMMEDIATE_MS = 0.25;
 
+const THREAD_POOL = "work in Node's thread pool";
+
 /** By the types of Node's async resources. */
 const REAL_IO: readonly (readonly [RegExp, string])[] = [
   [/^(FSREQ|FILEHANDLE)/, "a file operation"],
   [/^(TCP|PIPECONNECT|GETADDRINFO|QUERYWRAP|UDP|TLS)/, "a network request"],
   [/^WORKER$/, "a worker thread"],
   [/^(PROCESSWRAP|WORKER|MESSAGEPORT)/, "a process or thread"],
-  [/^ZLIB|(?<!HTTPCLIENT)REQUEST$/, "work in Node's thread pool"],
+  [/^ZLIB|(?<!HTTPCLIENT)REQUEST$/, THREAD_POOL],
 ];
 
 const current = new AsyncLocalStorage<Sandbox | undefined>();
@@ -183,7 +186,9 @@ const callbacks = {
     else if (type === "TickObject") sandbox.adoptTick(resource as NodeTick);
     else {
       const what = REAL_IO.find(([pattern]) => pattern.test(type))?.[1];
-      if (what !== undefined) sandbox.host.onRealIo(what);
+      if (what === undefined) return;
+      const call = what === THREAD_POOL ? outsideSandbox(nodeCall) : undefined;
+      sandbox.host.onRealIo(call === undefined ? what : `${what}, with ${call}`);
     }
   },
 };
@@ -261,6 +266,46 @@ function patchTime(): (() => void)[] {
     patch(process, "uptime", (host) => host.now() / 1_000),
     patch(globalThis, "clearImmediate", clear),
     patch(timers, "clearImmediate", clear),
+  ];
+}
+
+/** Synchronous code takes no simulated time, so the event loop of a machine is idle and never late. */
+function patchEventLoop(): (() => void)[] {
+  const utilization: Simulated = (host, args) => {
+    const [first, second] = args as (EventLoopUtilization | undefined)[];
+    const idle = first && second ? first.idle - second.idle : host.now() - (first?.idle ?? 0);
+    return { idle, active: 0, utilization: 0 };
+  };
+  const monitor: Simulated = (_, [options], real) => {
+    // The real function validates the options. Its histogram measures only after `enable`.
+    real();
+    const { resolution = 10 } = (options ?? {}) as perfHooks.EventLoopMonitorOptions;
+    const histogram = perfHooks.createHistogram();
+    const clear = histogram.reset.bind(histogram);
+    let isEnabled = false;
+    // Each sample is the time between two runs of a timer. Without a sample, the mean is NaN, which counts as overload.
+    const sample = (): void => {
+      if (isEnabled) histogram.record(resolution * 1e6);
+    };
+    const turn = (isOn: boolean): boolean => {
+      const changes = isOn !== isEnabled;
+      isEnabled = isOn;
+      sample();
+      return changes;
+    };
+    const reset = (): void => {
+      clear();
+      sample();
+    };
+    return Object.assign(histogram, { enable: () => turn(true), disable: () => turn(false), reset });
+  };
+  // Newer releases of Node.js also export the function itself.
+  const owners = [...new Set([performance, nodePerformance, perfHooks])].filter(
+    (each) => "eventLoopUtilization" in each,
+  );
+  return [
+    ...owners.map((each) => patch(each, "eventLoopUtilization", utilization)),
+    patch(perfHooks, "monitorEventLoopDelay", monitor),
   ];
 }
 
@@ -499,13 +544,18 @@ let globals: Globals | undefined;
  * that the entry files have replaced, and returns the names of all globals that they have shared.
  */
 export function watchGlobals(): () => string[] {
-  const watched = (globals ??= new Globals());
+  const watched = (globals ??= new Globals(currentHost));
   return () => {
     const { shared } = watched;
     // A concurrent test may be in the middle of a run.
     if (users === 1) watched.restore();
     return shared;
   };
+}
+
+/** The `globalThis` of a process that runs an entry file. Call `watchGlobals` first. */
+export function globalThisOf(host: SandboxHost): object {
+  return globals!.globalThisOf(host);
 }
 
 /** Sandboxes work only while `work` runs. Calls may overlap. Throws `BAD_CONFIG` if fake timers are installed. */
@@ -515,7 +565,7 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
   if (current.getStore() !== undefined) throw badConfig("simulate() cannot run inside a simulation");
   if (users++ === 0) {
     undo = [...patchTime(), ...patchRandomness(), ...patchProcess(), ...patchOutput(), ...patchSideEffects()];
-    undo.push(...patchFileReads());
+    undo.push(...patchFileReads(), ...patchEventLoop());
     for (const [owner, name, simulated] of NETWORK_PATCHES) if (name in owner) undo.push(patch(owner, name, simulated));
     syncBuiltinESMExports();
     hook.enable();

@@ -5,7 +5,7 @@ import { type Entry, folderOf, type Journal, nameOf, overlap, type Problem, seco
 import { spanText } from "./requests.ts";
 
 export const NOT_SIMULATED: string =
-  "Files, TLS, raw sockets, child processes and Node's thread pool are not simulated. Read files with readFileSync, and send requests with the global fetch or node:http. Replace another service with a machine that serves HTTP, or with a fake that uses only timers.";
+  "Files, TLS, raw sockets, child processes and Node's thread pool are not simulated. Read files with readFileSync, use the synchronous functions of node:crypto and node:zlib, and send requests with the global fetch or node:http. Replace another service with a machine that serves HTTP, or with a fake that uses only timers.";
 const SHARED_STATE =
   "Create all state inside the function that you pass to simulate(), because it runs many times. If a module or a library keeps state, give the machine an entry file, which gets fresh modules at each start.";
 

@@ -535,7 +535,7 @@ export class Run implements ProcessOwner, HttpOwner {
       summary: `${name} uses a client from an earlier run`,
       advice:
         "A variable outside the program, in a module or in `globalThis`, keeps the client. All machines and runs share that variable.\n" +
-        "Give the machine an entry file, which gets fresh modules at each start. Or pass the program's `client` to your code.",
+        "Give the machine an entry file, which gets fresh modules and its own `globalThis` at each start. Or pass the program's `client` to your code.",
     });
   }
 

@@ -3,6 +3,7 @@ import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { check, count, flag, func, listOf, object, type Schema, schema, text } from "../../base/validate.ts";
 import { withOwnFiles } from "../sandbox/call-site.ts";
 import { EntryFiles } from "../sandbox/entry-file.ts";
+import { watchVariables } from "../sandbox/globals.ts";
 import { withSandboxes } from "../sandbox/sandbox.ts";
 import { replayCommand, seedToReplay, unixTimeOf, writeTimeline } from "../sandbox/test-runner.ts";
 import { crashLoop, divergence, idle, twoLeaders, unfencedWrite } from "./checks.ts";
@@ -166,13 +167,20 @@ class Search {
   readonly #checks: Checks;
   readonly #base: Omit<RunOptions, "seed">;
   readonly #replayed = seedToReplay();
+  readonly #newVariables = watchVariables();
 
   constructor(scenario: RunOptions["scenario"], options: SimulateOptions, entryFiles: EntryFiles) {
     const { durationMs = 60_000, faults, kinds = ALL_KINDS, members, checks = {} } = options;
     this.#options = options;
     this.#checks = checks;
     this.#base = {
-      ...{ scenario, entryFiles, durationMs, faults, kinds, members, prints: false },
+      scenario,
+      entryFiles,
+      durationMs,
+      faults,
+      kinds,
+      members,
+      prints: false,
       startTime: options.startTime === undefined ? undefined : unixTimeOf(options.startTime),
       forbidsRealIo: checks.determinism !== false,
       learned: { members: new Map(), keepsServers: false },
@@ -336,15 +344,21 @@ class Search {
   }
 
   #fail(run: Run, problem: Problem, struck: number): never {
-    throw failureOf(run, problem, struck, this.#options);
+    throw failureOf(run, problem, struck, this.#newVariables(), this.#options);
   }
 }
 
 const groupOf = ({ declared }: Run, machine: string): string | undefined =>
   declared.machines.find(({ name }) => name === machine)?.group;
 
-/** `struck` is the number of faults before shrinking. */
-function failureOf(run: Run, problem: Problem, struck: number, options: SimulateOptions): SimulationFailure {
+/** `struck` is the number of faults before shrinking. `shared` names the new properties of the real `globalThis`. */
+function failureOf(
+  run: Run,
+  problem: Problem,
+  struck: number,
+  shared: readonly string[],
+  options: SimulateOptions,
+): SimulationFailure {
   const { seed, faults, journal } = run;
   const isAboutSeed = problem.check !== "schedule" && problem.check !== "sometimes";
   const title = `${isAboutSeed ? `seed ${seed}: ` : ""}${problem.summary.trimEnd()}`;
@@ -364,6 +378,7 @@ function failureOf(run: Run, problem: Problem, struck: number, options: Simulate
     Reflect.set(error, "stack", withOwnFiles(error.stack ?? ""));
   if (own !== undefined && own !== problem && isAboutFaults) lines.push(`Then ${own.summary.trimEnd()}`, "");
   if (problem.advice !== undefined) lines.push(`Fix:      ${problem.advice.replaceAll("\n", "\n          ")}`);
+  if (shared.length > 0) lines.push(`Shared:   all machines and runs share ${shared.join(", ")}`);
   if (isAboutSeed) lines.push(`Replay:   ${replayCommand(seed)}`);
   if (isAboutFaults && faults.length > 0)
     lines.push(`Options:  ${JSON.stringify({ seeds: [seed], startTime: run.startTime, faults })}`);

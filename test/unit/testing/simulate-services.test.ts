@@ -2,11 +2,12 @@
 import { hasSubscribers, subscribe, unsubscribe } from "node:diagnostics_channel";
 import { lookup } from "node:dns";
 import { once } from "node:events";
-import { readdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { Agent, createServer, get, type RequestListener } from "node:http";
+import { createRequire } from "node:module";
 import { connect as connectTcp } from "node:net";
 import { hostname } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Worker } from "node:worker_threads";
@@ -132,7 +133,10 @@ test("a single member with `backup` has the autopilot, and a pass says that noth
 describe("an entry file", () => {
   function project(files: Record<string, string>): string {
     const dir = temporaryDir();
-    for (const [name, code] of Object.entries(files)) writeFileSync(join(dir, name), code);
+    for (const [name, code] of Object.entries(files)) {
+      mkdirSync(dirname(join(dir, name)), { recursive: true });
+      writeFileSync(join(dir, name), code);
+    }
     return dir;
   }
 
@@ -194,13 +198,95 @@ describe("an entry file", () => {
     ];
     const before = state();
     const code = `Error.stackTraceLimit += 1; console.info = () => {}; globalThis.Response = class extends Response {};
-      globalThis.appCache ??= {}; process.on("warning", () => {}); process.title = "app";
+      appCache = {}; process.on("warning", () => {}); process.title = "app";
       process.loadEnvFile(${JSON.stringify(join(project({ env: "WORD=hi" }), "env"))}); require("node:assert").equal(process.env.WORD, "hi");`;
     onTestFinished(() => void Reflect.deleteProperty(globalThis, "appCache"));
     expect((await run(code).result)[0]!.coverage.notSimulated).toEqual(
       ["globalThis.Response", "console.info", "globalThis.appCache"].map((name) => `all machines share ${name}`),
     );
     expect(state()).toEqual(before);
+  });
+
+  test("has its own properties of globalThis at each start, which do not outlive the run", async () => {
+    const dir = project({
+      "main.mjs": `import assert from "node:assert/strict"; import { createServer } from "node:http";
+        const [api, fixed] = [Symbol.for("app.api"), Symbol.for("app.fixed")];
+        assert.ok(!("appState" in globalThis) && global[api] === undefined && typeof appState === "undefined");
+        globalThis.appState ??= { name: process.env.HOSTNAME };
+        globalThis.appCalls = 0;
+        global[api] = {};
+        Object.defineProperty(globalThis, fixed, { value: 1, configurable: false });
+        assert.deepEqual(Object.keys(globalThis).filter((key) => /^(app|fetch)/.test(key)), ["fetch", "appState", "appCalls"]);
+        assert.ok(globalThis.globalThis === global && globalThis.crypto === crypto && globalThis[fixed] === 1);
+        createServer((_, response) => response.end([appState.name, ++appCalls, globalThis.appCalls].join())).listen(80);`,
+    });
+    let seen: string[] = [];
+    const [summary] = await simulate(
+      (sim) => {
+        sim.machines("web", 2, join(dir, "main.mjs"));
+        sim.machine("user", () => Promise.all([textOf("http://web1"), textOf("http://web2")]));
+        sim.finally(async () => (seen = [await textOf("http://web1"), await textOf("http://web2")]));
+      },
+      { ...QUIET, faults: [{ kind: "crash", machines: ["web1"], atMs: 1_000, durationMs: 100 }] },
+    );
+    expect(seen).toEqual(["web1,1,1", "web2,2,2"]);
+    expect(summary!.coverage.notSimulated).toEqual([]);
+    expect(Reflect.ownKeys(globalThis).filter((key) => /^(Symbol\()?app/.test(String(key)))).toEqual([]);
+  });
+
+  test("a failure names a property that it has added to the real globalThis", async () => {
+    onTestFinished(() => void Reflect.deleteProperty(globalThis, Symbol.for("app.api")));
+    const { result } = run(`const root = Function("return this")(), api = Symbol.for("app.api");
+      if (root[api]) throw new TypeError("already registered");
+      root[api] = {};`);
+    const { message } = await failureOf(result);
+    expect(message).toContain("Shared:   all machines and runs share globalThis[Symbol(app.api)]\n");
+  });
+
+  test("has a file name, beside which pino finds its transport", async () => {
+    const dir = project({
+      "node_modules/quiet/index.js": 'module.exports = () => new (require("node:stream").PassThrough)().resume();',
+      "main.cjs": `require(${JSON.stringify(createRequire(import.meta.url).resolve("pino"))})({ transport: { target: "quiet" } });`,
+    });
+    const [summary] = await simulate((sim) => sim.machine("app", join(dir, "main.cjs")), QUIET);
+    expect(summary!.coverage.notSimulated).toEqual(["the worker threads of app are real"]);
+  });
+
+  test("shares a package that finds its native addon by the file name in a stack trace", async () => {
+    const dir = project({
+      "node_modules/native/package.json": '{ "dependencies": { "bindings": "1" } }',
+      "node_modules/native/binding.gyp": "{}",
+      "node_modules/native/index.js": "exports.stack = new Error().stack;",
+      "main.cjs": 'require("node:assert").match(require("native").stack, /native.index\\.js:1/);',
+    });
+    const [summary] = await simulate((sim) => sim.machine("app", join(dir, "main.cjs")), QUIET);
+    expect(summary!.coverage.notSimulated).toEqual([`all machines share the module ${join("native", "index.js")}`]);
+  });
+
+  test("sees an event loop that is idle and never late, however busy the real one is", async () => {
+    await run(`const assert = require("node:assert/strict");
+      const { monitorEventLoopDelay, performance: { eventLoopUtilization } } = require("node:perf_hooks");
+      const delay = monitorEventLoopDelay({ resolution: 20 }), before = eventLoopUtilization();
+      assert.deepEqual([delay.enable(), delay.enable()], [true, false]);
+      setInterval(() => {
+        for (const since of [eventLoopUtilization(before), eventLoopUtilization(eventLoopUtilization(), before)])
+          assert.ok(since.utilization === 0 && since.active === 0 && since.idle > 499);
+        assert.deepEqual([delay.mean, delay.max, delay.percentile(99)].map((ns) => Math.round(ns / 1e6)), [20, 20, 20]);
+        delay.reset();
+      }, 500);`).result;
+  });
+
+  test.each([
+    ["crypto.subtle.digest('SHA-256', new Uint8Array(1))", /SubtleCrypto\.digest/],
+    ["promisify(require('node:crypto').scrypt)('a', 'b', 8, { N: 2 })", /scrypt/],
+    ["promisify(require('node:zlib').gzip)('a')", /gzip|asyncBufferWrapper/],
+  ])("an error about the thread pool names the call and its line: %s", async (call, name) => {
+    // The machine is busy until the real work has finished.
+    const { result } = run(`const { promisify } = require("node:util"); setInterval(() => {}, 1);
+      ${call}.then(() => setTimeout(() => {}));`, { durationMs: 60_000 });
+    const [headline] = (await failureOf(result)).message.split("\n");
+    expect(headline).toMatch(/thread pool, with \S+ at .*main\.cjs:2\)$/);
+    expect(headline).toMatch(name);
   });
 
   test.each([
