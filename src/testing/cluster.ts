@@ -26,7 +26,10 @@ import { connectChannel } from "../transport/client-channel.ts";
 import type { LinkFaults } from "./nemesis.ts";
 import { type CrashMode, type Host, type ProcessWorld, SimulatedWorld } from "./world.ts";
 
-/** Options of `SimulatedCluster`. */
+/**
+ * Options of `SimulatedCluster`.
+ * @beta
+ */
 export interface ClusterOptions {
   /** The number of members. Their names are n1, n2 and so on. */
   readonly nodes: number;
@@ -93,6 +96,8 @@ const CORRUPTION_ERRORS: readonly ErrorCode[] = ["WAL_CORRUPT", "STATE_CORRUPT",
 /**
  * A whole cluster in a `SimulatedWorld`, for tests that go step by step. Its methods start, kill, pause and partition
  * members by name, and throw `BAD_CONFIG` for a name that does not exist. To test an application, use `simulate`.
+ *
+ * @beta
  */
 export class SimulatedCluster {
   readonly world: SimulatedWorld;

@@ -11,18 +11,27 @@
  * is from the response header.
  */
 
-/** A condition of a transaction. */
+/**
+ * A condition of a transaction.
+ * @beta
+ */
 export type HistoryCompare =
   | { readonly key: string; readonly target: "mod" | "create" | "version"; readonly is: number }
   | { readonly key: string; readonly target: "value"; readonly is: string };
 
-/** A read, a write or a deletion. */
+/**
+ * A read, a write or a deletion.
+ * @beta
+ */
 export type HistoryOp =
   | { readonly kind: "get"; readonly key: string; readonly end?: string; readonly serializable?: boolean }
   | { readonly kind: "put"; readonly key: string; readonly value: string }
   | { readonly kind: "delete"; readonly key: string; readonly end?: string };
 
-/** A transaction. It compares only for equality, which is enough for compare-and-swap. */
+/**
+ * A transaction. It compares only for equality, which is enough for compare-and-swap.
+ * @beta
+ */
 export interface HistoryTxn {
   readonly kind: "txn";
   readonly compare: readonly HistoryCompare[];
@@ -30,10 +39,16 @@ export interface HistoryTxn {
   readonly failure: readonly HistoryOp[];
 }
 
-/** The request of a client. */
+/**
+ * The request of a client.
+ * @beta
+ */
 export type HistoryRequest = HistoryOp | HistoryTxn;
 
-/** A key-value, as a client read it. */
+/**
+ * A key-value, as a client read it.
+ * @beta
+ */
 export interface HistoryKeyValue {
   readonly key: string;
   readonly value: string;
@@ -42,19 +57,28 @@ export interface HistoryKeyValue {
   readonly version: number;
 }
 
-/** The result of a `HistoryOp`. */
+/**
+ * The result of a `HistoryOp`.
+ * @beta
+ */
 export type HistoryOpResult =
   | { readonly kind: "get"; readonly kvs: readonly HistoryKeyValue[] }
   | { readonly kind: "put" }
   | { readonly kind: "delete"; readonly deleted: number };
 
-/** The response to a client. */
+/**
+ * The response to a client.
+ * @beta
+ */
 export type HistoryResult = { readonly member: string; readonly revision: number } & (
   | HistoryOpResult
   | { readonly kind: "txn"; readonly succeeded: boolean; readonly results: readonly HistoryOpResult[] }
 );
 
-/** One line of a history. */
+/**
+ * One line of a history.
+ * @beta
+ */
 export type HistoryRecord =
   | {
       readonly type: "invoke";
@@ -87,7 +111,10 @@ export type HistoryRecord =
   /** A fault has two records with the same `id`: its start and its end. */
   | ({ readonly type: "fault"; readonly time: number } & FaultEvent);
 
-/** The start or the end of a fault. */
+/**
+ * The start or the end of a fault.
+ * @beta
+ */
 export interface FaultEvent {
   readonly fault: string;
   readonly id: number;
@@ -95,7 +122,10 @@ export interface FaultEvent {
   readonly detail: string;
 }
 
-/** A request with its response. `returned` is Infinity if the outcome is unknown. */
+/**
+ * A request with its response. `returned` is Infinity if the outcome is unknown.
+ * @beta
+ */
 export interface Operation {
   readonly op: number;
   readonly process: number;
@@ -117,6 +147,8 @@ export interface Operation {
  * const result = { kind: "put", member: "", revision } as const;
  * history.add({ type: "ok", time: world.clock.now(), process: 1, op, result });
  * checkLinearizability(history.operations()); // { verdict: "ok" }
+ *
+ * @beta
  */
 export class History<Other extends { readonly type: string } = never> {
   readonly records: (HistoryRecord | Other)[] = [];

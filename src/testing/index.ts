@@ -2,6 +2,7 @@
 /**
  * Deterministic simulation with fault injection. Start with {@link simulate}, which tests your application.
  * quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in Node's types.
+ * The exports that `simulate` does not need are marked as beta: any release may change or remove them.
  *
  * @module quorate/testing
  */
@@ -25,13 +26,13 @@ export {
   simulate,
 } from "./simulate/simulate.ts";
 
-// --- Simulated clusters: docs/guide/testing.md ---
+// --- Simulated clusters (unstable): docs/guide/testing.md ---
 
 export { type ClusterOptions, SimulatedCluster } from "./cluster.ts";
 export type { LinkFaults } from "./nemesis.ts";
 export { type CrashMode, SimulatedWorld, type WorldOptions } from "./world.ts";
 
-// --- Histories: docs/reference/history-format.md ---
+// --- Histories (unstable): docs/reference/history-format.md ---
 
 export {
   type FaultEvent,
@@ -47,7 +48,7 @@ export {
   type Operation,
 } from "./history.ts";
 
-// --- Checkers: docs/guide/testing.md ---
+// --- Checkers (unstable): docs/guide/testing.md ---
 
 export {
   type CommittedWrite,

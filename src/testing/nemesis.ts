@@ -56,7 +56,10 @@ export const FAULT_KINDS = [
  */
 export type FaultKind = (typeof FAULT_KINDS)[number] | "leader pause";
 
-/** The probabilities that a message is lost, duplicated or reordered, and its delay. */
+/**
+ * The probabilities that a message is lost, duplicated or reordered, and its delay.
+ * @beta
+ */
 export interface LinkFaults {
   readonly loss: number;
   readonly duplicate: number;

@@ -28,7 +28,10 @@ import { ClockDrift, Gate, HostClock, VirtualClock } from "./virtual-clock.ts";
 /** An iteration of Node's event loop is expensive, so this many events share one. */
 const EVENTS_PER_ITERATION = 64;
 
-/** Options of `SimulatedWorld`. */
+/**
+ * Options of `SimulatedWorld`.
+ * @beta
+ */
 export interface WorldOptions {
   /** Determines all random choices. The same seed gives the same run. */
   readonly seed: number;
@@ -74,7 +77,10 @@ export interface ProcessWorld {
   readonly memoryBytes: number | undefined;
 }
 
-/** A deterministic simulation of time, network, disks and randomness. The same seed gives the same run. */
+/**
+ * A deterministic simulation of time, network, disks and randomness. The same seed gives the same run.
+ * @beta
+ */
 export class SimulatedWorld {
   readonly seed: number;
   /** @internal */
@@ -225,7 +231,10 @@ export class SimulatedWorld {
   }
 }
 
-/** What a crash does to the disk: "process" keeps everything, "power loss" loses unsynced data, and "torn write" keeps part of it. */
+/**
+ * What a crash does to the disk: "process" keeps everything, "power loss" loses unsynced data, and "torn write" keeps part of it.
+ * @beta
+ */
 export type CrashMode = "process" | "power loss" | "torn write";
 
 /**

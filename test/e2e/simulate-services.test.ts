@@ -1,16 +1,22 @@
 /** The built `simulate` runs real services from their entry files, with the test that its guide prints. */
-import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { temporaryDir } from "../support/directory.ts";
 import { ROOT, run, withPackages } from "../support/packages.ts";
-import { installed } from "../support/registry.ts";
+import { installed, nodeOf } from "../support/registry.ts";
 import { withOwnSeeds } from "../support/simulation.ts";
 
 withOwnSeeds();
 vi.setConfig({ testTimeout: 600_000 });
 
-const GUIDE = /```js\n\/\/ server\.test\.js\n([\s\S]*?)```/.exec(readFileSync("docs/guide/testing.md", "utf8"))![1]!;
+/** The code block of the guide that begins with this file name. */
+function guideFile(name: string): string {
+  const blocks = readFileSync("docs/guide/testing.md", "utf8").split("```");
+  return blocks.find((block) => block.startsWith(`js\n// ${name}\n`))!.slice("js\n".length);
+}
+
+const GUIDE = guideFile("server.test.js");
 const FENCE = ".if(isOwner()).then(write)";
 
 /** Returns what the guide's test prints for this server: the traces, or the failure. */
@@ -94,13 +100,54 @@ const FRAMEWORKS = [
   },
 ];
 
-test.for(FRAMEWORKS)("both hold with $name", { tags: ["nightly"] }, async ({ packages, code }, { skip }) => {
-  const tools = await installed(...packages);
-  if (tools === undefined) return skip("needs the framework from npm's registry");
+/** A project with quorate, and with the packages that are installed in `tools`. */
+function dirWith(tools: string): string {
   const outer = temporaryDir();
   symlinkSync(join(tools, "node_modules"), join(outer, "node_modules"));
   const dir = join(outer, "service");
   withPackages(dir, "quorate");
+  return dir;
+}
+
+test.for(FRAMEWORKS)("both hold with $name", { tags: ["nightly"] }, async ({ packages, code }, { skip }) => {
+  const tools = await installed(...packages);
+  if (tools === undefined) return skip("needs the framework from npm's registry");
+  const dir = dirWith(tools);
   await expectPass(dir, DEPOSIT + code);
   await expectFailureWithoutFence(dir, DEPOSIT + code);
 });
+
+test("the guide's service with SQL passes, and fails without its fence", { tags: ["nightly"] }, async ({ skip }) => {
+  const tools = await installed("@electric-sql/pglite@0.6.4", "pg@8");
+  if (tools === undefined) return skip("needs PGlite and pg from npm's registry");
+  const dir = dirWith(tools);
+  writeFileSync(join(dir, "package.json"), '{ "type": "module" }');
+  for (const name of ["db.js", "ledger.js", "ledger.test.js"]) writeFileSync(join(dir, name), guideFile(name));
+  const runTest = (): Promise<string> => run(dir, "env", `TMPDIR=${dir}`, process.execPath, "ledger.test.js");
+  expect(await runTest()).toMatch(/^simulate: 20 seeds passed[\s\S]*not judged: +requests under locks\/ada/);
+  writeFileSync(join(dir, "ledger.js"), guideFile("ledger.js").replace("AND token = $1", "AND token >= $1"));
+  await expect(runTest()).rejects.toThrow(/deposits are confirmed, but the balance is/);
+});
+
+test.for(['import { DatabaseSync as Database } from "node:sqlite";', 'import Database from "better-sqlite3";'])(
+  "an SQLite file is read, but not written: %s",
+  { tags: ["nightly"] },
+  async (code, { skip }) => {
+    const [tools, node] = [await installed("better-sqlite3@13.2.0"), await nodeOf("24.24.0")];
+    if (tools === undefined || node === undefined)
+      return skip("needs better-sqlite3 and Node.js 24 from npm's registry");
+    const dir = dirWith(tools);
+    const readOnly = code.includes("node:") ? "readOnly" : "readonly";
+    const server = `${code}
+    new Database(":memory:").exec("CREATE TABLE cache (item text)");
+    new Database("shop.db", { ${readOnly}: true }).exec("SELECT * FROM orders");
+    new Database("new.db").exec("CREATE TABLE orders (item text)");`;
+    const simulation = `${code} import { simulate } from "quorate/testing";
+    new Database("shop.db").exec("CREATE TABLE orders (item text)");
+    await simulate((sim) => sim.machine("app", "./server.mjs"), { timelineDir: "." }).catch((error) => console.log(error.message));`;
+    writeFileSync(join(dir, "server.mjs"), server);
+    writeFileSync(join(dir, "test.mjs"), simulation);
+    expect(await run(dir, node, "test.mjs")).toContain("not simulated: app opens the SQLite file new.db for writing");
+    expect(readdirSync(dir)).not.toContain("new.db");
+  },
+);

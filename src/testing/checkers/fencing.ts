@@ -1,6 +1,9 @@
 import { OK, type Verdict, violation } from "./verdict.ts";
 
-/** The period in which a holder believes that it holds the lock or the leadership. */
+/**
+ * The period in which a holder believes that it holds the lock or the leadership.
+ * @beta
+ */
 export interface Tenure {
   readonly holder: string;
   readonly fencingToken: number;
@@ -18,7 +21,10 @@ export interface Tenure {
   kept?: boolean;
 }
 
-/** An attempted write, in a transaction that is guarded by the holder's fencing token. */
+/**
+ * An attempted write, in a transaction that is guarded by the holder's fencing token.
+ * @beta
+ */
 export interface FencedWrite {
   readonly id: string;
   readonly holder: string;
@@ -27,21 +33,30 @@ export interface FencedWrite {
   outcome: "committed" | "fenced" | "rejected" | "unknown";
 }
 
-/** A fenced write that was committed to the store. */
+/**
+ * A fenced write that was committed to the store.
+ * @beta
+ */
 export interface CommittedWrite {
   readonly revision: number;
   readonly fencingToken: number;
   readonly id: string;
 }
 
-/** A period in which a holder's process was paused. `until` is Infinity while the pause lasts. */
+/**
+ * A period in which a holder's process was paused. `until` is Infinity while the pause lasts.
+ * @beta
+ */
 export interface Pause {
   readonly holder: string;
   readonly from: number;
   until: number;
 }
 
-/** The history of one lock or election. */
+/**
+ * The history of one lock or election.
+ * @beta
+ */
 export interface Contention {
   readonly tenures: readonly Tenure[];
   readonly writes: readonly FencedWrite[];
@@ -55,6 +70,8 @@ export interface Contention {
 /**
  * Checks three guarantees of a lock or an election. Fenced writes take effect in the order of their fencing tokens.
  * There is one holder at a time (mutual exclusion). A holder learns in time that it has lost its session.
+ *
+ * @beta
  */
 export function checkFencing(contention: Contention): Readonly<Record<string, Verdict>> {
   return {

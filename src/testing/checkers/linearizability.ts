@@ -27,7 +27,10 @@ import { agrees, INITIAL, type ModelResult, type ModelState, sameKeyValue, state
 import { type Kind, type Known, OrderFacts, push } from "./order-facts.ts";
 import { OK, type Verdict, violation } from "./verdict.ts";
 
-/** Options of `checkLinearizability()`. */
+/**
+ * Options of `checkLinearizability()`.
+ * @beta
+ */
 export interface LinearizabilityOptions {
   /** After this many states the search gives up and returns "unknown". Default 500,000. */
   readonly maxStates?: number;
@@ -66,6 +69,8 @@ const GAPS_MAX = 1_000_000;
  * Checks that a history is linearizable: searches for an order of the operations that explains every response. Each
  * operation must take effect between its invocation and its response. The order may omit writes with an unknown
  * outcome. Returns "unknown" if the search takes too many steps.
+ *
+ * @beta
  */
 export function checkLinearizability(operations: readonly Operation[], options: LinearizabilityOptions = {}): Verdict {
   const maxStates = options.maxStates ?? 500_000;

@@ -5,7 +5,10 @@
 import { describeOperation, type HistoryKeyValue, type HistoryOp, type Operation } from "../history.ts";
 import { OK, type Verdict, violation } from "./verdict.ts";
 
-/** The whole store, as a linearizable read returned it after all operations. */
+/**
+ * The whole store, as a linearizable read returned it after all operations.
+ * @beta
+ */
 export interface FinalState {
   readonly revision: number;
   readonly kvs: readonly HistoryKeyValue[];
@@ -13,6 +16,8 @@ export interface FinalState {
 
 /**
  * Checks that no acknowledged write is lost: at the end, each key must have its last acknowledged value or a later one.
+ *
+ * @beta
  */
 export function checkLostWrites(operations: readonly Operation[], final: FinalState): Verdict {
   interface LastWrite {

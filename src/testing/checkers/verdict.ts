@@ -1,6 +1,8 @@
 /**
  * The result of a checker. "unknown" means that the checker gave up at a limit, which the message names. That also
  * fails a run.
+ *
+ * @beta
  */
 export type Verdict =
   | { readonly verdict: "ok" }

@@ -151,7 +151,7 @@ export class Aim {
   /** `ttlMs` is the longest TTL that the programs have used so far. */
   at(opportunity: Opportunity, ttlMs: number): Fault | undefined {
     if (opportunity.atMs > this.#untilMs) return undefined;
-    return this.#atSite(opportunity, ttlMs) ?? this.#pauseOfHolder(opportunity, ttlMs);
+    return this.#pauseOfHolder(opportunity, ttlMs) ?? this.#atSite(opportunity, ttlMs);
   }
 
   #pauseOfHolder(opportunity: Opportunity, ttlMs: number): Fault | undefined {

@@ -22,8 +22,6 @@ export interface Step {
 const PAUSES_MAX = 2;
 /** Fewer steps than this pass before a pause. It is small, because a program may hold the lock only once. */
 const STEPS_MAX = 5;
-/** A pause that is due waits this long for a step at which another machine wants the lock. */
-const PATIENCE_MS = 3_000;
 
 export class HolderPauses {
   readonly #random: RandomSource;
@@ -32,7 +30,8 @@ export class HolderPauses {
   #fromMs = 0;
   /** How many steps pass before the next pause is due. */
   #steps: number;
-  #dueAtMs: number | undefined;
+  /** From this time on, any step will do. Other faults may have made steps rare. */
+  #waitsUntilMs: number | undefined;
   /** The tenure of the last step, and how many tenures have taken a step. */
   #tenure: Tenure | undefined;
   #tenures = 0;
@@ -54,16 +53,16 @@ export class HolderPauses {
     if (isFirstStep && this.#hasSeveralSteps && moment !== "before write") return undefined;
     if (this.#left === 0 || atMs < this.#fromMs || lock.tenure.lost !== undefined || !allowsTakeover())
       return undefined;
-    if (this.#steps-- > 0) return undefined;
+    this.#waitsUntilMs ??= atMs + ttlMs;
     // If all callers wait for the holder, nobody takes over. But the first tenure may be the only one.
-    this.#dueAtMs ??= atMs;
-    if (!lock.isContended && this.#tenures > 1 && atMs < this.#dueAtMs + PATIENCE_MS) return undefined;
+    const isGoodStep = this.#steps-- <= 0 && (lock.isContended || this.#tenures === 1);
+    if (!isGoodStep && (this.#tenures === 1 || atMs < this.#waitsUntilMs)) return undefined;
     // The next holders need time for several writes, or the stale one may undo nothing.
     const durationMs = ttlMs + 1_000 * randomInt(this.#random, 5, 8);
     this.#left -= 1;
     this.#fromMs = atMs + durationMs;
     this.#steps = randomInt(this.#random, 0, STEPS_MAX - 1);
-    this.#dueAtMs = undefined;
+    this.#waitsUntilMs = undefined;
     return durationMs;
   }
 }

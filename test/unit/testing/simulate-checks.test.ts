@@ -1,6 +1,7 @@
 /** The built-in checks of `simulate`: what they report, what they must not report, and how a failure is told. */
 import { readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
+import { createServer } from "node:http";
 import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test, vi } from "vitest";
@@ -135,6 +136,39 @@ describe("an unfenced write", () => {
       );
     await lateDelete(false);
     expect(await failureOf(lateDelete(true))).toMatchObject({ check: "unfencedWrite" });
+  });
+
+  test("a lock is listed as not judged if it guards a point, an HTTP request or nothing that a check sees", async () => {
+    const [run] = await simulate(
+      (sim) => {
+        sim.machine("db", () => createServer((_, response) => response.end()).listen(80));
+        sim.machines("app", 2, async ({ client, name }) => {
+          await withLock(client, "http", () => fetch("http://db"));
+          await withLock(client, "point", () => sim.point("db.set"));
+          await withLock(client, "memory", () => sleep(10));
+          await withLock(client, "store", () => client.put("key", name));
+        });
+      },
+      { ...ONCE, faults: [] },
+    );
+    expect(run!.coverage.unfencedWrite).toEqual({
+      "requests under http": expect.stringContaining("no check sees"),
+      "requests under point": expect.stringContaining("no check sees"),
+      "writes under memory": expect.stringContaining("write no key"),
+      key: true,
+    });
+  });
+
+  test("is found by random faults, although the start-up code has written many folders", async () => {
+    const program: Program = async ({ client, name, signal }) => {
+      for (const folder of ["config", "schema", "servers"]) await client.put(`${folder}/${name}`, "");
+      for (; !signal.aborted; await sleep(1_000))
+        await withLock(client, "lock", () => client.put("report", `${name} ${performance.now()}`));
+    };
+    // These seeds are quiet once the start-up code has got the faults of their focus, which is no pause.
+    const options = { ...ONCE, seeds: [3, 23, 43, 6, 26, 46], durationMs: 30_000 };
+    const failure = await failureOf(simulate((sim) => sim.machines("app", 3, program), options));
+    expect(failure.check).toBe("unfencedWrite");
   });
 
   test("is not reported if the check is off", async () => {

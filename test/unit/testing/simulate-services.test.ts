@@ -282,8 +282,11 @@ describe("an entry file", () => {
     ["promisify(require('node:zlib').gzip)('a')", /gzip|asyncBufferWrapper/],
   ])("an error about the thread pool names the call and its line: %s", async (call, name) => {
     // The machine is busy until the real work has finished.
-    const { result } = run(`const { promisify } = require("node:util"); setInterval(() => {}, 1);
-      ${call}.then(() => setTimeout(() => {}));`, { durationMs: 60_000 });
+    const { result } = run(
+      `const { promisify } = require("node:util"); setInterval(() => {}, 1);
+      ${call}.then(() => setTimeout(() => {}));`,
+      { durationMs: 60_000 },
+    );
     const [headline] = (await failureOf(result)).message.split("\n");
     expect(headline).toMatch(/thread pool, with \S+ at .*main\.cjs:2\)$/);
     expect(headline).toMatch(name);
