@@ -12,8 +12,8 @@ export interface AimOptions {
   readonly seed: number;
   readonly random: RandomSource;
   readonly kinds: readonly Fault["kind"][];
-  /** No fault begins after this time. */
-  readonly untilMs: number;
+  /** How long the programs run. */
+  readonly durationMs: number;
 }
 
 /** A moment that a program has reached. */
@@ -30,12 +30,14 @@ export interface Opportunity {
   readonly watches: boolean;
   /** Whether the machine embeds a member, and a fault is holding up another member. */
   readonly risksQuorum: boolean;
-  /** Whether faults are holding up all other machines that run the program. */
-  arePeersHeldUp(): boolean;
+  /** Whether all faults so far have ended. */
+  readonly isCalm: boolean;
   /** The timeout of the call, if the moment belongs to a call of the store. */
   readonly timeoutMs: number | undefined;
 }
 
+/** Faults begin only in this first part of the run, except for the pause of a lock. */
+const FAULTY_SHARE = 2 / 3;
 const FAULTS_MAX = 16;
 
 /**
@@ -95,6 +97,7 @@ const FOCUS_FIRST_MS = 3_000;
 export class Aim {
   readonly #random: RandomSource;
   readonly #kinds: readonly Fault["kind"][];
+  readonly #durationMs: number;
   readonly #untilMs: number;
   /** The expected number of aimed faults in the whole run, and at the first visits of sites. */
   readonly #steady: number;
@@ -110,7 +113,9 @@ export class Aim {
   #focused = 0;
   #faults = 0;
 
-  constructor({ seed, random, kinds, untilMs }: AimOptions) {
+  constructor({ seed, random, kinds, durationMs }: AimOptions) {
+    const untilMs = durationMs * FAULTY_SHARE;
+    this.#durationMs = durationMs;
     this.#random = random;
     this.#untilMs = untilMs;
     this.#isQuiet = (seed - 1) % 20 < QUIET_SEEDS;
@@ -150,7 +155,6 @@ export class Aim {
 
   /** `ttlMs` is the longest TTL that the programs have used so far. */
   at(opportunity: Opportunity, ttlMs: number): Fault | undefined {
-    if (opportunity.atMs > this.#untilMs) return undefined;
     return this.#pauseOfHolder(opportunity, ttlMs) ?? this.#atSite(opportunity, ttlMs);
   }
 
@@ -160,8 +164,10 @@ export class Aim {
     const name = `${group} ${withoutIds(lock.tenure.name)} ${lock.isCause}`;
     const pauses = this.#locks.get(name) ?? new HolderPauses(this.#seed, this.#random);
     this.#locks.set(name, pauses);
-    const allowsTakeover = (): boolean => !opportunity.risksQuorum && !opportunity.arePeersHeldUp();
-    const durationMs = pauses.before({ lock, moment, atMs, allowsTakeover }, ttlMs);
+    // Other faults would keep the other machines from taking over. If they have filled the time, a quiet run goes on.
+    const untilMs = this.#isQuiet ? this.#durationMs : this.#untilMs;
+    const allowsPause = opportunity.isCalm && atMs <= untilMs;
+    const durationMs = pauses.before({ tenure: lock.tenure, moment, atMs, allowsPause }, ttlMs);
     if (durationMs === undefined) return undefined;
     const fault: Fault = { kind: "pause", machines: [machine], atMs: Math.floor(atMs), on: moment };
     // With the whole key, the fault still finds its step when shrinking has changed the timing.
@@ -171,7 +177,7 @@ export class Aim {
 
   #atSite(opportunity: Opportunity, ttlMs: number): Fault | undefined {
     const { group, moment, key, lock, atMs } = opportunity;
-    if (this.#faults >= FAULTS_MAX) return undefined;
+    if (atMs > this.#untilMs || this.#faults >= FAULTS_MAX) return undefined;
     const name = `${group} ${moment} ${withoutIds(folderOf(key))} ${lock !== undefined}`;
     const site = this.#sites.get(name) ?? { visits: 0, lastMs: atMs, chances: FOCUSED_VISITS };
     this.#sites.set(name, site);

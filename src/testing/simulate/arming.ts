@@ -25,8 +25,6 @@ export interface ArmingOptions {
   ttlMs(): number;
 }
 
-/** Random faults begin only in this first part of the run. */
-const FAULTY_SHARE = 2 / 3;
 /** If a fault strikes the leader of the members, leases last this much longer, because its successor renews them. */
 const FAILOVER_MS = 3_000;
 
@@ -48,7 +46,7 @@ export class ArmedFaults {
       const names = (isExposed: boolean): string[] =>
         machines.filter(({ faults = true }) => faults === isExposed).map(({ name }) => name);
       const exposedMembers = members.filter((name) => !names(false).includes(name));
-      this.#aim = new Aim({ seed, random: world.random("faults"), kinds, untilMs: durationMs * FAULTY_SHARE });
+      this.#aim = new Aim({ seed, random: world.random("faults"), kinds, durationMs });
       faults = this.#aim.timed(names(true), exposedMembers, options.ttlMs());
     }
     this.#waiting = faults.filter((fault) => momentOf(fault) !== undefined && canStrike(fault.kind, momentOf(fault)));
@@ -91,7 +89,7 @@ export class ArmedFaults {
   }
 
   #aimed(aim: Aim, process: Process, moment: Trigger, key: string, timeoutMs: number | undefined): Fault | undefined {
-    const { journal, injector, members, machines } = this.#options;
+    const { journal, injector, members } = this.#options;
     const { name, group, isSpared } = process.identity;
     const atMs = journal.now();
     // A schedule has whole milliseconds. So it can name only the first such moment in a millisecond.
@@ -110,10 +108,7 @@ export class ArmedFaults {
       readsClock: process.readsClock,
       watches: process.watches,
       risksQuorum: hasMember && injector.holdsUp(members),
-      arePeersHeldUp(): boolean {
-        const peers = machines.filter((each) => each.group === group && each.name !== name);
-        return peers.length > 0 && peers.every((peer) => injector.holdsUp([peer.name]));
-      },
+      isCalm: atMs >= injector.endsAtMs,
     };
     return aim.at(opportunity, this.#options.ttlMs() + (hasMember ? FAILOVER_MS : 0));
   }

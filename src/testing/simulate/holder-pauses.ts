@@ -4,7 +4,7 @@
  */
 import { type RandomSource, randomInt } from "../../base/prng.ts";
 import type { Moment, Trigger } from "./faults.ts";
-import type { HeldLock, Tenure } from "./journal.ts";
+import type { Tenure } from "./journal.ts";
 
 /** A pause at these moments comes after any check of the lock's signal, and before the step takes effect. */
 export function isStep(moment: Trigger): moment is Moment {
@@ -12,57 +12,51 @@ export function isStep(moment: Trigger): moment is Moment {
 }
 
 export interface Step {
-  readonly lock: HeldLock;
+  readonly tenure: Tenure;
   readonly moment: Moment;
   readonly atMs: number;
-  /** False if other faults keep all other machines from taking over. */
-  allowsTakeover(): boolean;
+  readonly allowsPause: boolean;
 }
 
-const PAUSES_MAX = 2;
+const PAUSES_MAX = 3;
+/** A stale write may undo nothing unless other holders have taken this many steps during the pause. */
+const TAKEOVER_STEPS = 4;
 /** Fewer steps than this pass before a pause. It is small, because a program may hold the lock only once. */
-const STEPS_MAX = 5;
+const SKIPPED_STEPS = 5;
 
 export class HolderPauses {
   readonly #random: RandomSource;
-  #left = PAUSES_MAX;
-  /** When the last pause ends. */
-  #fromMs = 0;
-  /** How many steps pass before the next pause is due. */
-  #steps: number;
-  /** From this time on, any step will do. Other faults may have made steps rare. */
-  #waitsUntilMs: number | undefined;
-  /** The tenure of the last step, and how many tenures have taken a step. */
+  #pauses = 0;
+  /** When the last pause ends, and how many steps other holders have taken during it. */
+  #last = { endsAtMs: 0, steps: 0 };
+  /** How many steps pass before the next pause. */
+  #skips: number;
+  /** The tenure of the last step. */
   #tenure: Tenure | undefined;
-  #tenures = 0;
   #hasSeveralSteps = false;
 
   /** The seeds take turns, so that each of the first steps gets a pause. */
   constructor(seed: number, random: RandomSource) {
     this.#random = random;
-    this.#steps = seed % STEPS_MAX;
+    this.#skips = seed % SKIPPED_STEPS;
   }
 
   /** Returns for how many milliseconds the holder pauses before this step, if it does. */
-  before({ lock, moment, atMs, allowsTakeover }: Step, ttlMs: number): number | undefined {
-    const isFirstStep = lock.tenure !== this.#tenure;
-    this.#tenure = lock.tenure;
-    if (isFirstStep) this.#tenures += 1;
-    else this.#hasSeveralSteps = true;
+  before({ tenure, moment, atMs, allowsPause }: Step, ttlMs: number): number | undefined {
+    const isFirstStep = tenure !== this.#tenure;
+    this.#tenure = tenure;
+    this.#hasSeveralSteps ||= !isFirstStep;
+    if (atMs < this.#last.endsAtMs) this.#last.steps += 1;
+    // One pause with a takeover is enough for a run.
+    if (this.#last.steps >= TAKEOVER_STEPS || this.#pauses === PAUSES_MAX) return undefined;
+    if (!allowsPause || tenure.lost !== undefined) return undefined;
     // The first of several queries is mostly a read. After a pause before it, the holder would still read what is new.
     if (isFirstStep && this.#hasSeveralSteps && moment !== "before write") return undefined;
-    if (this.#left === 0 || atMs < this.#fromMs || lock.tenure.lost !== undefined || !allowsTakeover())
-      return undefined;
-    this.#waitsUntilMs ??= atMs + ttlMs;
-    // If all callers wait for the holder, nobody takes over. But the first tenure may be the only one.
-    const isGoodStep = this.#steps-- <= 0 && (lock.isContended || this.#tenures === 1);
-    if (!isGoodStep && (this.#tenures === 1 || atMs < this.#waitsUntilMs)) return undefined;
-    // The next holders need time for several writes, or the stale one may undo nothing.
+    if (this.#skips-- > 0) return undefined;
     const durationMs = ttlMs + 1_000 * randomInt(this.#random, 5, 8);
-    this.#left -= 1;
-    this.#fromMs = atMs + durationMs;
-    this.#steps = randomInt(this.#random, 0, STEPS_MAX - 1);
-    this.#waitsUntilMs = undefined;
+    this.#pauses += 1;
+    this.#last = { endsAtMs: atMs + durationMs, steps: 0 };
+    this.#skips = randomInt(this.#random, 0, SKIPPED_STEPS - 1);
     return durationMs;
   }
 }

@@ -63,8 +63,6 @@ export interface HeldLock {
   readonly tenure: Tenure;
   /** False if another task of the process takes the step. */
   readonly isCause: boolean;
-  /** Whether another machine has asked for the lock after this one. */
-  readonly isContended: boolean;
 }
 
 /** A fault that has struck. */

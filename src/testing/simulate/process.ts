@@ -38,11 +38,8 @@ import {
 export interface ProcessOwner {
   readonly world: SimulatedWorld;
   readonly journal: Journal;
-  /**
-   * The prefixes of the lock queues, each with the machine that has entered it last. Requests for these keys come from
-   * quorate, not from the application.
-   */
-  readonly queues: Map<string, string>;
+  /** The prefixes of the lock queues. Requests for these keys come from quorate, not from the application. */
+  readonly queues: Set<string>;
   /** Opens a client over the simulated network. */
   connect(process: Process, options: ConnectionOptions): Promise<Client>;
   /** What `listen` and `http.request` do on a machine. */
@@ -164,9 +161,7 @@ export class Process implements SandboxHost {
   /** The lock whose code is running. Otherwise the newest one, because any task may rely on a lock of its process. */
   get heldLock(): HeldLock | undefined {
     const tenure = this.tenures.find((each) => each === this.#cause) ?? this.tenures.at(-1);
-    if (tenure === undefined) return undefined;
-    const isContended = this.owner.queues.get(queueOf(toByteString(tenure.key))) !== this.name;
-    return { tenure, isCause: tenure === this.#cause, isContended };
+    return tenure && { tenure, isCause: tenure === this.#cause };
   }
 
   /** Runs code of the application in a new event, unless the process has stopped by then. */
@@ -519,7 +514,7 @@ export class Process implements SandboxHost {
   #isForLock(request: Request, ops: readonly KeyOp[]): boolean {
     const entered =
       request.kind === "txn" || request.kind === "enqueue" ? ops.flatMap((op) => queueEnteredBy(op) ?? []) : [];
-    for (const queue of entered) this.owner.queues.set(queue, this.name);
+    for (const queue of entered) this.owner.queues.add(queue);
     for (const op of entered.length > 0 ? ops : [])
       if (op.kind === "put" && (permitsOf(op.value) ?? 1) > 1) this.#sharedKeys.add(toByteString(op.key));
     if (entered.length === 0 && !ops.every(({ key }) => this.#isInQueue(toByteString(key)))) return false;
@@ -533,7 +528,7 @@ export class Process implements SandboxHost {
   }
 
   #isInQueue(key: string): boolean {
-    return this.owner.queues.has(queueOf(key));
+    return this.owner.queues.has(key.replace(/[0-9a-f]*$/, ""));
   }
 
   #watch(watch: Watch, given: string | Uint8Array, prefix: Uint8Array | undefined): Watch {
@@ -598,9 +593,6 @@ export class Process implements SandboxHost {
     });
   }
 }
-
-/** The key of a holder or a waiter ends with the id of its lease. */
-const queueOf = (key: string): string => key.replace(/[0-9a-f]*$/, "");
 
 interface Limits {
   readonly timeoutMs: number;

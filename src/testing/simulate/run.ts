@@ -89,7 +89,7 @@ const FIRST_PID = 5_000_000;
 export class Run implements ProcessOwner, HttpOwner {
   readonly world: SimulatedWorld;
   readonly journal: Journal = new Journal(() => this.world.clock.now() - this.#startedAt);
-  readonly queues: ProcessOwner["queues"] = new Map();
+  readonly queues: Set<string> = new Set();
   readonly leased: ProcessOwner["leased"] = new Map();
   readonly declared: Declarations = new Declarations();
   /** The names of the members. */

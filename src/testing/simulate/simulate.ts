@@ -38,8 +38,8 @@ export interface SimulateOptions {
    */
   readonly seeds?: number | readonly number[] | undefined;
   /**
-   * How long the programs run, in simulated milliseconds. Default 60,000. Random faults begin in the first two thirds.
-   * If a fault ends late, the run is extended, so that the programs can recover.
+   * How long the programs run, in simulated milliseconds. Default 60,000. Random faults begin in the first two thirds,
+   * except for a pause of a lock's holder. If a fault ends late, the run is extended, so that the programs can recover.
    */
   readonly durationMs?: number | undefined;
   /**

@@ -155,7 +155,7 @@ describe("an unfenced write", () => {
       "requests under http": expect.stringContaining("no check sees"),
       "requests under point": expect.stringContaining("no check sees"),
       "writes under memory": expect.stringContaining("write no key"),
-      key: true,
+      key: "no machine has lost the lock and written it",
     });
   });
 
