@@ -1,28 +1,39 @@
 /** Shrinks a failing fault schedule to the few faults that matter. */
 import { type Fault, momentOf } from "./faults.ts";
+import { isStep } from "./holder-pauses.ts";
+import type { Strike } from "./journal.ts";
 
 /** A limit in runs, not in time, so that every computer prints the same story. */
 const RUNS_MAX = 80;
+/** A pause before a step is also tried before this many of the following steps. */
+const LATER_STEPS = 3;
+
+interface Attempt {
+  readonly faults: readonly Fault[];
+  readonly journal: { readonly strikes: readonly Strike[] };
+}
 
 /**
- * `attempt` runs a schedule, and returns the run if it fails in the same way. `peers` are the machines that run the
- * same program as a given one. `suspects` are the faults to try first.
+ * `attempt` runs a schedule, and `failsAlike` says whether that run fails in the same way. `peers` are the machines that
+ * run the same program as a given one. `suspects` are the faults to try first.
  */
-export async function shrink<R extends { readonly faults: readonly Fault[] }>(
+export async function shrink<R extends Attempt>(
   failed: R,
-  attempt: (faults: readonly Fault[]) => Promise<R | undefined>,
+  attempt: (faults: readonly Fault[]) => Promise<R>,
+  failsAlike: (run: R) => boolean,
   peers: (machine: string) => readonly string[],
   suspects: readonly Fault[],
 ): Promise<R> {
   let best = failed;
-  const tried = new Set<string>();
+  /** The schedules that have run, each with the time at which its first fault has struck. */
+  const tried = new Map<string, number | undefined>();
   const improve = async (candidates: readonly (readonly Fault[])[]): Promise<boolean> => {
     for (const faults of candidates) {
       const id = JSON.stringify(faults);
       if (faults.length >= best.faults.length || tried.has(id) || tried.size >= RUNS_MAX) continue;
-      tried.add(id);
       const run = await attempt(faults);
-      if (run === undefined) continue;
+      tried.set(id, run.journal.strikes[0]?.began.atMs);
+      if (!failsAlike(run)) continue;
       best = run;
       return true;
     }
@@ -37,6 +48,16 @@ export async function shrink<R extends { readonly faults: readonly Fault[] }>(
 
   const singles = [...suspects.map((fault) => [onAny(fault)]), ...alone(atOnce), ...alone(onAny)];
   if (await improve([[], ...singles])) return best;
+  // All queries of a database may look alike. Without the other faults, a pause then strikes before the first one.
+  const pauses = best.faults.filter(({ kind, on }) => kind === "pause" && on !== undefined && isStep(on));
+  for (let pause of pauses.map(onAny).reverse()) {
+    for (let i = 0; i < LATER_STEPS; i++) {
+      const struckAtMs = tried.get(JSON.stringify([pause]));
+      if (struckAtMs === undefined) break;
+      pause = { ...pause, atMs: Math.floor(struckAtMs) + 1 };
+      if (await improve([[pause]])) return best;
+    }
+  }
   // Delta debugging. Later faults go first, because without them the run up to that point stays the same.
   for (let size = best.faults.length >> 1; size >= 1; size >>= 1) {
     for (let end = best.faults.length; end > 0; end = Math.min(end - size, best.faults.length)) {

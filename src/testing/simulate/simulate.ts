@@ -263,16 +263,14 @@ class Search {
     const { seed, startTime, declared, journal } = run;
     const peers = (name: string): string[] =>
       declared.machines.filter(({ group }) => group === groupOf(run, name)).map((each) => each.name);
-    const failsAlike = async (faults: readonly Fault[]): Promise<Run | undefined> => {
-      const next = await this.#attempt(seed, { startTime, faults });
-      return next.journal.problems[0]?.check === problem.check && !next.needsHistory ? next : undefined;
-    };
+    const attempt = (faults: readonly Fault[]): Promise<Run> => this.#attempt(seed, { startTime, faults });
+    const failsAlike = (next: Run): boolean => next.journal.problems[0]?.check === problem.check && !next.needsHistory;
     // The latest faults on the machine that has gone wrong.
     const last = problem.entries?.at(-1);
     const suspects = journal.strikes.filter(
       (each) => last && each.machines.includes(last.machine) && each.began.atMs <= last.atMs,
     );
-    return shrink(run, failsAlike, peers, suspects.map(({ fault }) => fault).reverse());
+    return shrink(run, attempt, failsAlike, peers, suspects.map(({ fault }) => fault).reverse());
   }
 
   /** Fails if the programs do not get to their work. Faults may cause that too, so a run without faults decides. */

@@ -8,8 +8,8 @@ withOwnSeeds();
 
 test.each(BUGS)(
   "$name is found and shrunk, and its correction survives the same faults",
-  async ({ scenario, check }) => {
-    const options = { members: 1, durationMs: 20_000, quiet: true, checks: { determinism: false } };
+  async ({ scenario, check, durationMs = 20_000 }) => {
+    const options = { members: 1, durationMs, quiet: true, checks: { determinism: false } };
     const failure = await failureOf(simulate((sim) => scenario(sim, false), options));
     expect(failure.check).toBe(check);
     expect(failure.faults.length).toBeLessThanOrEqual(3);

@@ -11,6 +11,8 @@ export interface Bug {
   readonly name: string;
   /** What reports the bug. */
   readonly check: SimulationFailure["check"];
+  /** For the short form of the test, if 20 simulated seconds are too few. */
+  readonly durationMs?: number;
   scenario(sim: Simulation, isFixed: boolean): void;
 }
 
@@ -61,6 +63,7 @@ export const BUGS: readonly Bug[] = [
   {
     name: "a stale write to a database, in a service that runs queries at its start",
     check: "finally",
+    durationMs: 40_000,
     scenario(sim, isFixed) {
       const confirmed: number[] = [];
       sim.machine("db", serveRow, { faults: false });
