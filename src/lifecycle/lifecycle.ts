@@ -31,7 +31,7 @@ import { Links, type RecoveryRequest } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
 import { MemberHost, type Metrics } from "./member-host.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
-import { nextReadiness, type Readiness, waitingState } from "./readiness.ts";
+import { nextReadiness, type Readiness, waitingState, warnAfterMs } from "./readiness.ts";
 import { objectionToBootstrap } from "./recovery.ts";
 import { type Standing, standingOf } from "./request-rules.ts";
 import { Requests } from "./requests.ts";
@@ -59,8 +59,6 @@ export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
 }
 
 const TICK_MS = 250;
-/** A reason is logged when the replica has not been ready for this long. */
-const WARN_AFTER_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
 
@@ -415,7 +413,8 @@ export class Lifecycle implements Stage {
     if (state.isReady || isEnding) this.#notReady = undefined;
     else this.#notReady ??= { since: clock.now() };
     const notReady = this.#notReady;
-    if (notReady !== undefined && clock.now() - notReady.since >= WARN_AFTER_MS && state.reason !== notReady.logged) {
+    const isDue = notReady !== undefined && clock.now() - notReady.since >= warnAfterMs(state.reason);
+    if (isDue && state.reason !== notReady.logged) {
       notReady.logged = state.reason;
       log.warn({ reason: state.reason }, NOT_READY);
     }

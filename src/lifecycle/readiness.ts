@@ -21,6 +21,14 @@ export interface Readiness {
   readonly state: ReplicaState;
 }
 
+const ADDING_VOTERS = "the new cluster is adding its voters";
+const JOINING = "joining the cluster";
+
+/** When a replica that is not ready logs the reason. A healthy start may take a while to copy the data. */
+export function warnAfterMs(reason: string | undefined): number {
+  return reason === JOINING || reason === ADDING_VOTERS ? 20_000 : 5_000;
+}
+
 /** The state of a replica that knows no cluster. */
 export function waitingState(name: string, id: MemberId, reason: string): ReplicaState {
   return {
@@ -118,8 +126,8 @@ function whyNotReady(
   if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(situation, search);
   if (plan?.stalled.includes(id)) return "this voter does not keep up with the log: its disk may hang";
-  if (holdsClients) return "the new cluster is adding its voters";
-  return hasSettled && (voter === undefined || voter.cluster !== undefined) ? undefined : "joining the cluster";
+  if (holdsClients) return ADDING_VOTERS;
+  return hasSettled && (voter === undefined || voter.cluster !== undefined) ? undefined : JOINING;
 }
 
 /** Whether the replica has asked the backup target, and cannot go on by itself now. */

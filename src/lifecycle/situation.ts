@@ -179,8 +179,8 @@ function ownViewOf(input: Input, peers: readonly Report[], isSuperseded: boolean
   if (member?.cluster === undefined || member.phase === "stopped") return undefined;
   const { leader, conf, plan, position } = member;
   const otherClusters = reports.flatMap(({ view, cluster, name }) => {
-    // Sealed data serves nobody.
-    const mayServe = view !== undefined && view.position?.isSealed !== true;
+    // Sealed data serves nobody. An earlier generation stops as soon as it has this replica's report.
+    const mayServe = view !== undefined && view.position?.isSealed !== true && !supersedes(member.cluster, cluster);
     return mayServe && cluster !== undefined && !isSameCluster(cluster, member.cluster)
       ? [{ name, clusterId: cluster.id }]
       : [];

@@ -677,3 +677,38 @@ describe("a stop of all replicas", () => {
     expect([backupsOf(rig)[0]!.isSealed, replicas.failures]).toEqual([true, []]);
   });
 });
+
+describe("a healthy start", () => {
+  test("reports no second cluster if a replica of the last generation returns without the seal", async () => {
+    const rig = await started(71, THREE, withBackup());
+    const late = THREE.find((host) => host !== rig.replicas.leader)!;
+    const others = THREE.filter((host) => host !== late);
+    rig.replicas.kill(late);
+    await closeAll(rig, 25_000);
+    await rig.start(others);
+    await rig.ready(15_000);
+    // The late replica runs its member before it meets the others, and before the target responds.
+    const heal = partition(rig, [late], others);
+    rig.world.backupTarget.fault = "hanging";
+    await rig.start([late]);
+    await rig.until(() => rig.stateOf(late).role === "voter", 3_000);
+    heal();
+    for (const host of others) rig.world.network.delay(host, late, 100);
+    await rig.until(() => rig.stateOf(late).role !== "voter", 15_000);
+    rig.world.backupTarget.fault = undefined;
+    await whole(rig, 30_000);
+    expect(rig.warnings.filter((line) => line.includes("second cluster"))).toEqual([]);
+  });
+
+  test("logs no warning while a replica copies the data, unless that takes long", async () => {
+    const rig = await started(72, THREE, withBackup());
+    const warnings = () => rig.warnings.filter((line) => line.startsWith("d: this replica is not ready"));
+    await rig.start(["d"]);
+    await rig.until(() => rig.replicas.get("d").autopilot.member !== undefined, 2_000);
+    rig.world.host("d").disk.stall(true);
+    await rig.world.runFor(15_000);
+    expect([rig.stateOf("d").reason, warnings()]).toEqual(["joining the cluster", []]);
+    await rig.world.runFor(10_000);
+    expect(warnings()).toEqual(["d: this replica is not ready joining the cluster"]);
+  });
+});
