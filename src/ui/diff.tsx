@@ -4,10 +4,17 @@ import { useEffect, useState } from "preact/hooks";
 import { pluralize } from "./text.ts";
 
 const DIFF_TIMEOUT_MS = 25;
+/** Texts with at most this many characters together need no timeout, which a busy machine would exceed by chance. */
+const SMALL_CHARS = 2_000;
 /** The limits for the number of hunks shown, and for the characters of each. */
 const [MAX_HUNKS, MAX_HUNK_CHARS] = [30, 2_000];
 
 type Parts = readonly ChangeObject<string>[];
+
+function diffOf(before: string, after: string): Parts | "too much" {
+  if (before.length + after.length <= SMALL_CHARS) return diffLines(before, after);
+  return diffLines(before, after, { timeout: DIFF_TIMEOUT_MS }) ?? "too much";
+}
 
 function useDiff(
   before: () => string,
@@ -17,11 +24,7 @@ function useDiff(
   const [parts, setParts] = useState<Parts | "too much">();
   useEffect(() => {
     // Pretty-printing a value of a megabyte takes as long as the diff.
-    const steps = [
-      before,
-      after,
-      () => setParts(diffLines(before(), after(), { timeout: DIFF_TIMEOUT_MS }) ?? "too much"),
-    ];
+    const steps = [before, after, () => setParts(diffOf(before(), after()))];
     let timer: ReturnType<typeof setTimeout>;
     const next = (): void => {
       steps.shift()!();

@@ -851,6 +851,15 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await issue.getByText(`quorate status --endpoints ${endpoints}`).waitFor();
   });
 
+  test("the diff of a small value is shown, however slow the browser is", async () => {
+    const { node, client } = await member();
+    for (const value of ["red", "blue"]) await client.put("color", value);
+    const slowClock = "const now = Date.now; let calls = 0; Date.now = () => now() + 100 * calls++;";
+    const page = await open(node, "keys/color", undefined, slowClock);
+    const diff = page.locator(".diff .add").or(page.getByText("too large to show"));
+    expect(await diff.first().textContent()).toBe("blue");
+  });
+
   test("advice shows code without its backticks", async () => {
     const node = await openNode({ listenPeerUrl: "ws://127.0.0.1:0" });
     await node.client().members.add(["ws://127.0.0.1:1"], { isLearner: true });
