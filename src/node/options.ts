@@ -21,8 +21,8 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   /** The data directory. Default: none. The data is then kept in memory, and is lost when the node closes. */
   readonly dir?: string | undefined;
   /**
-   * The name of this member. Default "default". With the autopilot, the default is the host name, followed by the peer
-   * port unless there are `peers`.
+   * The name of this member. Default "default". With the autopilot and a peer address, the default is the host name,
+   * followed by the peer port unless there are `peers`.
    */
   readonly name?: string | undefined;
   /**
