@@ -2280,7 +2280,7 @@ export const MUTANTS: readonly Mutant[] = [
     "uploads-to-any-target",
     "a later leader uploads the seal to a target of its own",
     { in: "requireSealedHere", find: "isSealedElsewhere(markerTime, marker)", replace: "false" },
-    "only with the target of the leader",
+    "do not get the seal from a later leader",
   ),
   generation(
     "all-bootstrap",
@@ -2321,7 +2321,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "exits-before-upload",
     "the leader exits before the seal is in the target",
-    { in: "Backups.uploadSeal", find: "this.#hasUploadedSeal", replace: "true" },
+    { in: "Backups.#hasUploadedSeal", find: "reachesSeal &&", replace: "true ||" },
     "new ones with empty disks go on",
   ),
   generation(
@@ -2900,7 +2900,7 @@ export const MUTANTS: readonly Mutant[] = [
     "seal-covers-writes",
     "the seal counts as the backup of later writes",
     { in: "Backups.#hasWritesUpTo", find: "&& changedAt === 0", replace: "" },
-    "uploads the first write",
+    "the last seal is no backup of a later write",
   ),
   restart(
     "lists-all-markers",

@@ -339,6 +339,21 @@ describe("replicas with a target each, as with a file: path that is not shared,"
     expect([await rig.get("b"), await rig.get("c")]).toEqual(["1", "1"]);
   });
 
+  test("do not get the seal from a later leader", async () => {
+    const rig = withOwnTargets(54);
+    await rig.start(THREE, { peers: listOf(THREE), autopilot: {} });
+    await isWhole(rig);
+    for (const host of THREE) void rig.replicas.close(host);
+    await rig.until(() => THREE.some((host) => isSealed(rig, host)), 5_000);
+    const leader = rig.replicas.leader!;
+    rig.targets.get(leader)!.fault = "hanging";
+    await rig.world.runFor(200);
+    rig.replicas.kill(leader);
+    await rig.world.runFor(3_000);
+    expect([...rig.targets.values()].flatMap(({ objects }) => [...objects.keys()]).join()).not.toContain("sealed");
+    expect(rig.warnings.join()).toContain("sealed with another one");
+  });
+
   test("go on after a seal only with the target of the leader that has sealed", async () => {
     const rig = withOwnTargets(53);
     const options = { peers: listOf(THREE), autopilot: {} };

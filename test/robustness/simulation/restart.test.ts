@@ -597,6 +597,17 @@ describe("a stop of all replicas", () => {
     },
   );
 
+  test("says so after a restart, because the last seal is no backup of a later write", async () => {
+    const rig = await stopped(59, ["a"]);
+    await rig.start(["a"]);
+    await rig.ready();
+    await rig.world.runFor(1_000);
+    rig.world.backupTarget.fault = "down";
+    await rig.put("a", "2");
+    await closeAll(rig, 21_000);
+    expect(rig.replicas.failures).toEqual([expect.stringContaining("BACKUP_INCOMPLETE")]);
+  });
+
   test("has no error if a backup has all writes, although the target is down", async () => {
     const rig = await started(52, ["a"], withBackup());
     await rig.world.runFor(2 * INTERVAL_MS);
