@@ -5,7 +5,6 @@ import { type Contents, isEmpty, newestUpload } from "../backup/catalog.ts";
 import { type Moment, parseMoment } from "../backup/moment.ts";
 import { nameOf, type Position } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
-import { StoreError } from "../base/errors.ts";
 import { clusterId, memberId } from "../base/ids.ts";
 import { check, text } from "../base/validate.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
@@ -32,8 +31,6 @@ const RETRY_MS = 250;
 const LATE_UPLOAD_MS = 2_000;
 /** Before it goes back, a leader waits this long until the target has its writes. */
 const CATCH_UP_MS = 30_000;
-/** A leader merges log objects while it reads them to go back. An object that it has merged stays much longer. */
-const GO_BACK_ATTEMPTS = 3;
 
 /** What `recover` needs of a replica. */
 export interface RecoveringReplica {
@@ -115,14 +112,7 @@ async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: 
   const mustSeal = isLeader(situation);
   if (mustSeal) await uploadUpTo(replica, to);
   else await requireSilence(replica, contents, request.hasAskedLeader === true);
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await foundAt(replica, to, { ...request, generation }, mustSeal);
-    } catch (error) {
-      const mayBeMerged = mustSeal && StoreError.is(error, "UNAVAILABLE") && error.outcome !== "unknown";
-      if (!mayBeMerged || attempt === GO_BACK_ATTEMPTS) throw error;
-    }
-  }
+  return foundAt(replica, to, { ...request, generation }, mustSeal);
 }
 
 async function foundAt(

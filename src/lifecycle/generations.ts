@@ -31,6 +31,8 @@ export interface Founding {
   readonly recovery?: { readonly revision: number; readonly lockDelayMs: number } | undefined;
   /** The newest upload, if it is newer than the source, and no chain reaches it. */
   readonly unreachable?: Position | undefined;
+  /** The operator has chosen the source, with a moment. */
+  readonly isPast?: boolean | undefined;
   /** The founder leads a cluster that goes back in time. It seals that, and uploads the seal, before it claims the marker. */
   readonly mustSeal?: boolean | undefined;
 }
@@ -171,7 +173,7 @@ export function recoveryOf(remains: Remains, wallNow: number, lockDelayMs: numbe
   const recovery = { revision: revisionAbove(highest("revision"), wallNow), lockDelayMs };
   const wanted = past === undefined ? unusable : unusable.filter((each) => isUpTo(each, past.to));
   const unreachable = source && wanted.find((each) => newestFirst(each, source.position) < 0);
-  return { id, generation: highest("generation") + 1, source, recovery, unreachable };
+  return { id, generation: highest("generation") + 1, source, recovery, unreachable, isPast: past !== undefined };
 }
 
 /** A cluster that goes back serves until its seal. If it has reached the planned revision by then, fencing tokens would repeat. */
@@ -180,15 +182,19 @@ export function isOvertaken({ recovery }: Pick<Founding, "recovery">, sealedRevi
 }
 
 /** The plan, for the operator. */
-export function describe({ generation, source, recovery, unreachable }: Founding): Omit<Recovery, "corrupt"> {
+export function describe(founding: Founding): Omit<Recovery, "corrupt"> {
+  const { generation, source, recovery, unreachable, isPast = false } = founding;
   const result = { generation, revision: recovery!.revision };
   if (source === undefined) return { ...result, source: undefined, mayLose: "everything: no copy of the data is left" };
   const { replica, position } = source;
   const time = position.time === 0 ? undefined : position.time;
   const losses = [];
-  if (!position.isSealed)
-    losses.push(replica ? `writes that had not reached ${replica.name}` : "all writes after the backup");
-  if (position.generation < generation - 1) losses.push(`all writes after generation ${position.generation}`);
+  if (isPast) losses.push(`all writes after revision ${position.revision}`);
+  else {
+    if (!position.isSealed)
+      losses.push(replica ? `writes that had not reached ${replica.name}` : "all writes after the backup");
+    if (position.generation < generation - 1) losses.push(`all writes after generation ${position.generation}`);
+  }
   // A replica's log may have more than its revision says.
   if (replica === undefined && unreachable !== undefined && unreachable.revision > position.revision) {
     const revisions = `${position.revision + 1} to ${unreachable.revision}`;

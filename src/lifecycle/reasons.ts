@@ -24,6 +24,9 @@ export function endedReason(situation: Situation, search: Search): string {
     return `a later generation has replaced this one, and none of its members responds${adviceOf(situation, search)}`;
   }
   if (target === undefined) return `the data is sealed: set the option backup again, or ${config.advice.unseal}`;
+  const waiting = "the data is sealed: waiting for the next generation";
+  // The leader has sealed to go back in time, and a follower's last read of the target may be very old.
+  if (situation.reports.some(({ isGoingBack }) => isGoingBack)) return waiting;
   if (target.value === undefined || target.failure !== undefined)
     return `the data is sealed: ${waitingForTarget(target.failure)}`;
   const sealed = state.kind === "sealed" ? state : undefined;
@@ -36,7 +39,7 @@ export function endedReason(situation: Situation, search: Search): string {
   if (isSealedElsewhere(sealed?.markerTime ?? 0, target.value.marker)) {
     return `the data was sealed with another backup target. Give all replicas that one, or ${config.advice.recover}`;
   }
-  return `the data is sealed: waiting for the next generation${adviceOf(situation, search)}`;
+  return waiting + adviceOf(situation, search);
 }
 
 /** For a replica that knows no leader. */
@@ -79,12 +82,20 @@ export function objectionOfTarget(situation: Situation, advises: boolean): strin
   }
   const text = "the backup target belongs to a cluster that has not stopped cleanly, or still runs";
   const empty = "To start empty instead, use a new backup URL";
-  return advises ? `${text}. If its voters are lost, ${config.advice.recover}. ${empty}` : text;
+  return advises && !seesFounder(situation)
+    ? `${text}. If its voters are lost, ${config.advice.recover}. ${empty}`
+    : text;
 }
 
 function adviceOf(situation: Situation, search: Search): string {
   if (isAlive(situation)) return ". The cluster still uploads backups, so look for a network partition";
-  return turnsOver(search, situation) > 0 ? `. If their data is lost, ${situation.config.advice.recover}` : "";
+  const advises = turnsOver(search, situation) > 0 && !seesFounder(situation);
+  return advises ? `. If their data is lost, ${situation.config.advice.recover}` : "";
+}
+
+/** With a large store, a founder takes long. `recover` would refuse meanwhile. */
+function seesFounder({ reports }: Situation): boolean {
+  return reports.some(({ isFounding }) => isFounding);
 }
 
 /** A recovery would then lose acknowledged writes. */

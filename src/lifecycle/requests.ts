@@ -192,7 +192,7 @@ export class Requests {
     this.#tried = id;
     if (winner !== claim) return;
     void this.#answer(id, claim, async () => {
-      if (step === "refuse") throw refusal(HAS_QUORUM);
+      if (step === "refuse") throw refusal(`${HAS_QUORUM}. To go back in time, add --to`);
       const { generation, options } = request;
       this.#o.log.info({ generation, ...options }, "carrying out a request to recover, from the backup target");
       return this.#o.recover({ ...options, generation, hasAskedLeader: own.kind !== "leader" });

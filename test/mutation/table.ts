@@ -2831,13 +2831,6 @@ export const MUTANTS: readonly Mutant[] = [
     "going-back",
   ),
   pilot(
-    "back-after-merge",
-    "going back fails because the leader has merged log objects",
-    { in: "goBack", find: "attempt === GO_BACK_ATTEMPTS", replace: "true" },
-    "merges the chosen objects",
-    "going-back",
-  ),
-  pilot(
     "recovers-beside-uploads",
     "recover does not watch the target for uploads",
     { in: "requireSilence", find: "founder.uploads?.arrivedAt !== undefined", replace: "false" },

@@ -67,6 +67,7 @@ describe("a healthy cluster", () => {
     const good = await makeMistake(rig, "a");
     const back = await command(rig, good);
     expect(back).toMatchObject({ source: { revision: good }, generation: 2, undoRevision: good + 1 });
+    expect(back.mayLose).toBe(`all writes after revision ${good}`);
     await rig.ready(15_000);
     for (const host of hosts) expect(await rig.get(host)).toBe("good");
     const { revision } = (await rig.put("a", "later")).header;
@@ -97,13 +98,24 @@ describe("a healthy cluster", () => {
     const good = await makeMistake(rig, "a");
     hook.current = (method, name) =>
       method === "put" && name.includes("sealed") ? sleep(rig.world.clock, 4_000) : undefined;
-    expect(await callOn(rig, followersOf(rig)[0]!, good)).toMatchObject({ generation: 2 });
+    expect(await callOn(rig, followersOf(rig)[0]!, good).catch(String)).toMatchObject({ generation: 2 });
     await rig.ready(15_000);
     for (const host of THREE) expect(await rig.get(host)).toBe("good");
   });
 
+  test("advises no recovery while its leader is slow to upload the seal", async () => {
+    const { rig, hook } = await hooked(11, THREE);
+    const good = await makeMistake(rig, "a");
+    hook.current = (method, name) =>
+      method === "put" && name.includes("sealed") ? sleep(rig.world.clock, 15_000) : undefined;
+    const going = call(rig, "a", good);
+    const advises = () => THREE.some((host) => /quorate recover/.test(rig.stateOf(host).reason ?? ""));
+    expect(await rig.world.until(advises, 14_000)).toBe(false);
+    expect(await rig.world.settle(going)).toMatchObject({ generation: 2 });
+  });
+
   test("serves while its leader copies, and can undo the loss of these writes too", async () => {
-    const { rig, hook } = await hooked(4, ["a"]);
+    const { rig, hook } = await hooked(4, ["a"], 3_600_000);
     const good = await makeMistake(rig, "a");
     await rig.world.runFor(2 * INTERVAL_MS);
     let isCopying = false;
@@ -113,6 +125,7 @@ describe("a healthy cluster", () => {
     });
     const going = call(rig, "a", good);
     await rig.until(() => isCopying, 5_000);
+    // The interval is long, so only the seal uploads this.
     await rig.put("a", "meanwhile");
     expect(rig.stateOf("a").isReady).toBe(true);
     await expect(callOn(rig, "a", good)).rejects.toThrow("a is founding the next generation");
@@ -174,7 +187,7 @@ describe("a healthy cluster", () => {
     });
   });
 
-  test("tries again if its leader merges the chosen objects while it reads them", async () => {
+  test("goes back although its leader merges the chosen objects while it reads them", async () => {
     const { rig, hook } = await hooked(9, ["a"], 100);
     await rig.world.runFor(1_000);
     const good = await makeMistake(rig, "a");
