@@ -150,12 +150,13 @@ function mayClaim({ config, exit, reports, target, claimFailure }: Situation): b
 
 /** Why a replica should give its founding up, if it has not sent its claim yet. */
 export function objectionToFounding(founding: Founding, situation: Situation): string | undefined {
-  const { config, exit, member, reports, successor } = situation;
+  const { config, exit, reports, successor, isOver } = situation;
   if (exit?.kind === "close") return `${config.name} is closing`;
   const hasWon = ({ cluster }: Report): boolean =>
     cluster?.id === founding.id && cluster.generation === founding.generation;
   if (successor !== undefined || reports.some(hasWon)) return "another replica has founded the generation";
-  if (founding.mustSeal === true) return isLeader(situation) || member?.position.isSealed ? undefined : NEW_LEADER;
+  // A follower may apply the seal before the leader does.
+  if (founding.mustSeal === true) return isOver || isLeader(situation) ? undefined : NEW_LEADER;
   return founding.recovery === undefined ? undefined : objectionToRecovery(situation);
 }
 

@@ -103,6 +103,18 @@ describe("a healthy cluster", () => {
     for (const host of THREE) expect(await rig.get(host)).toBe("good");
   });
 
+  test("goes back although its followers apply the seal before the leader does", async () => {
+    const { rig, hook } = await hooked(12, THREE);
+    const good = await makeMistake(rig, "a");
+    const { disk } = rig.world.host(rig.replicas.leader!);
+    hook.current = (_, name) => {
+      if (name !== "writable") return undefined;
+      disk.stall(true);
+      rig.world.clock.after(500, () => disk.stall(false));
+    };
+    expect(await callOn(rig, "a", good).catch(String)).toMatchObject({ generation: 2 });
+  });
+
   test("advises no recovery while its leader is slow to upload the seal", async () => {
     const { rig, hook } = await hooked(11, THREE);
     const good = await makeMistake(rig, "a");
@@ -125,10 +137,10 @@ describe("a healthy cluster", () => {
     });
     const going = call(rig, "a", good);
     await rig.until(() => isCopying, 5_000);
+    await expect(callOn(rig, "a", good)).rejects.toThrow("a is founding the next generation");
     // The interval is long, so only the seal uploads this.
     await rig.put("a", "meanwhile");
     expect(rig.stateOf("a").isReady).toBe(true);
-    await expect(callOn(rig, "a", good)).rejects.toThrow("a is founding the next generation");
     const { undoRevision } = await rig.world.settle(going);
     expect(await rig.get("a")).toBe("good");
     await callOn(rig, "a", undoRevision!);
