@@ -210,11 +210,7 @@ function canAll(comparison: Comparison, contender: Contender, title: string, cas
 }
 
 /** Runs the load once without measuring, so that the JIT has compiled the code as in a long-running server. */
-export async function warmUp(
-  { scratch, sizes }: Comparison,
-  { contender, cluster }: Running,
-  load: Load,
-): Promise<void> {
+async function warmUp({ scratch, sizes }: Comparison, { contender, cluster }: Running, load: Load): Promise<void> {
   await runLoad(scratch, contender, cluster, { seconds: sizes.seconds, warmup: sizes.warmup, ...load });
 }
 
