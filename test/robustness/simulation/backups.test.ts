@@ -156,6 +156,7 @@ describe.each(["missing", "corrupt"])("with an object of the chain that is %s,",
     damage();
     await rig.close("a");
     await rig.start(["x"]);
+    await rig.ready(5_000);
     expect([await rig.get("x"), rig.replicas.failures]).toEqual(["4", []]);
   });
 
