@@ -40,7 +40,7 @@ const (
 const pollInterval = 50 * time.Millisecond
 
 // How many revisions the traffic must write before the faults, and after them.
-const progressRevisions = 200
+const progressRevisions = 100
 
 var traffics = map[string]traffic.Traffic{"etcd": traffic.EtcdPutDeleteLease, "kubernetes": traffic.Kubernetes}
 
@@ -118,7 +118,8 @@ func record(logger *zap.Logger, chosen traffic.Traffic, endpoints []string, duri
 
 	var running sync.WaitGroup
 	finish := make(chan struct{})
-	profile := traffic.KeyValueHigh
+	// etcd uses this rate for deletions and leases too. More concurrent requests make the linearizability check much slower.
+	profile := traffic.KeyValueMedium
 	limiter := rate.NewLimiter(rate.Limit(profile.MaximalQPS), profile.BurstableQPS)
 	keys, storage := traffic.NewKeyStore(10, "key"), traffic.NewKubernetesStorage()
 	check(traffic.SimulateKeyValueTraffic(ctx, &running, &profile, endpoints, callers, chosen, traffic.RunTrafficLoopParam{
