@@ -130,7 +130,7 @@ func record(logger *zap.Logger, chosen traffic.Traffic, endpoints []string, duri
 	check(traffic.SimulateWatchTraffic(ctx, &running, &traffic.WatchDefault, endpoints, callers, chosen, traffic.RunWatchLoopParam{
 		QPSLimiter: limiter, KeyStore: keys, Storage: storage, Finish: finish, Config: traffic.WatchDefault, Logger: logger,
 	}))
-	check(traffic.SimulateCompactionTraffic(ctx, &running, &traffic.CompactionDefault, endpoints, callers, chosen, traffic.RunCompactLoopParam{
+	check(traffic.SimulateCompactionTraffic(ctx, &running, &traffic.CompactionDefault, endpoints, callers, restarting{chosen}, traffic.RunCompactLoopParam{
 		Period: traffic.CompactionDefault.Period, Finish: finish,
 	}))
 
@@ -147,6 +147,21 @@ func record(logger *zap.Logger, chosen traffic.Traffic, endpoints []string, duri
 	lastRevision <- report.OperationsMaxRevision(reports)
 	check(<-watched)
 	return slices.Concat(reports, watchers.Reports())
+}
+
+// The suite's compaction loop expects that its member does not lag, but our faults make members lag. So the loop may have
+// to begin again.
+type restarting struct{ traffic.Traffic }
+
+func (r restarting) RunCompactLoop(ctx context.Context, caller *client.RecordingClient, param traffic.RunCompactLoopParam) {
+	defer func() {
+		if reason := recover(); reason == "invalid argument to Int63n" {
+			r.RunCompactLoop(ctx, caller, param)
+		} else if reason != nil {
+			panic(reason)
+		}
+	}()
+	r.Traffic.RunCompactLoop(ctx, caller, param)
 }
 
 // awaitProgress waits for more writes of the traffic. So the validators have something to check even on a busy machine.
