@@ -3163,14 +3163,14 @@ export const MUTANTS: readonly Mutant[] = [
     "restores-later-state",
     "a moment restores to the end of its log object",
     { in: "Catalog.#positionIn", find: "!isUpTo(entry, to)", replace: "false" },
-    "each moment restores",
+    "had .seed [1-4].$",
     "backup-history",
   ),
   pilot(
     "replays-overlap",
     "a restore applies the entries of overlapping objects twice",
     { in: "Catalog.#entries", find: "index > after &&", replace: "" },
-    "each moment restores",
+    "had .seed [1-4].$",
     "backup-history",
   ),
   backup(
