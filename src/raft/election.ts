@@ -43,6 +43,20 @@ export function tick(core: CoreState): void {
   }
 }
 
+/** How many ticks from now the first one comes that does more than count, unless there is other input. At least 1. */
+export function ticksUntilDue(core: CoreState): number {
+  if (core.role !== "leader") return Math.max(1, core.electionTimeout - core.electionElapsed);
+  if (core.leadTransferee !== undefined || isReadRoundPartial(core)) return 1;
+  const { electionTicks, heartbeatTicks } = core.config;
+  const isAlone = core.peers.length === 1 && core.removedAt === 0;
+  return Math.min(electionTicks - core.electionElapsed, isAlone ? Infinity : heartbeatTicks - core.heartbeatElapsed);
+}
+
+/** A read round first goes to only some members. One of them may be down, so the next tick broadcasts it. */
+function isReadRoundPartial(core: CoreState): boolean {
+  return core.reads.round.length > 0 && core.broadcastRound < core.reads.newest && core.removedAt === 0;
+}
+
 function tickLeader(core: CoreState): void {
   const { electionTicks, heartbeatTicks } = core.config;
   if (core.leadTransferee !== undefined) {
@@ -58,9 +72,7 @@ function tickLeader(core: CoreState): void {
     if (!checkQuorum(core)) return;
   }
   core.heartbeatElapsed += 1;
-  // A read round first goes to only some members. One of them may be down, so broadcast at the next tick.
-  const overdue = core.reads.round.length > 0 && core.broadcastRound < core.reads.newest && core.removedAt === 0;
-  if (core.heartbeatElapsed >= heartbeatTicks || overdue) broadcastHeartbeat(core);
+  if (core.heartbeatElapsed >= heartbeatTicks || isReadRoundPartial(core)) broadcastHeartbeat(core);
 }
 
 /**

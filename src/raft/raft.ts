@@ -19,6 +19,7 @@ import {
   isSticky,
   maybeWin,
   tick,
+  ticksUntilDue,
 } from "./election.ts";
 import type { Entry, EntryId, EntryKind } from "./entry.ts";
 import { ENTRY_OVERHEAD, entryBytes } from "./log.ts";
@@ -99,6 +100,14 @@ export class Raft {
   /** Call this once per tick of the host's clock. */
   tick(): void {
     tick(this.#core);
+  }
+
+  /**
+   * The ticks before this one only count. So the host may sleep until then, if it makes up for the ticks that have passed
+   * before any other input. At least 1.
+   */
+  get ticksUntilDue(): number {
+    return ticksUntilDue(this.#core);
   }
 
   /** `from` is the authenticated sender. A message that no correct member would send is dropped (J7). */

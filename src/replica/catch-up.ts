@@ -57,7 +57,10 @@ export class CatchUp {
       // Accept no other snapshot before the switch to this one is durable.
       installing: () => this.incoming !== undefined,
       applied,
-      onContact: (from) => raft.leaderContact(from),
+      onContact: (from) => {
+        driver.advanceTicks();
+        raft.leaderContact(from);
+      },
       onReceived: (from, message, received, loader) => this.#onReceived(from, message, received, loader),
     });
     if (mesh === undefined) return;
@@ -132,6 +135,7 @@ export class CatchUp {
     }
     this.incoming = { state, ...loaded };
     try {
+      driver.advanceTicks();
       raft.step(from, message);
     } catch (error) {
       onFailure(error);

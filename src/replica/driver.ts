@@ -11,6 +11,9 @@
  * - n1 sends entry 4 before this entry is on its own disk. So all members write in parallel (thesis 10.2.1).
  * - B and C arrive during a write. They wait until it completes, and share one entry and one fsync (thesis 10.2.2).
  * - The commit index 4 is piggybacked on entry 5. That saves a message.
+ *
+ * While a caller waits or a write is in flight, a timer fires at every tick. Otherwise the driver sleeps until the core
+ * has something to do (decision 59).
  */
 import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
@@ -97,6 +100,8 @@ export class Driver {
   #hardState: HardState;
   soft: SoftState;
   #ticker: Timer | undefined;
+  /** How many ticks after `#lastTickAt` the ticker fires. 0 while it is not set. */
+  #sleepTicks = 0;
   /** Starts a campaign shortly after the connection to the leader closed. */
   #campaignTimer: Timer | undefined;
   #lastTickAt: number;
@@ -149,7 +154,7 @@ export class Driver {
 
   start(): void {
     this.#lastTickAt = this.#o.clock.now();
-    this.#ticker = this.#o.clock.every(this.#o.tickMs, () => this.#onTimer());
+    this.#sleep(1);
     this.wake();
   }
 
@@ -181,6 +186,20 @@ export class Driver {
     this.pump();
   };
 
+  /**
+   * Gives the core the ticks that have passed while the driver slept. Call this before an input that may reset or read a
+   * timer of the core. The tick that is due stays with the ticker, which first reads the sockets if it is late.
+   */
+  advanceTicks(): void {
+    if (this.#sleepTicks <= 1 || this.#stopped) return;
+    const { clock, tickMs, raft } = this.#o;
+    const ticks = Math.min(Math.floor((clock.now() - this.#lastTickAt) / tickMs), this.#sleepTicks - 1);
+    if (ticks <= 0) return;
+    this.#lastTickAt += ticks * tickMs;
+    this.#sleepTicks -= ticks;
+    for (let i = 0; i < ticks; i++) raft.tick();
+  }
+
   propose(proposal: Proposal): void {
     this.#outbox.push(proposal);
     this.wake(this.#callers <= 1 && this.#hasCommitted);
@@ -198,8 +217,11 @@ export class Driver {
       return;
     }
     try {
+      this.advanceTicks();
       this.#o.raft.step(from, message);
-      this.wake(this.#callers <= 1 && (message.kind === "append" || message.kind === "appendResponse"));
+      const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1;
+      const isAppend = message.kind === "append" || message.kind === "appendResponse";
+      this.wake(isIdleHeartbeat || (this.#callers <= 1 && isAppend));
     } catch (error) {
       this.#host.onFailure(error);
     }
@@ -270,6 +292,7 @@ export class Driver {
     const { raft, reads, clock, mesh } = this.#o;
     this.#pumping = true;
     try {
+      this.advanceTicks();
       for (;;) {
         if (this.soft.role !== "leader" || (hold !== "appends" && this.#isBatchReady())) this.#proposeBatch();
         const ref = reads.queued.length > 0 ? reads.begin(clock.now()) : undefined;
@@ -288,6 +311,8 @@ export class Driver {
       }
       if (hold === "updates" && raft.holdsAppends !== (this.#commitUpdateTimer !== undefined))
         this.#scheduleCommitUpdate();
+      // A later deadline leaves the ticker alone. To set it again after each heartbeat would cost more than its call.
+      if (this.#sleepTicks > 1 && this.#ticksUntilDue < this.#sleepTicks) this.#sleep(this.#ticksUntilDue);
     } catch (error) {
       this.#host.onFailure(error);
     } finally {
@@ -473,20 +498,37 @@ export class Driver {
     }
   }
 
-  #onTimer(): void {
-    if (this.#stopped) return;
-    const missed = Math.floor((this.#o.clock.now() - this.#lastTickAt) / this.#o.tickMs);
-    // After a pause of this process, messages in the sockets may show that the leader is healthy. Read them first.
-    if (missed > 2) this.#o.clock.defer(() => this.#tick());
-    else this.#tick();
+  /** A sleep is shorter than an election timeout, because `#tick` takes a longer time for a pause of this process. */
+  get #ticksUntilDue(): number {
+    const { raft, proposals, reads, electionTicks } = this.#o;
+    const isBusy = this.#writing || proposals.count > 0 || reads.count > 0;
+    return isBusy ? 1 : Math.min(raft.ticksUntilDue, electionTicks - 1);
   }
 
-  #tick(): void {
+  #sleep(ticks: number): void {
+    const { clock, tickMs } = this.#o;
+    this.#ticker?.cancel();
+    this.#sleepTicks = ticks;
+    this.#ticker = clock.after(this.#lastTickAt + ticks * tickMs - clock.now(), () => this.#onTimer());
+  }
+
+  #onTimer(): void {
+    if (this.#stopped) return;
+    // Nothing else may set the ticker, or advance the ticks, until `#tick` has run.
+    const due = this.#sleepTicks;
+    this.#sleepTicks = 0;
+    const missed = Math.floor((this.#o.clock.now() - this.#lastTickAt) / this.#o.tickMs) - due;
+    // After a pause of this process, messages in the sockets may show that the leader is healthy. Read them first.
+    if (missed >= 2) this.#o.clock.defer(() => this.#tick(due));
+    else this.#tick(due);
+  }
+
+  #tick(due: number): void {
     if (this.#stopped) return;
     const { clock, tickMs, electionTicks, raft, proposals, reads } = this.#o;
     const now = clock.now();
-    const elapsed = Math.floor((now - this.#lastTickAt) / tickMs);
-    if (elapsed <= 0) return;
+    // Rounding must not lose the tick that is due.
+    const elapsed = Math.max(due, Math.floor((now - this.#lastTickAt) / tickMs));
     this.#lastTickAt += elapsed * tickMs;
     try {
       for (let i = Math.min(elapsed, electionTicks - 1); i > 0; i--) raft.tick();
@@ -503,6 +545,7 @@ export class Driver {
     }
     if (proposals.parkedCount > 0 && this.soft.leader !== undefined) this.#retryParked();
     this.pump("updates");
+    if (!this.#stopped) this.#sleep(this.#ticksUntilDue);
   }
 
   #retryParked(): void {

@@ -327,6 +327,11 @@ export class Replica {
     return this.#parts.mesh?.connectedSince(member);
   }
 
+  /** The bytes that have arrived from another member so far. */
+  receivedBytes(member: MemberId): number {
+    return this.#parts.mesh?.receivedBytes(member) ?? 0;
+  }
+
   /** Grows while a snapshot for that member makes progress. 0 if there is none. */
   snapshotChunksOf(member: MemberId): number {
     return this.#parts.catchUp.chunksOf(member);
@@ -344,6 +349,7 @@ export class Replica {
 
   /** Starts a leadership transfer. Returns false if this member is not the leader, or if `to` is not a voter. */
   transferLeader(to: MemberId): boolean {
+    this.#parts.driver.advanceTicks();
     const isStarted = this.#parts.raft.transferLeader(to);
     if (isStarted) this.#parts.driver.wake();
     return isStarted;

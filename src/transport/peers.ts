@@ -42,7 +42,7 @@ export interface PeerMeshOptions {
   readonly otherUrls?: () => readonly string[];
   readonly allowedOrigins: readonly string[];
   readonly maxFrameBytes: number;
-  /** Milliseconds between two pings. A peer that is silent for three pings is considered down. Default 1,000. */
+  /** Milliseconds between two pings without other traffic. A peer that is silent for three is considered down. Default 1,000. */
   readonly pingMs?: number;
   /** The timeout for a handshake. Default 5,000. */
   readonly handshakeMs?: number;
@@ -120,6 +120,8 @@ const DIAL_TIMEOUT_MS = 2_000;
 const PING_MS = 1_000;
 const HANDSHAKE_MS = 5_000;
 const SILENT_TICKS = 3;
+/** Traffic replaces at most this many pings in a row, because a ping also measures the round trip. */
+const SKIPPED_PINGS_MAX = 9;
 const STALL_WINDOW_MS = 60_000;
 /**
  * The maximum number of incoming connections without proof of the secret. If one more arrives, the oldest is rejected.
@@ -170,6 +172,9 @@ interface Link {
    */
   frameBuffer: Uint8Array;
   silentTicks: number;
+  /** A message or a pong was sent since the last tick. */
+  hasSent: boolean;
+  skippedPings: number;
   readonly incomingBytes: ReceiveProgress;
 }
 
@@ -348,6 +353,11 @@ export class PeerMesh {
   /** When the connection opened, by this member's clock. Undefined if there is no connection. */
   connectedSince(id: MemberId): number | undefined {
     return this.#peers.get(id)?.link?.since;
+  }
+
+  /** The bytes that have arrived from a peer so far. */
+  receivedBytes(id: MemberId): number {
+    return this.#peers.get(id)?.receivedBytes ?? 0;
   }
 
   /**
@@ -657,6 +667,9 @@ export class PeerMesh {
       queuedBytes: 0,
       frameBuffer: EMPTY,
       silentTicks: 0,
+      hasSent: false,
+      // The first round trip is measured soon.
+      skippedPings: SKIPPED_PINGS_MAX,
       incomingBytes: new ReceiveProgress(connection),
     };
     peer.link = link;
@@ -704,8 +717,10 @@ export class PeerMesh {
     const kind = frame[MESSAGE_OVERHEAD];
     const at = view.getFloat64(MESSAGE_OVERHEAD + 1);
     const now = this.#o.clock.now();
-    if (kind === PING) link.connection.send(pingFrame(PONG, at));
-    else if (kind === OPEN_STREAM) this.#openRequestedStream(peer);
+    if (kind === PING) {
+      link.hasSent = true;
+      link.connection.send(pingFrame(PONG, at));
+    } else if (kind === OPEN_STREAM) this.#openRequestedStream(peer);
     else if (kind !== PONG) throw new RangeError(`unknown frame of kind ${kind}`);
     // Only a pong for a ping of this connection counts.
     else if (at >= link.since && at <= now) this.#o.onRoundTrip(peer.id, now - at);
@@ -748,12 +763,16 @@ export class PeerMesh {
     for (const peer of [...this.#peers.values()]) {
       const { link } = peer;
       if (link === undefined) continue;
+      // Traffic in both directions has shown each side that the other one is alive.
+      const skipsPing = link.hasSent && link.silentTicks === 0 && link.skippedPings < SKIPPED_PINGS_MAX;
+      link.hasSent = false;
+      link.skippedPings = skipsPing ? link.skippedPings + 1 : 0;
       link.silentTicks = link.incomingBytes.hasNewBytes ? 1 : link.silentTicks + 1;
       if (now - link.since > STALL_WINDOW_MS) peer.stalls = 0;
       if (link.silentTicks >= SILENT_TICKS) {
         peer.stalls += 1;
         this.#drop(peer, `nothing received for ${SILENT_TICKS * pingMs} ms`);
-      } else link.connection.send(pingFrame(PING, now));
+      } else if (!skipsPing) link.connection.send(pingFrame(PING, now));
     }
   }
 
@@ -799,6 +818,7 @@ function release(connection: Connection, reason: string): void {
 
 function sendNumbered(link: Link, messages: readonly (Uint8Array | PendingBytes)[]): void {
   link.sent += 1;
+  link.hasSent = true;
   writeCounter(link.number, 0, link.sent);
   const isFree = link.connection.bufferedBytes === 0;
   const frame = encodeFrame(messages, isFree ? link.frameBuffer : EMPTY);

@@ -5,6 +5,8 @@ import { clearImmediate, clearTimeout, now, setImmediate, setTimeout, wallNow } 
 export const MAX_TIMER_MS: number = 2 ** 31 - 1;
 /** If a callback is later than this, sockets are read first. */
 const LATE_MS = 5;
+/** A timer of this length gets one more millisecond. If it fired early, the process would have to wake up twice. */
+const LONG_MS = 50;
 
 /** A class, because each lock sets four timers, and closures would take several times the memory. */
 class NodeTimer implements Timer {
@@ -25,7 +27,7 @@ class NodeTimer implements Timer {
   }
 
   #arm(ms: number): NodeJS.Timeout {
-    return setTimeout(() => this.#fire(), Math.min(Math.ceil(ms), MAX_TIMER_MS));
+    return setTimeout(() => this.#fire(), Math.min(Math.ceil(ms) + (ms >= LONG_MS ? 1 : 0), MAX_TIMER_MS));
   }
 
   #fire(): void {

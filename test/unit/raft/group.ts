@@ -229,7 +229,16 @@ export class Group {
   }
 
   tick(n: number | MemberId, count = 1): void {
-    for (let i = 0; i < count; i++) this.act(n, (raft) => raft.tick());
+    for (let i = 0; i < count; i++) this.act(n, (raft) => this.#tick(this.node(n), raft));
+  }
+
+  /** A host sleeps through the ticks before the one that is due. So these must change nothing that it can see. */
+  #tick(node: SimNode, raft: Raft): void {
+    const due = raft.ticksUntilDue;
+    if (due < 1) throw new Error(`${node.id}: a tick is due in ${due} ticks`);
+    raft.tick();
+    if (due === 1) return;
+    if (raft.ticksUntilDue !== due - 1) throw new Error(`${node.id}: a tick that was not due has reset a timer`);
   }
 
   /** Sends the messages that a member has held back. */

@@ -276,3 +276,55 @@ describe("a commit update", () => {
     expect(waits).toBeLessThan(10);
   });
 });
+
+describe("a driver that sleeps", () => {
+  const heartbeat = { kind: "heartbeat", term: term(1), commit: logIndex(0), readRound: 0 } as const;
+
+  test.each([130, 555, 970, 990, 2_345])(
+    "campaigns one election timeout after a last heartbeat at %d ms",
+    async (ms) => {
+      const member = await ReplicaFixture.open(3);
+      member.driver.start();
+      for (const waitMs of [ms % 100, ...Array.from({ length: ms / 100 }, () => 100)]) {
+        await member.world.runFor(waitMs);
+        member.hear(heartbeat);
+      }
+      // The first tick is not a whole one.
+      await member.world.runFor(979);
+      expect(member.sentOfKind("requestPreVote")).toEqual([]);
+      await member.world.runFor(22);
+      expect(member.sentOfKind("requestPreVote")).toHaveLength(2);
+    },
+  );
+
+  test("does not count a pause of its process as a whole election timeout", async () => {
+    const member = await ReplicaFixture.open(3);
+    member.driver.start();
+    await member.world.runFor(300);
+    member.hear(heartbeat);
+    await member.world.runFor(10);
+    member.world.host("n1").pause();
+    await member.world.runFor(5_000);
+    member.world.host("n1").resume();
+    await member.world.runFor(1);
+    expect(member.sentOfKind("requestPreVote")).toEqual([]);
+  });
+
+  test("sends a heartbeat every five ticks", async () => {
+    const member = await ReplicaFixture.open(3);
+    await member.leadOthers();
+    await member.world.runFor(850);
+    expect(member.sentOfKind("heartbeat")).toHaveLength(2 * 8);
+  });
+
+  test("wakes up for the deadline of a read", async () => {
+    const member = await ReplicaFixture.open(3);
+    member.driver.start();
+    await member.world.runFor(100);
+    const { clock } = member.world;
+    const deadline = clock.now() + 200;
+    const read = member.reads.wait(deadline).catch(() => clock.now());
+    member.driver.wake();
+    expect(await member.world.settle(read)).toBeLessThanOrEqual(deadline + 100);
+  });
+});

@@ -635,11 +635,25 @@ describe("PeerMesh: lost connections", () => {
     expect([one.ups(two), two.ups(one)]).toEqual([1, 1]);
   });
 
+  test("messages in both directions replace nine of ten pings", async () => {
+    const meshWorld = new MeshWorld();
+    const { one, two } = await meshWorld.connected();
+    for (let i = 0; i < 60; i++) {
+      for (const [from, to] of [[one, two] as const, [two, one] as const]) {
+        from.say(to, "alive");
+        from.mesh.flush();
+      }
+      await meshWorld.run(500);
+    }
+    expect([one.roundTrips.length, two.roundTrips.length, one.ups(two)]).toEqual([3, 3, 1]);
+  });
+
   test("round trips are measured", async () => {
     const meshWorld = new MeshWorld();
     const { one, two } = await meshWorld.connected();
     meshWorld.world.network.delay("m1", "m2", 100);
-    await meshWorld.run(5_000);
+    // The pings of one side replace most of the other side's.
+    await meshWorld.run(35_000);
     expect(one.roundTrips.length).toBeGreaterThanOrEqual(4);
     expect(one.roundTrips.every((ms) => ms > 100 && ms < 110)).toBe(true);
     expect(two.roundTrips.length).toBeGreaterThanOrEqual(3);
