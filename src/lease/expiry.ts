@@ -76,6 +76,13 @@ export class Expiry {
     return this.#revoking.size;
   }
 
+  /** When `due` or `checkpointsDue` has work next. Infinity if no lease has a timer. */
+  get nextDueAt(): number {
+    const oldest = this.#checkpointList.newer;
+    const checkpointAt = oldest === this.#checkpointList ? Infinity : oldest.touchedAt + this.#checkpointIntervalMs;
+    return Math.min(this.#heap[0]?.deadline ?? Infinity, checkpointAt);
+  }
+
   /**
    * Call this when the member has become the leader. Each lease gets the remaining TTL of its checkpoint, or its full
    * TTL. Then call `adopt` until it returns true.

@@ -34,8 +34,10 @@ import type { Replica } from "../../replica/replica.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
-/** How often deadlines are checked, and so how late a lease may expire in a healthy cluster. */
+/** The shortest time between two checks of the deadlines, and so how late a lease may expire in a healthy cluster. */
 const ROUND_MS = 250;
+/** The read that confirms the leadership may wait for many entries that are not applied yet. */
+const CONFIRM_TIMEOUT_MS = 10_000;
 /** The maximum number of revokes in flight. This bounds memory. */
 const REVOKES_MAX = 256;
 /** The maximum number of leases in one checkpoint entry, as in etcd. */
@@ -75,8 +77,11 @@ export class LeaseExpirer implements ReplicaObserver {
    */
   #term: Term | undefined;
   #lessor: Lessor | undefined;
-  #timer: Timer | undefined;
-  #lastRoundAt = 0;
+  /** Undefined while no lease has a deadline here. */
+  #nextRound: { readonly at: number; readonly timer: Timer } | undefined;
+  #lastRoundAt = -Infinity;
+  /** The last round up to which this member had run without a pause, since a quorum confirmed its leadership. */
+  #confirmedAt = -Infinity;
   /** Callers that wait for a revoke: until it is applied or lost, or until this member loses leadership. */
   readonly #revokeWaiters = new Map<Lease, Set<() => void>>();
   readonly #clearing = new Map<Lease, Clearing>();
@@ -96,13 +101,10 @@ export class LeaseExpirer implements ReplicaObserver {
 
   start(): void {
     this.onSnapshotInstalled(this.#o.replica.machine);
-    this.#lastRoundAt = this.#o.clock.now();
-    this.#timer = this.#o.clock.every(ROUND_MS, () => this.#round());
   }
 
   stop(): void {
     this.#stopped = true;
-    this.#timer?.cancel();
     for (const end of [...this.#waits]) end(new StoreError("STOPPED"));
     this.#demote();
   }
@@ -116,7 +118,10 @@ export class LeaseExpirer implements ReplicaObserver {
     if (this.#lessor !== undefined) this.#lessor.observer = undefined;
     this.#lessor = machine.lessor;
     this.#lessor.observer = {
-      granted: (lease) => this.#expiry.granted(lease, this.#o.clock.now()),
+      granted: (lease) => {
+        this.#expiry.granted(lease, this.#o.clock.now());
+        this.#scheduleRound();
+      },
       revoked: (lease) => {
         this.#expiry.revoked(lease);
         this.#wakeRevokeWaiters(lease);
@@ -337,22 +342,41 @@ export class LeaseExpirer implements ReplicaObserver {
     return !this.#stopped && this.#term === term && soft.role === "leader" && soft.term === term;
   }
 
-  #round(): void {
+  /** Sleeps until the next deadline. Call this whenever that may have become earlier. */
+  #scheduleRound(): void {
+    const { clock } = this.#o;
+    const term = this.#term;
+    const at = Math.max(this.#expiry.nextDueAt, this.#lastRoundAt + ROUND_MS);
+    if (term === undefined || at >= (this.#nextRound?.at ?? Infinity)) return;
+    this.#nextRound?.timer.cancel();
+    const timer = clock.after(Math.max(0, at - clock.now()), () => {
+      this.#nextRound = undefined;
+      this.#round(term);
+      this.#scheduleRound();
+    });
+    this.#nextRound = { at, timer };
+  }
+
+  #round(term: Term): void {
     const { clock, heartbeatIntervalMs, replica } = this.#o;
     const now = clock.now();
-    const late = now - this.#lastRoundAt > ROUND_MS + 3 * heartbeatIntervalMs;
+    // Keep-alives have moved the deadline.
+    if (this.#expiry.nextDueAt > now) return;
     this.#lastRoundAt = now;
-    const term = this.#term;
-    if (term === undefined) return;
-    if (!late) {
+    const propose = (): void => {
+      this.#confirmedAt = Math.max(this.#confirmedAt, now);
       this.#propose(term);
+    };
+    const late = now - this.#confirmedAt > ROUND_MS + 3 * heartbeatIntervalMs;
+    if (!late) {
+      propose();
       return;
     }
-    // This process was paused, so another member may be the leader, and keep-alives may be waiting in the sockets. A
-    // completed linearizable read proves that this member is still the leader. By then it has also received the
-    // keep-alives.
-    replica.linearizable(now + 2 * ROUND_MS).then(
-      () => this.#propose(term),
+    // This process was paused, or has slept and would not have noticed a pause. So another member may be the leader, and
+    // keep-alives may be waiting in the sockets. A completed linearizable read proves that this member is still the
+    // leader. By then it has also received the keep-alives.
+    replica.linearizable(now + CONFIRM_TIMEOUT_MS).then(
+      propose,
       () => {}, // The next round retries.
     );
   }
@@ -376,6 +400,9 @@ export class LeaseExpirer implements ReplicaObserver {
     } catch (error) {
       if (!this.#isPrimary(term) || !StoreError.is(error) || error.outcome !== "rejected") return;
       this.#expiry.revokeRejected(lease);
+      // A retry at once would be rejected again.
+      this.#lastRoundAt = this.#o.clock.now();
+      this.#scheduleRound();
       this.#wakeRevokeWaiters(lease);
       return;
     }
@@ -417,14 +444,17 @@ export class LeaseExpirer implements ReplicaObserver {
   }
 
   #adopt(term: Term): void {
-    if (this.#term !== term || this.#expiry.adopt(LEASES_PER_ITERATION)) return;
-    this.#o.clock.defer(() => this.#adopt(term));
+    if (this.#term !== term) return;
+    if (!this.#expiry.adopt(LEASES_PER_ITERATION)) this.#o.clock.defer(() => this.#adopt(term));
+    this.#scheduleRound();
   }
 
   #demote(): void {
     if (this.#term === undefined) return;
     this.#term = undefined;
     this.#expiry.demote();
+    this.#nextRound?.timer.cancel();
+    this.#nextRound = undefined;
     this.#clearing.clear();
     for (const lease of [...this.#revokeWaiters.keys()]) this.#wakeRevokeWaiters(lease);
   }

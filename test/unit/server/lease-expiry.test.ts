@@ -153,17 +153,44 @@ describe("expiry", () => {
     await rig.run(1_000);
     rig.readsAtOnce = false;
     rig.stalledMs = 60_000;
-    await rig.run(300);
+    // Until its timer fires.
+    await rig.run(4_000);
     expect([rig.proposed.length, rig.reads.length]).toEqual([0, 1]);
     // The keep-alive that waited in the socket is handled first.
     const alive = rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
     await rig.run(0);
     for (const read of rig.reads) read.resolve();
+    rig.readsAtOnce = true;
     expect(await rig.world.settle(alive)).toMatchObject({ ttl: 5 });
     await rig.run(4_000);
     expect(rig.proposed).toEqual([]);
     await rig.run(1_500);
     expect(rig.proposed.length).toBe(1);
+  });
+
+  test("after a sleep, revokes nothing until its leadership is confirmed, although its timer is not late", async () => {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    rig.readsAtOnce = false;
+    rig.grant(1, 5);
+    await rig.run(5_000);
+    expect([rig.proposed.length, rig.reads.length]).toEqual([0, 1]);
+    rig.reads[0]!.reject(new StoreError("TIMEOUT"));
+    await rig.run(1_000);
+    expect(rig.proposed).toEqual([]);
+    rig.reads.at(-1)!.resolve();
+    await rig.run(0);
+    expect(rig.proposed.length).toBe(1);
+  });
+
+  test("wakes up earlier for a new lease with a shorter TTL", async () => {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    rig.grant(1, 60);
+    await rig.run(1_000);
+    rig.member.apply({ kind: "leaseGrant", id: ID, ttl: 2 });
+    await rig.run(2_001);
+    expect(rig.proposed.map(({ command }) => command)).toEqual([{ kind: "leaseRevoke", id: ID, term: term(1) }]);
   });
 
   test("proposes nothing after losing leadership", async () => {
