@@ -3,13 +3,11 @@
  * embedding applications never need it. Metrics such as garbage collections are collected only from then on.
  */
 import { statfs } from "node:fs/promises";
-import { monitorEventLoopDelay } from "node:perf_hooks";
+import { EventLoopDelay } from "../platform/node/event-loop-delay.ts";
 import { descriptorLimit, openDescriptors } from "../platform/node/fd-limit.ts";
 import { startedAt } from "../platform/node/real-time.ts";
 import { MetricsSink, type ProcessStats } from "../server/metrics/histograms.ts";
 import type { ProcessMetrics } from "./process-metrics.ts";
-
-const RESOLUTION_MS = 20;
 
 export interface NodeMetricsOptions {
   /** Returns when the member's certificates expire, as Unix time in milliseconds. */
@@ -20,7 +18,8 @@ export interface NodeMetricsOptions {
 
 export class NodeMetrics extends MetricsSink {
   readonly #o: NodeMetricsOptions;
-  readonly #delay = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
+  readonly #delay = new EventLoopDelay();
+  readonly #takeDelays = this.#delay.reader();
   /** Stats that are slow to read. They are refreshed after each sample, for the next one. */
   #system = { openFds: 0, diskFreeBytes: 0, diskBytes: 0 };
   #isRefreshing = false;
@@ -29,7 +28,6 @@ export class NodeMetrics extends MetricsSink {
   constructor(options: NodeMetricsOptions = {}) {
     super();
     this.#o = options;
-    this.#delay.enable();
     void this.#refreshSystemStats();
   }
 
@@ -38,18 +36,18 @@ export class NodeMetrics extends MetricsSink {
     const { user, system } = process.cpuUsage();
     const limit = descriptorLimit();
     const { clients = 0, peers = 0 } = expiresAt?.() ?? {};
+    const delays = this.#takeDelays();
     const stats = {
       cpuMs: (user + system) / 1_000,
       memoryBytes: process.memoryUsage.rss(),
       ...this.#system,
       maxFds: limit === Infinity ? 0 : limit,
-      eventLoopDelayP99Us: lagUs(this.#delay.percentile(99)),
-      eventLoopDelayMaxUs: lagUs(this.#delay.max),
+      eventLoopDelayP99Us: delays.percentile(99) * 1_000,
+      eventLoopDelayMaxUs: delays.max * 1_000,
       startedAt,
       clientCertificateExpiresAt: clients,
       peerCertificateExpiresAt: peers,
     };
-    this.#delay.reset();
     void this.#refreshSystemStats();
     return stats;
   }
@@ -64,22 +62,21 @@ export class NodeMetrics extends MetricsSink {
   }
 
   override async render(stats: () => string): Promise<string> {
-    this.#processMetrics ??= import("./process-metrics.ts").then(({ ProcessMetrics }) => new ProcessMetrics());
+    this.#processMetrics ??= import("./process-metrics.ts").then(
+      ({ ProcessMetrics }) => new ProcessMetrics(this.#delay.reader()),
+    );
     const more = await this.#processMetrics;
     return [more.text(), stats(), ...this.histograms.map((histogram) => histogram.text())].join("");
   }
 
   close(): void {
-    this.#delay.disable();
+    this.#delay.close();
     this.#processMetrics?.then(
       (more) => more.close(),
       () => {}, // `render` has reported the error
     );
   }
 }
-
-/** The lag of one tick of Node.js's timer. Node.js reports the time since the previous tick, in nanoseconds. */
-const lagUs = (tickNs: number): number => Math.max(0, tickNs / 1_000 - RESOLUTION_MS * 1_000);
 
 /** 0 for an in-memory member, and while the directory does not exist. */
 async function spaceAt(dir: string | undefined): Promise<Pick<ProcessStats, "diskFreeBytes" | "diskBytes">> {

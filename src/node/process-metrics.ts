@@ -2,10 +2,11 @@
  * Process metrics, under the names that most dashboards use. The usual library for them is not used, because it cannot
  * be stopped (docs/internals/decisions/0042).
  */
-import { constants, monitorEventLoopDelay, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
+import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics } from "node:v8";
 import { metric, type Sample } from "../base/exposition.ts";
 import { Histogram } from "../base/histogram.ts";
+import type { Delays } from "../platform/node/event-loop-delay.ts";
 import { fromProc } from "../platform/node/fd-limit.ts";
 
 const COLLECTIONS: Readonly<Record<number, string>> = {
@@ -15,7 +16,7 @@ const COLLECTIONS: Readonly<Record<number, string>> = {
   [constants.NODE_PERFORMANCE_GC_WEAKCB]: "weakcb",
 };
 
-const LAGS: readonly [name: string, help: string, read: (of: ReturnType<typeof monitorEventLoopDelay>) => number][] = [
+const LAGS: readonly [name: string, help: string, read: (of: Delays) => number][] = [
   ["mean", "mean", (of) => of.mean],
   ["max", "longest", (of) => of.max],
   ["p50", "50th percentile of the", (of) => of.percentile(50)],
@@ -33,9 +34,10 @@ export class ProcessMetrics {
     "kind",
   );
   readonly #observer: PerformanceObserver;
-  readonly #lag = monitorEventLoopDelay({ resolution: 10 });
+  readonly #takeDelays: () => Delays;
 
-  constructor() {
+  constructor(takeDelays: () => Delays) {
+    this.#takeDelays = takeDelays;
     this.#observer = new PerformanceObserver((list) => {
       for (const entry of list.getEntries()) {
         const { duration, detail } = entry as PerformanceEntry & { readonly detail: { readonly kind: number } };
@@ -43,7 +45,6 @@ export class ProcessMetrics {
       }
     });
     this.#observer.observe({ entryTypes: ["gc"] });
-    this.#lag.enable();
   }
 
   /** The event loop delays cover the time since the last call. */
@@ -55,10 +56,10 @@ export class ProcessMetrics {
       spaces.map((space) => [`space="${space.space_name.replace(/_space$/, "")}"`, read(space)]);
     const [major, minor, patch] = process.versions.node.split(".");
     const version = `version="${process.version}",major="${major}",minor="${minor}",patch="${patch}"`;
+    const delays = this.#takeDelays();
     const lag = LAGS.map(([name, help, read]) =>
-      metric("gauge", `nodejs_eventloop_lag_${name}_seconds`, `${help} event loop delay`, (read(this.#lag) || 0) / 1e9),
+      metric("gauge", `nodejs_eventloop_lag_${name}_seconds`, `${help} event loop delay`, read(delays) / 1_000),
     );
-    this.#lag.reset();
     return [
       metric("counter", "process_cpu_user_seconds_total", "user CPU time", user / 1e6),
       metric("counter", "process_cpu_system_seconds_total", "system CPU time", system / 1e6),
@@ -100,7 +101,6 @@ export class ProcessMetrics {
 
   close(): void {
     this.#observer.disconnect();
-    this.#lag.disable();
   }
 }
 
