@@ -11,7 +11,7 @@ import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { clusterId, formatId, memberId } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
-import { OwnedClock, sleep } from "../platform/clock.ts";
+import { OwnedClock, sleep, type Timer } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import { NOT_READY, SECOND_CLUSTER } from "../platform/log.ts";
 import { randomId } from "../replica/bootstrap.ts";
@@ -35,9 +35,18 @@ import { nextReadiness, type Readiness, waitingState, warnAfterMs } from "./read
 import { objectionToBootstrap } from "./recovery.ts";
 import { type Standing, standingOf } from "./request-rules.ts";
 import { Requests } from "./requests.ts";
-import { discoveryIntervalMs, NO_SEARCH, nextSearch, reportOf, type Search, targetCall } from "./search.ts";
+import {
+  discoveryIntervalMs,
+  hasPlan,
+  isLeader,
+  NO_SEARCH,
+  nextSearch,
+  reportOf,
+  type Search,
+  targetCall,
+} from "./search.ts";
 import { failed, immediateExit, nextExit } from "./shutdown.ts";
-import { type Config, type Exit, isGathering, type Self, type Situation, situationOf } from "./situation.ts";
+import { type Config, type Exit, isForming, isGathering, type Self, type Situation, situationOf } from "./situation.ts";
 import type { Authority } from "./startup.ts";
 import {
   assertTransition,
@@ -58,7 +67,10 @@ export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
   readonly autopilot: AutopilotSettings;
 }
 
+/** Timeouts are checked this often. */
 const TICK_MS = 250;
+/** The same for a replica that waits for nothing. Each change wakes it, so this tick is only a safeguard. */
+const IDLE_TICK_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
 
@@ -93,6 +105,7 @@ export class Lifecycle implements Stage {
   /** Pending while the cluster serves no clients. */
   #formed: Deferred<void> | undefined;
   #isUpdateDue = false;
+  #tick: { readonly ms: number; readonly timer: Timer } | undefined;
   /** Since when the replica is not ready, and the reason that it has logged. */
   #notReady: { readonly since: number; logged?: string | undefined } | undefined;
 
@@ -111,7 +124,6 @@ export class Lifecycle implements Stage {
       await lifecycle.#release();
       throw error;
     }
-    lifecycle.#world.clock.every(TICK_MS, () => lifecycle.#update());
     lifecycle.#enter(first);
     lifecycle.#update();
     return lifecycle;
@@ -126,6 +138,7 @@ export class Lifecycle implements Stage {
       clusterToken,
       instance,
       onChange: this.#wake,
+      member: () => this.member?.replica,
       onBootstrap: () => this.bootstrap(),
       onRecover: (request) => this.recover(request),
     });
@@ -237,9 +250,28 @@ export class Lifecycle implements Stage {
     });
   };
 
+  #tickEvery(ms: number): void {
+    if (this.#tick?.ms === ms) return;
+    this.#tick?.timer.cancel();
+    const timer = this.#world.clock.every(ms, () => {
+      this.#update();
+      if (this.#isIdle) this.#tickEvery(IDLE_TICK_MS);
+    });
+    this.#tick = { ms, timer };
+  }
+
+  /** Whether the replica only follows the plan of a leader. The leader measures the others' progress, so it never is idle. */
+  get #isIdle(): boolean {
+    const situation = this.#situation;
+    if (situation === undefined || !this.state.isReady || this.#exit !== undefined || isForming(this.#self))
+      return false;
+    return isResting(this.#state!) && hasPlan(situation) && !isLeader(situation);
+  }
+
   /** An error here stops the replica, never the embedding process. */
   #update(): void {
     if (this.#state === undefined || this.#state.kind === "stopped") return;
+    this.#tickEvery(TICK_MS);
     try {
       let situation = this.#look();
       for (let count = 0; isResting(situation.state); count++) {

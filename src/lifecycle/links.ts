@@ -2,7 +2,7 @@
  * The peer port of a replica, and its links to other replicas. A link is a connection over which both ends send their
  * reports. The port stays open while members come and go behind it: it passes every other connection to the member.
  *
- *     frame := REPORT sequence (8 bytes) report  |  BOOTSTRAP  |  RECOVER json  |  RESULT error?  |  RECOVERED json
+ *     frame := REPORT sequence (8 bytes) report  |  BOOTSTRAP  |  RECOVER json  |  RESULT error?  |  RECOVERED json  |  PING
  */
 
 import { decodeReport, encodeReport, type Report } from "../autopilot/report.ts";
@@ -22,6 +22,7 @@ import { clusterId, type MemberId, memberId } from "../base/ids.ts";
 import { pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import { decodeError, encodeError } from "../protocol/codec.ts";
 import type { ReplicaWorld } from "../replica/options.ts";
+import type { Replica } from "../replica/replica.ts";
 import {
   errorFromCloseReason,
   Handshake,
@@ -39,6 +40,8 @@ const BOOTSTRAP = 2;
 const RESULT = 3;
 const RECOVER = 4;
 const RECOVERED = 5;
+/** The receiver should send its report. */
+const PING = 6;
 const REPORT_HEADER = 9;
 const REPORT_BYTES_MAX = 1 << 20;
 /** Like the limit of a member, because its connections share the port. */
@@ -46,6 +49,10 @@ const FRAME_BYTES_MAX = 64 << 20;
 const HEARTBEAT_MS = 1_000;
 /** A link closes after this many heartbeats without a frame. Counting them is safe if this process pauses. */
 const SILENT_HEARTBEATS = 4;
+/** Traffic between the members of two replicas replaces at most this many heartbeats in a row: the link itself may be broken. */
+const SKIPPED_HEARTBEATS_MAX = 10;
+/** Before that, a new report is sent this many times, in case one is lost. */
+const REPORT_COPIES = 3;
 const DIAL = { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: 2_000, handshakeBytes: UNAUTHENTICATED_DIAL_BYTES_MAX };
 const HANDSHAKE_MS = 5_000;
 const BACKOFF_MIN_MS = 50;
@@ -71,6 +78,8 @@ export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
   readonly onBootstrap: () => Promise<void>;
   /** Handles `requestRecovery`. */
   readonly onRecover: (request: RecoveryRequest) => Promise<Recovery>;
+  /** The member that runs in this replica, if there is one. */
+  readonly member?: () => Pick<Replica, "connectedSince" | "receivedBytes"> | undefined;
 }
 
 export interface RecoveryRequest extends RecoverOptions {
@@ -95,6 +104,12 @@ interface Link {
   readonly isCommand: boolean;
   received: { readonly sequence: number; readonly report: Report } | undefined;
   silentHeartbeats: number;
+  /** When the last frame arrived. */
+  heardAt: number;
+  /** The bytes that had arrived from the other replica's member at the last heartbeat. */
+  memberBytes: number;
+  /** How often the newest report was sent. */
+  copies: number;
 }
 
 /** An address to which this replica keeps a link. */
@@ -202,7 +217,10 @@ export class Links {
     this.#sequence += 1;
     writeCounter(frame, 1, this.#sequence);
     this.#frame = frame;
-    for (const link of this.#links) this.#send(link);
+    for (const link of this.#links) {
+      link.copies = 0;
+      this.#send(link);
+    }
   }
 
   /** Keeps a link to each of these addresses, and closes the other links that this replica has dialled. */
@@ -316,7 +334,10 @@ export class Links {
       connection.close("STOPPED: this replica is closing");
       return;
     }
-    const link: Link = { connection, target, isCommand, received: undefined, silentHeartbeats: 0 };
+    const link: Link = {
+      ...{ connection, target, isCommand, received: undefined },
+      ...{ silentHeartbeats: 0, heardAt: -Infinity, memberBytes: 0, copies: 0 },
+    };
     this.#links.add(link);
     if (target !== undefined) target.link = link;
     connection.onFrame = (frame) => this.#onFrame(link, frame);
@@ -327,6 +348,8 @@ export class Links {
   /** Ignores unknown kinds of frames, which a newer release may send. */
   #onFrame(link: Link, frame: Uint8Array): void {
     link.silentHeartbeats = 0;
+    link.heardAt = this.#o.clock.now();
+    if (frame[0] === PING) this.#send(link);
     if (link.isCommand && (frame[0] === BOOTSTRAP || frame[0] === RECOVER)) void this.#serve(link.connection, frame);
     if (frame[0] !== REPORT) return;
     try {
@@ -377,16 +400,36 @@ export class Links {
   }
 
   /** A slow receiver misses reports. It gets the newest one at a later heartbeat. */
-  #send({ connection }: Link): void {
-    if (this.#frame !== undefined && connection.bufferedBytes < REPORT_BYTES_MAX) connection.send(this.#frame);
+  #send(link: Link): void {
+    if (this.#frame === undefined || link.connection.bufferedBytes >= REPORT_BYTES_MAX) return;
+    link.copies += 1;
+    link.connection.send(this.#frame);
   }
 
   #onHeartbeat(): void {
     for (const link of [...this.#links]) {
-      link.silentHeartbeats += 1;
+      const isMemberHeard = this.#hasHeardMember(link);
+      link.silentHeartbeats = isMemberHeard ? 1 : link.silentHeartbeats + 1;
       if (link.silentHeartbeats >= SILENT_HEARTBEATS) this.#lost(link, "TIMEOUT: nothing received");
-      else this.#send(link);
+      else if (!isMemberHeard || link.copies < REPORT_COPIES) {
+        this.#send(link);
+        // The other replica may be skipping its heartbeats.
+        if (link.silentHeartbeats > 1) link.connection.send(Uint8Array.of(PING));
+      }
     }
+  }
+
+  /** Whether the traffic between the two members since the last heartbeat shows that the process at this link is alive. */
+  #hasHeardMember(link: Link): boolean {
+    const member = this.#o.member?.();
+    const id = link.received?.report.id;
+    if (member === undefined || id === undefined) return false;
+    const before = link.memberBytes;
+    link.memberBytes = member.receivedBytes(id);
+    // A newer connection may lead to the process that has taken this one's place.
+    const isSameProcess = (member.connectedSince(id) ?? Infinity) < link.heardAt;
+    const isRecent = this.#o.clock.now() - link.heardAt < SKIPPED_HEARTBEATS_MAX * HEARTBEAT_MS;
+    return link.memberBytes > before && isSameProcess && isRecent;
   }
 
   #drop(link: Link, reason: string): void {

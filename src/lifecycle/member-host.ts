@@ -50,6 +50,8 @@ interface Started {
   readonly origin: OpenedMember["origin"];
   /** When the member last had a leader, as Unix time in milliseconds. 0 if it has had none. */
   currentAt: number;
+  /** It had one at the last call of `observe`, and so until now: the loss of a leader causes a call. */
+  wasCurrent: boolean;
   lastPlan: RunningMember["plan"];
   /** Set once the member has failed, and released its files. */
   error: StoreError | undefined;
@@ -171,6 +173,7 @@ export class MemberHost {
       executor,
       origin: opened.origin,
       currentAt: 0,
+      wasCurrent: false,
       lastPlan: undefined,
       error: undefined,
     };
@@ -189,8 +192,9 @@ export class MemberHost {
     const { term, leader } = replica.soft;
     const { number: generation, isSealed } = replica.machine.generation;
     const cluster = identityOf(replica.machine, server.peerClusterId);
-    if (leader !== undefined && !isSealed && !server.isSuperseded)
-      started.currentAt = Math.round(this.#world.clock.wallNow());
+    const isCurrent = leader !== undefined && !isSealed && !server.isSuperseded;
+    if (isCurrent || started.wasCurrent) started.currentAt = Math.round(this.#world.clock.wallNow());
+    started.wasCurrent = isCurrent;
     let plan: RunningMember["plan"];
     if (cluster !== undefined && !server.isSuperseded) {
       const { policy } = self.config;

@@ -96,7 +96,7 @@ export function turnsOver({ isComplete, failure, succeededAt }: Search, { now }:
     : 0;
 }
 
-const hasPlan = ({ plan, isOver }: Situation): boolean => plan !== undefined && !isOver;
+export const hasPlan = ({ plan, isOver }: Situation): boolean => plan !== undefined && !isOver;
 export const isLeader = ({ member, view, isOver }: Situation): boolean =>
   member !== undefined && view?.leader === member.id && !isOver;
 

@@ -104,6 +104,8 @@ const KEEP_ALIVE_TIME_MAX_MS = 10_000;
  */
 const PAUSED_MS = 2_000;
 const RESUME_PROBE_MS = 300;
+/** An idle channel skips its ticks for up to this long. That is well below `PAUSED_MS`, so it still notices each pause. */
+const IDLE_SLEEP_MS = 1_000;
 
 interface OpenWatch {
   readonly receiver: WatchReceiver;
@@ -188,7 +190,9 @@ class SocketChannel implements ClientChannel {
   /** Messages for the next frame. */
   #outbox: QueuedMessage[] = [];
   #lastWatch = 1;
-  readonly #ticker: Timer;
+  #ticker: Timer;
+  /** When the first tick was due that the idle channel skips. Undefined while it skips none. */
+  #skipsFrom: number | undefined;
   readonly #pingTicks: number;
   readonly #lostTicks: number;
   readonly #tickMs: number;
@@ -452,6 +456,7 @@ class SocketChannel implements ClientChannel {
     this.#silentTicks = 0;
     this.#hasSent = false;
     this.#frames += 1;
+    this.#wake();
     if (this.#isResuming) this.#resumed();
     try {
       decodeFrame(frame, (message) => this.#onMessage(message));
@@ -540,7 +545,10 @@ class SocketChannel implements ClientChannel {
     // An idle client must detect a pause of its process too.
     this.#flush();
     const mustPing = this.#clock.now() - this.#lastSentAt >= this.#idlePingMs;
-    if (this.#silentTicks === this.#pingTicks - 1 && !mustPing && !this.#hasSent && this.#isIdle) return;
+    if (this.#silentTicks === this.#pingTicks - 1 && !mustPing && !this.#hasSent && this.#isIdle) {
+      this.#skipTicks();
+      return;
+    }
     this.#silentTicks = Math.max(this.#silentTicks + 1, mustPing ? this.#pingTicks : 0);
     // `hasNewBytes` says whether bytes have arrived since it was last read. So read it only from the first ping on.
     const isComing = this.#silentTicks >= this.#pingTicks && this.#arriving.hasNewBytes;
@@ -553,6 +561,33 @@ class SocketChannel implements ClientChannel {
     return this.#pending.size === 0 && this.#watching.size === 0;
   }
 
+  #skipTicks(): void {
+    const now = this.#clock.now();
+    const untilPing = Math.ceil((this.#lastSentAt + this.#idlePingMs - now) / this.#tickMs);
+    const ticks = Math.min(untilPing, Math.floor(IDLE_SLEEP_MS / this.#tickMs));
+    if (ticks <= 1) return;
+    this.#tickAfter(ticks * this.#tickMs);
+    this.#skipsFrom = now + this.#tickMs;
+  }
+
+  /** The next tick comes when it would have come without the sleep. */
+  #wake(): void {
+    if (this.#skipsFrom === undefined) return;
+    const skippedMs = this.#clock.now() - this.#skipsFrom;
+    this.#tickAfter(skippedMs < 0 ? -skippedMs : this.#tickMs - (skippedMs % this.#tickMs));
+  }
+
+  #tickAfter(ms: number): void {
+    if (this.#ended !== undefined) return;
+    this.#ticker.cancel();
+    this.#skipsFrom = undefined;
+    this.#ticker = this.#clock.after(ms, () => {
+      this.#skipsFrom = undefined;
+      this.#ticker = this.#clock.every(this.#tickMs, () => this.#onTick());
+      this.#onTick();
+    });
+  }
+
   #ping(): void {
     const writer = new FrameWriter(16);
     writer.plain(FROM_CLIENT.ping);
@@ -562,6 +597,7 @@ class SocketChannel implements ClientChannel {
   #send(writer: FrameWriter): void {
     this.#lastSentAt = this.#clock.now();
     this.#hasSent = true;
+    this.#wake();
     this.#connection.send(writer.finish());
   }
 

@@ -1,5 +1,5 @@
 /** The links between replicas. */
-import { expect, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
 import { Links, requestBootstrap } from "../../../src/lifecycle/links.ts";
@@ -107,4 +107,51 @@ test("the last report of a replica that has closed is returned once more", async
   await world.settle(spare!.close());
   await world.runFor(50);
   expect([voter!.takeReports(), voter!.takeReports()]).toMatchObject([[{ shutdown: "closing" }], []]);
+});
+
+describe("traffic between the members of two replicas", () => {
+  /** Only the voter sees the traffic. */
+  async function linked() {
+    const world = new SimulatedWorld({ seed: 1 });
+    const member = { since: -1, silentFrom: Infinity };
+    const traffic = {
+      connectedSince: () => member.since,
+      receivedBytes: () => Math.min(world.clock.now(), member.silentFrom),
+    };
+    const commands = { onBootstrap: async () => {}, onRecover: () => Promise.reject(new Error("no recovery")) };
+    const changes = vi.fn();
+    const [voter, other] = ["voter", "other"].map((instance, i) => {
+      const own = { instance, clusterToken: "" };
+      const options = { ...own, ...commands, onChange: changes, member: () => (i === 0 ? traffic : undefined) };
+      const links = new Links({ ...world.host(instance).boot(), ...options });
+      const report = { name: instance, id: memberId(i + 1), peerUrl: `ws://${instance}:1`, startedAt: 0 };
+      links.publish({ ...own, ...report, hasData: true, shutdown: "no", memberUrls: [] });
+      return links;
+    });
+    other!.setTargets(new Set([await world.settle(voter!.listen("ws://voter:1", []))]));
+    await world.runFor(5_500);
+    const silence = (): void => world.network.cut("other", "voter");
+    const closesWithin = (ms: number) => world.until(() => voter!.takeReports().length === 0, ms);
+    return { world, member, changes, silence, closesWithin };
+  }
+
+  test("does not close the link at a replica that cannot see it", async () => {
+    const { world, changes } = await linked();
+    changes.mockClear();
+    await world.runFor(60_000);
+    expect(changes).not.toHaveBeenCalled();
+  });
+
+  test("replaces heartbeats, but a broken link still closes", async () => {
+    const { silence, closesWithin } = await linked();
+    silence();
+    expect([await closesWithin(4_000), await closesWithin(10_000)]).toEqual([false, true]);
+  });
+
+  test.each(["has ended", "comes from a newer process"])("does not keep a link open if it %s", async (what) => {
+    const { world, member, silence, closesWithin } = await linked();
+    silence();
+    member[what === "has ended" ? "silentFrom" : "since"] = world.clock.now();
+    expect(await closesWithin(4_000)).toBe(true);
+  });
 });
