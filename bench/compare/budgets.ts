@@ -4,6 +4,7 @@ import { ratios, type Sample, type Sizes, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
+import { IDLE_CASES } from "./idle.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER } from "./loads.ts";
@@ -101,6 +102,7 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   add("Kubernetes API server: CPU time of the members", crowd, "x etcd", "<=", 1.1);
   add("serializable get in process", of("quorate", "embedded", EMBEDDED_GET, "opsPerSecond"), "ops/s", ">=", 500_000);
   add("memory per node", of("quorate", "memory", MEMORY_CASE, "mbPerNode"), "MB", "<=", 80);
+  add("idle replicas: CPU time", ratio("idle", IDLE_CASES.mean, "cpuMsPerSecond"), "x etcd", "<", 1);
   add("memory per node", ratio("memory", MEMORY_CASE, "mbPerNode"), "x etcd", "<", 1);
   for (const [which, metric, bound] of [
     ["median", "failOverMs", 1],

@@ -25,6 +25,7 @@ import { embedded } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
 import { growth } from "./growth.ts";
+import { idle } from "./idle.ts";
 import { kubernetes } from "./kubernetes.ts";
 import { largeRange } from "./large-range.ts";
 import { largeStore } from "./large-store.ts";
@@ -43,6 +44,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   start,
   embedded,
   memory,
+  idle,
   failOver,
   growth,
   largeRange,
