@@ -154,7 +154,9 @@ test.each(SEEDS)("each moment restores to the state that the cluster had (seed %
   let restores = 0;
   async function restored(position: Backup): Promise<Omit<Seen, "time">> {
     const process = world.host(`restore-${++restores}`).boot();
-    const { state, machine } = await catalog.readChain(position, (chain) => replay(process, chain));
+    const { state, machine } = await catalog
+      .readChain(position, (chain) => replay(process, chain))
+      .catch((error) => expect.fail(`${nameOf(position)} does not restore: ${error}`));
     const result = stateOf(machine);
     await state.close();
     return result;
