@@ -256,9 +256,12 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
         assert.equal(await put("lost"), 200);
       });
       await step("the partition heals: the old voters join the new generation, and no call fails", async () => {
+        // Until an old voter hears of the recovery, its writes are lost, or end as unknown.
+        for (const replica of old) replica.isOutOfService = true;
         platform.isolate([]);
         for (const replica of old) {
           await platform.until("it has dropped its data", async () => !(await hasFlags(replica, ["lost"])));
+          replica.isOutOfService = false;
         }
         await platform.settled(3);
         assert.equal(await put("kept"), 200);

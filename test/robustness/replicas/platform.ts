@@ -61,6 +61,8 @@ export class Replica {
   probe: Probe | undefined;
   /** The load balancer sends no new requests to it. */
   isStopping = false;
+  /** The same, although it goes on. */
+  isOutOfService = false;
   wasReady = false;
   inFlight = 0;
 
@@ -245,7 +247,9 @@ export class Platform {
   /** The load balancer keeps a replica that has been ready once. So calls continue during each election. */
   get balanced(): readonly Replica[] {
     const isReachable = ({ machine }: Replica): boolean => !this.#isolated.includes(machine.address);
-    return this.replicas.filter(({ wasReady, isStopping }) => wasReady && !isStopping).filter(isReachable);
+    return this.replicas
+      .filter((each) => each.wasReady && !each.isStopping && !each.isOutOfService)
+      .filter(isReachable);
   }
 
   get ready(): readonly Replica[] {
