@@ -88,7 +88,7 @@ const FOCUSED_MAX = 3;
 const FOCUSED_VISITS = 4;
 /**
  * Further faults can hide a bug, as a crash repairs a stale cache. So this many of each 20 seeds are *quiet*: once
- * their focus has struck, the programs get no other faults.
+ * their focus or their side focus has struck, the programs get no faults by chance.
  */
 const QUIET_SEEDS = 12;
 /** In a quiet run, other faults wait this long for the focus. */
@@ -208,7 +208,8 @@ export class Aim {
       side.fromMs = atMs + (this.#random() * (this.#untilMs - atMs)) / 2;
       return this.#faultOf(side.kind, true, opportunity, ttlMs);
     }
-    if (this.#random() >= chance || (this.#isQuiet && (this.#focused > 0 || atMs < FOCUS_FIRST_MS))) return undefined;
+    const hasStruck = this.#focused > 0 || this.#sides.some(({ left }) => left < SIDE_FOCUSED_MAX);
+    if (this.#random() >= chance || (this.#isQuiet && (hasStruck || atMs < FOCUS_FIRST_MS))) return undefined;
     // Instant faults can strike at few moments, so they get a larger share there.
     const kinds = this.#kinds.filter(fits).flatMap((kind) => (isInstant(kind) ? [kind, kind] : kind));
     return kinds.length === 0 ? undefined : this.#faultOf(this.#pick(kinds), false, opportunity, ttlMs);
