@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { appendFileSync } from "node:fs";
+import { appendFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { prng } from "../../../src/base/prng.ts";
@@ -111,7 +111,9 @@ export async function runSuite(options: SuiteOptions): Promise<SuiteResult> {
 
     const entries = await archive.committed();
     note("validation begins");
-    driver.write(commandsAsJson(entries));
+    const commands = commandsAsJson(entries);
+    writeFileSync(join(dir, "commands.json"), commands);
+    driver.write(commands);
     const { checks, counts } = JSON.parse(await driver.read()) as SuiteResult;
     note("validation ends", JSON.stringify(checks));
     const snapshots = cluster.counters.get("snapshot install");
