@@ -9,7 +9,7 @@ const ENTRIES = {
   "index.cjs": at("src/index.ts"),
   "testing.cjs": at("src/testing/index.ts"),
   "cli/main.js": at("src/cli/main.ts"),
-  "cjs/thread-worker.js": at("src/node/thread-worker.ts"),
+  "cjs/thread-worker.js": at("src/embed/thread-worker.ts"),
 };
 
 /** Each entry point begins with this, so that an old Node.js reports its version, and not some function that it lacks. */
@@ -46,8 +46,8 @@ export const forNode = (commit) => ({
         { name: "base", test: /src.(base.|(cli.exit|client.addresses|platform.(log|node.(clock|files)))\.ts)/ },
         { name: "client", test: /src.(concurrency.|(node.connect|health.autopilot)\.ts)/ },
         // With `thread`, the application's thread loads no more than this.
-        { name: "node", test: /src.node.(node|snapshot|thread)\.ts/ },
-        { name: "member", test: /src.node.(autopilot|snapshot-storage)\.ts/ },
+        { name: "node", test: /src.embed.(node|snapshot|thread)\.ts/ },
+        { name: "member", test: /src.embed.(autopilot|snapshot-storage)\.ts/ },
       ],
     },
     comments: { jsdoc: false, annotation: false },

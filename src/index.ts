@@ -19,14 +19,14 @@ export type { ConnectionOptions } from "./client/connection.ts";
 export type { ClientEvent, RequestTrace, RequestType } from "./client/events.ts";
 export type { RequestOptions } from "./client/kv.ts";
 export type { ClientView } from "./client/namespace.ts";
+export { type ConnectOptions, connect } from "./embed/connect.ts";
+export { Node } from "./embed/node.ts";
+export type { NodeOptions } from "./embed/options.ts";
+export type { ClientTls, MemberTls } from "./embed/tls.ts";
 export type { NodeStatus, RecoverOptions, Recovery, Role } from "./lifecycle/status.ts";
-export { type ConnectOptions, connect } from "./node/connect.ts";
-export { Node } from "./node/node.ts";
-export type { NodeOptions } from "./node/options.ts";
-export type { ClientTls, MemberTls } from "./node/tls.ts";
 export type { Logger } from "./platform/log.ts";
 export type { UiMode } from "./protocol/request-table.ts";
-export type { StaticMember } from "./replica/options.ts";
+export type { StaticMember } from "./raft-host/options.ts";
 export type { ServerOptions } from "./server/options.ts";
 
 // --- Keys: docs/guide/keys.md ---
@@ -157,7 +157,7 @@ export {
   type SnapshotSummary,
   saveSnapshot,
   snapshotStatus,
-} from "./node/snapshot.ts";
+} from "./embed/snapshot.ts";
 export type { BackupTarget } from "./platform/backup-target.ts";
 
 // --- Errors: docs/reference/errors.md ---

@@ -97,7 +97,9 @@ class Processes implements AsyncDisposable {
     const home = join(this.#scratch.dir, `idle-${port}`);
     const discovery = Array.from({ length: size }, (_, i) => `ws://127.0.0.1:${port + i}`);
     const shared = {
-      ...{ library, secret: "s".repeat(32), thread: true },
+      library,
+      secret: "s".repeat(32),
+      thread: true,
       autopilot: { ...settings, discovery, stabilizationMs: 0 },
       backup: { url: pathToFileURL(join(home, "backups")).href },
     };

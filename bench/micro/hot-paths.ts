@@ -8,7 +8,7 @@ import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../../s
 import { LargeRecord, type RevisionRecord } from "../../src/base/large-record.ts";
 import { getResponse } from "../../src/client/kv.ts";
 import { eventOf } from "../../src/client/watch.ts";
-import { Node } from "../../src/node/node.ts";
+import { Node } from "../../src/embed/node.ts";
 import {
   decodeRequest,
   decodeResponse,
@@ -226,8 +226,14 @@ function partPaths(): readonly HotPath[] {
   };
   const eventBytes = encodeWatchResponse(
     {
-      ...{ header: putAnswer.header, watchId: 1, created: false, canceled: false, fragment: false },
-      ...{ events: [{ type: "put", kv: kv(1) }], compactRevision: 0, cancelReason: "" },
+      header: putAnswer.header,
+      watchId: 1,
+      created: false,
+      canceled: false,
+      fragment: false,
+      events: [{ type: "put", kv: kv(1) }],
+      compactRevision: 0,
+      cancelReason: "",
     },
     stamp,
   ).slice();

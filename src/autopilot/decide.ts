@@ -177,7 +177,10 @@ function groupsOf(policy: Policy, observation: Observation): Groups {
   const learners = members.filter((member) => member.isLearner && !whyUseless(policy, observation, member));
   const free = spares.filter((spare) => !members.some((member) => hasAddress(member, spare)));
   return {
-    ...{ voters, closing, failed, staying: voters.filter((voter) => isStaying(policy, voter)) },
+    voters,
+    closing,
+    failed,
+    staying: voters.filter((voter) => isStaying(policy, voter)),
     candidates: [...learners, ...free.filter((spare) => isEligible(policy, members, spare))],
     standbys: learners.filter(({ isCaughtUp }) => isCaughtUp),
   };
@@ -216,7 +219,9 @@ function replaceVoters(policy: Policy, observation: Observation, groups: Groups)
     return { kind: "change", promote: [], remove: [leaving], reason: `${leaving.name} ${reason}` };
   }
   const grow = (promote: readonly ObservedMember[]): Change => ({
-    ...{ kind: "change", promote, remove: [] },
+    kind: "change",
+    promote,
+    remove: [],
     reason: shortage(policy, voters),
   });
   const isShort = voters.length < policy.voters;

@@ -8,7 +8,7 @@ import type { AutopilotStep } from "../protocol/responses.ts";
 import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
 import { majority } from "../raft/quorum.ts";
-import type { Replica } from "../replica/replica.ts";
+import type { RaftHost } from "../raft-host/raft-host.ts";
 import type { Backups } from "../server/background/backups.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";
 import {
@@ -54,7 +54,7 @@ const SPARES_MAX = 64;
 const processOf = ({ name, startedAt }: Pick<Report, "name" | "startedAt">): string => `${name} ${startedAt}`;
 
 export interface ExecutorOptions {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly clock: Clock;
   readonly log: Logger;
   readonly electionTimeoutMs: number;
@@ -94,14 +94,14 @@ export class Executor {
    * this member gives up its leadership first. Returns undefined unless this member leads.
    */
   run(given: Policy, reports: readonly Report[], transfers: boolean): Omit<Plan, "isForming"> | undefined {
-    const { replica, clock } = this.#o;
+    const { raftHost, clock } = this.#o;
     const now = clock.now();
-    const isConnectedTo = (id: MemberId): boolean => replica.connectedSince(id) !== undefined;
-    const sight = { now, self: replica.id, members: replica.machine.members(), reports, isConnectedTo };
+    const isConnectedTo = (id: MemberId): boolean => raftHost.connectedSince(id) !== undefined;
+    const sight = { now, self: raftHost.id, members: raftHost.machine.members(), reports, isConnectedTo };
     this.#observer.record(sight);
-    const { role, term } = replica.soft;
+    const { role, term } = raftHost.soft;
     // Before its first entry, a new leader may not have applied the last membership change.
-    if (role !== "leader" || replica.machine.applied.term !== term || !replica.isRunning) return undefined;
+    if (role !== "leader" || raftHost.machine.applied.term !== term || !raftHost.isRunning) return undefined;
     if (this.#leading?.term !== term) this.#leading = { term, since: now, hasTransferred: false, ids: [] };
     if (now - this.#backoff.since >= BACKOFF_RESET_MS) this.#backoff = { level: 0, since: now };
     if (reports.some((report) => this.#suspects.includes(processOf(report)))) {
@@ -112,19 +112,19 @@ export class Executor {
     const observation = this.#observe(sight);
     const { members } = observation;
     const successors = members.filter((each) => !each.isLeader && !each.isLearner && isStaying(policy, each));
-    const { isSealed } = replica.machine.generation;
+    const { isSealed } = raftHost.machine.generation;
     const isSealing = isSealed || (this.#o.backups?.hasTarget === true && areAllClosing(observation));
     this.#allClosingSince = isSealing ? (this.#allClosingSince ?? now) : undefined;
     let decision: Decision;
     if (this.#pending !== undefined) decision = this.#pending;
     else if (isSealed) decision = this.#uploadSeal();
-    else if (isJoint(replica.conf)) decision = { kind: "wait", reason: "a swap is in flight" };
-    else if (!replica.conf.voters.includes(replica.id)) decision = { kind: "wait", reason: "the leader was removed" };
+    else if (isJoint(raftHost.conf)) decision = { kind: "wait", reason: "a swap is in flight" };
+    else if (!raftHost.conf.voters.includes(raftHost.id)) decision = { kind: "wait", reason: "the leader was removed" };
     else if (isSealing) decision = this.#seal(reports, term);
     else if (transfers && successors.length > 0 && !this.#leading.hasTransferred) {
       this.#leading.hasTransferred = true;
       decision = { kind: "wait", reason: "the leader is shutting down" };
-      this.#track(decision, replica.transferLeadership(successors.map(({ id }) => id)));
+      this.#track(decision, raftHost.transferLeadership(successors.map(({ id }) => id)));
     } else {
       decision = this.#decide(policy, observation);
       const isCopying = members.some((each) => each.isLearner && each.isConnected && !each.isCaughtUp);
@@ -144,8 +144,8 @@ export class Executor {
 
   /** A follower copies what must outlive a leader change. */
   follow({ status, backoff, suspects }: Plan): void {
-    const { replica, clock } = this.#o;
-    if (replica.soft.role === "leader") return;
+    const { raftHost, clock } = this.#o;
+    if (raftHost.soft.role === "leader") return;
     this.#steps = status.steps;
     this.#suspects = suspects;
     if (backoff !== this.#backoff.level) this.#backoff = { level: backoff, since: clock.now() };
@@ -173,7 +173,7 @@ export class Executor {
    * the voters change, the leader commits an entry, and counts only on the members that persist it.
    */
   #decide(policy: Policy, observation: Observation): Decision {
-    const { replica, clock } = this.#o;
+    const { raftHost, clock } = this.#o;
     const decision = decide(policy, observation);
     // Listed voters exit at once, even with the quorum. If the signal for the others is on its way, the seal needs them.
     const isEarly = ({ shutdown, shutdownMs }: ObservedMember): boolean =>
@@ -192,7 +192,7 @@ export class Executor {
       this.#track(wait, this.#commitProbe());
       return wait;
     }
-    const behind = replica.status().progress.flatMap(({ id, match }) => (match < this.#probe.index ? [id] : []));
+    const behind = raftHost.status().progress.flatMap(({ id, match }) => (match < this.#probe.index ? [id] : []));
     const { members } = observation;
     if (ageMs < PROBE_WAIT_MS && members.some(({ id, isCaughtUp }) => isCaughtUp && behind.includes(id))) return wait;
     const confirmed = members.map((each) => (behind.includes(each.id) ? { ...each, isCaughtUp: false } : each));
@@ -201,28 +201,31 @@ export class Executor {
 
   /** Publishes this member's record again, which changes nothing. */
   async #commitProbe(): Promise<void> {
-    const { replica, clock } = this.#o;
-    const { id, name, clientUrls } = replica.machine.members().find((member) => member.id === replica.id)!;
-    const index = replica.status().lastIndex + 1;
-    await replica.propose({ kind: "memberPublish", id, name, clientUrls }, clock.now() + STEP_TIMEOUT_MS);
+    const { raftHost, clock } = this.#o;
+    const { id, name, clientUrls } = raftHost.machine.members().find((member) => member.id === raftHost.id)!;
+    const index = raftHost.status().lastIndex + 1;
+    await raftHost.propose({ kind: "memberPublish", id, name, clientUrls }, clock.now() + STEP_TIMEOUT_MS);
     this.#probe = { index, at: clock.now() };
   }
 
   #observe(sight: Sight): Observation {
-    const { replica } = this.#o;
+    const { raftHost } = this.#o;
     const leading = this.#leading!;
-    const { commit, progress } = replica.status();
+    const { commit, progress } = raftHost.status();
     const matchOf = (id: MemberId): number => progress.find((peer) => peer.id === id)?.match ?? 0;
     // A learner's snapshot is the flushed state, which must have the learner. A failed flush stops the member.
     if (sight.members.some(({ id, isLearner }) => isLearner && matchOf(id) === 0 && !leading.ids.includes(id))) {
-      replica.flush().catch(() => {});
+      raftHost.flush().catch(() => {});
     }
     leading.ids = sight.members.map(({ id }) => id);
     const { now } = sight;
     for (const [name, at] of this.#replacedAt) if (now - at >= REPLACEMENT_INTERVAL_MS) this.#replacedAt.delete(name);
     const observed = this.#observer.observe({
-      ...{ ...sight, since: leading.since, commit, removed: replica.machine.removedMembers },
-      progressOf: (id) => ({ match: matchOf(id), snapshotChunks: replica.snapshotChunksOf(id) }),
+      ...sight,
+      since: leading.since,
+      commit,
+      removed: raftHost.machine.removedMembers,
+      progressOf: (id) => ({ match: matchOf(id), snapshotChunks: raftHost.snapshotChunksOf(id) }),
     });
     return { ...observed, recentlyReplaced: [...this.#replacedAt.keys()] };
   }
@@ -245,11 +248,11 @@ export class Executor {
   }
 
   async #execute(step: Step, members: Observation["members"], term: Term): Promise<void> {
-    const { replica, clock, log } = this.#o;
+    const { raftHost, clock, log } = this.#o;
     const fields = describe(step, members);
     const { command, steps } = commandOf(step, members);
     try {
-      await replica.changeMembers(command, steps, clock.now() + STEP_TIMEOUT_MS, SYSTEM_USER, term);
+      await raftHost.changeMembers(command, steps, clock.now() + STEP_TIMEOUT_MS, SYSTEM_USER, term);
     } catch (error) {
       log.info({ ...fields, error: messageOf(error) }, "an autopilot step has failed");
       throw error;

@@ -125,7 +125,11 @@ export class Observer {
       const round = isLeader ? undefined : this.#follow(known, sight.progressOf(id), isConnected, sight);
       const shutdown: Shutdown = process?.report.shutdown ?? "no";
       return {
-        ...{ ...member, ...traitsOf(process, peerUrls[0], now), isLeader, isConnected, shutdown },
+        ...member,
+        ...traitsOf(process, peerUrls[0], now),
+        isLeader,
+        isConnected,
+        shutdown,
         isAlive: aliveAt === now,
         silentMs: Math.max(0, now - Math.max(aliveAt, since)),
         shutdownMs: now - Math.max(process?.shutdownAt ?? since, since),

@@ -20,7 +20,7 @@ import type { Member } from "../protocol/key-value.ts";
 import { MsgpackReader, pack } from "../protocol/msgpack.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 import type { EntryId } from "../raft/entry.ts";
-import type { Origin } from "../replica/founding.ts";
+import type { Origin } from "../raft-host/founding.ts";
 import { FOUND_FIELDS, type FoundCommand } from "../state-machine/command.ts";
 import { parseAddress } from "../transport/address.ts";
 import type { Shutdown } from "./decide.ts";

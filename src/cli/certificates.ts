@@ -20,7 +20,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from "@peculiar/x509";
-import type { MemberTls } from "../node/tls.ts";
+import type { MemberTls } from "../embed/tls.ts";
 import { readText } from "../platform/node/files.ts";
 import { isUnspecified, parseAddress } from "../transport/address.ts";
 import { fail } from "./exit.ts";

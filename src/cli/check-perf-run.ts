@@ -2,7 +2,7 @@
 import { randomFillSync } from "node:crypto";
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
-import { connect } from "../node/connect.ts";
+import { connect } from "../embed/connect.ts";
 import { Latencies, type Load, RateLimiter, verdict } from "./check-perf.ts";
 import { fail, textOf } from "./exit.ts";
 import { connectionOf, type Globals, withClient } from "./globals.ts";

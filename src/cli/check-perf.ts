@@ -12,8 +12,14 @@ const LARGE: Load = { rate: 8_000, clients: 500 };
 const XLARGE: Load = { rate: 15_000, clients: 1_000 };
 
 export const LOADS: Readonly<Record<string, Load>> = {
-  ...{ s: SMALL, small: SMALL, m: MEDIUM, medium: MEDIUM },
-  ...{ l: LARGE, large: LARGE, xl: XLARGE, xLarge: XLARGE },
+  s: SMALL,
+  small: SMALL,
+  m: MEDIUM,
+  medium: MEDIUM,
+  l: LARGE,
+  large: LARGE,
+  xl: XLARGE,
+  xLarge: XLARGE,
 };
 
 /**

@@ -5,10 +5,10 @@
 import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import * as v from "valibot";
 import { StoreError } from "../base/errors.ts";
-import type { MemberTls } from "../node/tls.ts";
+import type { MemberTls } from "../embed/tls.ts";
 import { quoted, runnableAnywhere } from "../platform/node/own-command.ts";
 import { UI_MODES } from "../protocol/request-table.ts";
-import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../replica/options.ts";
+import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../raft-host/options.ts";
 import { AUTO_COMPACTION_MODES, parseRetention } from "../server/background/compactor.ts";
 import { DEFAULTS } from "../server/options.ts";
 import { formatAddress, isUnspecified, parseAddress, parseReachableAddress } from "../transport/address.ts";

@@ -46,8 +46,11 @@ export class SilentExit extends Error {
 }
 
 const EXIT_OF: Partial<Record<ErrorCode, Exit>> = {
-  ...{ UNAVAILABLE: "badConnection", CONNECTION_LOST: "badConnection", BAD_CONFIG: "badArguments" },
-  ...{ DISK_FAILED: "io", DISK_FULL: "io" },
+  UNAVAILABLE: "badConnection",
+  CONNECTION_LOST: "badConnection",
+  BAD_CONFIG: "badArguments",
+  DISK_FAILED: "io",
+  DISK_FULL: "io",
 };
 
 export function exitCodeOf(error: unknown): number {

@@ -19,16 +19,15 @@ const SUPPORTED_FORMATS: Readonly<Record<string, readonly Format[]>> = {
   snapshot: TEXT_ONLY,
   "snapshot status": FORMATS,
   "snapshot list": FORMATS,
-  ...{
-    cluster: TEXT_ONLY,
-    status: TEXT_ONLY,
-    server: TEXT_ONLY,
-    bootstrap: TEXT_ONLY,
-    "move-leader": TEXT_ONLY,
-    check: TEXT_ONLY,
-    diff: TEXT_ONLY,
-    version: TEXT_ONLY,
-  },
+
+  cluster: TEXT_ONLY,
+  status: TEXT_ONLY,
+  server: TEXT_ONLY,
+  bootstrap: TEXT_ONLY,
+  "move-leader": TEXT_ONLY,
+  check: TEXT_ONLY,
+  diff: TEXT_ONLY,
+  version: TEXT_ONLY,
 };
 
 /** Fails the command if it does not support the requested format. */

@@ -4,8 +4,8 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import { StoreError } from "../base/errors.ts";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
 import type { Client } from "../client/client.ts";
-import type { ConnectOptions } from "../node/connect.ts";
-import type { ClientTls } from "../node/tls.ts";
+import type { ConnectOptions } from "../embed/connect.ts";
+import type { ClientTls } from "../embed/tls.ts";
 import { silent } from "../platform/log.ts";
 import { MAX_TIMER_MS } from "../platform/node/clock.ts";
 import type { Request } from "../protocol/requests.ts";
@@ -200,7 +200,7 @@ export async function withClient<T>(
   for (const signal of SHUTDOWN_SIGNALS) process.on(signal, onSignal);
   process.stdout.on("error", onBrokenPipe);
   try {
-    const { connect } = await import("../node/connect.ts");
+    const { connect } = await import("../embed/connect.ts");
     // etcdctl's writes have no sequence numbers either. They would cost a second log entry, to register the client
     // session.
     const client = await connect({ ...(await connectionOf(globals)), endpoints, exactlyOnce: false, log: silent });

@@ -12,8 +12,8 @@ import { fileURLToPath } from "node:url";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
 import type { Client } from "../client/client.ts";
-import { addressesOf } from "../node/addresses.ts";
-import type { ClientTls, MemberTls } from "../node/tls.ts";
+import { addressesOf } from "../embed/addresses.ts";
+import type { ClientTls, MemberTls } from "../embed/tls.ts";
 import { LOCK } from "../platform/node/directory-lock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { quoted, runnableAnywhere } from "../platform/node/own-command.ts";
@@ -196,7 +196,7 @@ async function requireNotRunning(dir: string, tls: MemberTls | undefined): Promi
 
 /** Whether a member listens at this address. Also true if the request times out, because the member may be busy. */
 async function isMember(url: string, tls: MemberTls | undefined): Promise<boolean> {
-  const { connect } = await import("../node/connect.ts");
+  const { connect } = await import("../embed/connect.ts");
   const times = { dialTimeoutMs: 2 * PROBE_TIMEOUT_MS, timeoutMs: PROBE_TIMEOUT_MS };
   await using client = await connect({
     endpoints: url,
@@ -286,7 +286,11 @@ class Launcher {
       peerUrl: advertisePeerUrl ?? peerUrl,
       // A client cannot connect to 0.0.0.0.
       clientUrl: localUrl(clientUrl),
-      ...{ child: undefined, up: undefined, failed: undefined, failures: 0, isRetired: false },
+      child: undefined,
+      up: undefined,
+      failed: undefined,
+      failures: 0,
+      isRetired: false,
     }));
     this.#isBootstrapping = !this.#slots.some(({ dir }) => hasMemberData(dir));
   }
@@ -438,7 +442,7 @@ class Launcher {
    * again.
    */
   async #watchCluster(): Promise<void> {
-    const { connect } = await import("../node/connect.ts");
+    const { connect } = await import("../embed/connect.ts");
     const { signal } = this.#stopping;
     const endpoints = this.#slots.map(({ clientUrl }) => clientUrl);
     const isSecure = endpoints.every((url) => parseAddress(url).secure);

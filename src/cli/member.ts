@@ -6,9 +6,9 @@ import { spawn } from "node:child_process";
 import { setTimeout as delay } from "node:timers/promises";
 import { isatty } from "node:tty";
 import { StoreError } from "../base/errors.ts";
+import type { Node } from "../embed/node.ts";
+import type { NodeOptions } from "../embed/options.ts";
 import type { NodeStatus } from "../lifecycle/status.ts";
-import type { Node } from "../node/node.ts";
-import type { NodeOptions } from "../node/options.ts";
 import { quoted } from "../platform/node/own-command.ts";
 import { isWindows } from "../platform/node/windows.ts";
 import { exitCodeOf, memberReasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
@@ -123,7 +123,7 @@ function messageWithRecoverySteps(error: unknown, { node: { dir = "" }, launched
 
 async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<void> {
   const [{ Node }, { createLogger }, { formatId }] = await Promise.all([
-    import("../node/node.ts"),
+    import("../embed/node.ts"),
     import("./logging.ts"),
     import("../base/ids.ts"),
   ]);

@@ -10,11 +10,11 @@ import { alarmText, formatId, type LeaseId, type MemberId } from "../base/ids.ts
 import type { HashKvResponse, StatusResponse } from "../client/client.ts";
 import type { WatchEvent, WatchResponse } from "../client/watch.ts";
 import type { LockQueueEntry, LockStatus } from "../concurrency/lock-status.ts";
+import type { BackupInfo } from "../embed/snapshot.ts";
 import { autopilotOf } from "../health/autopilot.ts";
 import { describeBackups } from "../health/backup.ts";
 import type { HealthIssue } from "../health/checks.ts";
 import type { MemberStats, Sample } from "../health/stats.ts";
-import type { BackupInfo } from "../node/snapshot.ts";
 import { keyValue, memberInfo } from "../protocol/common-messages.ts";
 import type { KeyValue, Member, ResponseHeader } from "../protocol/key-value.ts";
 import type { Permission, PermissionType } from "../protocol/permission.ts";
@@ -116,7 +116,10 @@ export function formatWatch({ header, events }: WatchResponse, options: OutputOp
         kv: fieldJson(keyValue, kv),
         prev_kv: prevKv === undefined ? undefined : fieldJson(keyValue, prevKv),
       })),
-      ...{ CompactRevision: 0, Canceled: false, Created: false, CancelReason: "" },
+      CompactRevision: 0,
+      Canceled: false,
+      Created: false,
+      CancelReason: "",
     }),
   });
 }
@@ -325,7 +328,10 @@ export function formatHealth(rows: readonly EndpointHealth[], options: OutputOpt
     ],
     json: () =>
       rows.map(({ endpoint, health, tookMs, error = "" }) => ({
-        ...{ endpoint, health, took: goDuration(tookMs), error: omitEmpty(error) },
+        endpoint,
+        health,
+        took: goDuration(tookMs),
+        error: omitEmpty(error),
       })),
   });
 }
@@ -370,12 +376,21 @@ export function formatHealthIssues(
     json: () => ({
       healthy: found.length === 0,
       issues: found.map(({ id, severity, member, text, action, command, on }) => ({
-        ...{ id, severity, member, text, action, command, on },
+        id,
+        severity,
+        member,
+        text,
+        action,
+        command,
+        on,
       })),
       backups: describeBackups(members),
       autopilot: autopilot && {
-        ...{ voters: autopilot.voters, pending: autopilot.pending, spares: autopilot.spares },
-        ...{ standbys: autopilot.standbys, failureTolerance: autopilot.failureTolerance },
+        voters: autopilot.voters,
+        pending: autopilot.pending,
+        spares: autopilot.spares,
+        standbys: autopilot.standbys,
+        failureTolerance: autopilot.failureTolerance,
         zoneFailureTolerance: autopilot.zoneFailureTolerance,
         steps: autopilot.steps.map((step) => ({ ...step })),
         otherClusters: autopilot.otherClusters.map(({ name, clusterId }) => ({ name, clusterId: formatId(clusterId) })),
@@ -527,7 +542,11 @@ export function formatSnapshot(summary: SnapshotSummary, options: OutputOptions)
 
 export function formatBackups(backups: readonly BackupInfo[], options: OutputOptions): string {
   const rows = backups.map(({ time, generation, revision, isSealed, url }) => ({
-    ...{ time: new Date(time).toISOString(), generation, revision, sealed: isSealed, url },
+    time: new Date(time).toISOString(),
+    generation,
+    revision,
+    sealed: isSealed,
+    url,
   }));
   return formatted(options, {
     table: () => [
@@ -571,10 +590,21 @@ function table(head: readonly string[], rows: readonly Row[]): string {
   const built = new Table({
     head: head.map((name) => name.replace(/[_.]/g, " ").toUpperCase()),
     chars: {
-      ...{ top: "-", "top-mid": "+", "top-left": "+", "top-right": "+" },
-      ...{ bottom: "-", "bottom-mid": "+", "bottom-left": "+", "bottom-right": "+" },
-      ...{ mid: "-", "mid-mid": "+", "left-mid": "+", "right-mid": "+" },
-      ...{ left: "|", middle: "|", right: "|" },
+      top: "-",
+      "top-mid": "+",
+      "top-left": "+",
+      "top-right": "+",
+      bottom: "-",
+      "bottom-mid": "+",
+      "bottom-left": "+",
+      "bottom-right": "+",
+      mid: "-",
+      "mid-mid": "+",
+      "left-mid": "+",
+      "right-mid": "+",
+      left: "|",
+      middle: "|",
+      right: "|",
     },
     style: { head: [], border: [], compact: true },
     colAligns: head.map(() => "center"),

@@ -9,7 +9,10 @@ export class ProgressBar {
       stream,
       format: "{value} / {total} [{bar}] {percentage}% {duration}s",
       formatValue: (value, _, name) => (name === "value" || name === "total" ? unit(value) : String(value)),
-      ...{ barsize: 30, barCompleteChar: "-", barGlue: ">", barIncompleteChar: "_" },
+      barsize: 30,
+      barCompleteChar: "-",
+      barGlue: ">",
+      barIncompleteChar: "_",
       // Otherwise the library turns off the terminal's line wrapping, which a killed process would not turn on again.
       linewrap: true,
     });

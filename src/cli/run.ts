@@ -33,8 +33,13 @@ function requireUtf8(args: readonly string[]): void {
 
 /** What other tools call these commands. The parser itself suggests only names that look similar. */
 const COMMAND_SUGGESTIONS: Readonly<Record<string, string>> = {
-  ...{ ls: "tree", list: "tree", keys: "get --prefix" },
-  ...{ delete: "del", rm: "del", remove: "del", set: "put" },
+  ls: "tree",
+  list: "tree",
+  keys: "get --prefix",
+  delete: "del",
+  rm: "del",
+  remove: "del",
+  set: "put",
 };
 
 function reasonOfParser(error: CommanderError, program: Command | undefined): string {

@@ -3,9 +3,9 @@
  * `--heartbeat-interval` and QUORATE_HEARTBEAT_INTERVAL.
  */
 import { InvalidArgumentError } from "commander";
-import type { MemberTls } from "../node/tls.ts";
+import type { MemberTls } from "../embed/tls.ts";
 import { UI_MODES, type UiMode } from "../protocol/request-table.ts";
-import type { StaticMember } from "../replica/options.ts";
+import type { StaticMember } from "../raft-host/options.ts";
 import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../server/background/compactor.ts";
 import { commaList, parseDuration, type QuorateCommand, wholeNumber } from "./globals.ts";
 

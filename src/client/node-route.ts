@@ -174,8 +174,13 @@ export class NodeRoute implements Route {
       });
     }
     this.#remote ??= new Endpoints({
-      ...{ clock, random, listener, endpoints: peerUrls, dialTimeoutMs: DIAL_TIMEOUT_MS },
-      ...{ preferLeader: true, followsClientUrls: false },
+      clock,
+      random,
+      listener,
+      endpoints: peerUrls,
+      dialTimeoutMs: DIAL_TIMEOUT_MS,
+      preferLeader: true,
+      followsClientUrls: false,
       dial: (url, timeoutMs, signal) => dial(url, { timeoutMs, signal, user: this.#user }),
     });
     return this.#remote.connect();

@@ -77,8 +77,15 @@ export class Router {
     this.#o = options;
     const { clock, random, listener, outlivesMember } = options;
     this.#host = {
-      ...{ clock, random, listener, outlivesMember },
-      ...{ routing: "remote", member: undefined, hasStopped: false, hasFailed: false, peerUrls: [] },
+      clock,
+      random,
+      listener,
+      outlivesMember,
+      routing: "remote",
+      member: undefined,
+      hasStopped: false,
+      hasFailed: false,
+      peerUrls: [],
       dial: (url, dialing) => this.#dial(url, dialing),
     };
   }

@@ -105,7 +105,8 @@ function each(
     cluster.responding
       .filter(({ now }) => is(now, limit))
       .map((member) => ({
-        ...{ member, runOnMember },
+        member,
+        runOnMember,
         command: typeof command === "string" ? command : command(member, cluster),
       }));
 }
@@ -439,7 +440,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       return responding
         .filter(({ version }) => version !== newest)
         .map((member) => ({
-          ...{ member, runOnMember: true, placeholders: { its: member.version, newest } },
+          member,
+          runOnMember: true,
+          placeholders: { its: member.version, newest },
           command: `npm install -g quorate@${releaseOf(newest)} && ${RESTART}`,
         }));
     },
@@ -471,7 +474,10 @@ export function checkHealth(
         const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...placeholders };
         const complete = withEndpoints(isLocal ? withoutSystemd(command, name, responding) : command, endpoints);
         return {
-          ...{ id, severity, member: name, action: isAutomatic ? autopilotAction : action },
+          id,
+          severity,
+          member: name,
+          action: isAutomatic ? autopilotAction : action,
           command: isLocal ? withOwnCommand(complete, responding) : complete,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),

@@ -8,10 +8,10 @@ import { newestGeneration } from "../backup/ownership.ts";
 import { clusterId, memberId } from "../base/ids.ts";
 import { check, text } from "../base/validate.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
-import { randomId } from "../replica/bootstrap.ts";
-import { originAfter, restartInPlace } from "../replica/founding.ts";
-import { openMember } from "../replica/opening.ts";
-import type { ReplicaWorld } from "../replica/options.ts";
+import { randomId } from "../raft-host/bootstrap.ts";
+import { originAfter, restartInPlace } from "../raft-host/founding.ts";
+import { openMember } from "../raft-host/opening.ts";
+import type { RaftHostWorld } from "../raft-host/options.ts";
 import { type Founder, foundCommand, type OwnData, sealedPosition } from "./founder.ts";
 import { describe, type Founding, recoveryOf } from "./generations.ts";
 import type { RecoveryRequest, RecoveryResponse } from "./links.ts";
@@ -174,7 +174,7 @@ async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<void>
   const { clock } = replica;
   const own = replica.data();
   if (own?.kind !== "running" || own.backups === undefined) throw refusal(NEW_LEADER);
-  const { revision, changedAt } = own.replica.machine;
+  const { revision, changedAt } = own.raftHost.machine;
   // Writes up to such a moment would be lost. And a wrong time zone is likely.
   if ("time" in to ? to.time > clock.wallNow() : to.revision > revision) {
     throw refusal(`that moment is in the future. The cluster is at revision ${revision}`);
@@ -232,7 +232,7 @@ async function requireSilence(replica: RecoveringReplica, contents: Contents, ha
  * Makes the sealed member in a directory the only one of the next generation, without a target or a port. It keeps its
  * name and its address. The lock delay begins at its next start. Throws `BAD_CONFIG`, and the errors of `openMember`.
  */
-export async function recoverDirectory(world: ReplicaWorld, options: RecoverOptions): Promise<Recovery> {
+export async function recoverDirectory(world: RaftHostWorld, options: RecoverOptions): Promise<Recovery> {
   check(RECOVER_OPTIONS, options);
   const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
   const { random } = world;

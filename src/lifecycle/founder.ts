@@ -11,11 +11,11 @@ import { messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, type MemberId } from "../base/ids.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 import { sleep } from "../platform/clock.ts";
-import { randomId } from "../replica/bootstrap.ts";
-import { createFounder, originAfter, type Predecessor, restoreFounder } from "../replica/founding.ts";
-import type { ReplicaWorld } from "../replica/options.ts";
-import type { Replica } from "../replica/replica.ts";
-import { snapshotHeadOf } from "../replica/snapshot-head.ts";
+import { randomId } from "../raft-host/bootstrap.ts";
+import { createFounder, originAfter, type Predecessor, restoreFounder } from "../raft-host/founding.ts";
+import type { RaftHostWorld } from "../raft-host/options.ts";
+import type { RaftHost } from "../raft-host/raft-host.ts";
+import { snapshotHeadOf } from "../raft-host/snapshot-head.ts";
 import type { Backups } from "../server/background/backups.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
@@ -36,7 +36,7 @@ const LOST_WAIT_MS = 2_000;
 const SEAL_UPLOAD_MS = 30_000;
 const SEAL_POLL_MS = 10;
 
-export interface FounderOptions extends ReplicaWorld {
+export interface FounderOptions extends RaftHostWorld {
   readonly config: Config;
   /** Those in the directory. */
   readonly claims: readonly ClusterId[];
@@ -49,7 +49,7 @@ export interface FounderOptions extends ReplicaWorld {
 /** The data of the founder's own replica. */
 export type OwnData =
   | { readonly kind: "sealed"; readonly machine: StateMachine }
-  | { readonly kind: "running"; readonly replica: Replica; readonly backups: Backups | undefined };
+  | { readonly kind: "running"; readonly raftHost: RaftHost; readonly backups: Backups | undefined };
 
 export class Founder {
   /** The names of the backups that have turned out to be corrupt. */
@@ -210,7 +210,7 @@ export class Founder {
     if (source === undefined) return create();
     if (source.replica !== undefined) {
       return own?.kind === "running"
-        ? fromMember(own.replica, signal, create)
+        ? fromMember(own.raftHost, signal, create)
         : fail("lifecycle", "the founder has no data");
     }
     return this.#catalog!.readChain(source.position, ({ base, file, log }) =>
@@ -225,9 +225,9 @@ export class Founder {
   async #seal(founding: Founding, own: OwnData | undefined, signal: AbortSignal): Promise<void> {
     const { clock } = this.#o;
     if (own?.kind !== "running" || own.backups === undefined) fail("lifecycle", "no member runs that could seal");
-    const { replica, backups } = own;
+    const { raftHost, backups } = own;
     signal.throwIfAborted();
-    const sealing = backups.seal(replica.soft.term).catch((error: unknown) => {
+    const sealing = backups.seal(raftHost.soft.term).catch((error: unknown) => {
       throw cancelled(`the seal has failed: ${messageOf(error).replace(/^quorate: /, "")}`);
     });
     await unlessAborted(sealing, signal, () => signal.reason);
@@ -235,7 +235,7 @@ export class Founder {
       signal.throwIfAborted();
       if (!backups.hasTarget || clock.now() >= deadline) throw cancelled("the seal could not be uploaded");
     }
-    if (isOvertaken(founding, replica.machine.revision)) throw cancelled("the revisions rise too fast: try again");
+    if (isOvertaken(founding, raftHost.machine.revision)) throw cancelled("the revisions rise too fast: try again");
   }
 
   /** Without a target, there is nothing to win. */
@@ -284,7 +284,7 @@ export function sealedPosition({ generation, applied, revision }: StateMachine):
 }
 
 async function fromMember<T>(
-  member: Replica,
+  member: RaftHost,
   signal: AbortSignal,
   create: (from: Predecessor) => Promise<T>,
 ): Promise<T> {

@@ -9,7 +9,7 @@ import { isUpTo, type Moment } from "../backup/moment.ts";
 import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
 import type { ClusterId } from "../base/ids.ts";
-import { revisionAbove } from "../replica/restore.ts";
+import { revisionAbove } from "../raft-host/restore.ts";
 import type { Recovery } from "./status.ts";
 
 /** A copy of the data, on a replica's disk or in the target. */
@@ -203,8 +203,11 @@ export function describe(founding: Founding): Omit<Recovery, "corrupt"> {
   return {
     ...result,
     source: {
-      ...{ kind: replica ? "replica" : "backup", name: replica?.name ?? nameOf(position) },
-      ...{ generation: position.generation, revision: position.revision, time },
+      kind: replica ? "replica" : "backup",
+      name: replica?.name ?? nameOf(position),
+      generation: position.generation,
+      revision: position.revision,
+      time,
     },
     mayLose: losses.join(", and ") || undefined,
   };

@@ -14,10 +14,10 @@ import { check } from "../base/validate.ts";
 import { OwnedClock, sleep, type Timer } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import { NOT_READY, SECOND_CLUSTER } from "../platform/log.ts";
-import { randomId } from "../replica/bootstrap.ts";
-import { hasPort } from "../replica/membership.ts";
-import type { OwnedWorld } from "../replica/opening.ts";
-import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld, type StaticMember } from "../replica/options.ts";
+import { randomId } from "../raft-host/bootstrap.ts";
+import { hasPort } from "../raft-host/membership.ts";
+import type { OwnedWorld } from "../raft-host/opening.ts";
+import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld, type StaticMember } from "../raft-host/options.ts";
 import { TARGET_WAIT_MS } from "../server/background/target-guard.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
@@ -113,7 +113,7 @@ export class Lifecycle implements Stage {
    * Resolves as soon as the replica listens. Throws `BAD_CONFIG`, `DATA_DIR_IN_USE` or `ADDRESS_IN_USE`, and then
    * leaves nothing open. Later errors resolve `stopped`.
    */
-  static async start(world: ReplicaWorld, options: LifecycleOptions, metrics?: Metrics): Promise<Lifecycle> {
+  static async start(world: RaftHostWorld, options: LifecycleOptions, metrics?: Metrics): Promise<Lifecycle> {
     checkOptions(options);
     const instance = toHex(world.random.bytes(8));
     const lifecycle = new Lifecycle(world, options, instance);
@@ -129,7 +129,7 @@ export class Lifecycle implements Stage {
     return lifecycle;
   }
 
-  private constructor(world: ReplicaWorld, options: LifecycleOptions, instance: string) {
+  private constructor(world: RaftHostWorld, options: LifecycleOptions, instance: string) {
     const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
     this.#world = { ...world, clusterToken, clock: new OwnedClock(world.clock) };
     this.#links = new Links({
@@ -138,7 +138,7 @@ export class Lifecycle implements Stage {
       clusterToken,
       instance,
       onChange: this.#wake,
-      member: () => this.member?.replica,
+      member: () => this.member?.raftHost,
       onBootstrap: () => this.bootstrap(),
       onRecover: (request) => this.recover(request),
     });
@@ -312,7 +312,7 @@ export class Lifecycle implements Stage {
     const { addresses } = this.#search;
     this.#situation = situation;
     this.#search = nextSearch(this.#search, situation);
-    if ([...this.#search.addresses].some(([id, url]) => addresses.get(id) !== url)) this.member?.replica.updatePeers();
+    if ([...this.#search.addresses].some(([id, url]) => addresses.get(id) !== url)) this.member?.raftHost.updatePeers();
     return situation;
   }
 
@@ -464,7 +464,7 @@ export class Lifecycle implements Stage {
   // --- the directory and the peer port ---
 
   /** Returns the first state. */
-  async #open(process: ReplicaWorld, options: LifecycleOptions, instance: string, metrics: Metrics): Promise<State> {
+  async #open(process: RaftHostWorld, options: LifecycleOptions, instance: string, metrics: Metrics): Promise<State> {
     const world = this.#world;
     const { disk } = world;
     const { peers = [], clusterToken, autopilot, ...server } = options;
@@ -539,7 +539,7 @@ function checkOptions({ peers, clusterToken, autopilot, ...options }: LifecycleO
 }
 
 function configOf(
-  { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand }: ReplicaWorld,
+  { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand }: RaftHostWorld,
   options: LifecycleOptions,
   known: Pick<Config, "instance" | "peerUrl" | "seeds">,
 ): Config {

@@ -21,8 +21,8 @@ import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { clusterId, type MemberId, memberId } from "../base/ids.ts";
 import { pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import { decodeError, encodeError } from "../protocol/codec.ts";
-import type { ReplicaWorld } from "../replica/options.ts";
-import type { Replica } from "../replica/replica.ts";
+import type { RaftHostWorld } from "../raft-host/options.ts";
+import type { RaftHost } from "../raft-host/raft-host.ts";
 import {
   errorFromCloseReason,
   Handshake,
@@ -66,9 +66,11 @@ const COMMAND_TIMEOUT_MS = 10_000;
 const REPLICA = memberId(1);
 const COMMAND = memberId(2);
 
-type LinkWorld = Pick<ReplicaWorld, "network" | "clock" | "random" | "hmac"> & { readonly secret?: string | undefined };
+type LinkWorld = Pick<RaftHostWorld, "network" | "clock" | "random" | "hmac"> & {
+  readonly secret?: string | undefined;
+};
 
-export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
+export interface LinksOptions extends LinkWorld, Pick<RaftHostWorld, "log"> {
   /** As in this replica's reports. */
   readonly instance: string;
   readonly clusterToken: string;
@@ -79,7 +81,7 @@ export interface LinksOptions extends LinkWorld, Pick<ReplicaWorld, "log"> {
   /** Handles `requestRecovery`. */
   readonly onRecover: (request: RecoveryRequest) => Promise<Recovery>;
   /** The member that runs in this replica, if there is one. */
-  readonly member?: () => Pick<Replica, "connectedSince" | "receivedBytes"> | undefined;
+  readonly member?: () => Pick<RaftHost, "connectedSince" | "receivedBytes"> | undefined;
 }
 
 export interface RecoveryRequest extends RecoverOptions {
@@ -335,8 +337,14 @@ export class Links {
       return;
     }
     const link: Link = {
-      ...{ connection, target, isCommand, received: undefined },
-      ...{ silentHeartbeats: 0, heardAt: -Infinity, memberBytes: 0, copies: 0 },
+      connection,
+      target,
+      isCommand,
+      received: undefined,
+      silentHeartbeats: 0,
+      heardAt: -Infinity,
+      memberBytes: 0,
+      copies: 0,
     };
     this.#links.add(link);
     if (target !== undefined) target.link = link;
@@ -469,8 +477,17 @@ function shakeHands(
 ): void {
   const self = { id: dials?.id ?? REPLICA, clusterId: clusterId(1), incarnation: 0 };
   const options = {
-    ...{ self, clock, random, hmac, secret, maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: HANDSHAKE_MS },
-    ...{ hello: () => EMPTY, onHello: async () => {}, admit: () => undefined, ownUrls },
+    self,
+    clock,
+    random,
+    hmac,
+    secret,
+    maxFrameBytes: REPORT_BYTES_MAX,
+    timeoutMs: HANDSHAKE_MS,
+    hello: () => EMPTY,
+    onHello: async () => {},
+    admit: () => undefined,
+    ownUrls,
   };
   new Handshake(
     connection,

@@ -54,7 +54,7 @@ export interface LocalReplica {
 
 /**
  * A replica in the thread that runs it. It has up to two stages: it waits for a directory that another process has
- * (node/shared-directory.ts), and it has the directory (lifecycle.ts).
+ * (embed/shared-directory.ts), and it has the directory (lifecycle.ts).
  */
 export interface Stage extends LocalReplica {
   readonly server: Server | undefined;

@@ -9,9 +9,9 @@ import type { Clock } from "../platform/clock.ts";
 import { withoutLock } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
-import { initialStateOf, joinState } from "../replica/bootstrap.ts";
-import { restartInPlace } from "../replica/founding.ts";
-import { createMember, type OpenedMember, type OwnedWorld, openMember } from "../replica/opening.ts";
+import { initialStateOf, joinState } from "../raft-host/bootstrap.ts";
+import { restartInPlace } from "../raft-host/founding.ts";
+import { createMember, type OpenedMember, type OwnedWorld, openMember } from "../raft-host/opening.ts";
 import { targetIdOf } from "../server/background/target-guard.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
@@ -83,7 +83,7 @@ export class MemberHost {
     const hosted = this.#hosted;
     if (hosted.kind === "loaded") return { kind: "sealed", machine: hosted.opened.machine };
     if (hosted.kind !== "running") return undefined;
-    return { kind: "running", replica: hosted.server.replica, backups: hosted.server.backups };
+    return { kind: "running", raftHost: hosted.server.raftHost, backups: hosted.server.backups };
   }
 
   get #loaded(): OpenedMember {
@@ -163,10 +163,10 @@ export class MemberHost {
     const autopilot = { opened, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
     this.#hosted = { kind: "absent" };
     const server = await Server.open({ ...this.#world, clock: processClock, autopilot }, this.#options, metrics);
-    const { replica, backups } = server;
+    const { raftHost, backups } = server;
     const { electionTimeoutMs } = checkedOptions(this.#options);
     const drainMs = UPLOAD_SHARE * config.closeTimeoutMs;
-    const executor = new Executor({ replica, backups, drainMs, clock, log, electionTimeoutMs, wake });
+    const executor = new Executor({ raftHost, backups, drainMs, clock, log, electionTimeoutMs, wake });
     const started: Started = {
       kind: "running",
       server,
@@ -188,10 +188,10 @@ export class MemberHost {
   observe(self: Self, reports: readonly Report[]): RunningMember {
     const started = this.#hosted.kind === "running" ? this.#hosted : fail("lifecycle", "no member runs");
     const { server, executor, origin, error } = started;
-    const { id, replica, clientUrl, localUrl } = server;
-    const { term, leader } = replica.soft;
-    const { number: generation, isSealed } = replica.machine.generation;
-    const cluster = identityOf(replica.machine, server.peerClusterId);
+    const { id, raftHost, clientUrl, localUrl } = server;
+    const { term, leader } = raftHost.soft;
+    const { number: generation, isSealed } = raftHost.machine.generation;
+    const cluster = identityOf(raftHost.machine, server.peerClusterId);
     const isCurrent = leader !== undefined && !isSealed && !server.isSuperseded;
     if (isCurrent || started.wasCurrent) started.currentAt = Math.round(this.#world.clock.wallNow());
     started.wasCurrent = isCurrent;
@@ -209,8 +209,8 @@ export class MemberHost {
     // The others see only the newest report. Without the plan that releases them, they would elect a leader first.
     if (isSealed && self.state.kind === "stopping") plan ??= started.lastPlan;
     started.lastPlan = plan;
-    let phase: RunningMember["phase"] = replica.isRunning ? "running" : "closing";
-    if (replica.isStopped) phase = "stopped";
+    let phase: RunningMember["phase"] = raftHost.isRunning ? "running" : "closing";
+    if (raftHost.isStopped) phase = "stopped";
     return {
       id,
       term,
@@ -220,22 +220,22 @@ export class MemberHost {
       cluster,
       phase,
       error,
-      conf: replica.conf,
+      conf: raftHost.conf,
       clientUrl,
       localUrl,
       plan,
       position: {
-        ...replica.lastEntry,
+        ...raftHost.lastEntry,
         generation,
         isSealed,
-        revision: replica.machine.revision,
+        revision: raftHost.machine.revision,
         time: started.currentAt,
       },
       isSuperseded: server.targetGuard?.ownership?.kind === "superseded",
       waitReason: server.targetGuard?.waitReason,
       isUploadingSeal: server.backups?.isUploadingSeal === true,
-      isConnectedTo: (other) => replica.connectedSince(other) !== undefined,
-      hasPersistedRemovalOf: (other) => replica.rejects(other),
+      isConnectedTo: (other) => raftHost.connectedSince(other) !== undefined,
+      hasPersistedRemovalOf: (other) => raftHost.rejects(other),
     };
   }
 

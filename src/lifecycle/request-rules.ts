@@ -13,7 +13,7 @@ import { hasData, isResting } from "./state.ts";
 /** A leader looks for a request every five seconds. Other replicas leave it this much time to answer. */
 export const LEADER_WAIT_MS = 10_000;
 /** A replica without data waits longer, because it may not reach a replica that has some. */
-export const EMPTY_WAIT_MS = 13_000;
+const EMPTY_WAIT_MS = 13_000;
 /** A leader goes back only after two reads. So for such a request, the others wait for one more. */
 export const SECOND_READ_MS = 5_000;
 /** Two reads show that the sender still waits only if they are at most this far apart. */

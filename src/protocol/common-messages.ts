@@ -154,7 +154,10 @@ export const turnState: Field<AwaitTurnResult["state"]> = oneOf({ waiting: 0, fi
 export const leaseOrder: Field<LeaseOrder> = oneOf(LEASE_ORDER, "order");
 
 export const leaseDetails: Field<LeaseDetails> = tuple<LeaseDetails>({
-  ...{ id: lease, ttl: integer, grantedTtl: integer, keys: count },
+  id: lease,
+  ttl: integer,
+  grantedTtl: integer,
+  keys: count,
   // If the lease's key is outside the client's namespace, the response omits it.
   key: { ...optional(key), rekey: (key, by) => by.key(key!) },
 });

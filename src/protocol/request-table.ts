@@ -193,7 +193,11 @@ const KINDS: Kinds = {
     wire: [
       31,
       {
-        ...{ prefix, separator: bytes, startAfter: prefix, limit: optional(integer), revision: optional(integer) },
+        prefix,
+        separator: bytes,
+        startAfter: prefix,
+        limit: optional(integer),
+        revision: optional(integer),
         serializable: flag,
       },
     ],

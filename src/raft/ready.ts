@@ -30,7 +30,7 @@ export interface SoftState {
 }
 
 /**
- * The messages that a leader holds back for a later `takeReady`. src/replica/driver.ts begins with an example.
+ * The messages that a leader holds back for a later `takeReady`. src/raft-host/driver.ts begins with an example.
  * - "updates": appends that carry only a new commit index, except to members that have proposed a newly committed
  *   entry.
  * - "appends": all appends.

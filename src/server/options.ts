@@ -1,11 +1,11 @@
 import { BACKUP_OPTIONS, type BackupOptions } from "../backup/options.ts";
 import { aboveZero, type Fields, flag, integer, oneOf, positive, recordOf, schema, text } from "../base/validate.ts";
 import type { UiMode } from "../protocol/request-table.ts";
-import { REPLICA_DEFAULTS, REPLICA_FIELDS, type ReplicaOptions } from "../replica/options.ts";
+import { RAFT_HOST_DEFAULTS, RAFT_HOST_FIELDS, type RaftHostOptions } from "../raft-host/options.ts";
 import { CLIENT_MEMORY_BYTES } from "../transport/memory-budget.ts";
 
 /** The options of a member that `Node.open` and a simulated cluster share. */
-export interface ServerOptions extends ReplicaOptions {
+export interface ServerOptions extends RaftHostOptions {
   /**
    * Where the member listens for clients. "ws://127.0.0.1:0" takes a free port. Default: no listener, so that only
    * clients in this process can use the member.
@@ -107,7 +107,7 @@ export interface ServerOptions extends ReplicaOptions {
 
 /** All options except `name` and `bootstrap`. */
 export const SERVER_FIELDS: Fields<Omit<ServerOptions, "name" | "bootstrap">> = {
-  ...REPLICA_FIELDS,
+  ...RAFT_HOST_FIELDS,
   listenClientUrl: text,
   advertiseClientUrl: text,
   ui: oneOf<UiMode>({ off: true, status: true, read: true, edit: true }),
@@ -146,4 +146,4 @@ const OWN_DEFAULTS = {
   quotaBackendBytes: 0,
 } as const;
 
-export const DEFAULTS: typeof REPLICA_DEFAULTS & typeof OWN_DEFAULTS = { ...REPLICA_DEFAULTS, ...OWN_DEFAULTS };
+export const DEFAULTS: typeof RAFT_HOST_DEFAULTS & typeof OWN_DEFAULTS = { ...RAFT_HOST_DEFAULTS, ...OWN_DEFAULTS };

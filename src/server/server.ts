@@ -1,6 +1,6 @@
 /**
- * The server: a complete member, made of a replica of the log and the components that use it. Clock, disk and network
- * come from `ReplicaWorld`, so the same code runs in the simulator.
+ * The server: a complete member, made of a Raft host and the components that use it. Clock, disk and network
+ * come from `RaftHostWorld`, so the same code runs in the simulator.
  */
 
 import type { Waiter } from "../base/deferred.ts";
@@ -23,10 +23,10 @@ import { ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { Alarm, AutopilotStatus, HashKvResult, RangeResult, Response, Result } from "../protocol/responses.ts";
 import type { SoftState } from "../raft/ready.ts";
-import type { ReplicaObserver } from "../replica/observer.ts";
-import { type OpenedMember, type OwnedWorld, openMember } from "../replica/opening.ts";
-import type { ReplicaWorld } from "../replica/options.ts";
-import { Replica } from "../replica/replica.ts";
+import type { RaftHostObserver } from "../raft-host/observer.ts";
+import { type OpenedMember, type OwnedWorld, openMember } from "../raft-host/opening.ts";
+import type { RaftHostWorld } from "../raft-host/options.ts";
+import { RaftHost } from "../raft-host/raft-host.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
 import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
@@ -64,7 +64,7 @@ interface AutopilotHooks {
   /** The replica has just founded the generation of this member. */
   readonly isFounder: boolean;
   onTargetRead(): void;
-  readonly observer: ReplicaObserver;
+  readonly observer: RaftHostObserver;
   status(): AutopilotStatus | undefined;
   /** Pending while a new cluster does not have its voters yet. Clients wait for it, as for the bootstrap. */
   formed(): Promise<void> | undefined;
@@ -84,7 +84,7 @@ export class Server implements Service {
   readonly backups: Backups | undefined;
   readonly targetGuard: TargetGuard | undefined;
 
-  readonly #replica: Replica;
+  readonly #raftHost: RaftHost;
   readonly #autopilot: AutopilotHooks | undefined;
   readonly #responder: Responder;
   readonly #dispatcher: Dispatcher;
@@ -97,8 +97,8 @@ export class Server implements Service {
   readonly #status: MemberStatus;
   readonly #stats: StatsCollector;
   readonly #listeners: Listeners;
-  /** The observers of the replica's events. */
-  readonly #observers: readonly ReplicaObserver[];
+  /** The observers of the Raft host's events. */
+  readonly #observers: readonly RaftHostObserver[];
   readonly #leaderListeners: (() => void)[] = [];
   readonly #memberListeners: (() => void)[] = [];
   /** The leader that was last announced to the listeners. */
@@ -113,7 +113,7 @@ export class Server implements Service {
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`.
    */
   static async open(
-    world: ReplicaWorld & { readonly autopilot?: AutopilotHooks },
+    world: RaftHostWorld & { readonly autopilot?: AutopilotHooks },
     given: ServerOptions,
     metrics: MetricsSink = new MetricsSink(),
     aborted: Promise<void> = new Promise(() => {}),
@@ -128,7 +128,7 @@ export class Server implements Service {
         clock.end();
         throw error;
       }));
-    const server = new Server(owned, options, metrics, new Replica(owned, options, metrics, opened), world.autopilot);
+    const server = new Server(owned, options, metrics, new RaftHost(owned, options, metrics, opened), world.autopilot);
     try {
       await server.#start(aborted);
       return server;
@@ -143,29 +143,29 @@ export class Server implements Service {
     world: OwnedWorld,
     options: CheckedOptions,
     metrics: MetricsSink,
-    replica: Replica,
+    raftHost: RaftHost,
     autopilot: AutopilotHooks | undefined,
   ) {
     const { clock, log } = world;
     const requestTimeoutMs = options.requestTimeoutMs ?? 5_000 + 2 * options.electionTimeoutMs;
-    this.#replica = replica;
+    this.#raftHost = raftHost;
     this.#autopilot = autopilot;
-    this.id = replica.id;
-    this.stopped = replica.stopped;
+    this.id = raftHost.id;
+    this.stopped = raftHost.stopped;
     this.name = options.name;
     this.clock = clock;
     this.log = log;
     this.requestTimeoutMs = requestTimeoutMs;
 
-    this.#authenticator = new Authenticator({ ...world, ...options, replica });
+    this.#authenticator = new Authenticator({ ...world, ...options, raftHost });
 
     // All components get this object. Each one's option type says which fields it uses.
     const deps = {
       ...world,
       ...options,
-      replica,
+      raftHost,
       authenticator: this.#authenticator,
-      budget: new MemoryBudget(options.maxClientMemoryBytes, () => replica.machine.users.isEnabled),
+      budget: new MemoryBudget(options.maxClientMemoryBytes, () => raftHost.machine.users.isEnabled),
       requestTimeoutMs,
       maxMessageBytes: options.maxRequestBytes + REQUEST_OVERHEAD,
     };
@@ -178,18 +178,18 @@ export class Server implements Service {
       if (autopilot !== undefined) autopilot.onTargetRead();
       // Only the autopilot can join the other generation.
       else if (this.isSuperseded)
-        replica.fail(new StoreError("CLUSTER_MISMATCH", { message: `${SUPERSEDED}. ${REJOIN}` }));
+        raftHost.fail(new StoreError("CLUSTER_MISMATCH", { message: `${SUPERSEDED}. ${REJOIN}` }));
     };
     const guard = (this.targetGuard =
       backup && new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget: autopilot?.isFounder === true }));
     const backups = (this.backups =
       guard && new Backups({ ...deps, backup: backup!, guard, origin: autopilot?.opened.origin }));
-    if (guard !== undefined || autopilot !== undefined) replica.fence = () => this.#fence();
+    if (guard !== undefined || autopilot !== undefined) raftHost.fence = () => this.#fence();
     this.#listeners = new Listeners(this, deps);
     this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
     this.#locks = new LockService({
       ...deps,
-      isOwn: ({ proposer, incarnation }) => proposer === replica.id && incarnation === replica.incarnation,
+      isOwn: ({ proposer, incarnation }) => proposer === raftHost.id && incarnation === raftHost.incarnation,
       call: (request, call, user) => this.#dispatcher.handle(request, call, user),
       watch: (sender, watch, user) => this.#watches.open(sender, watch, user),
     });
@@ -197,7 +197,14 @@ export class Server implements Service {
     this.#status = new MemberStatus({ ...deps, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
     this.#stats = new StatsCollector({
-      ...{ ...deps, metrics, status: this.#status, leases, quota, watches: this.#watches, snapshots, isLeaderless },
+      ...deps,
+      metrics,
+      status: this.#status,
+      leases,
+      quota,
+      watches: this.#watches,
+      snapshots,
+      isLeaderless,
       backups,
       listeners: this.#listeners.etcd.meter,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
@@ -226,12 +233,12 @@ export class Server implements Service {
       this.#publisher,
     ];
 
-    this.#responder = new Responder(replica, clock, deps.budget);
+    this.#responder = new Responder(raftHost, clock, deps.budget);
     const handlerDeps = { ...deps, metrics, responder: this.#responder, leases, snapshots };
     this.#members = new MemberService(handlerDeps);
     const validate = (request: Request): void => validateRequest(request, options.maxTxnOps);
-    const authorizer = new Authorizer(replica, this.#authenticator, validate);
-    this.#dispatcher = new Dispatcher(replica, authorizer, quota, this.#responder, clock, requestTimeoutMs, {
+    const authorizer = new Authorizer(raftHost, this.#authenticator, validate);
+    this.#dispatcher = new Dispatcher(raftHost, authorizer, quota, this.#responder, clock, requestTimeoutMs, {
       ...kvHandlers(handlerDeps),
       ...leaseHandlers(handlerDeps),
       ...maintenanceHandlers({ ...handlerDeps, memberStatus: this.#status, stats: this.#stats }),
@@ -254,47 +261,47 @@ export class Server implements Service {
 
   async #start(aborted: Promise<void>): Promise<void> {
     const observers = [...this.#observers, ...(this.#autopilot === undefined ? [] : [this.#autopilot.observer])];
-    await this.#replica.start(observers, (...call) => this.#serve(...call));
+    await this.#raftHost.start(observers, (...call) => this.#serve(...call));
     await this.#status.begin();
     // With the autopilot, the status of the replica says what it waits for. A joining member does not know its cluster yet.
-    if (this.#autopilot === undefined && this.#replica.machine.applied.index > 0) {
+    if (this.#autopilot === undefined && this.#raftHost.machine.applied.index > 0) {
       await Promise.race([this.targetGuard?.checked(), aborted]);
     }
-    if (!this.#replica.isRunning) throw new StoreError("STOPPED");
+    if (!this.#raftHost.isRunning) throw new StoreError("STOPPED");
     await this.#listeners.open();
     this.#publisher.publish();
   }
 
   /** Transfers leadership first, unless `transferLeadership` is false. Idempotent. */
   async close({ transferLeadership = true }: { readonly transferLeadership?: boolean } = {}): Promise<void> {
-    if (!this.#closeCalled && !this.#replica.isStopped) {
+    if (!this.#closeCalled && !this.#raftHost.isStopped) {
       this.#closeCalled = true;
-      this.#shutDown(transferLeadership).catch((error) => this.#replica.fail(error));
+      this.#shutDown(transferLeadership).catch((error) => this.#raftHost.fail(error));
     }
     // Also resolves if the member fails before it is closed.
     await this.stopped;
   }
 
   async #shutDown(transferLeadership: boolean): Promise<void> {
-    const replica = this.#replica;
-    if (transferLeadership) await replica.transferLeadership();
-    if (replica.isStopped) return;
-    // Fail the lock waiters before the replica stops: each has a key in the queue, and must still delete it.
+    const raftHost = this.#raftHost;
+    if (transferLeadership) await raftHost.transferLeadership();
+    if (raftHost.isStopped) return;
+    // Fail the lock waiters before the Raft host stops: each has a key in the queue, and must still delete it.
     this.#locks.end(new StoreError("STOPPED"));
-    await replica.drain();
+    await raftHost.drain();
     this.#watches.shutDown();
     await this.#listeners.close();
-    await replica.close();
+    await raftHost.close();
   }
 
   /** Stops the member with a fatal error, and closes its databases without a flush. */
   fail(reason: unknown): void {
-    this.#replica.fail(reason);
+    this.#raftHost.fail(reason);
   }
 
   /** For the simulator: stops like a killed process. */
   kill(): void {
-    this.#replica.kill();
+    this.#raftHost.kill();
   }
 
   /**
@@ -319,7 +326,7 @@ export class Server implements Service {
   }
 
   #hashKv(revision: number, deadline: number): Promise<HashKvResult> {
-    return hashKv(this.#replica, this.#responder, revision, { callerDeadline: deadline });
+    return hashKv(this.#raftHost, this.#responder, revision, { callerDeadline: deadline });
   }
 
   /** Without `identity`, the caller is the embedding application. */
@@ -330,7 +337,7 @@ export class Server implements Service {
   dispatch(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
       // A removed member still serves snapshots: if the others are lost, its state may be the last copy.
-      this.#replica.requireRunning(request.kind === "snapshot");
+      this.#raftHost.requireRunning(request.kind === "snapshot");
       if (this.isRestrictedLearner && !ruleOf(request, "allowedOnLearner"))
         throw new StoreError("NOT_SUPPORTED_FOR_LEARNER");
     } catch (error) {
@@ -341,13 +348,13 @@ export class Server implements Service {
   }
 
   handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined {
-    this.#replica.requireRunning();
+    this.#raftHost.requireRunning();
     const admit = (): unknown => this.#authenticator.admit(request, identity);
-    return readNow(this.#replica, this.#responder, request, own, admit);
+    return readNow(this.#raftHost, this.#responder, request, own, admit);
   }
 
   watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {
-    let { rejection } = this.#replica;
+    let { rejection } = this.#raftHost;
     if (this.isRestrictedLearner) rejection ??= new StoreError("NOT_SUPPORTED_FOR_LEARNER");
     if (rejection === undefined) return this.#watches.open(sender, options, identity);
     this.clock.defer(() => sender.ended(rejection));
@@ -355,49 +362,49 @@ export class Server implements Service {
   }
 
   get clusterId(): ClusterId {
-    return this.#replica.machine.clusterId;
+    return this.#raftHost.machine.clusterId;
   }
 
   get recoveryRevision(): number {
-    return this.#replica.machine.generation.recoveryRevision;
+    return this.#raftHost.machine.generation.recoveryRevision;
   }
 
   get bootstrapped(): Promise<void> | undefined {
-    return this.#replica.bootstrapped ?? this.#autopilot?.formed();
+    return this.#raftHost.bootstrapped ?? this.#autopilot?.formed();
   }
 
   /** For the autopilot. */
-  get replica(): Replica {
-    return this.#replica;
+  get raftHost(): RaftHost {
+    return this.#raftHost;
   }
 
   /** What a joining member needs (`Bootstrap`). */
   get peerClusterId(): ClusterId {
-    return this.#replica.peerClusterId;
+    return this.#raftHost.peerClusterId;
   }
 
   get isRunning(): boolean {
-    return this.#replica.isRunning;
+    return this.#raftHost.isRunning;
   }
 
   /** The autopilot changes roles by itself, so clients cannot know them. Its learners serve as followers do. */
   get isRestrictedLearner(): boolean {
-    return this.#autopilot === undefined && this.#replica.isLearner;
+    return this.#autopilot === undefined && this.#raftHost.isLearner;
   }
 
   get isUnavailable(): boolean {
     if (this.#autopilot === undefined) return false;
-    const { rejection, machine } = this.#replica;
+    const { rejection, machine } = this.#raftHost;
     // A member that has applied its removal would still propose, but may never learn the outcome.
     return this.bootstrapped !== undefined || rejection !== undefined || machine.removedMembers.has(this.id);
   }
 
   get applyLagMs(): number {
-    return this.#replica.applyLagMs;
+    return this.#raftHost.applyLagMs;
   }
 
   leader(): LeaderChange {
-    const { term, leader } = this.#replica.soft;
+    const { term, leader } = this.#raftHost.soft;
     return { term, member: leader };
   }
 
@@ -424,7 +431,7 @@ export class Server implements Service {
     this.#memberListeners.push(changed);
   }
 
-  #listenersObserver(): ReplicaObserver {
+  #listenersObserver(): RaftHostObserver {
     const { peerClients } = this.#listeners;
     return {
       onRoleChange: (soft) => this.#notifyLeaderChange(soft),
@@ -438,11 +445,11 @@ export class Server implements Service {
   }
 
   members(): readonly Member[] {
-    return this.#replica.machine.members();
+    return this.#raftHost.machine.members();
   }
 
   alarms(): readonly Alarm[] {
-    return this.#replica.machine.alarms.list;
+    return this.#raftHost.machine.alarms.list;
   }
 
   isAuthenticated(identity: Identity): boolean {
@@ -456,7 +463,7 @@ export class Server implements Service {
   async reclaim(identity: Identity): Promise<void> {
     // As much work as a snapshot, so it requires the same permission.
     this.#authenticator.admit({ kind: "snapshot" }, identity);
-    await this.#replica.reclaim();
+    await this.#raftHost.reclaim();
     await this.#status.measure();
   }
 
@@ -477,7 +484,7 @@ export class Server implements Service {
   }
 
   get peerUrl(): string | undefined {
-    return this.#replica.peerUrl;
+    return this.#raftHost.peerUrl;
   }
 
   /** See `localSecret`. */
@@ -486,7 +493,7 @@ export class Server implements Service {
   }
 
   get incarnation(): number {
-    return this.#replica.incarnation;
+    return this.#raftHost.incarnation;
   }
 
   status(): ServerStatus {

@@ -19,7 +19,7 @@ import { sleep } from "../platform/clock.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { Request } from "../protocol/requests.ts";
-import type { Bootstrap } from "../replica/options.ts";
+import type { Bootstrap } from "../raft-host/options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { connectChannel } from "../transport/client-channel.ts";
@@ -368,7 +368,7 @@ export class SimulatedCluster {
   compact(): void {
     const server = this.#anyServer();
     if (server === undefined) return;
-    const { revision, compactRevision } = server.metricSources().replica.machine;
+    const { revision, compactRevision } = server.metricSources().raftHost.machine;
     const most = Math.min(revision, this.compactLimit());
     if (most <= compactRevision) return;
     const at = randomInt(this.#random, compactRevision + 1, most);
@@ -584,7 +584,12 @@ export function clientIn(
   const { clock, random, network } = process;
   return Client.open({
     SnapshotStream,
-    ...{ clock, random, endpoints, exactlyOnce: true, holder: name, preferLeader: random.next() < 0.5 },
+    clock,
+    random,
+    endpoints,
+    exactlyOnce: true,
+    holder: name,
+    preferLeader: random.next() < 0.5,
     dial: async (endpoint, timeoutMs) => {
       const connection = await network.dial(endpoint, { maxFrameBytes: MAX_FRAME_BYTES, timeoutMs });
       return connectChannel(connection, { clock, log: silent, timeoutMs });

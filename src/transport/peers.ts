@@ -293,7 +293,11 @@ export class PeerMesh {
 
   #add(id: MemberId, urls: readonly string[] | undefined): KnownPeer {
     const peer: KnownPeer = {
-      ...{ id, sentBytes: 0, receivedBytes: 0, sendFailures: 0, stalls: 0 },
+      id,
+      sentBytes: 0,
+      receivedBytes: 0,
+      sendFailures: 0,
+      stalls: 0,
       isListed: urls !== undefined,
       urls: urls ?? [],
       nextUrl: 0,

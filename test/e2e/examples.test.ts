@@ -75,7 +75,8 @@ test("config-watcher.ts", async () => {
 
 test("growing.ts", { timeout: 300_000 }, async () => {
   expect(await run("growing.ts", {}, String(await freeBlock(6))).ended).toEqual({
-    ...{ code: 0, stderr: "" },
+    code: 0,
+    stderr: "",
     stdout: "2 members\n3 members\nwithout the first: hello\n",
   });
 });

@@ -76,8 +76,10 @@ describe("a member advertises", () => {
 
   it("the configured advertise URLs", async () => {
     const node = await openNode({
-      ...{ listenClientUrl: "ws://127.0.0.1:0", advertiseClientUrl: "wss://example.org/team/quorate" },
-      ...{ listenPeerUrl: "ws://127.0.0.1:0", advertisePeerUrl: "ws://n1.example.org:7401" },
+      listenClientUrl: "ws://127.0.0.1:0",
+      advertiseClientUrl: "wss://example.org/team/quorate",
+      listenPeerUrl: "ws://127.0.0.1:0",
+      advertisePeerUrl: "ws://n1.example.org:7401",
     });
     const { clientUrls, peerUrls } = await advertisedUrls(node);
     expect(clientUrls).toEqual(["wss://example.org/team/quorate"]);

@@ -5,9 +5,9 @@
  */
 import { beforeEach, describe, expect, test } from "vitest";
 import type { Client } from "../../src/client/client.ts";
-import { type ConnectOptions, connect } from "../../src/node/connect.ts";
-import { Node } from "../../src/node/node.ts";
-import type { NodeOptions } from "../../src/node/options.ts";
+import { type ConnectOptions, connect } from "../../src/embed/connect.ts";
+import { Node } from "../../src/embed/node.ts";
+import type { NodeOptions } from "../../src/embed/options.ts";
 import { bcryptPasswords } from "../../src/platform/node/passwords.ts";
 import type { AuthRequest } from "../../src/protocol/requests.ts";
 import { jwtKeyFile, signed, tokenOf } from "../support/jwt.ts";

@@ -122,7 +122,9 @@ test("a token outlives a seal, but not a recovery, which may lose its user", asy
   const open = (target: string) => openNode({ backup: { url: `file:${root}/${target}`, intervalMs: 50 } });
   const post = (node: Node, path: string, body: object, authorization = "") =>
     fetch(`${node.clientUrl!.replace("ws:", "http:")}/v3/${path}`, {
-      ...{ method: "POST", body: JSON.stringify(body), headers: { authorization } },
+      method: "POST",
+      body: JSON.stringify(body),
+      headers: { authorization },
     });
   const first = await open("target");
   const own = first.client();

@@ -4,7 +4,7 @@ import { WebSocket } from "ws";
 import { ERRORS, type ErrorCode } from "../../src/base/errors.ts";
 import { leaseId, memberId } from "../../src/base/ids.ts";
 import { compare, type Op, op } from "../../src/client/txn.ts";
-import { connect } from "../../src/node/connect.ts";
+import { connect } from "../../src/embed/connect.ts";
 import { failure } from "../support/failure.ts";
 import { openClient, openNode } from "../support/node.ts";
 

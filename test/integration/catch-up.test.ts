@@ -5,7 +5,7 @@
  */
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { Node } from "../../src/node/node.ts";
+import { Node } from "../../src/embed/node.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openClient } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";

@@ -12,7 +12,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { decodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { prng, randomInt } from "../../src/base/prng.ts";
-import { Node } from "../../src/node/node.ts";
+import { Node } from "../../src/embed/node.ts";
 import { budget } from "../support/budget.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { testSeed } from "../support/seed.ts";

@@ -12,7 +12,7 @@ import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { ClusterReady } from "../../src/cli/launcher.ts";
-import { connect } from "../../src/node/connect.ts";
+import { connect } from "../../src/embed/connect.ts";
 import { built } from "../support/build.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { checkDurability, TRACED_CALLS } from "../support/strace.ts";

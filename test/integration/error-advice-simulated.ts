@@ -113,7 +113,10 @@ export class Stage {
     const host = this.world.host(name);
     if (host.up) host.kill("process");
     const server = await Server.open(change(host.boot()), {
-      ...{ name, bootstrap: { kind: "alone" }, listenPeerUrl: `ws://${name}:7401`, ...options },
+      name,
+      bootstrap: { kind: "alone" },
+      listenPeerUrl: `ws://${name}:7401`,
+      ...options,
       listenClientUrl: `ws://${name}:7400`,
     });
     this.#others.push(server);
@@ -156,7 +159,8 @@ function withStuckRandom(world: ProcessWorld, isStuck: () => boolean): ProcessWo
 }
 
 const pair = (names: readonly string[]): ServerOptions["bootstrap"] => ({
-  ...{ kind: "static", clusterToken: "pair" },
+  kind: "static",
+  clusterToken: "pair",
   members: names.map((name) => ({ name, peerUrl: `ws://${name}:7401`, clientUrl: `ws://${name}:7400` })),
 });
 
@@ -353,7 +357,9 @@ export const SIMULATED: Partial<Record<ErrorCode, AdviceCase<Stage>>> = {
       writer.plain(FROM_SERVER.hello, encodeServerHello({ clusterId, memberId, ...limits }, 9));
       const greeting = writer.finish();
       await network.listen({
-        ...{ url: ALONE, maxFrameBytes: 1 << 20, allowedOrigins: [] },
+        url: ALONE,
+        maxFrameBytes: 1 << 20,
+        allowedOrigins: [],
         onConnection: (connection) => connection.send(greeting),
       });
       return (await at.client("alone")).put("a", "1");

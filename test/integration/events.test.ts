@@ -7,8 +7,8 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../src/base/errors.ts";
 import type { ClientEvent } from "../../src/client/events.ts";
-import { connect } from "../../src/node/connect.ts";
-import { Node } from "../../src/node/node.ts";
+import { connect } from "../../src/embed/connect.ts";
+import { Node } from "../../src/embed/node.ts";
 import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { failure } from "../support/lock-member.ts";
@@ -91,8 +91,11 @@ function traced(): [event: string, context: object][] {
   const events: [string, object][] = [];
   const record = (event: string) => (context: object) => void events.push([event, { ...context }]);
   const subscribers = {
-    ...{ start: record("start"), end() {}, asyncStart() {} },
-    ...{ asyncEnd: record("asyncEnd"), error: record("error") },
+    start: record("start"),
+    end() {},
+    asyncStart() {},
+    asyncEnd: record("asyncEnd"),
+    error: record("error"),
   };
   const channel = tracingChannel("quorate:request");
   channel.subscribe(subscribers);

@@ -13,7 +13,7 @@ import { compare, type Op, op } from "../../src/client/txn.ts";
 import { observeElection } from "../../src/concurrency/election.ts";
 import { Mutex } from "../../src/concurrency/mutex.ts";
 import { Session } from "../../src/concurrency/session.ts";
-import { Node } from "../../src/node/node.ts";
+import { Node } from "../../src/embed/node.ts";
 import type { Compare, LeaderKey } from "../../src/protocol/requests.ts";
 import { openNode } from "../support/node.ts";
 import { services } from "../support/queue-services.ts";

@@ -68,7 +68,9 @@ test.each(["quorate", "etcd"] as const)(
     const { node, root } = await memberWithAnn();
     let secret = PASSWORD;
     const client = await openClient({
-      ...{ endpoints: new URL(node.clientUrl!).host, protocol, username: "ann" },
+      endpoints: new URL(node.clientUrl!).host,
+      protocol,
+      username: "ann",
       // As if it came from a file.
       password: () => `${secret}\n`,
     });

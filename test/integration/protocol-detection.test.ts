@@ -2,7 +2,7 @@ import { createServer as createHttpServer } from "node:http";
 import { createServer as createHttp2Server } from "node:http2";
 import { createServer, type Socket } from "node:net";
 import { expect, test } from "vitest";
-import { detectServer } from "../../src/node/connect-etcd.ts";
+import { detectServer } from "../../src/embed/connect-etcd.ts";
 import { listen } from "../support/listen.ts";
 
 const silent = (socket: Socket): void => void socket.end("no HTTP\r\n");

@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Client } from "../../src/client/client.ts";
-import { connect } from "../../src/node/connect.ts";
+import { connect } from "../../src/embed/connect.ts";
 import { openNode } from "../support/node.ts";
 import { services } from "../support/queue-services.ts";
 

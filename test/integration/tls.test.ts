@@ -28,8 +28,11 @@ async function threeMembersIn(root: string): Promise<(i: number) => Promise<Node
   }));
   return (i) =>
     Node.open({
-      ...{ name: peers[i]!.name, dir: join(root, peers[i]!.name), peers },
-      ...{ tls: certs.member, electionTimeoutMs: 500 },
+      name: peers[i]!.name,
+      dir: join(root, peers[i]!.name),
+      peers,
+      tls: certs.member,
+      electionTimeoutMs: 500,
     });
 }
 
@@ -138,7 +141,9 @@ test("a member joins over TLS, and a client gets a specific error for a bad cert
   const listenPeerUrl = `wss://127.0.0.1:${port}`;
   await first.client().members.add([listenPeerUrl]);
   await using second = await Node.open({
-    ...{ name: "second", listenPeerUrl, tls: certs.member },
+    name: "second",
+    listenPeerUrl,
+    tls: certs.member,
     join: { endpoints: first.clientUrl! },
   });
   await second.client().put("a", "1");

@@ -86,8 +86,11 @@ interface State {
 const TARGET = 3;
 const LONG_MS = 30_000;
 const policyOf = ({ standbys, deploy, isListed }: Options): Policy => ({
-  ...{ voters: TARGET, standbys: standbys ?? (deploy ? AUTOPILOT_DEFAULTS.standbys : 0) },
-  ...{ listed: isListed ? [..."abcdefgh"] : undefined, swapAfterMs: LONG_MS, stabilizationMs: LONG_MS },
+  voters: TARGET,
+  standbys: standbys ?? (deploy ? AUTOPILOT_DEFAULTS.standbys : 0),
+  listed: isListed ? [..."abcdefgh"] : undefined,
+  swapAfterMs: LONG_MS,
+  stabilizationMs: LONG_MS,
 });
 const nameOf = (machine: number): string => "abcdefgh"[machine]!;
 const urlOf = (machine: number, port: number): string => `ws://${nameOf(machine)}:${port}`;
@@ -109,7 +112,11 @@ function hasQuorum(state: State): boolean {
 function observe(o: Options, state: State): Observation {
   const ms = state.isLate ? LONG_MS : 0;
   const traitsOf = (id: number, i: number) => ({
-    ...{ id: memberId(id), name: nameOf(i), zone: o.zones?.[i] ?? nameOf(i), startedAt: i, ageMs: ms },
+    id: memberId(id),
+    name: nameOf(i),
+    zone: o.zones?.[i] ?? nameOf(i),
+    startedAt: i,
+    ageMs: ms,
     crashes: state.machines[i]!.isLooping ? 2 : 0,
   });
   const members = state.members.map(({ id, machine: i, url, isLearner, hasClosed }) => {
@@ -117,8 +124,14 @@ function observe(o: Options, state: State): Observation {
     const isAlive = machine.id === id && isReachable(machine);
     const isClosing = isAlive ? machine.run !== "up" : hasClosed;
     return {
-      ...{ ...traitsOf(id, i), peerUrls: [url], isLearner, isAlive, isLeader: false, shutdownMs: LONG_MS },
-      ...{ isConnected: isConnected(state, id), silentMs: isAlive ? 0 : ms },
+      ...traitsOf(id, i),
+      peerUrls: [url],
+      isLearner,
+      isAlive,
+      isLeader: false,
+      shutdownMs: LONG_MS,
+      isConnected: isConnected(state, id),
+      silentMs: isAlive ? 0 : ms,
       stalledMs: isAlive && !machine.isHung ? 0 : ms,
       laggingMs: isAlive && !machine.isHung ? 0 : ms,
       shutdown: isClosing ? ("closing" as const) : ("no" as const),
@@ -278,8 +291,16 @@ export class MembershipModel extends ActionModel<State> {
       .slice(0, voters + standbys)
       .map(({ id }, i) => ({ id, machine: i, url: urlOf(i, 1), isLearner: i >= voters, hasClosed: false }));
     super({
-      ...{ machines, members, outgoing: [], removed: [], pending: null, parked: null },
-      ...{ floor: Math.min(voters, TARGET), isLate: false, isProtected: !isListed, budget },
+      machines,
+      members,
+      outgoing: [],
+      removed: [],
+      pending: null,
+      parked: null,
+      floor: Math.min(voters, TARGET),
+      isLate: false,
+      isProtected: !isListed,
+      budget,
     });
     this.#o = options;
   }

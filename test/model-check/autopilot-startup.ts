@@ -54,7 +54,9 @@ export class StartupModel extends ActionModel<State> {
   constructor(options: Options) {
     const { replicas, voter, budget } = options;
     const machines = Array.from({ length: replicas }, (_, i) => ({
-      ...{ life: 0, hasData: i === voter, cluster: i === voter ? FIRST_CLUSTER : undefined },
+      life: 0,
+      hasData: i === voter,
+      cluster: i === voter ? FIRST_CLUSTER : undefined,
       heard: NAMES.map(() => null),
     }));
     super({ machines, bootstraps: voter === undefined ? 0 : 1, budget });

@@ -257,7 +257,8 @@ export const CASES: readonly Case[] = [
     name: "lock-queue/all",
     what: "two clients want a lock, and each fault happens once",
     model: lockQueue({
-      ...{ kind: "mutex", leases: [1, 2] },
+      kind: "mutex",
+      leases: [1, 2],
       budget: { lock: 2, giveUp: 1, lose: 1, delay: 1, pass: 1, oversleep: 1, kill: 1, compact: 1 },
     }),
     worlds: 169_800,
@@ -352,7 +353,9 @@ export const CASES: readonly Case[] = [
     name: "first-start/no-wait",
     what: "two members bootstrap a cluster, and another one joins. Members that never had data do not wait, and one loses its data",
     model: firstStart({
-      ...{ founders: 2, joins: true, skipsWait: true },
+      founders: 2,
+      joins: true,
+      skipsWait: true,
       budget: { add: 1, kill: 1, lose: 1, write: 1 },
     }),
     worlds: 12_373,
@@ -374,7 +377,9 @@ export const CASES: readonly Case[] = [
     name: "first-start/all",
     what: "in a cluster of four, one is killed, one loses its data, one is removed, one is added, and a write is committed",
     model: firstStart({
-      ...{ founders: 3, joins: true, isGrown: "whole" },
+      founders: 3,
+      joins: true,
+      isGrown: "whole",
       budget: { kill: 1, lose: 1, write: 1, remove: 1, add: 1 },
     }),
     worlds: 110_198,

@@ -10,7 +10,7 @@ import { Client } from "../../src/client/client.ts";
 import type { CallOptions, OperationId } from "../../src/protocol/channel.ts";
 import type { PutRequest, Request } from "../../src/protocol/requests.ts";
 import type { Response, ResultOf } from "../../src/protocol/responses.ts";
-import { type Proposal, Proposals } from "../../src/replica/proposals.ts";
+import { type Proposal, Proposals } from "../../src/raft-host/proposals.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
@@ -228,7 +228,8 @@ class LiveProposals implements Live<ToProposals, FromProposals> {
       request.kind === "register" ? { kind: "clientRegister", id: ref * 10 + this.#member } : (request as Command);
     const sealed = prepareEnvelope({
       ...envelopeOf(command, ref),
-      ...{ proposer: memberId(this.#member), incarnation: this.#incarnation },
+      proposer: memberId(this.#member),
+      incarnation: this.#incarnation,
       ...operation,
     });
     const reply = (end: Reply): void => void this.#ended.push({ caller: ref, end });

@@ -22,7 +22,7 @@ import {
   successorOf,
   withClaim,
 } from "../../src/lifecycle/generations.ts";
-import { fitsOrigin, type Origin, originAfter } from "../../src/replica/founding.ts";
+import { fitsOrigin, type Origin, originAfter } from "../../src/raft-host/founding.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

@@ -11,9 +11,9 @@ import { SYSTEM_USER } from "../../src/protocol/identity.ts";
 import type { LeaseKeepAliveResult } from "../../src/protocol/responses.ts";
 import type { Entry as RaftEntry } from "../../src/raft/entry.ts";
 import type { SoftState } from "../../src/raft/ready.ts";
-import { PendingRevokes } from "../../src/replica/pending-revokes.ts";
-import { Proposals } from "../../src/replica/proposals.ts";
-import { Reads } from "../../src/replica/reads.ts";
+import { PendingRevokes } from "../../src/raft-host/pending-revokes.ts";
+import { Proposals } from "../../src/raft-host/proposals.ts";
+import { Reads } from "../../src/raft-host/reads.ts";
 import { LeaseExpirer } from "../../src/server/background/lease-expiry.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
@@ -253,7 +253,7 @@ class Member implements Live<Input & Moment, Output> {
       // A timer that is a step late is not late.
       heartbeatIntervalMs: STEP_MS / 3,
       leaseCheckpointIntervalMs: STEP_MS,
-      replica: {
+      raftHost: {
         get soft() {
           return member.#soft;
         },
@@ -632,7 +632,8 @@ export class LeasesModel implements Model {
     // If no other member can be elected meanwhile, the responses arrive at once.
     const isHeard = !this.#has(world, "elect");
     this.#take(world, member, `answer ${index} ${isHeard ? name : ""}`, () => ({
-      ...{ kind: "answer", index },
+      kind: "answer",
+      index,
       committed: isHeard ? committed() : undefined,
     }));
   }

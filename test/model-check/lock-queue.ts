@@ -161,11 +161,17 @@ const LEASE_STEP = 16;
 const TTL = 1_000;
 const keyOf = (lease: number): string => `q/${lease}`;
 const ALL: RangeRequest = {
-  ...{ kind: "range", key: encodeUtf8("q/"), rangeEnd: encodeUtf8("q0") },
-  ...{ sortOrder: "ascend", sortTarget: "create" },
+  kind: "range",
+  key: encodeUtf8("q/"),
+  rangeEnd: encodeUtf8("q0"),
+  sortOrder: "ascend",
+  sortTarget: "create",
 };
 const headerOf = (at: number): Response["header"] => ({
-  ...{ clusterId: clusterId(1), memberId: memberId(1), revision: revision(at), raftTerm: term(1) },
+  clusterId: clusterId(1),
+  memberId: memberId(1),
+  revision: revision(at),
+  raftTerm: term(1),
 });
 
 // -- a program ---------------------------------------------------------------------------------------------------------
@@ -216,8 +222,16 @@ function nextChanges({ changes }: Queue, { key, from }: Watched): readonly Chang
 
 const DEAD = -1;
 const DEAD_VIEW: View = {
-  ...{ calls: [], sent: 0, watches: [], token: 0, waitsFor: undefined, outcome: undefined, isAlive: false },
-  ...{ hasLimit: false, lease: 0, isLeaseSafe: false },
+  calls: [],
+  sent: 0,
+  watches: [],
+  token: 0,
+  waitsFor: undefined,
+  outcome: undefined,
+  isAlive: false,
+  hasLimit: false,
+  lease: 0,
+  isLeaseSafe: false,
 };
 
 interface Call {
@@ -306,12 +320,11 @@ class LiveProgram implements Live<ToProgram, View> {
       isLeaseSafe: own === undefined ? isAlive : isNeeded && this.#clock.now() < own.grantedAt + TTL * 1_000,
       calls: this.#calls.map(({ id, asked, writes }) => ({ id, asked, writes })),
       watches: this.#watches.map(({ key, from }) => ({ key, from })),
-      ...{
-        sent: this.#sent,
-        token: isSignalling === true ? this.#lastToken : this.#token,
-        waitsFor: this.#waitsFor,
-        outcome: this.#told,
-      },
+
+      sent: this.#sent,
+      token: isSignalling === true ? this.#lastToken : this.#token,
+      waitsFor: this.#waitsFor,
+      outcome: this.#told,
       isAlive,
       // The timers of a session are later.
       hasLimit: (this.#timers.nextTime() ?? Infinity) < this.#timers.now() + TTL * 250,
@@ -592,8 +605,14 @@ class LiveProgram implements Live<ToProgram, View> {
 }
 
 const watchResponse = (about: Partial<WireWatchResponse>): WireWatchResponse => ({
-  ...{ watchId: 1, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
-  ...{ header: headerOf(1), events: [] },
+  watchId: 1,
+  created: false,
+  canceled: false,
+  compactRevision: 0,
+  cancelReason: "",
+  fragment: false,
+  header: headerOf(1),
+  events: [],
   ...about,
 });
 

@@ -102,7 +102,10 @@ export class Logs {
     const { entries, commit, leaders, members } = this.#states.all[log]!;
     const first = this.#entry({ term: leaders.length, data: new Uint8Array() });
     const state = {
-      ...{ entries: [...entries.slice(0, commit + kept), first], commit, settled: commit, members },
+      entries: [...entries.slice(0, commit + kept), first],
+      commit,
+      settled: commit,
+      members,
       leaders: [...leaders, member],
     };
     const next = this.#with(state, leaders.at(-1)!, { last: entries.length });

@@ -22,7 +22,12 @@ export function open<M>(file: string): Promise<M> {
 export async function load<M>(file: string, changed: Sources = new Map()): Promise<M> {
   const { outputFiles } = await build({
     entryPoints: [join(import.meta.dirname, file)],
-    ...{ bundle: true, write: false, platform: "node", format: "cjs", target: "node20", packages: "external" },
+    bundle: true,
+    write: false,
+    platform: "node",
+    format: "cjs",
+    target: "node20",
+    packages: "external",
     plugins: [
       {
         name: "open",

@@ -107,7 +107,7 @@ export function whenKnown<T>(ask: () => T): T | Promise<T> {
   }
 }
 
-/** Whether this is a request id (replica/request-ids.ts), whose value does not matter. */
+/** Whether this is a request id (raft-host/request-ids.ts), whose value does not matter. */
 const isRef = (key: unknown): boolean => typeof key === "number" && key > 2 ** 32;
 
 /** Serializes an object, except functions and fields whose names start with an entry of `without`. */

@@ -43,7 +43,10 @@ function parse(call: string) {
 
 const TTL = 1_000;
 const headerOf = (at: number): Response["header"] => ({
-  ...{ clusterId: clusterId(1), memberId: memberId(1), revision: revision(at), raftTerm: term(1) },
+  clusterId: clusterId(1),
+  memberId: memberId(1),
+  revision: revision(at),
+  raftTerm: term(1),
 });
 
 // -- the state of the cluster ------------------------------------------------------------------------------------------
@@ -189,7 +192,8 @@ class LiveClient implements Live<ToClient, ClientState> {
     const watchHost = { clock, random, members: () => 3, channel: async () => channel as Channel, failed: () => {} };
     const never = () => new Promise<never>(() => {});
     const leases = new Leases({
-      ...{ clock, pause: never },
+      clock,
+      pause: never,
       send: (request, options) => (request.kind === "leaseKeepAlive" ? never() : this.#request(request, options)),
     });
     const sessions = new OpenSessions(clock);
@@ -197,8 +201,16 @@ class LiveClient implements Live<ToClient, ClientState> {
     this.#client = new Namespace(
       {
         host: {
-          ...{ clock, random, sessions, timeoutMs: 5_000, holder: "4312@web-7", isInProcess: false, prefix: EMPTY },
-          ...{ closed: new AbortController().signal, isFallingBack: () => isEtcd, canFailOver: () => true },
+          clock,
+          random,
+          sessions,
+          timeoutMs: 5_000,
+          holder: "4312@web-7",
+          isInProcess: false,
+          prefix: EMPTY,
+          closed: new AbortController().signal,
+          isFallingBack: () => isEtcd,
+          canFailOver: () => true,
           warn: () => {},
         },
         request: this.#request,
@@ -274,8 +286,14 @@ class LiveClient implements Live<ToClient, ClientState> {
 }
 
 const WATCH_RESPONSE: WireWatchResponse = {
-  ...{ watchId: 1, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
-  ...{ header: headerOf(1), events: [] },
+  watchId: 1,
+  created: false,
+  canceled: false,
+  compactRevision: 0,
+  cancelReason: "",
+  fragment: false,
+  header: headerOf(1),
+  events: [],
 };
 
 function remove<T>(list: T[], is: (each: T) => boolean): void {

@@ -92,7 +92,9 @@ const target = (id: string, what: string, edit: Edit, file: string, name: string
 
 /** The same, for a model checking case of the autopilot. */
 const modelled = (id: string, what: string, edit: Edit, name: string): Mutant => ({
-  ...{ id: `pilot-${id}`, what, edits: [edit] },
+  id: `pilot-${id}`,
+  what,
+  edits: [edit],
   probe: { kind: "small", cases: [`autopilot/${name}`] },
 });
 
@@ -150,19 +152,27 @@ const LOCKS: Probe = {
   ],
 };
 const shared = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
-  ...{ id, what, edits },
+  id,
+  what,
+  edits,
   probe: { kind: "small", cases: [`shared-locks/${name}`] },
 });
 const sharedTest = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
-  ...{ id, what, edits },
+  id,
+  what,
+  edits,
   probe: { kind: "rule", file: "test/unit/concurrency/shared-lock.test.ts", name },
 });
 const nested = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
-  ...{ id, what, edits },
+  id,
+  what,
+  edits,
   probe: { kind: "rule", file: "test/unit/concurrency/nested-locks.test.ts", name },
 });
 const scheduled = (name: string, id: string, what: string, ...edits: Edit[]): Mutant => ({
-  ...{ id, what, edits },
+  id,
+  what,
+  edits,
   probe: { kind: "rule", file: "test/unit/concurrency/initialize-once.test.ts", name },
 });
 const lockCase = (name: string): Probe => ({ kind: "small", cases: [`lock-queue/${name}`] });
@@ -567,8 +577,8 @@ export const MUTANTS: readonly Mutant[] = [
       { in: "kvHandlers", find: "request.serializable ||", replace: "!request.countOnly ||" },
       {
         in: "kvHandlers",
-        find: "if (!request.serializable) await replica.linearizable(call.deadline); const one",
-        replace: "if (request.countOnly) await replica.linearizable(call.deadline); const one",
+        find: "if (!request.serializable) await raftHost.linearizable(call.deadline); const one",
+        replace: "if (request.countOnly) await raftHost.linearizable(call.deadline); const one",
       },
     ],
     // Which seeds show it changes with every version.
@@ -582,7 +592,7 @@ export const MUTANTS: readonly Mutant[] = [
     // In a simulation, the message must be delayed and reach a new leader. The seeds miss that in some versions.
     probe: {
       kind: "rule",
-      file: "test/unit/replica/proposals.test.ts",
+      file: "test/unit/raft-host/proposals.test.ts",
       name: "a forwarded proposal has an unknown outcome once a newer term's entry",
     },
   },
@@ -594,7 +604,7 @@ export const MUTANTS: readonly Mutant[] = [
     // In a simulation it must be applied in time for a reader to see it: seeds that show that change with every version.
     probe: {
       kind: "rule",
-      file: "test/unit/replica/proposals.test.ts",
+      file: "test/unit/raft-host/proposals.test.ts",
       name: "a submitted proposal may still be applied after its deadline",
     },
   },
@@ -713,25 +723,25 @@ export const MUTANTS: readonly Mutant[] = [
     id: "s-checkpoint-has-later-records",
     what: "a checkpoint has records that are not flushed yet",
     edits: [{ in: "KeyIndex.save", find: "this.findRecord(key, upTo) + 1", replace: "this.countOf(key)" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "saves the lease that a key had" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "saves the lease that a key had" },
   },
   {
     id: "s-checkpoint-has-later-lease",
     what: "a checkpoint has the lease that a key got after the last flush",
     edits: [{ in: "saveIndex", find: "store.leaseOf(key, count - 1)", replace: "store.records.currentLease(key)" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "saves the lease that a key had" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "saves the lease that a key had" },
   },
   {
     id: "s-checkpoint-outlives-a-drop",
     what: "a checkpoint is completed although a compaction has dropped revisions meanwhile",
     edits: [{ in: "StateBackend.dropRevision", find: "this.rewrites += 1;", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "gives up if a compaction begins" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "gives up if a compaction begins" },
   },
   {
     id: "s-checkpoint-within-a-key",
     what: "a checkpoint has records that a compaction has dropped from the state",
     edits: [{ in: "StateMachine.saveIndex", find: "this.#compactor.settle();", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "has stopped within a key" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "has stopped within a key" },
   },
   {
     id: "s-stale-checkpoint-loads",
@@ -743,7 +753,7 @@ export const MUTANTS: readonly Mutant[] = [
         replace: "difference !== undefined && this.upTo === undefined",
       },
     ],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "from before a compaction" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "from before a compaction" },
   },
   {
     id: "s-foreign-checkpoint-loads",
@@ -755,31 +765,31 @@ export const MUTANTS: readonly Mutant[] = [
         replace: "false",
       },
     ],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "of another cluster" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "of another cluster" },
   },
   {
     id: "s-lost-change-is-skipped",
     what: "before the scrub, a watch skips the lost last change of a transaction",
     edits: [{ in: "StateMachine.find", find: "sub > 0 &&", replace: "false &&" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "skip the end of a transaction" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "skip the end of a transaction" },
   },
   {
     id: "s-checkpoint-fills-the-disk",
     what: "a checkpoint takes the space that the WAL needs",
     edits: [{ in: "Checkpointer.#write", find: "await disk.freeBytes()", replace: "Infinity" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "leaves the last free space" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "leaves the last free space" },
   },
   {
     id: "s-stale-checkpoint-is-received",
     what: "a follower trusts a checkpoint from before a compaction",
     edits: [{ in: "SnapshotLoader.finish", find: "inventory.revisions !== this.#skipped", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "incomplete, corrupt or stale" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "incomplete, corrupt or stale" },
   },
   {
     id: "s-newer-checkpoint-is-received",
     what: "a follower trusts a checkpoint that is newer than its snapshot",
     edits: [{ in: "SnapshotLoader.finish", find: "upTo > state.flushed.highest", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/replica/checkpoint.test.ts", name: "newer than the snapshot" },
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "newer than the snapshot" },
   },
   {
     id: "s-values-go-uncounted",
@@ -859,7 +869,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "g-lost-in-part",
     what: "an entry of a deposed leader is overwritten, and only the first of its callers is notified",
     edits: [{ in: "Proposals.applied", find: "of appended.proposals", replace: "of appended.proposals.slice(0, 1)" }],
-    probe: { kind: "rule", file: "test/unit/replica/proposals.test.ts", name: "is lost whole" },
+    probe: { kind: "rule", file: "test/unit/raft-host/proposals.test.ts", name: "is lost whole" },
   },
   {
     id: "ttl-old-lease-stays",
@@ -977,7 +987,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "revokedLeases", find: "search(at + 4, end);", replace: "" }],
     probe: {
       kind: "rule",
-      file: "test/unit/replica/pending-revokes.test.ts",
+      file: "test/unit/raft-host/pending-revokes.test.ts",
       name: "the revokes in a group are found",
     },
   },
@@ -1058,7 +1068,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "LeaseExpirer.#keepAlive",
-        find: 'case "renewed": await replica.linearizable(deadline, id);',
+        find: 'case "renewed": await raftHost.linearizable(deadline, id);',
         replace: 'case "renewed":',
       },
     ],
@@ -1503,7 +1513,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "restoredPayload", find: "withoutUsers ? undefined : payload", replace: "undefined" }],
     probe: {
       kind: "rule",
-      file: "test/unit/replica/restore.test.ts",
+      file: "test/unit/raft-host/restore.test.ts",
       name: "a restored cluster has its users, and still requires authentication",
     },
   },
@@ -1641,7 +1651,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "f-hello",
     what: "the peer handshake has a new version",
     edits: [{ in: "encodeHello", find: "bytes[0] = VERSION;", replace: "bytes[0] = VERSION + 1;" }],
-    probe: { kind: "rule", file: "test/unit/replica/hello.test.ts", name: "golden bytes" },
+    probe: { kind: "rule", file: "test/unit/raft-host/hello.test.ts", name: "golden bytes" },
   },
   {
     id: "f-backup",
@@ -1693,7 +1703,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "sn-early",
     what: "a member gets a snapshot from before it was added",
     edits: [{ in: "SnapshotSender.#stream", find: "!isMember(conf, to)", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/replica/snapshots.test.ts", name: "no snapshot yet" },
+    probe: { kind: "rule", file: "test/unit/raft-host/snapshots.test.ts", name: "no snapshot yet" },
   },
   {
     id: "d-log",
@@ -1707,7 +1717,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Driver.propose", find: "this.#hasCommitted = false;", replace: "" }],
     probe: {
       kind: "rule",
-      file: "test/unit/replica/event-loop.test.ts",
+      file: "test/unit/raft-host/event-loop.test.ts",
       name: "a caller that immediately retries a rejected command does not starve",
     },
   },
@@ -2309,7 +2319,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "serves-sealed",
     "a sealed member serves reads",
-    { in: "Replica.#endOfGeneration", find: "this.machine.generation.isSealed", replace: "false" },
+    { in: "RaftHost.#endOfGeneration", find: "this.machine.generation.isSealed", replace: "false" },
     "lets requests drain first",
   ),
   generation(
@@ -2707,7 +2717,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "anonymous-move",
     what: "a new leader moves the leadership with outdated users",
-    edits: [{ in: "MemberService.handlers", find: "replica.machine.applied.term !== term", replace: "false" }],
+    edits: [{ in: "MemberService.handlers", find: "raftHost.machine.applied.term !== term", replace: "false" }],
     probe: { kind: "rule", file: "test/robustness/simulation/authentication.test.ts", name: "moves no leadership" },
   },
   {
@@ -2926,7 +2936,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "serves-with-foreign-target",
     "a cluster starts with the target of another",
-    { in: "TargetGuard.#judge", find: "replica.fail(foreignTarget(ownership.why))", replace: "void 0" },
+    { in: "TargetGuard.#judge", find: "raftHost.fail(foreignTarget(ownership.why))", replace: "void 0" },
     "which responds, is refused",
   ),
   restart(
@@ -3049,7 +3059,7 @@ export const MUTANTS: readonly Mutant[] = [
     "stale-read",
     "a learner reads without asking the leader",
     {
-      in: "Replica.linearizable",
+      in: "RaftHost.linearizable",
       find: "this.#parts.driver.wake();",
       replace: "this.#parts.driver.wake(); if (this.isLearner) { waiting.catch(() => {}); return Promise.resolve(); }",
     },
@@ -3071,7 +3081,7 @@ export const MUTANTS: readonly Mutant[] = [
     {
       in: "Server.isUnavailable",
       find: "this.bootstrapped !== undefined",
-      replace: "this.#replica.bootstrapped !== undefined",
+      replace: "this.#raftHost.bootstrapped !== undefined",
     },
     "waits for its voters",
   ),

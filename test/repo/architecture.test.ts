@@ -15,14 +15,14 @@ const LAYERS = [
   "test/support",
   "scripts",
   "src/cli  src/index.ts",
-  "src/node  src/testing  src/ui  src/browser.ts",
+  "src/embed  src/testing  src/ui  src/browser.ts",
   "src/lifecycle",
   "src/autopilot",
   "src/server  src/concurrency",
   "src/server/listeners  src/server/metrics",
   "src/server/etcd  src/server/services  src/server/watch",
   "src/server/auth  src/server/background  src/server/service.ts",
-  "src/replica  src/client",
+  "src/raft-host  src/client",
   "src/state-machine  src/health  src/backup",
   "src/kv  src/lease  src/storage  src/transport  src/lock-queue",
   "src/raft  src/protocol  src/platform",
@@ -33,12 +33,12 @@ const LAYERS = [
 const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly because: string }[] = [
   {
     from: /^(ui|browser|concurrency|client|health|lock-queue|transport)\b/,
-    to: /^(server|replica|state-machine|kv|storage|raft|lease)\//,
+    to: /^(server|raft-host|state-machine|kv|storage|raft|lease)\//,
     because: "clients and transports know nothing of a member's insides",
   },
   {
     from: /^server\/(listeners|etcd)\//,
-    to: /^(server\/(services|watch|auth|background)|replica|state-machine|kv|raft|lease)\//,
+    to: /^(server\/(services|watch|auth|background)|raft-host|state-machine|kv|raft|lease)\//,
     because: "listeners reach the member only through server/service.ts",
   },
   {
@@ -47,7 +47,7 @@ const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly b
     because: "pure code knows neither the disk nor Raft",
   },
   {
-    from: /^(?!(cli|node|testing|(platform|transport)\/node)\/)/,
+    from: /^(?!(cli|embed|testing|(platform|transport)\/node)\/)/,
     to: /^(platform|transport)\/node\//,
     because: "only entry points choose Node.js, so that everything else runs in the simulator and in browsers",
   },
@@ -130,7 +130,7 @@ const PURE_FOLDERS =
   /^src\/(base|protocol|raft|health|kv|lease|state-machine)\/|^src\/autopilot\/(decide|observer|zones)\.|^src\/lifecycle\/(state|transitions|situation|search|startup|generations|recovery|request-rules|shutdown|readiness|reasons)\.|^src\/backup\/names\./;
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
-  /^src\/((platform|transport)\/(node|browser)\/|testing\/sandbox\/|cli\/|ui\/|node\/((process-)?metrics|thread(-worker)?)\.ts)/;
+  /^src\/((platform|transport)\/(node|browser)\/|testing\/sandbox\/|cli\/|ui\/|embed\/((process-)?metrics|thread(-worker)?)\.ts)/;
 
 /** Named exceptions, each with its reason. */
 const ALLOWED: readonly { readonly file: string; readonly what: string; readonly because: string }[] = [
@@ -272,7 +272,7 @@ describe("architecture", () => {
 
   test("the store imports one file of each feature around it", () => {
     // These put the store and its features together.
-    const isEntry = (file: string): boolean => /^src\/(index|browser|node)\b/.test(file);
+    const isEntry = (file: string): boolean => /^src\/(index|browser|embed)\b/.test(file);
     const store = sources.filter(({ file }) => !isFeature(file) && !isEntry(file));
     const imported = store.flatMap(importsOf).map(({ target }) => target);
     expect([...new Set(imported.filter(isFeature))].sort()).toEqual([

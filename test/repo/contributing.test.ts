@@ -123,7 +123,11 @@ test("the tests that they add pass", async () => {
     stdin: { contents: entry, resolveDir: copy },
     outfile,
     banner: { js: BANNER },
-    ...{ bundle: true, format: "esm", platform: "node", target: "node20", packages: "external" },
+    bundle: true,
+    format: "esm",
+    platform: "node",
+    target: "node20",
+    packages: "external",
   });
   vi.stubGlobal("added", { expect });
   const found = (await import(outfile)) as Record<string, readonly (() => Promise<void>)[]>;

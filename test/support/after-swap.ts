@@ -6,7 +6,9 @@ import { openNode } from "./node.ts";
 export async function afterSwap(): Promise<Node> {
   const open = (name: string, discovery?: Node): Promise<Node> =>
     openNode({
-      ...{ name, listenPeerUrl: "ws://127.0.0.1:0", secret: "the cluster secret" },
+      name,
+      listenPeerUrl: "ws://127.0.0.1:0",
+      secret: "the cluster secret",
       autopilot: {
         voters: 1,
         standbys: 0,

@@ -112,8 +112,13 @@ export const anyRequest: fc.Arbitrary<Request> = plain(
     range,
     fc.record(
       {
-        ...{ kind: fc.constant("children" as const), prefix: bytes, separator: bytes, startAfter: bytes },
-        ...{ limit: int, revision: int, serializable: flag },
+        kind: fc.constant("children" as const),
+        prefix: bytes,
+        separator: bytes,
+        startAfter: bytes,
+        limit: int,
+        revision: int,
+        serializable: flag,
       },
       { requiredKeys: ["kind", "prefix", "separator", "startAfter"] },
     ),
@@ -211,15 +216,14 @@ const leaseDetails = fc.record(
 const statValues = fc.array(int, { maxLength: 5 });
 const stats = fc.record(
   {
-    ...{
-      member: anyMember,
-      error: fc.string(),
-      version: fc.string(),
-      leader: member,
-      clockAheadMs: int,
-      names: urls,
-    },
-    ...{ now: statValues, samples: fc.array(statValues, { maxLength: 3 }) },
+    member: anyMember,
+    error: fc.string(),
+    version: fc.string(),
+    leader: member,
+    clockAheadMs: int,
+    names: urls,
+    now: statValues,
+    samples: fc.array(statValues, { maxLength: 3 }),
     peers: fc.array(fc.record({ id: member, isConnected: fc.boolean(), index: count }), { maxLength: 3 }),
   },
   { requiredKeys: ["member", "version", "clockAheadMs", "names", "now", "samples", "peers"] },
@@ -228,7 +232,9 @@ const childEntry = fc.record({ key: bytes, isFolder: fc.boolean(), count, modRev
 const result: fc.Arbitrary<Result> = fc.oneof(
   rangeResult,
   fc.record({
-    ...{ kind: fc.constant("children" as const), revision: at, more: fc.boolean() },
+    kind: fc.constant("children" as const),
+    revision: at,
+    more: fc.boolean(),
     entries: fc.array(childEntry, { maxLength: 4 }),
   }),
   putResult,
@@ -290,8 +296,13 @@ const result: fc.Arbitrary<Result> = fc.oneof(
   fc.record({ kind: fc.constant("leases" as const), leases: fc.array(leaseDetails), more: fc.boolean() }),
   fc.record({ kind: fc.constant("leaseList" as const), leases: fc.array(lease, { maxLength: 3 }) }),
   fc.record({
-    ...{ kind: fc.constant("snapshot" as const), revision: at, session: count, bytes },
-    ...{ isLast: fc.boolean(), estimatedBytes: count, version: fc.string() },
+    kind: fc.constant("snapshot" as const),
+    revision: at,
+    session: count,
+    bytes,
+    isLast: fc.boolean(),
+    estimatedBytes: count,
+    version: fc.string(),
   }),
 );
 const header: fc.Arbitrary<ResponseHeader> = fc.record({

@@ -1,6 +1,6 @@
 /** The paths of the certificates that `quorate certs init` writes. */
 import { join } from "node:path";
-import type { ClientTls, MemberTls } from "../../src/node/tls.ts";
+import type { ClientTls, MemberTls } from "../../src/embed/tls.ts";
 
 export function clientTls(dir: string): ClientTls {
   const file = (name: string): string => join(dir, "client", name);

@@ -97,8 +97,12 @@ export async function issue(
     extensions.push(new x509.Extension("2.5.29.30", true, Uint8Array.from(der)));
   }
   const made = await x509.X509CertificateGenerator.create({
-    ...{ subject, issuer: issuer.subjectName, extensions, signingAlgorithm: ECDSA },
-    ...{ notBefore: new Date(Date.now() - 3_600_000), notAfter: new Date(Date.now() + 86_400_000) },
+    subject,
+    issuer: issuer.subjectName,
+    extensions,
+    signingAlgorithm: ECDSA,
+    notBefore: new Date(Date.now() - 3_600_000),
+    notAfter: new Date(Date.now() + 86_400_000),
     publicKey: own.publicKey.export({ type: "spki", format: "der" }),
     signingKey: await webcrypto.subtle.importKey("pkcs8", caKey, ECDSA, false, ["sign"]),
   });

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { request as plain } from "node:http";
 import { request as secure } from "node:https";
-import type { ClientTls } from "../../src/node/tls.ts";
+import type { ClientTls } from "../../src/embed/tls.ts";
 
 export class EtcdUsers {
   readonly #url: string;
@@ -59,7 +59,9 @@ export class EtcdUsers {
 
   #post(path: string, body: object): Promise<{ readonly token?: string }> {
     const options = {
-      ...{ method: "POST", agent: false as const, ...this.#pem },
+      method: "POST",
+      agent: false as const,
+      ...this.#pem,
       headers: this.#token === "" ? {} : { authorization: this.#token },
     };
     return new Promise((resolve, reject) => {

@@ -9,8 +9,8 @@ import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { NO_LEASE, revision } from "../../src/base/ids.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
 import { encodeConfState } from "../../src/raft/codec.ts";
-import { initialStateOf } from "../../src/replica/bootstrap.ts";
-import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../../src/replica/options.ts";
+import { initialStateOf } from "../../src/raft-host/bootstrap.ts";
+import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../../src/raft-host/options.ts";
 import { encodeMeta, encodePut, META_KEY } from "../../src/state-machine/records.ts";
 import { memberRecords } from "../../src/state-machine/state-machine.ts";
 import { KEY_SPACE } from "../../src/state-machine/state-store.ts";
@@ -45,7 +45,10 @@ async function createDirs(dir: string, members: readonly StaticMember[]): Promis
     const { memberId, clusterId, conf, base, members: seeds } = initialStateOf(world, { name, bootstrap }, undefined);
     const lock = await world.disk.lock();
     await createDataDir(world.disk, {
-      ...{ conf, base, identity: { memberId, clusterId, incarnation: 0 }, checksum: world.checksum },
+      conf,
+      base,
+      identity: { memberId, clusterId, incarnation: 0 },
+      checksum: world.checksum,
       seenMembers: conf.voters.filter((id) => id !== memberId),
       ...(name === first ? { records: records() } : {}),
       seed: [...memberRecords(seeds), [Uint8Array.of(KEY_SPACE.conf), encodeConfState(conf)]],

@@ -4,7 +4,7 @@
 import { onTestFinished, vi } from "vitest";
 import type { StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
-import type { Node } from "../../src/node/node.ts";
+import type { Node } from "../../src/embed/node.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import { Server } from "../../src/server/server.ts";
 import type { Host } from "../../src/testing/world.ts";

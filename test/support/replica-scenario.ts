@@ -3,20 +3,20 @@ import { expect } from "vitest";
 import type { AutopilotSettings } from "../../src/autopilot/options.ts";
 import { silent } from "../../src/platform/log.ts";
 import { SimulatedWorld } from "../../src/testing/index.ts";
-import { listOf, type ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
+import { listOf, type RaftHostOptions, SimulatedReplicas } from "./simulated-replicas.ts";
 
 export const THREE = ["a", "b", "c"];
 export const FOUR = [...THREE, "d"];
 export const FIVE = [...FOUR, "e"];
-export const listed = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names) });
+export const listed = (names: readonly string[]) => (): RaftHostOptions => ({ peers: listOf(names) });
 /** As in a Deployment, with these settings. */
 export const withSettings =
   (settings: AutopilotSettings) =>
-  ({ platform }: SimulatedReplicas): ReplicaOptions => ({ autopilot: { ...platform, ...settings } });
+  ({ platform }: SimulatedReplicas): RaftHostOptions => ({ autopilot: { ...platform, ...settings } });
 
 export type Rig = ReturnType<typeof setUp>;
 
-export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
+export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => RaftHostOptions) {
   const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
   const warnings: string[] = [];
   const replicas = new SimulatedReplicas(world, options, (host) => {
@@ -24,7 +24,7 @@ export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => R
       void warnings.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
     return { ...silent, warn: record, error: record };
   });
-  const start = (hosts: readonly string[], own?: ReplicaOptions) =>
+  const start = (hosts: readonly string[], own?: RaftHostOptions) =>
     world.settle(Promise.all(hosts.map((host) => replicas.start(host, own))));
   const stateOf = (host: string) => replicas.get(host).autopilot.state;
   const until = async (holds: () => boolean, limitMs: number): Promise<void> => {
@@ -33,7 +33,12 @@ export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => R
     expect.fail([`not within ${limitMs} ms`, ...states, ...replicas.failures].join("\n"));
   };
   return {
-    ...{ world, replicas, warnings, start, stateOf, until },
+    world,
+    replicas,
+    warnings,
+    start,
+    stateOf,
+    until,
     ready: (limitMs = 2_000) => until(() => replicas.areReady, limitMs),
     close: (host: string, own?: { leave: boolean }) => world.settle(replicas.close(host, own), 5_000),
     wipe: (host: string) => {

@@ -9,13 +9,13 @@ import { join, resolve } from "node:path";
 import { expect } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
+import { NodeMetrics } from "../../src/embed/metrics.ts";
 import { checkHealth, type HealthIssue } from "../../src/health/checks.ts";
 import { decodeMemberStats } from "../../src/health/stats.ts";
-import { NodeMetrics } from "../../src/node/metrics.ts";
 import type { Logger } from "../../src/platform/log.ts";
 import type { Request } from "../../src/protocol/requests.ts";
 import type { StatsResult } from "../../src/protocol/responses.ts";
-import type { ApplierPacing } from "../../src/replica/applier.ts";
+import type { ApplierPacing } from "../../src/raft-host/applier.ts";
 import type { ProcessStats } from "../../src/server/metrics/histograms.ts";
 import type { ServerOptions } from "../../src/server/options.ts";
 import { Server } from "../../src/server/server.ts";
@@ -106,7 +106,8 @@ export class Scrapes {
           interval: `${SCRAPE_S}s`,
           input_series: input,
           promql_expr_test: results.map(({ expr, samples }) => ({
-            ...{ expr, exp_samples: samples },
+            expr,
+            exp_samples: samples,
             eval_time: `${this.#minutes}m`,
           })),
         },
@@ -170,8 +171,12 @@ export class Cluster {
     const members = NAMES.map((name) => ({ name, peerUrl: `ws://${name}:7401` }));
     const opening = NAMES.map(async (name) => {
       const options = {
-        ...{ name, listenClientUrl: `ws://${name}:7400`, listenPeerUrl: `ws://${name}:7401` },
-        ...{ tickMs: 500, heartbeatIntervalMs: 500, electionTimeoutMs: 3_000 },
+        name,
+        listenClientUrl: `ws://${name}:7400`,
+        listenPeerUrl: `ws://${name}:7401`,
+        tickMs: 500,
+        heartbeatIntervalMs: 500,
+        electionTimeoutMs: 3_000,
         bootstrap: { kind: "static", clusterToken: "alerts", members } as const,
         ...server,
       };

@@ -10,8 +10,13 @@ export const STAMP = { clusterId: clusterId(0xc1n), memberId: memberId(0xa1n) };
 
 /** An empty watch response. */
 export const EMPTY_WATCH_RESPONSE = {
-  ...{ watchId: 0, created: false, canceled: false, compactRevision: 0 },
-  ...{ cancelReason: "", fragment: false, events: [] },
+  watchId: 0,
+  created: false,
+  canceled: false,
+  compactRevision: 0,
+  cancelReason: "",
+  fragment: false,
+  events: [],
 };
 
 export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {

@@ -13,7 +13,7 @@ import {
   throughStages,
 } from "../../src/lifecycle/local-replica.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
-import type { StaticMember } from "../../src/replica/options.ts";
+import type { StaticMember } from "../../src/raft-host/options.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
 import { peerClientDialer } from "../../src/transport/peer-client.ts";
 
@@ -24,7 +24,7 @@ export interface SimulatedReplica {
   readonly client: Client;
 }
 
-export type ReplicaOptions = Partial<LifecycleOptions>;
+export type RaftHostOptions = Partial<LifecycleOptions>;
 
 export const SECRET = "the cluster secret";
 export const peerUrlOf = (host: string): string => `ws://${host}:7401`;
@@ -44,13 +44,13 @@ export class SimulatedReplicas {
     discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
   };
   #starts = 0;
-  readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
+  readonly #options: (replicas: SimulatedReplicas) => RaftHostOptions;
   readonly #log: (host: string) => Logger;
 
   /** `options` returns the options of every replica. */
   constructor(
     world: SimulatedWorld,
-    options: (replicas: SimulatedReplicas) => ReplicaOptions = ({ platform }) => ({ autopilot: platform }),
+    options: (replicas: SimulatedReplicas) => RaftHostOptions = ({ platform }) => ({ autopilot: platform }),
     log: (host: string) => Logger = () => silent,
   ) {
     this.world = world;
@@ -59,7 +59,7 @@ export class SimulatedReplicas {
   }
 
   /** Starts a replica on this host. Resolves when it listens, which takes virtual time. */
-  async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
+  async start(host: string, options: RaftHostOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
     const target =

@@ -214,16 +214,22 @@ export const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(te
 export const text = (of: Uint8Array): string => Buffer.from(of).toString("latin1");
 
 export const put = (key: string, value = "", more: Partial<PutRequest> = {}): PutRequest => ({
-  ...{ kind: "put", key: bytes(key), value: bytes(value) },
+  kind: "put",
+  key: bytes(key),
+  value: bytes(value),
   ...more,
 });
 export const del = (key: string, end?: string, more: Partial<DeleteRangeRequest> = {}): DeleteRangeRequest => ({
-  ...{ kind: "deleteRange", key: bytes(key) },
+  kind: "deleteRange",
+  key: bytes(key),
   ...(end === undefined ? {} : { rangeEnd: bytes(end) }),
   ...more,
 });
 export const txn = (success: RequestOp[], failure: RequestOp[] = [], compare: Compare[] = []): TxnRequest => ({
-  ...{ kind: "txn", compare, success, failure },
+  kind: "txn",
+  compare,
+  success,
+  failure,
 });
 
 function showKv({ key, createRevision, modRevision, version, value, lease }: KeyValue): object {

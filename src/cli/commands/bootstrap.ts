@@ -1,8 +1,8 @@
 /** `quorate bootstrap`: makes a waiting replica with the autopilot bootstrap a cluster. */
 
 import { StoreError } from "../../base/errors.ts";
-import type { ReplicaCommands } from "../../node/bootstrap.ts";
-import type { ClientTls } from "../../node/tls.ts";
+import type { ReplicaCommands } from "../../embed/bootstrap.ts";
+import type { ClientTls } from "../../embed/tls.ts";
 import { fail } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
 
@@ -14,7 +14,7 @@ export async function replicaAt(
 ): Promise<ReplicaCommands & { readonly url: string }> {
   const [{ readSecret }, { commandsFor }] = await Promise.all([
     import("../config.ts"),
-    import("../../node/bootstrap.ts"),
+    import("../../embed/bootstrap.ts"),
   ]);
   const url = address.includes("://") ? address : `${tls === undefined ? "ws" : "wss"}://${address}`;
   const { bootstrap, recover } = await commandsFor(

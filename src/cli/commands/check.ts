@@ -41,7 +41,10 @@ export function registerCheck(program: QuorateCommand): void {
       }
       const { checkPerf } = await import("../check-perf-run.ts");
       const passed = await checkPerf(globals, {
-        ...{ load, prefix: options.prefix, durationMs: options.duration, compact: options.autoCompact === true },
+        load,
+        prefix: options.prefix,
+        durationMs: options.duration,
+        compact: options.autoCompact === true,
       });
       if (!passed) throw new SilentExit(1);
     });

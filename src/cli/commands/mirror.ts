@@ -24,7 +24,8 @@ Runs until Ctrl-C. To resume later, pass --replace.`,
       let lastError = "";
       await withClusters(globals, flags, (from, to, pairs, bar) =>
         mirror(from, to, {
-          ...{ ...pairs, replace: flags.replace === true },
+          ...pairs,
+          replace: flags.replace === true,
           onCopied(keys) {
             bar.end();
             process.stdout.write(`copied ${keys} keys. Now replicating each change, until Ctrl-C\n`);

@@ -59,7 +59,7 @@ async function recoverFor(
   tls: Globals["tls"],
 ): Promise<(request: RecoveryRequest) => Promise<RecoveryResponse>> {
   const [{ recoverAt, recoverStopped }, { isBackupUrl }] = await Promise.all([
-    import("../../node/bootstrap.ts"),
+    import("../../embed/bootstrap.ts"),
     import("../../platform/node/backup-url.ts"),
   ]);
   if (address === undefined) return (request) => recoverStopped(dataDir!, request);

@@ -1,7 +1,7 @@
 /** `quorate server`: one member in the foreground. */
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { AutopilotOptions } from "../../autopilot/options.ts";
-import type { NodeOptions } from "../../node/options.ts";
+import type { NodeOptions } from "../../embed/options.ts";
 import { fail } from "../exit.ts";
 import { commaList, connectionOf, globalsOf, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
 import { addSettings, parseMemberList, settingsOf } from "../settings.ts";

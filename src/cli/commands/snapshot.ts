@@ -3,7 +3,7 @@
  * directories from it.
  */
 import type { Command } from "commander";
-import type { StaticMember } from "../../replica/options.ts";
+import type { StaticMember } from "../../raft-host/options.ts";
 import type { ResolvedCluster } from "../config.ts";
 import { CommandError, fail, reasonOf, withRunnableCommands } from "../exit.ts";
 import { globalsOf, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
@@ -39,7 +39,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     )
     .action(async (file: string, { dataDir }: { readonly dataDir?: string }, command: Command) => {
       if (dataDir === undefined) return save(file, command);
-      const { saveStoppedSnapshot } = await import("../../node/snapshot.ts");
+      const { saveStoppedSnapshot } = await import("../../embed/snapshot.ts");
       await saveStoppedSnapshot(dataDir, file);
       process.stdout.write(`Snapshot saved at ${file}\n`);
     });
@@ -50,7 +50,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .examples("$ quorate snapshot list file:backups -w table")
     .run(async (globals, url: string) => {
       const [{ listBackups }, { formatBackups }] = await Promise.all([
-        import("../../node/snapshot.ts"),
+        import("../../embed/snapshot.ts"),
         import("../output.ts"),
       ]);
       process.stdout.write(formatBackups(await listBackups(url), globals));
@@ -62,7 +62,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .examples("$ quorate snapshot status backup.snap -w table")
     .run(async (globals, file: string) => {
       const [{ snapshotStatus }, { formatSnapshot }] = await Promise.all([
-        import("../../node/snapshot.ts"),
+        import("../../embed/snapshot.ts"),
         import("../output.ts"),
       ]);
       process.stdout.write(formatSnapshot(await snapshotStatus(file), globals));
@@ -110,7 +110,7 @@ async function save(file: string, command: Command): Promise<void> {
   }
   const limited = command.getOptionValueSourceWithGlobals("commandTimeout") !== "default";
   const [{ saveSnapshot }, { ProgressBar }, { humanBytes }] = await Promise.all([
-    import("../../node/snapshot.ts"),
+    import("../../embed/snapshot.ts"),
     import("../progress.ts"),
     import("../output.ts"),
   ]);
@@ -145,10 +145,10 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   const { markCompacted, withoutUsers } = options;
   const [{ requireNewDir, restoreFrom }, { openSnapshot, statusOf }, { formatId }, { revisionAbove }, { parseMoment }] =
     await Promise.all([
-      import("../../node/snapshot.ts"),
-      import("../../node/open-snapshot.ts"),
+      import("../../embed/snapshot.ts"),
+      import("../../embed/open-snapshot.ts"),
       import("../../base/ids.ts"),
-      import("../../replica/restore.ts"),
+      import("../../raft-host/restore.ts"),
       import("../../backup/moment.ts"),
     ]);
   const to = options.to === undefined ? undefined : parseMoment(options.to);
@@ -170,7 +170,12 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   }
   for (const { name, dir, peers, clusterToken } of targets) {
     const { memberId, revision, snapshot } = await restoreFrom(source, {
-      ...{ dir, name, peers, clusterToken, bumpRevision, withoutUsers },
+      dir,
+      name,
+      peers,
+      clusterToken,
+      bumpRevision,
+      withoutUsers,
       ...(markCompacted === true ? { markCompacted } : {}),
     });
     if (source.time !== undefined && name === targets[0]!.name) {
@@ -217,7 +222,9 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
       fail("badArguments", `${config} has no member "${name}" (it has ${peers.map((peer) => peer.name).join(", ")})`);
     }
     const targets = chosen.map((member) => ({
-      ...{ name: member.name, peers, clusterToken: cluster.clusterToken },
+      name: member.name,
+      peers,
+      clusterToken: cluster.clusterToken,
       dir: dataDir === undefined || whole !== undefined ? member.dir : resolve(dataDir),
     }));
     return { targets, cluster: whole === undefined ? undefined : cluster };
@@ -231,6 +238,6 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
   if (advertised !== undefined && advertised !== listed) {
     fail("badArguments", `--initial-cluster has ${own}=${listed} but should have ${own}=${advertised}`);
   }
-  const { DEFAULT_CLUSTER_TOKEN } = await import("../../replica/options.ts");
+  const { DEFAULT_CLUSTER_TOKEN } = await import("../../raft-host/options.ts");
   return { targets: [{ name: own, dir, peers: initialCluster, clusterToken: token ?? DEFAULT_CLUSTER_TOKEN }] };
 }

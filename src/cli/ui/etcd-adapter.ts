@@ -6,7 +6,7 @@ import type { ClusterId, MemberId } from "../../base/ids.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import { credentialsOf, type LoginOptions } from "../../client/connection.ts";
 import { Endpoints } from "../../client/endpoints.ts";
-import { dialEtcd } from "../../node/connect-etcd.ts";
+import { dialEtcd } from "../../embed/connect-etcd.ts";
 import { type Logger, silent } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { NodeRandom } from "../../platform/node/random.ts";
@@ -134,7 +134,10 @@ export class EtcdUiBackend implements SocketHost {
     const { clock } = this;
     const { endpoints, tls, dialTimeoutMs } = this.#options;
     const members = new Endpoints({
-      ...{ clock, endpoints, dialTimeoutMs, preferLeader: false },
+      clock,
+      endpoints,
+      dialTimeoutMs,
+      preferLeader: false,
       // Begin with the endpoint that the user named first.
       random: { next: () => 0 },
       dial: (endpoint, timeoutMs, signal) =>

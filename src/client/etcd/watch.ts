@@ -26,7 +26,12 @@ export interface EtcdWatchHost {
 }
 
 const RESPONSE_DEFAULTS = {
-  ...{ watchId: 0, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false },
+  watchId: 0,
+  created: false,
+  canceled: false,
+  compactRevision: 0,
+  cancelReason: "",
+  fragment: false,
 } as const;
 
 /** True if etcd sends a progress notification only after the events that it covers: since 3.4.31, 3.5.13 and 3.6. */

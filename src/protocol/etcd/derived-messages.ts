@@ -44,8 +44,18 @@ const revisionHeader = boxed(3, "revision", revision);
 const emptyHeader = boxed<Revision>(3, "revision", { ...revision, isAbsent: () => true });
 
 const SCALARS: Readonly<Record<string, ProtobufField<never>>> = {
-  ...{ bytes, text, url, boolean, int64: integer, uint64: count, uint32, id: member, lease },
-  ...{ leaseStatus: boxed<LeaseId>(1, "ID", lease), header: revisionHeader, noHeader: emptyHeader },
+  bytes,
+  text,
+  url,
+  boolean,
+  int64: integer,
+  uint64: count,
+  uint32,
+  id: member,
+  lease,
+  leaseStatus: boxed<LeaseId>(1, "ID", lease),
+  header: revisionHeader,
+  noHeader: emptyHeader,
 } as unknown as Readonly<Record<string, ProtobufField<never>>>;
 
 const layouts = new Map<FieldRows, Layout<never>>();

@@ -11,12 +11,12 @@ import type { Random } from "../../platform/random.ts";
 import type { World } from "../../platform/world.ts";
 import { ANONYMOUS, type Bearer, type Identity, INVALID_AUTH_TOKEN } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { User } from "../../state-machine/auth-records.ts";
 import { readToken, signToken, type TokenClaims } from "./tokens.ts";
 
 export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly passwords: Passwords;
   readonly random: Random;
   readonly clock: Clock;
@@ -88,14 +88,14 @@ export class Authenticator {
   admit(request: Request, identity: Identity): number {
     // A client that authenticates again may still send its old token.
     const user = request.kind === "authenticate" ? ANONYMOUS : this.userOf(identity);
-    const denial = this.#o.replica.machine.access.authorize(user, request);
+    const denial = this.#o.raftHost.machine.access.authorize(user, request);
     if (denial !== undefined) throw denial;
     return user;
   }
 
   /** True for every caller while authentication is disabled. */
   isAuthenticated(identity: Identity): boolean {
-    if (!this.#o.replica.machine.users.isEnabled) return true;
+    if (!this.#o.raftHost.machine.users.isEnabled) return true;
     try {
       return this.userOf(identity) !== ANONYMOUS;
     } catch {
@@ -103,12 +103,12 @@ export class Authenticator {
     }
   }
 
-  /** Like `Replica.linearizable`, but unauthenticated callers get only a small share of the pending reads. */
+  /** Like `RaftHost.linearizable`, but unauthenticated callers get only a small share of the pending reads. */
   async linearizableForUnauthenticated(deadline: number): Promise<void> {
     if (this.#unauthenticatedReads >= UNAUTHENTICATED_READS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     this.#unauthenticatedReads += 1;
     try {
-      await this.#o.replica.linearizable(deadline);
+      await this.#o.raftHost.linearizable(deadline);
     } finally {
       this.#unauthenticatedReads -= 1;
     }
@@ -116,7 +116,7 @@ export class Authenticator {
 
   nameOf(identity: Identity): string | undefined {
     try {
-      return this.#o.replica.machine.users.userByNumber(this.userOf(identity))?.name;
+      return this.#o.raftHost.machine.users.userByNumber(this.userOf(identity))?.name;
     } catch {
       return undefined;
     }
@@ -124,7 +124,7 @@ export class Authenticator {
 
   /** Throws `UNAUTHENTICATED` if a token is no longer valid. While authentication is off, tokens are ignored. */
   userOf(identity: Identity): number {
-    const { users } = this.#o.replica.machine;
+    const { users } = this.#o.raftHost.machine;
     if (typeof identity === "number") return identity;
     if (!users.isEnabled) return ANONYMOUS;
     if ("name" in identity) return users.user(identity.name)?.number ?? ANONYMOUS;
@@ -148,7 +148,7 @@ export class Authenticator {
 
   #verifyToken(bearer: Bearer): Login | undefined {
     const { token } = bearer;
-    const { signingKey } = this.#o.replica.machine.users;
+    const { signingKey } = this.#o.raftHost.machine.users;
     if (this.#signingKey !== signingKey || this.#tokens.size >= TOKENS_MAX) this.#tokens.clear();
     this.#signingKey = signingKey;
     let login = this.#tokens.get(token);
@@ -181,18 +181,18 @@ export class Authenticator {
    * possibly stale, users: a token for an outdated password is rejected later.
    */
   async login(name: string, password: string, deadline: number): Promise<string> {
-    const { replica } = this.#o;
+    const { raftHost } = this.#o;
     for (;;) {
-      const known = replica.machine.users.permissions;
+      const known = raftHost.machine.users.permissions;
       try {
         return await this.#authenticate(name, password);
       } catch (error) {
         if (StoreError.is(error, "TOO_MANY_REQUESTS")) throw error;
-        await (replica.machine.users.isEnabled
+        await (raftHost.machine.users.isEnabled
           ? this.linearizableForUnauthenticated(deadline)
-          : replica.linearizable(deadline));
+          : raftHost.linearizable(deadline));
         // If the users have changed, retry.
-        if (replica.machine.users.permissions !== known) continue;
+        if (raftHost.machine.users.permissions !== known) continue;
         if (StoreError.is(error, "UNAUTHENTICATED")) this.failed += 1;
         throw error;
       }
@@ -200,13 +200,13 @@ export class Authenticator {
   }
 
   async #authenticate(name: string, password: string): Promise<string> {
-    const { replica } = this.#o;
-    if (!replica.machine.users.isEnabled) throw new StoreError("AUTH_NOT_ENABLED");
-    const user = replica.machine.users.user(name);
+    const { raftHost } = this.#o;
+    if (!raftHost.machine.users.isEnabled) throw new StoreError("AUTH_NOT_ENABLED");
+    const user = raftHost.machine.users.user(name);
     if (user !== undefined && user.hash === undefined) throw authFailed(NO_PASSWORD);
     if (!(await this.#verifyPassword(user, password)) || user === undefined) throw authFailed();
     // The user may have changed while the password was hashed.
-    const { users } = replica.machine;
+    const { users } = raftHost.machine;
     const now = users.userByNumber(user.number);
     if (!users.isEnabled || now?.passwordNumber !== user.passwordNumber) throw authFailed();
     const { authTokenTtlMs = Infinity, clock } = this.#o;
@@ -240,8 +240,8 @@ export class Authenticator {
   }
 
   get #signer(): Parameters<typeof signToken>[1] {
-    const { hmac, replica } = this.#o;
-    const { users, clusterId, generation } = replica.machine;
+    const { hmac, raftHost } = this.#o;
+    const { users, clusterId, generation } = raftHost.machine;
     return { hmac, signingKey: users.signingKey, clusterId, recoveryRevision: generation.recoveryRevision };
   }
 }

@@ -3,28 +3,28 @@ import { StoreError } from "../../base/errors.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Authenticator } from "./authenticator.ts";
 
 export class Authorizer {
-  readonly #replica: Pick<Replica, "linearizable" | "machine">;
+  readonly #raftHost: Pick<RaftHost, "linearizable" | "machine">;
   readonly #authenticator: Authenticator;
   readonly #validate: (request: Request) => void;
 
   /** `checkForm` throws if the request is invalid, regardless of the caller. */
   constructor(
-    replica: Pick<Replica, "linearizable" | "machine">,
+    raftHost: Pick<RaftHost, "linearizable" | "machine">,
     authenticator: Authenticator,
     checkForm: (request: Request) => void,
   ) {
-    this.#replica = replica;
+    this.#raftHost = raftHost;
     this.#authenticator = authenticator;
     this.#validate = checkForm;
   }
 
   /** Returns the number of the caller's user, or an error if the caller lacks permission for the request. */
   admit(request: Request, identity: Identity): number | StoreError {
-    if (typeof identity === "number" && !this.#replica.machine.users.isEnabled) return identity;
+    if (typeof identity === "number" && !this.#raftHost.machine.users.isEnabled) return identity;
     try {
       return this.#authenticator.admit(request, identity);
     } catch (error) {
@@ -40,7 +40,7 @@ export class Authorizer {
   async admitAfterRead(request: Request, identity: Identity, denial: StoreError, deadline: number): Promise<number> {
     this.#validate(request);
     if (ruleOf(request, "allowedOnLearner")) throw denial;
-    if (denial.code !== "UNAUTHENTICATED") await this.#replica.linearizable(deadline);
+    if (denial.code !== "UNAUTHENTICATED") await this.#raftHost.linearizable(deadline);
     else {
       await this.#authenticator.linearizableForUnauthenticated(deadline).catch(() => {
         // The error of the read may name members, which an unauthenticated caller must not learn.
@@ -55,8 +55,8 @@ export class Authorizer {
    * checked when it was applied.
    */
   recheck(permissions: object, request: Request, user: number): StoreError | undefined {
-    if (this.#replica.machine.users.permissions === permissions || ruleOf(request, "changes") !== "nothing")
+    if (this.#raftHost.machine.users.permissions === permissions || ruleOf(request, "changes") !== "nothing")
       return undefined;
-    return this.#replica.machine.access.authorize(user, request);
+    return this.#raftHost.machine.access.authorize(user, request);
   }
 }

@@ -32,10 +32,10 @@ import type { World } from "../../platform/world.ts";
 import { decodeConfChange } from "../../raft/codec.ts";
 import type { Entry } from "../../raft/entry.ts";
 import type { SoftState } from "../../raft/ready.ts";
-import { entryAfter, type Origin } from "../../replica/founding.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
-import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
+import { entryAfter, type Origin } from "../../raft-host/founding.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { snapshotHeadOf } from "../../raft-host/snapshot-head.ts";
 import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY, type Generation } from "../../state-machine/records.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import { snapshotFile } from "../../storage/snapshot-file.ts";
@@ -62,7 +62,7 @@ const BUSY_BYTES_PER_MS = 10_000;
 const PACE_BYTES = 128 << 10;
 
 interface BackupsOptions extends Pick<World, "clock" | "random" | "checksum" | "log"> {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   /** With a `target`. */
   readonly backup: BackupOptions;
   readonly guard: TargetGuard;
@@ -70,7 +70,7 @@ interface BackupsOptions extends Pick<World, "clock" | "random" | "checksum" | "
   readonly origin: Origin | undefined;
 }
 
-export class Backups implements ReplicaObserver {
+export class Backups implements RaftHostObserver {
   readonly intervalMs: number;
   /** Whether this member is the last leader that it knows of. */
   hasLedLast = false;
@@ -100,7 +100,7 @@ export class Backups implements ReplicaObserver {
   #seal: "none" | "owned" | "checked" = "none";
 
   constructor(options: BackupsOptions) {
-    const { clock, replica, origin } = options;
+    const { clock, raftHost, origin } = options;
     this.#o = options;
     this.#catalog = options.guard.catalog;
     const intervalMs = (this.intervalMs = options.backup.intervalMs ?? BACKUP_DEFAULTS.intervalMs);
@@ -127,7 +127,7 @@ export class Backups implements ReplicaObserver {
     this.#tail = this.#emptyTail();
     // The first entry was applied while the directory was opened. A recovery does not continue the old chain.
     if (origin !== undefined && origin.command.recovery === undefined) {
-      this.#tail = new LogTail(replica.machine.generation.number, origin.base.index, true);
+      this.#tail = new LogTail(raftHost.machine.generation.number, origin.base.index, true);
       this.#record(entryAfter(origin.base, origin.command));
     }
   }
@@ -150,7 +150,7 @@ export class Backups implements ReplicaObserver {
   }
 
   onRoleChange({ leader }: SoftState): void {
-    if (leader !== undefined) this.hasLedLast = leader === this.#o.replica.id;
+    if (leader !== undefined) this.hasLedLast = leader === this.#o.raftHost.id;
     this.#update();
   }
 
@@ -204,11 +204,11 @@ export class Backups implements ReplicaObserver {
   }
 
   get #hasAllWrites(): boolean {
-    return this.#hasWritesUpTo(this.#o.replica.machine.changedAt);
+    return this.#hasWritesUpTo(this.#o.raftHost.machine.changedAt);
   }
 
   #hasWritesUpTo(changedAt: number): boolean {
-    const { generation } = this.#o.replica.machine;
+    const { generation } = this.#o.raftHost.machine;
     const last = this.#chain.at(-1);
     if (last?.generation === generation.number) return last.index >= changedAt;
     return last?.generation === generation.number - 1 && last.isSealed && changedAt === 0;
@@ -221,7 +221,7 @@ export class Backups implements ReplicaObserver {
   }
 
   get #isResponsible(): boolean {
-    const { soft, machine, isRunning } = this.#o.replica;
+    const { soft, machine, isRunning } = this.#o.raftHost;
     // Before its first entry, a leader's last applied entry does not show that its log is the newest.
     return isRunning && (this.#seal !== "none" || (soft.role === "leader" && machine.applied.term === soft.term));
   }
@@ -231,7 +231,7 @@ export class Backups implements ReplicaObserver {
    * next start would have to wait for the target, even with the data on its disk.
    */
   async seal(term: Term): Promise<void> {
-    const { replica, clock, log } = this.#o;
+    const { raftHost, clock, log } = this.#o;
     let marker: Marker;
     try {
       ({ marker } = await this.#o.guard.requireOwn(false));
@@ -241,8 +241,8 @@ export class Backups implements ReplicaObserver {
       throw error;
     }
     const command = { kind: "clusterSeal", markerTime: marker.time } as const;
-    await replica.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
-    log.info({ generation: replica.machine.generation.number }, "sealed the data");
+    await raftHost.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
+    log.info({ generation: raftHost.machine.generation.number }, "sealed the data");
     this.uploadSeal();
   }
 
@@ -275,7 +275,7 @@ export class Backups implements ReplicaObserver {
 
   #onEnd(failure: { readonly error: unknown } | undefined): void {
     if (failure === undefined) this.currentAt();
-    else if (this.#o.replica.isRunning && !StoreError.is(failure.error, "CANCELLED")) this.#warn(failure.error);
+    else if (this.#o.raftHost.isRunning && !StoreError.is(failure.error, "CANCELLED")) this.#warn(failure.error);
     if (this.failures === 0) this.#logged = undefined;
     this.#update();
   }
@@ -287,13 +287,13 @@ export class Backups implements ReplicaObserver {
   }
 
   #emptyTail(): LogTail {
-    const { generation, applied } = this.#o.replica.machine;
+    const { generation, applied } = this.#o.raftHost.machine;
     return new LogTail(generation.number, applied.index, false);
   }
 
   /** Adds the entry that was just applied to the tail. */
   #record({ index, term, kind, data }: Entry): void {
-    const { revision, stateHash, generation } = this.#o.replica.machine;
+    const { revision, stateHash, generation } = this.#o.raftHost.machine;
     const time = Math.ceil(this.#o.clock.wallNow());
     const command = kind === "confChange" ? decodeConfChange(data).context : data;
     // A view would keep the whole buffer of a socket alive.
@@ -320,14 +320,14 @@ export class Backups implements ReplicaObserver {
     if (bytes === 0 && this.#tail.reaches(after)) return Infinity;
     if (this.#seal !== "none") return after > 0 && this.#shipped.isSealed ? Infinity : 0;
     if (bytes >= OBJECT_BYTES) return 0;
-    return this.#o.replica.machine.changedAt > after ? this.#shipAt : Infinity;
+    return this.#o.raftHost.machine.changedAt > after ? this.#shipAt : Infinity;
   }
 
   async #ship(): Promise<void> {
-    const { clock, checksum, guard, replica } = this.#o;
+    const { clock, checksum, guard, raftHost } = this.#o;
     const startedAt = clock.now();
     const { marker } = await guard.requireOwn(false);
-    requireSealedHere(replica.machine.generation, marker);
+    requireSealedHere(raftHost.machine.generation, marker);
     const [from, tail] = [this.#shipped, this.#tail];
     if (from === undefined || !tail.continues(from)) {
       this.#shipped = undefined;
@@ -356,14 +356,16 @@ export class Backups implements ReplicaObserver {
   }
 
   async #check(): Promise<void> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     const isAfterSeal = this.#seal !== "none";
     const startedAt = clock.now();
     const contents = await this.#list();
     if (this.#shipped === undefined) await this.#continueChain(contents);
     if (this.#isWhole) await this.#scrubIfDue(isAfterSeal);
     // A stop has little time. But processes that never live long enough for a snapshot must not extend a chain for ever.
-    const isLong = isAfterSeal ? this.#chain.length > 2 * CHAIN_OBJECTS_MAX : isTooLong(this.#chain, replica.usedBytes);
+    const isLong = isAfterSeal
+      ? this.#chain.length > 2 * CHAIN_OBJECTS_MAX
+      : isTooLong(this.#chain, raftHost.usedBytes);
     if (this.#isResponsible && isAfterSeal === (this.#seal !== "none") && (!this.#isWhole || isLong)) {
       await this.#beginChain(contents.marker);
     }
@@ -407,7 +409,7 @@ export class Backups implements ReplicaObserver {
 
   /** Reads the chain again, because a listing does not show a corrupt object. An idle cluster reads nothing. */
   async #scrubIfDue(isAfterSeal: boolean): Promise<void> {
-    const { machine, usedBytes } = this.#o.replica;
+    const { machine, usedBytes } = this.#o.raftHost;
     const { changedAt } = machine;
     const chain = this.#chain;
     const hasChanged = this.#scrub !== undefined && this.#scrub.changedAt !== changedAt;
@@ -429,7 +431,7 @@ export class Backups implements ReplicaObserver {
     const snapshot = await this.#uploadSnapshot(marker);
     await this.#readBack(snapshot);
     this.#setVerified([snapshot, ...this.#verified.filter((each) => newestObjectFirst(each, snapshot) < 0)]);
-    this.#scrub = { changedAt: this.#o.replica.machine.changedAt, checks: 0 };
+    this.#scrub = { changedAt: this.#o.raftHost.machine.changedAt, checks: 0 };
     this.#currentAt = Math.max(this.#currentAt, snapshot.time);
     this.#update();
     const contents = await this.#list();
@@ -444,12 +446,12 @@ export class Backups implements ReplicaObserver {
   }
 
   async #uploadSnapshot(marker: Marker): Promise<Backup> {
-    const { clock, replica } = this.#o;
-    const state = await replica.snapshot();
+    const { clock, raftHost } = this.#o;
+    const state = await raftHost.snapshot();
     // Not earlier, because the state must have no write from after its time.
     const time = Math.ceil(clock.wallNow());
     try {
-      const head = await snapshotHeadOf(state, replica);
+      const head = await snapshotHeadOf(state, raftHost);
       const record = await state.read(GENERATION_KEY);
       const stored = record === undefined ? FIRST_GENERATION : decodeGeneration(record);
       requireSealedHere(stored, marker);
@@ -492,15 +494,15 @@ export class Backups implements ReplicaObserver {
   }
 
   async *#paced(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
-    const { clock, replica } = this.#o;
-    let { index } = replica.machine.applied;
+    const { clock, raftHost } = this.#o;
+    let { index } = raftHost.machine.applied;
     let bytes = 0;
     for await (const chunk of chunks) {
       yield chunk;
       bytes += chunk.length;
       if (bytes < PACE_BYTES) continue;
       const before = index;
-      index = replica.machine.applied.index;
+      index = raftHost.machine.applied.index;
       if (index > before) await sleep(clock, bytes / BUSY_BYTES_PER_MS);
       else await new Promise<void>((resolve) => clock.defer(resolve));
       bytes = 0;

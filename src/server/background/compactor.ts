@@ -8,8 +8,8 @@
 import { badConfig } from "../../base/errors.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
 export const AUTO_COMPACTION_MODES = ["periodic", "revision"] as const;
@@ -92,14 +92,14 @@ export interface AutoCompactorOptions {
   readonly autoCompactionIntervalMs: number;
   readonly clock: Clock;
   readonly log: Logger;
-  readonly replica: Pick<Replica, "soft" | "propose"> & {
+  readonly raftHost: Pick<RaftHost, "soft" | "propose"> & {
     readonly machine: Pick<StateMachine, "revision" | "compactRevision"> & {
       readonly metrics: Pick<StateMachine["metrics"], "keys">;
     };
   };
 }
 
-export class AutoCompactor implements ReplicaObserver {
+export class AutoCompactor implements RaftHostObserver {
   readonly #o: AutoCompactorOptions;
   readonly #timers: Timer[] = [];
   #running = false;
@@ -128,7 +128,7 @@ export class AutoCompactor implements ReplicaObserver {
     if (retention === undefined) return;
     this.#lastAt = clock.now();
     if (retention.mode === "revision") {
-      const count = (): number => this.#o.replica.machine.revision - retention.revisions;
+      const count = (): number => this.#o.raftHost.machine.revision - retention.revisions;
       this.#timers.push(
         clock.every(autoCompactionIntervalMs, () => this.#compactNew(count())),
         clock.every(MANY_INTERVAL_MS, () => this.#compactMany(count())),
@@ -139,10 +139,10 @@ export class AutoCompactor implements ReplicaObserver {
     const sampleMs = intervalMs / SAMPLES;
     const most = Math.floor(retention.ms / sampleMs) + 1;
     this.#waitMs = retention.ms;
-    this.#samples.push(this.#o.replica.machine.revision);
+    this.#samples.push(this.#o.raftHost.machine.revision);
     const sample = (): void => {
       this.#compactPeriodic(intervalMs);
-      this.#samples.push(this.#o.replica.machine.revision);
+      this.#samples.push(this.#o.raftHost.machine.revision);
       if (this.#samples.length > most) this.#samples.shift();
     };
     const mark = (): void => {
@@ -157,7 +157,7 @@ export class AutoCompactor implements ReplicaObserver {
 
   /** Does nothing, and returns false, if the compaction would remove only a few revisions. */
   #compactMany(to: number): boolean {
-    const { metrics, compactRevision } = this.#o.replica.machine;
+    const { metrics, compactRevision } = this.#o.raftHost.machine;
     const many = Math.max(MANY_REVISIONS, metrics.keys);
     return to - Math.max(0, compactRevision) >= many && this.#compact(to);
   }
@@ -165,7 +165,7 @@ export class AutoCompactor implements ReplicaObserver {
   /** The newest marked revision that is at least `ms` old, or 0. */
   #oldEnough(ms: number): number {
     const marks = this.#marks;
-    const [atMs, revision] = [this.#o.clock.now(), this.#o.replica.machine.revision];
+    const [atMs, revision] = [this.#o.clock.now(), this.#o.raftHost.machine.revision];
     if (revision - (marks.at(-1)?.revision ?? 0) >= MANY_REVISIONS) marks.push({ atMs, revision });
     while (marks.length > 1 && atMs - marks[1]!.atMs >= ms) marks.shift();
     const oldest = marks[0];
@@ -184,8 +184,8 @@ export class AutoCompactor implements ReplicaObserver {
 
   /** Returns false if this member is not the leader, or if the previous compaction is not applied yet. */
   #compact(to: number): boolean {
-    const { replica, clock, log } = this.#o;
-    const { role, term } = replica.soft;
+    const { raftHost, clock, log } = this.#o;
+    const { role, term } = raftHost.soft;
     if (role !== "leader" || this.#running) return false;
     this.#running = true;
     const reached = (): void => {
@@ -193,7 +193,7 @@ export class AutoCompactor implements ReplicaObserver {
       this.#lastAt = clock.now();
     };
     // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
-    replica
+    raftHost
       .propose({ kind: "compact", revision: to }, Infinity, { onlyInTerm: term })
       .then(
         ({ outcome }) => {

@@ -28,9 +28,9 @@ import type {
   LeaseTimeToLiveResult,
   ResultOf,
 } from "../../protocol/responses.ts";
-import { randomId } from "../../replica/bootstrap.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import { randomId } from "../../raft-host/bootstrap.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
@@ -60,7 +60,7 @@ export interface LeaseExpirerOptions {
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
   readonly leaseCheckpointIntervalMs?: number | undefined;
-  readonly replica: Pick<Replica, "soft" | "machine" | "atBoundary" | "callPeer" | "propose" | "linearizable">;
+  readonly raftHost: Pick<RaftHost, "soft" | "machine" | "atBoundary" | "callPeer" | "propose" | "linearizable">;
 }
 
 interface Clearing {
@@ -68,7 +68,7 @@ interface Clearing {
   readonly done: Promise<void>;
 }
 
-export class LeaseExpirer implements ReplicaObserver {
+export class LeaseExpirer implements RaftHostObserver {
   readonly #o: LeaseExpirerOptions;
   readonly #expiry: Expiry;
   /**
@@ -100,7 +100,7 @@ export class LeaseExpirer implements ReplicaObserver {
   }
 
   start(): void {
-    this.onSnapshotInstalled(this.#o.replica.machine);
+    this.onSnapshotInstalled(this.#o.raftHost.machine);
   }
 
   stop(): void {
@@ -132,7 +132,7 @@ export class LeaseExpirer implements ReplicaObserver {
   /** Promotes this member to primary lessor if it is now the leader, and demotes it if it no longer is. */
   onRoleChange(): void {
     if (this.#stopped) return;
-    const { machine, soft } = this.#o.replica;
+    const { machine, soft } = this.#o.raftHost;
     const { role, term } = soft;
     if (this.#term !== undefined && (role !== "leader" || term !== this.#term)) this.#demote();
     if (this.#term !== undefined || role !== "leader") return;
@@ -148,7 +148,7 @@ export class LeaseExpirer implements ReplicaObserver {
     const ttl = effectiveTtl(request.ttl, this.#o.electionTimeoutMs);
     let id = request.id ?? NO_LEASE;
     const isChosenHere = id === NO_LEASE;
-    while (id === NO_LEASE || (isChosenHere && this.#o.replica.machine.lessor.lookup(id) !== undefined)) {
+    while (id === NO_LEASE || (isChosenHere && this.#o.raftHost.machine.lessor.lookup(id) !== undefined)) {
       id = leaseId(BigInt.asUintN(63, randomId(this.#o.random)));
     }
     return { kind: "leaseGrant", id, ttl };
@@ -178,13 +178,13 @@ export class LeaseExpirer implements ReplicaObserver {
     deadline: number,
     isAnonymous: boolean = false,
   ): Promise<ResultOf<Q>> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     for (;;) {
       try {
-        const { role, leader } = replica.soft;
+        const { role, leader } = raftHost.soft;
         if (role === "leader") return (await this.serve(request, deadline, isAnonymous)) as ResultOf<Q>;
         if (leader === undefined) throw new StoreError("NO_LEADER");
-        return await replica.callPeer(leader, request, deadline, isAnonymous);
+        return await raftHost.callPeer(leader, request, deadline, isAnonymous);
       } catch (error) {
         if (this.#stopped) throw new StoreError("STOPPED", { cause: error });
         if (!isRetryable(error)) throw error;
@@ -213,15 +213,15 @@ export class LeaseExpirer implements ReplicaObserver {
   }
 
   async #keepAlive(id: LeaseId, deadline: number, isAnonymous: boolean): Promise<LeaseKeepAliveResult> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     const arrivedAt = clock.now();
     for (;;) {
       const term = await this.#primaryTerm(deadline, isAnonymous);
-      const lease = replica.machine.lessor.lookup(id);
+      const lease = raftHost.machine.lessor.lookup(id);
       if (lease === undefined) {
         // The grant may be committed but not yet applied here.
-        await replica.linearizable(deadline);
-        if (replica.machine.lessor.lookup(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
+        await raftHost.linearizable(deadline);
+        if (raftHost.machine.lessor.lookup(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
         continue;
       }
       const renewal: Renewal = this.#expiry.renew(lease, arrivedAt);
@@ -235,14 +235,14 @@ export class LeaseExpirer implements ReplicaObserver {
           await this.#withDeadline(this.#clearCheckpoint(lease, renewal.mark, term), deadline);
           break;
         case "renewed":
-          await replica.linearizable(deadline, id);
+          await raftHost.linearizable(deadline, id);
           // If leadership has moved in the meantime, the read proves nothing about this member's deadlines.
           if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
           this.renewed += 1;
           return {
             kind: "leaseKeepAlive",
             id,
-            ttl: replica.machine.lessor.lookup(id) === lease ? lease.grantedTtl : 0,
+            ttl: raftHost.machine.lessor.lookup(id) === lease ? lease.grantedTtl : 0,
           };
       }
     }
@@ -254,16 +254,16 @@ export class LeaseExpirer implements ReplicaObserver {
     deadline: number,
     isAnonymous: boolean,
   ): Promise<LeaseTimeToLiveResult> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     const term = await this.#primaryTerm(deadline, isAnonymous);
     // etcd skips this round trip. But a new leader may have revoked or renewed the lease already.
-    await replica.linearizable(deadline);
+    await raftHost.linearizable(deadline);
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
-    await this.#withDeadline(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
+    await this.#withDeadline(new Promise<void>((resolve) => raftHost.atBoundary(resolve)), deadline);
     if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
-    const left = this.#expiry.timeToLive(replica.machine.lessor.lookup(id), clock.now());
+    const left = this.#expiry.timeToLive(raftHost.machine.lessor.lookup(id), clock.now());
     if (left === undefined) throw new StoreError("NOT_LEADER");
-    return { kind: "leaseTimeToLive", id, ...left, keys: keys ? replica.machine.leaseKeys(id) : [] };
+    return { kind: "leaseTimeToLive", id, ...left, keys: keys ? raftHost.machine.leaseKeys(id) : [] };
   }
 
   /**
@@ -275,11 +275,11 @@ export class LeaseExpirer implements ReplicaObserver {
     deadline: number,
     isAnonymous: boolean,
   ): Promise<LeasesResult> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     const term = await this.#primaryTerm(deadline, isAnonymous);
-    await replica.linearizable(deadline);
+    await raftHost.linearizable(deadline);
     const most = limit <= 0 ? DETAILS_MAX : Math.min(limit, DETAILS_MAX);
-    const { lessor, access } = replica.machine;
+    const { lessor, access } = raftHost.machine;
     let first: Lease[] = [];
     let more = false;
     const cut = (): void => {
@@ -303,10 +303,10 @@ export class LeaseExpirer implements ReplicaObserver {
       if (first.push(lease) >= 2 * DETAILS_MAX) cut();
     }
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
-    await this.#withDeadline(new Promise<void>((resolve) => replica.atBoundary(resolve)), deadline);
+    await this.#withDeadline(new Promise<void>((resolve) => raftHost.atBoundary(resolve)), deadline);
     if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
     cut();
-    const { keys } = replica.machine.store;
+    const { keys } = raftHost.machine.store;
     const leases: LeaseDetails[] = [];
     let capacity = DETAILS_BYTES_MAX;
     for (const lease of first) {
@@ -326,19 +326,19 @@ export class LeaseExpirer implements ReplicaObserver {
    * caller if authentication is enabled: a follower or a new leader may have admitted it with outdated users.
    */
   async #primaryTerm(deadline: number, isAnonymous: boolean): Promise<Term> {
-    const isRejected = (): boolean => isAnonymous && this.#o.replica.machine.users.isEnabled;
-    const { role, term } = this.#o.replica.soft;
+    const isRejected = (): boolean => isAnonymous && this.#o.raftHost.machine.users.isEnabled;
+    const { role, term } = this.#o.raftHost.soft;
     if (role !== "leader") throw new StoreError("NOT_LEADER");
     // A new leader becomes the primary lessor once the first entry of its term is applied. The read waits for that
     // entry. A rejection needs the read too, because authentication may just have been disabled.
-    if (this.#term !== term || isRejected()) await this.#o.replica.linearizable(deadline);
+    if (this.#term !== term || isRejected()) await this.#o.raftHost.linearizable(deadline);
     if (isRejected()) throw unauthenticated(ANONYMOUS);
     if (!this.#isPrimary(term)) throw new StoreError("NOT_LEADER");
     return term;
   }
 
   #isPrimary(term: Term): boolean {
-    const soft = this.#o.replica.soft;
+    const soft = this.#o.raftHost.soft;
     return !this.#stopped && this.#term === term && soft.role === "leader" && soft.term === term;
   }
 
@@ -358,7 +358,7 @@ export class LeaseExpirer implements ReplicaObserver {
   }
 
   #round(term: Term): void {
-    const { clock, heartbeatIntervalMs, replica } = this.#o;
+    const { clock, heartbeatIntervalMs, raftHost } = this.#o;
     const now = clock.now();
     // Keep-alives have moved the deadline.
     if (this.#expiry.nextDueAt > now) return;
@@ -375,7 +375,7 @@ export class LeaseExpirer implements ReplicaObserver {
     // This process was paused, or has slept and would not have noticed a pause. So another member may be the leader, and
     // keep-alives may be waiting in the sockets. A completed linearizable read proves that this member is still the
     // leader. By then it has also received the keep-alives.
-    replica.linearizable(now + CONFIRM_TIMEOUT_MS).then(
+    raftHost.linearizable(now + CONFIRM_TIMEOUT_MS).then(
       propose,
       () => {}, // The next round retries.
     );
@@ -396,7 +396,7 @@ export class LeaseExpirer implements ReplicaObserver {
   async #revoke(lease: Lease, term: Term): Promise<void> {
     try {
       // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
-      await this.#o.replica.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, { onlyInTerm: term });
+      await this.#o.raftHost.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, { onlyInTerm: term });
     } catch (error) {
       if (!this.#isPrimary(term) || !StoreError.is(error) || error.outcome !== "rejected") return;
       this.#expiry.revokeRejected(lease);
@@ -420,7 +420,7 @@ export class LeaseExpirer implements ReplicaObserver {
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
     // renewed, the next keep-alive undoes it (`#clearCheckpoint`).
-    this.#o.replica
+    this.#o.raftHost
       .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term })
       .then(done, done);
   }
@@ -430,7 +430,7 @@ export class LeaseExpirer implements ReplicaObserver {
     const pending = this.#clearing.get(lease);
     if (pending !== undefined && pending.mark >= mark) return pending.done;
     const checkpoints = [{ id: lease.id, remainingTtl: lease.grantedTtl }];
-    const done = this.#o.replica
+    const done = this.#o.raftHost
       .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term })
       .then(({ outcome }) => {
         if (!outcome.ok) throw outcome.error;

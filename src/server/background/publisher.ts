@@ -4,10 +4,10 @@ import type { Clock } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Bootstrap, ReplicaWorld } from "../../replica/options.ts";
-import { recordOwnUrl } from "../../replica/own-address.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { Bootstrap, RaftHostWorld } from "../../raft-host/options.ts";
+import { recordOwnUrl } from "../../raft-host/own-address.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 
 const ATTEMPT_TIMEOUT_MS = 5_000;
 
@@ -18,17 +18,17 @@ export interface PublisherOptions {
   readonly disk: Disk;
   readonly log: Logger;
   readonly heartbeatIntervalMs: number;
-  readonly replica: Pick<
-    Replica,
+  readonly raftHost: Pick<
+    RaftHost,
     "id" | "peerUrl" | "isRunning" | "soft" | "machine" | "linearizable" | "propose" | "changeMembers"
   >;
   /** Set with the autopilot. The other members then learn this member's address without its record. */
-  readonly addressOf?: ReplicaWorld["addressOf"];
+  readonly addressOf?: RaftHostWorld["addressOf"];
   /** Undefined while the member does not listen for clients yet. Empty if it never will. */
   readonly clientUrls: () => readonly string[] | undefined;
 }
 
-export class Publisher implements ReplicaObserver {
+export class Publisher implements RaftHostObserver {
   readonly #o: PublisherOptions;
   #busy = false;
   #peerUrlSettled = false;
@@ -48,14 +48,14 @@ export class Publisher implements ReplicaObserver {
 
   /** Call this when the member's addresses are known. */
   publish(): void {
-    const { name, bootstrap, clock, replica, clientUrls } = this.#o;
-    if (this.#busy || !replica.isRunning || replica.soft.leader === undefined) return;
-    const { id } = replica;
-    const mine = replica.machine.members().find((member) => member.id === id);
+    const { name, bootstrap, clock, raftHost, clientUrls } = this.#o;
+    if (this.#busy || !raftHost.isRunning || raftHost.soft.leader === undefined) return;
+    const { id } = raftHost;
+    const mine = raftHost.machine.members().find((member) => member.id === id);
     if (mine === undefined) return;
     const deadline = clock.now() + ATTEMPT_TIMEOUT_MS;
     // A static cluster knows every peer address. A member that joins must record its own.
-    const ownUrl = bootstrap.kind === "static" ? undefined : replica.peerUrl;
+    const ownUrl = bootstrap.kind === "static" ? undefined : raftHost.peerUrl;
     if (ownUrl !== undefined && !this.#peerUrlSettled) {
       const settled = this.#recordPeerUrl(ownUrl, deadline).then(() => {
         this.#peerUrlSettled = true;
@@ -66,18 +66,18 @@ export class Publisher implements ReplicaObserver {
     const urls = clientUrls();
     if (mine.name === name && (urls === undefined || urls.length === 0 || sameList(mine.clientUrls, urls))) return;
     if (urls !== undefined)
-      this.#recheckAfter(replica.propose({ kind: "memberPublish", id, name, clientUrls: urls }, deadline));
+      this.#recheckAfter(raftHost.propose({ kind: "memberPublish", id, name, clientUrls: urls }, deadline));
   }
 
   /** Runs after the start until it has succeeded once. Later changes of the address come from an operator. */
   async #recordPeerUrl(peerUrl: string, deadline: number): Promise<void> {
-    const { disk, log, replica, addressOf } = this.#o;
+    const { disk, log, raftHost, addressOf } = this.#o;
     // An operator's change may be in the log but not yet applied.
-    await replica.linearizable(deadline);
-    const { id, machine } = replica;
+    await raftHost.linearizable(deadline);
+    const { id, machine } = raftHost;
     const recorded = machine.members().find((member) => member.id === id)?.peerUrls ?? [];
     const record = (peerUrls: readonly string[]): Promise<unknown> =>
-      replica.changeMembers(
+      raftHost.changeMembers(
         { kind: "memberUpdate", id, peerUrls },
         [{ action: "updateNode", id }],
         deadline,

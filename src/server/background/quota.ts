@@ -11,8 +11,8 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import { addedBy, ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { AlarmCommand } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 
@@ -49,10 +49,10 @@ export interface QuotaEnforcerOptions {
   readonly quotaBackendBytes: number;
   /** The memory that the process may use. Default: no limit for the key index. */
   readonly memoryBytes?: number | undefined;
-  readonly replica: Pick<Replica, "id" | "machine" | "usedBytes" | "propose">;
+  readonly raftHost: Pick<RaftHost, "id" | "machine" | "usedBytes" | "propose">;
 }
 
-export class QuotaEnforcer implements ReplicaObserver {
+export class QuotaEnforcer implements RaftHostObserver {
   readonly #o: QuotaEnforcerOptions;
   readonly #quota: number;
   readonly #keyQuota: number;
@@ -101,7 +101,7 @@ export class QuotaEnforcer implements ReplicaObserver {
    */
   admit(request: Request): void {
     const bytes = ruleOf(request, "adds");
-    if (bytes === 0 || this.#o.replica.usedBytes + bytes < this.#quota) return;
+    if (bytes === 0 || this.#o.raftHost.usedBytes + bytes < this.#quota) return;
     this.#raiseAlarm();
     throw new StoreError("NO_SPACE");
   }
@@ -109,19 +109,19 @@ export class QuotaEnforcer implements ReplicaObserver {
   /** A write that takes the state above the quota succeeds. But it raises the alarm, so later writes are rejected. */
   onApplied({ envelope, outcome }: Applied): void {
     if (envelope === undefined || !outcome.ok) return;
-    const isOutOfSpace = this.#isIndexFull || this.#o.replica.usedBytes >= this.#quota;
+    const isOutOfSpace = this.#isIndexFull || this.#o.raftHost.usedBytes >= this.#quota;
     if (isOutOfSpace && addedBy(envelope.command) > 0) this.#raiseAlarm();
   }
 
   /** The alarm of this member is active. */
   get isFull(): boolean {
-    return this.#o.replica.machine.alarms.isActive(this.#o.replica.id, "nospace");
+    return this.#o.raftHost.machine.alarms.isActive(this.#o.raftHost.id, "nospace");
   }
 
   /** If the proposal is lost, the next write that does not fit raises the alarm again. */
   #raiseAlarm(): void {
     if (this.isFull || this.#proposing || this.#stopped) return;
-    const { usedBytes, machine } = this.#o.replica;
+    const { usedBytes, machine } = this.#o.raftHost;
     this.#o.log.warn(
       {
         usedBytes,
@@ -135,7 +135,7 @@ export class QuotaEnforcer implements ReplicaObserver {
   }
 
   #check(): void {
-    const { usedBytes, machine } = this.#o.replica;
+    const { usedBytes, machine } = this.#o.raftHost;
     const { indexBytes } = machine.metrics;
     // Do not raise the alarm here. The next write raises it, but still succeeds. After an operator has cleared the
     // alarm, this one write is needed: a compaction removes deleted keys only after a later revision.
@@ -156,12 +156,12 @@ export class QuotaEnforcer implements ReplicaObserver {
   #propose(action: AlarmCommand["action"]): void {
     if (this.#proposing || this.#stopped) return;
     this.#proposing = true;
-    const { clock, replica } = this.#o;
-    const { id: member } = replica;
+    const { clock, raftHost } = this.#o;
+    const { id: member } = raftHost;
     const done = (): void => {
       this.#proposing = false;
     };
-    replica
+    raftHost
       .propose({ kind: "alarm", action, member, alarm: "nospace" }, clock.now() + PROPOSE_TIMEOUT_MS)
       .then(done, done);
   }

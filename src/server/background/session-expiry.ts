@@ -8,8 +8,8 @@
  */
 import type { LogIndex, Term } from "../../base/ids.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 
 /** The number of samples per `clientIdleMs`. With more samples, sessions expire closer to that time. */
 const SAMPLES = 16;
@@ -19,10 +19,10 @@ const EXPIRIES_MAX = 1_000;
 export interface SessionExpirerOptions {
   readonly clock: Clock;
   readonly clientIdleMs: number;
-  readonly replica: Pick<Replica, "soft" | "machine" | "propose">;
+  readonly raftHost: Pick<RaftHost, "soft" | "machine" | "propose">;
 }
 
-export class SessionExpirer implements ReplicaObserver {
+export class SessionExpirer implements RaftHostObserver {
   readonly #o: SessionExpirerOptions;
   #timer: Timer | undefined;
   /** The samples taken during this member's current term as the leader. */
@@ -43,8 +43,8 @@ export class SessionExpirer implements ReplicaObserver {
   }
 
   #round(): void {
-    const { clock, clientIdleMs, replica } = this.#o;
-    const { role, term } = replica.soft;
+    const { clock, clientIdleMs, raftHost } = this.#o;
+    const { role, term } = raftHost.soft;
     if (role !== "leader") {
       this.#term = undefined;
       return;
@@ -54,7 +54,7 @@ export class SessionExpirer implements ReplicaObserver {
       this.#samples = [];
     }
     const now = clock.now();
-    this.#samples.push({ at: now, index: replica.machine.applied.index });
+    this.#samples.push({ at: now, index: raftHost.machine.applied.index });
     const old = this.#samples.findLastIndex(({ at }) => at <= now - clientIdleMs);
     if (old < 0) return;
     this.#samples = this.#samples.slice(old);
@@ -63,14 +63,14 @@ export class SessionExpirer implements ReplicaObserver {
 
   #expire(idleSince: LogIndex, term: Term): void {
     if (this.#proposing) return;
-    const { replica } = this.#o;
-    const clients = replica.machine.clientSessions.idleSince(idleSince, EXPIRIES_MAX);
+    const { raftHost } = this.#o;
+    const clients = raftHost.machine.clientSessions.idleSince(idleSince, EXPIRIES_MAX);
     if (clients.length === 0) return;
     this.#proposing = true;
     const done = (): void => {
       this.#proposing = false;
     };
     // If the proposal is lost, the next round retries.
-    replica.propose({ kind: "clientExpire", term, clients }, Infinity, { onlyInTerm: term }).then(done, done);
+    raftHost.propose({ kind: "clientExpire", term, clients }, Infinity, { onlyInTerm: term }).then(done, done);
   }
 }

@@ -12,9 +12,9 @@ import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
 import { sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import { DEFAULT_CLUSTER_TOKEN, type ReplicaWorld } from "../../replica/options.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../../raft-host/options.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 
 /** A member with data waits this long for a target that it has used, which may name a later generation. */
 export const TARGET_WAIT_MS = 2_000;
@@ -22,8 +22,8 @@ const RETRY_MS = 1_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
 
 export interface TargetGuardOptions
-  extends Pick<ReplicaWorld, "clock" | "random" | "checksum" | "log" | "backupUrl" | "clusterToken"> {
-  readonly replica: Replica;
+  extends Pick<RaftHostWorld, "clock" | "random" | "checksum" | "log" | "backupUrl" | "clusterToken"> {
+  readonly raftHost: RaftHost;
   /** With a `target`. */
   readonly backup: BackupOptions;
   /** The member's replica has just won the marker of its generation there. */
@@ -32,7 +32,7 @@ export interface TargetGuardOptions
   readonly onChange: () => void;
 }
 
-export class TargetGuard implements ReplicaObserver {
+export class TargetGuard implements RaftHostObserver {
   readonly catalog: Catalog;
   /** As of the last read. Undefined until the target has responded, and the member knows its cluster. */
   ownership: Ownership | undefined;
@@ -49,7 +49,7 @@ export class TargetGuard implements ReplicaObserver {
     this.#o = options;
     this.catalog = new Catalog(options, options.backup.target!);
     this.#targetId = targetIdOf(options);
-    this.#hasUsedTarget = options.hasClaimedTarget || options.replica.machine.generation.targetId === this.#targetId;
+    this.#hasUsedTarget = options.hasClaimedTarget || options.raftHost.machine.generation.targetId === this.#targetId;
   }
 
   /** Why the member must not serve yet. A cluster that has used the target does not wait for it. */
@@ -71,9 +71,9 @@ export class TargetGuard implements ReplicaObserver {
 
   /** Resolves when the target has responded, or when the member need not wait for it any longer. */
   async checked(): Promise<void> {
-    const { clock, replica } = this.#o;
-    do await Promise.race([this.#responded.promise, sleep(clock, TARGET_WAIT_MS), replica.stopped]);
-    while (this.waitReason !== undefined && replica.isRunning);
+    const { clock, raftHost } = this.#o;
+    do await Promise.race([this.#responded.promise, sleep(clock, TARGET_WAIT_MS), raftHost.stopped]);
+    while (this.waitReason !== undefined && raftHost.isRunning);
   }
 
   /**
@@ -81,39 +81,39 @@ export class TargetGuard implements ReplicaObserver {
    * the cluster must not write there, and the errors of `Catalog`. Without `lists`, the result may lack the backups.
    */
   async requireOwn(lists: boolean = true): Promise<Contents & { readonly marker: Marker }> {
-    const { clock, replica, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#o;
+    const { clock, raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#o;
     let contents = this.#accept(await (lists ? this.catalog.contents() : this.catalog.rereadMarker()));
     if (this.ownership?.kind === "unclaimed") {
-      const { clusterId: id, revision, generation } = replica.machine;
+      const { clusterId: id, revision, generation } = raftHost.machine;
       const time = Math.round(clock.wallNow());
-      const own = { id, peerId: replica.peerClusterId, clusterToken, generation: generation.number, revision, time };
+      const own = { id, peerId: raftHost.peerClusterId, clusterToken, generation: generation.number, revision, time };
       contents = this.#accept({ ...contents, marker: await this.catalog.claim(own) });
     }
     const { ownership } = this;
     if (ownership?.kind === "foreign") throw targetNotUsed(`it ${ownership.why}: ${OWN_TARGET}`);
     if (ownership?.kind !== "own") throw targetNotUsed("another generation has replaced this cluster");
-    const { targetId, isSealed } = replica.machine.generation;
+    const { targetId, isSealed } = raftHost.machine.generation;
     if (targetId !== this.#targetId && !isSealed) {
-      await replica.propose({ kind: "clusterTarget", targetId: this.#targetId }, clock.now() + PROPOSE_TIMEOUT_MS);
+      await raftHost.propose({ kind: "clusterTarget", targetId: this.#targetId }, clock.now() + PROPOSE_TIMEOUT_MS);
     }
     return { ...contents, marker: contents.marker! };
   }
 
   async #readFirst(): Promise<void> {
-    const { clock, log, replica } = this.#o;
+    const { clock, log, raftHost } = this.#o;
     do {
       try {
         const contents = await this.catalog.contents();
         // The leader may have read newer ones meanwhile.
         if (this.contents === undefined) this.#accept(contents);
       } catch (cause) {
-        if (this.waitReason === undefined || !replica.isRunning) return;
+        if (this.waitReason === undefined || !raftHost.isRunning) return;
         const error = messageOf(cause);
         if (error !== this.#failure) log.warn({ error }, BACKUP_FAILED);
         this.#failure = error;
         await sleep(clock, RETRY_MS);
       }
-    } while (this.waitReason !== undefined && replica.isRunning);
+    } while (this.waitReason !== undefined && raftHost.isRunning);
   }
 
   #accept(contents: Contents): Contents {
@@ -124,23 +124,23 @@ export class TargetGuard implements ReplicaObserver {
   }
 
   #judge(): void {
-    const { replica, clusterToken, onChange } = this.#o;
-    const { clusterId: id, generation } = replica.machine;
+    const { raftHost, clusterToken, onChange } = this.#o;
+    const { clusterId: id, generation } = raftHost.machine;
     this.#hasUsedTarget ||= generation.targetId === this.#targetId;
     if (this.contents === undefined || id === NO_CLUSTER || this.ownership?.kind === "superseded") return;
-    const own = { id, peerId: replica.peerClusterId, generation: generation.number, clusterToken };
+    const own = { id, peerId: raftHost.peerClusterId, generation: generation.number, clusterToken };
     const ownership = ownershipOf({ ...own, hasUsedTarget: this.#hasUsedTarget }, this.contents);
     this.ownership = ownership;
     // Only a target that another cluster has taken over is no mistake in this member's options.
     if (ownership.kind === "foreign" && (!this.#hasUsedTarget || ownership.why === OTHER_TOKEN)) {
-      replica.fail(foreignTarget(ownership.why));
+      raftHost.fail(foreignTarget(ownership.why));
     }
     onChange();
   }
 }
 
 /** See `Generation.targetId`. All targets without a URL have the same one. */
-export function targetIdOf({ checksum, backupUrl = "" }: Pick<ReplicaWorld, "checksum" | "backupUrl">): number {
+export function targetIdOf({ checksum, backupUrl = "" }: Pick<RaftHostWorld, "checksum" | "backupUrl">): number {
   return checksum(encodeUtf8(backupUrl)) + 1;
 }
 

@@ -9,7 +9,7 @@ import type { MemberStats } from "../../health/stats.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { HashKvResult } from "../../protocol/responses.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
 /** The timeout for `hashKv`, which reads all keys. */
@@ -22,7 +22,7 @@ const TRANSFER_TIMEOUTS = 3;
 export interface ConsistencyOptions {
   readonly clock: Clock;
   readonly log: Logger;
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly electionTimeoutMs: number;
   /** The hash of this member's keys. */
   readonly hashKv: (revision: number, deadline: number) => Promise<HashKvResult>;
@@ -48,7 +48,7 @@ export class ConsistencyCheck {
   }
 
   get hasMismatch(): boolean {
-    return this.#mismatch?.machine === this.#o.replica.machine;
+    return this.#mismatch?.machine === this.#o.raftHost.machine;
   }
 
   stop(): void {
@@ -57,9 +57,9 @@ export class ConsistencyCheck {
 
   /** `members` are the current stats of all members. This member's stats were read from `machine`. */
   async round(members: readonly MemberStats[], machine: StateMachine): Promise<void> {
-    const { replica } = this.#o;
-    if (machine !== replica.machine) return;
-    const found = agreeingQuorum(replica.id, members, replica.conf.voters);
+    const { raftHost } = this.#o;
+    if (machine !== raftHost.machine) return;
+    const found = agreeingQuorum(raftHost.id, members, raftHost.conf.voters);
     // Without a comparable quorum, the round is inconclusive.
     if (found === undefined) return;
     if (found.isSame) {
@@ -70,10 +70,10 @@ export class ConsistencyCheck {
     if (mismatch.skipping-- > 0) return;
     mismatch.skipping = mismatch.skipNext;
     mismatch.skipNext = Math.min(SKIPPED_MAX, 2 * mismatch.skipNext + 1);
-    const compared = members.filter(({ member }) => member.id === replica.id || found.voters.includes(member.id));
+    const compared = members.filter(({ member }) => member.id === raftHost.id || found.voters.includes(member.id));
     const revision = Math.min(...compared.map(({ now }) => now!.revision));
     const keysDiffer = await this.#keysDiffer(found.voters, revision);
-    if (keysDiffer && this.hasMismatch && replica.isRunning) await replica.failDiverged();
+    if (keysDiffer && this.hasMismatch && raftHost.isRunning) await raftHost.failDiverged();
   }
 
   #recordMismatch(machine: StateMachine, quorum: readonly MemberId[]): Mismatch {
@@ -93,14 +93,14 @@ export class ConsistencyCheck {
 
   /** As the leader, this member could spread its state to others in a snapshot. */
   #giveUpLeadership(): void {
-    if (this.hasMismatch) void this.#o.replica.transferLeadership(this.#mismatch!.quorum);
+    if (this.hasMismatch) void this.#o.raftHost.transferLeadership(this.#mismatch!.quorum);
   }
 
   /** True only if a quorum of voters agrees on the hash of the keys, and this member has a different one. */
   async #keysDiffer(voters: readonly MemberId[], revision: number): Promise<boolean> {
-    const { clock, replica, hashKv } = this.#o;
+    const { clock, raftHost, hashKv } = this.#o;
     const deadline = clock.now() + HASH_KV_TIMEOUT_MS;
-    const requests = voters.map((id) => replica.callPeer(id, { kind: "hashKv", revision }, deadline));
+    const requests = voters.map((id) => raftHost.callPeer(id, { kind: "hashKv", revision }, deadline));
     // A member may be down, have compacted the revision, or run a release without this call. That is inconclusive.
     const [own, ...others] = await Promise.all(
       [hashKv(revision, deadline), ...requests].map((hash) => hash.catch(() => undefined)),
@@ -109,7 +109,7 @@ export class ConsistencyCheck {
     // The hash depends on the compact revision too.
     const hashes = others.flatMap((other) => (other?.compactRevision === own.compactRevision ? [other.hash] : []));
     const hasQuorum = (hash: number): boolean =>
-      2 * hashes.filter((each) => each === hash).length > replica.conf.voters.length;
+      2 * hashes.filter((each) => each === hash).length > raftHost.conf.voters.length;
     return hashes.some((hash) => hash !== own.hash && hasQuorum(hash));
   }
 }

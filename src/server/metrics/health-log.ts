@@ -9,7 +9,7 @@ import { decodeMemberStats, type MemberStats } from "../../health/stats.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { StatsResult } from "../../protocol/responses.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { ConsistencyCheck } from "./consistency.ts";
 
 const ROUND_MS = 60_000;
@@ -17,7 +17,7 @@ const ROUND_MS = 60_000;
 export interface HealthLogOptions {
   readonly clock: Clock;
   readonly log: Logger;
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   /** Collects the stats of all members. */
   readonly stats: () => Promise<StatsResult>;
   readonly consistency: ConsistencyCheck;
@@ -46,17 +46,17 @@ export class HealthLog {
   }
 
   async #round(): Promise<void> {
-    const { replica, stats, consistency } = this.#o;
-    const { machine } = replica;
+    const { raftHost, stats, consistency } = this.#o;
+    const { machine } = raftHost;
     const members = decodeMemberStats(await stats());
-    if (!replica.isRunning) return;
+    if (!raftHost.isRunning) return;
     this.#report(members);
     await consistency.round(members, machine);
   }
 
   #report(members: readonly MemberStats[]): void {
-    const { log, replica, isLeaderless } = this.#o;
-    if (replica.soft.role !== "leader" && !isLeaderless()) {
+    const { log, raftHost, isLeaderless } = this.#o;
+    if (raftHost.soft.role !== "leader" && !isLeaderless()) {
       this.#logged = new Map();
       return;
     }

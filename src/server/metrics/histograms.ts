@@ -1,7 +1,7 @@
 /** The latency histograms of a member. All other metrics are rows in registry.ts. */
 import { Histogram } from "../../base/histogram.ts";
 import type { Stats } from "../../health/stats.ts";
-import type { Timings } from "../../replica/observer.ts";
+import type { Timings } from "../../raft-host/observer.ts";
 import { RecentHistogram } from "./windowed-histogram.ts";
 
 /** Records the latencies of a member. `NodeMetrics` adds the process metrics, and renders `/metrics`. */
@@ -73,6 +73,15 @@ export interface ProcessStats
 }
 
 const NO_PROCESS: ProcessStats = {
-  ...{ cpuMs: 0, memoryBytes: 0, openFds: 0, maxFds: 0, eventLoopDelayP99Us: 0, eventLoopDelayMaxUs: 0, startedAt: 0 },
-  ...{ diskFreeBytes: 0, diskBytes: 0, clientCertificateExpiresAt: 0, peerCertificateExpiresAt: 0 },
+  cpuMs: 0,
+  memoryBytes: 0,
+  openFds: 0,
+  maxFds: 0,
+  eventLoopDelayP99Us: 0,
+  eventLoopDelayMaxUs: 0,
+  startedAt: 0,
+  diskFreeBytes: 0,
+  diskBytes: 0,
+  clientCertificateExpiresAt: 0,
+  peerCertificateExpiresAt: 0,
 };

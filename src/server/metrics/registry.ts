@@ -10,8 +10,8 @@ import type { Passwords } from "../../platform/passwords.ts";
 import type { ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
 import type { AutopilotStatus } from "../../protocol/responses.ts";
-import type { ReplicaMetrics } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostMetrics } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../../transport/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
@@ -26,8 +26,8 @@ import type { ProcessStats, RecentP99 } from "./histograms.ts";
 /** The components of a member from which its metrics are read. */
 export interface MetricSources {
   readonly clock: Clock;
-  readonly replica: Replica;
-  readonly counts: ReplicaMetrics & StateMachineMetrics;
+  readonly raftHost: RaftHost;
+  readonly counts: RaftHostMetrics & StateMachineMetrics;
   readonly status: MemberStatus;
   readonly leases: LeaseExpirer;
   readonly quota: QuotaEnforcer;
@@ -72,10 +72,13 @@ const gauge = <V extends Value>(
   read: Read<V> | CountName,
   unit = 1,
 ): MetricDefinition<V> => ({
-  ...{ read: reader(read), metric: ["gauge", name, help], unit },
+  read: reader(read),
+  metric: ["gauge", name, help],
+  unit,
 });
 const counter = <V extends Value>(name: string, help: string, read: Read<V> | CountName): MetricDefinition<V> => ({
-  ...{ read: reader(read), metric: ["counter", name, help] },
+  read: reader(read),
+  metric: ["counter", name, help],
 });
 
 /** Sampled, and kept for an hour. */
@@ -86,11 +89,11 @@ const SAMPLED: Table<keyof Sample> = {
     ({ clock }) => clock.wallNow(),
     1e-3,
   ),
-  hasLeader: gauge("etcd_server_has_leader", "1 if a leader is known", ({ replica }) =>
-    Number(replica.soft.leader !== undefined),
+  hasLeader: gauge("etcd_server_has_leader", "1 if a leader is known", ({ raftHost }) =>
+    Number(raftHost.soft.leader !== undefined),
   ),
-  isLeader: gauge("etcd_server_is_leader", "1 if this member is the leader", ({ replica }) =>
-    Number(replica.soft.role === "leader"),
+  isLeader: gauge("etcd_server_is_leader", "1 if this member is the leader", ({ raftHost }) =>
+    Number(raftHost.soft.role === "leader"),
   ),
   leaderChanges: counter(
     "etcd_server_leader_changes_seen_total",
@@ -100,7 +103,7 @@ const SAMPLED: Table<keyof Sample> = {
   revision: gauge(
     "etcd_debugging_mvcc_current_revision",
     "current revision",
-    ({ replica }) => replica.machine.revision,
+    ({ raftHost }) => raftHost.machine.revision,
   ),
   ranges: counter("etcd_mvcc_range_total", "ranges served", "ranges"),
   keys: gauge("etcd_debugging_mvcc_keys_total", "live keys", "keys"),
@@ -145,26 +148,26 @@ const exact = (hash: string): number => Number.parseInt(hash.slice(0, 13), 16);
 
 /** Not sampled: only the current value is known. */
 const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
-  term: statOnly(({ replica }) => replica.status().term),
-  lastIndex: statOnly(({ replica }) => replica.status().lastIndex),
+  term: statOnly(({ raftHost }) => raftHost.status().term),
+  lastIndex: statOnly(({ raftHost }) => raftHost.status().lastIndex),
   appliedIndex: gauge(
     "etcd_server_proposals_applied_total",
     "last applied index",
-    ({ replica }) => replica.machine.applied.index,
+    ({ raftHost }) => raftHost.machine.applied.index,
   ),
   applyLagMs: gauge(
     "quorate_apply_lag_seconds",
     "how long the oldest committed entry has waited to be applied",
-    ({ replica }) => replica.applyLagMs,
+    ({ raftHost }) => raftHost.applyLagMs,
     1e-3,
   ),
-  stateHash: statOnly(({ replica }) => exact(replica.machine.stateHash)),
-  checkpointIndex: statOnly(({ replica }) => replica.machine.hashCheckpoint?.index ?? 0),
-  checkpointHash: statOnly(({ replica }) => exact(replica.machine.hashCheckpoint?.hash ?? "0")),
+  stateHash: statOnly(({ raftHost }) => exact(raftHost.machine.stateHash)),
+  checkpointIndex: statOnly(({ raftHost }) => raftHost.machine.hashCheckpoint?.index ?? 0),
+  checkpointHash: statOnly(({ raftHost }) => exact(raftHost.machine.hashCheckpoint?.hash ?? "0")),
   compactRevision: gauge(
     "etcd_debugging_mvcc_compact_revision",
     "last compacted revision",
-    ({ replica }) => replica.machine.compactRevision,
+    ({ raftHost }) => raftHost.machine.compactRevision,
   ),
   quotaBackendBytes: gauge(
     "etcd_server_quota_backend_bytes",
@@ -211,7 +214,7 @@ const CODES = [
 
 /** Only in `/metrics`. */
 const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
-  gauge("etcd_server_is_learner", "1 if this member is a learner", ({ replica }) => Number(replica.isLearner)),
+  gauge("etcd_server_is_learner", "1 if this member is a learner", ({ raftHost }) => Number(raftHost.isLearner)),
   gauge(
     "quorate_autopilot_target_voters",
     "the number of voters that the autopilot maintains",
@@ -281,8 +284,8 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   ),
   gauge("quorate_password_hashes_pending", "pending password hashes", ({ passwords }) => passwords.pending),
   gauge("quorate_peers_known", "peers in the membership", "peersKnown"),
-  gauge("etcd_debugging_server_alarms", "1 for each active alarm", ({ replica }) =>
-    replica.machine.alarms.list.map(({ member, alarm }) => [
+  gauge("etcd_debugging_server_alarms", "1 for each active alarm", ({ raftHost }) =>
+    raftHost.machine.alarms.list.map(({ member, alarm }) => [
       `server_id="${member.toString(16)}",alarm_type="${alarm.toUpperCase()}"`,
       1,
     ]),

@@ -11,7 +11,7 @@ import type { Logger } from "../../platform/log.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { StatsRequest } from "../../protocol/requests.ts";
 import type { StatsResult, WireStats } from "../../protocol/responses.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { isLoopback } from "../../transport/address.ts";
 import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
 import { HealthLog } from "./health-log.ts";
@@ -35,10 +35,10 @@ export interface StatsCollectorOptions
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
 }
 
-/** The member needs the sink before it creates `StatsCollector`, because the sink measures the replica. */
+/** The member needs the sink before it creates `StatsCollector`, because the sink measures the Raft host. */
 export { MetricsSink };
 
-export class StatsCollector implements ReplicaObserver {
+export class StatsCollector implements RaftHostObserver {
   readonly consistency: ConsistencyCheck;
   readonly #o: StatsCollectorOptions;
   readonly #ring = new SampleRing();
@@ -77,8 +77,8 @@ export class StatsCollector implements ReplicaObserver {
   }
 
   sources(): MetricSources {
-    const { replica } = this.#o;
-    const counts = { ...replica.metrics(), ...replica.machine.metrics };
+    const { raftHost } = this.#o;
+    const counts = { ...raftHost.metrics(), ...raftHost.machine.metrics };
     return { ...this.#o, counts, consistency: this.consistency, process: this.#process, recentP99: this.#recentP99 };
   }
 
@@ -89,9 +89,9 @@ export class StatsCollector implements ReplicaObserver {
 
   /** Returns the stats of this member only. */
   own({ pastMs = 0 }: StatsRequest): StatsResult {
-    const { replica } = this.#o;
-    const { id, machine, soft } = replica;
-    const { progress } = replica.status();
+    const { raftHost } = this.#o;
+    const { id, machine, soft } = raftHost;
+    const { progress } = raftHost.status();
     const values = { ...currentStatsOf(this.sources()), ...this.#trends };
     const others = machine.members().filter((member) => member.id !== id);
     const member = machine.members().find((each) => each.id === id) ?? unlisted(id);
@@ -108,7 +108,7 @@ export class StatsCollector implements ReplicaObserver {
       samples: this.#ring.newest(Math.ceil(pastMs / SAMPLE_MS)),
       peers: others.map((peer) => ({
         id: peer.id,
-        isConnected: replica.connectedSince(peer.id) !== undefined,
+        isConnected: raftHost.connectedSince(peer.id) !== undefined,
         index: progress.find((one) => one.id === peer.id)?.match ?? 0,
       })),
       ownCommand: isLocal ? ownCommand : undefined,
@@ -121,23 +121,23 @@ export class StatsCollector implements ReplicaObserver {
 
   /** Returns the stats of all members, ordered by id. */
   async all(request: StatsRequest, isAnonymous: boolean = false): Promise<StatsResult> {
-    const { replica } = this.#o;
-    const requests = replica.machine
+    const { raftHost } = this.#o;
+    const requests = raftHost.machine
       .members()
       .map((member) =>
-        member.id === replica.id ? this.own(request).members[0]! : this.#fetchPeerStats(member, request, isAnonymous),
+        member.id === raftHost.id ? this.own(request).members[0]! : this.#fetchPeerStats(member, request, isAnonymous),
       );
     return { kind: "stats", members: await Promise.all(requests) };
   }
 
   async #fetchPeerStats(member: Member, request: StatsRequest, isAnonymous: boolean): Promise<WireStats> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     const deadline = clock.now() + RESPONSE_TIMEOUT_MS;
     for (;;) {
       const sentAt = clock.wallNow();
       try {
-        if (replica.connectedSince(member.id) === undefined) throw new StoreError("CONNECTION_LOST");
-        const { members } = await replica.callPeer(member.id, { ...request, own: true }, deadline, isAnonymous);
+        if (raftHost.connectedSince(member.id) === undefined) throw new StoreError("CONNECTION_LOST");
+        const { members } = await raftHost.callPeer(member.id, { ...request, own: true }, deadline, isAnonymous);
         const [stats] = members;
         if (stats === undefined) throw new StoreError("INTERNAL");
         const time = stats.now[stats.names.indexOf("time")] ?? sentAt;

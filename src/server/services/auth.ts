@@ -10,7 +10,7 @@ import { type Permission, ROOT } from "../../protocol/permission.ts";
 import { spanOf } from "../../protocol/range.ts";
 import type { AuthRequest } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { UsersCommand } from "../../state-machine/command.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
@@ -23,7 +23,7 @@ const NAME_BYTES_MAX = 1_024;
 const LIST_MAX = 4_096;
 
 export interface UsersOptions {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly responder: Responder;
   readonly authenticator: Authenticator;
   readonly passwords: Passwords;
@@ -32,19 +32,19 @@ export interface UsersOptions {
 }
 
 export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest["kind"]> {
-  const { replica, responder, authenticator, passwords, random } = options;
+  const { raftHost, responder, authenticator, passwords, random } = options;
   const change = (command: UsersCommand, call: Call): Promise<Response> => proposeChange(options, command, call);
-  const users = async ({ deadline }: Call): Promise<Replica["machine"]["users"]> => {
-    await replica.linearizable(deadline);
-    return replica.machine.users;
+  const users = async ({ deadline }: Call): Promise<RaftHost["machine"]["users"]> => {
+    await raftHost.linearizable(deadline);
+    return raftHost.machine.users;
   };
   return {
     authStatus: async (_, { user, deadline }) => {
-      const isUnauthenticated = user === ANONYMOUS && replica.machine.users.isEnabled;
+      const isUnauthenticated = user === ANONYMOUS && raftHost.machine.users.isEnabled;
       await (isUnauthenticated
         ? authenticator.linearizableForUnauthenticated(deadline)
-        : replica.linearizable(deadline));
-      const { isEnabled, revision } = replica.machine.users;
+        : raftHost.linearizable(deadline));
+      const { isEnabled, revision } = raftHost.machine.users;
       return responder.respond({ kind: "authStatus", enabled: isEnabled, authRevision: revision });
     },
     authenticate: async ({ name, password }, { deadline }) =>
@@ -69,7 +69,7 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
       return change({ kind: "userChangePassword", name, hash }, call);
     },
     userGrantRole: async ({ name, role }, call) => {
-      checkCapacity(replica.machine.users.user(name)?.roles, "roles");
+      checkCapacity(raftHost.machine.users.user(name)?.roles, "roles");
       return change({ kind: "userGrantRole", name, role }, call);
     },
     userRevokeRole: ({ name, role }, call) => change({ kind: "userRevokeRole", name, role }, call),
@@ -87,7 +87,7 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
     roleDelete: ({ name }, call) => change({ kind: "roleDelete", name }, call),
     roleGrantPermission: async ({ name, permission }, call) => {
       const checked = checkPermission(permission);
-      checkCapacity(replica.machine.users.role(name)?.permissions, "permissions");
+      checkCapacity(raftHost.machine.users.role(name)?.permissions, "permissions");
       return change({ kind: "roleGrantPermission", name, permission: checked }, call);
     },
     roleRevokePermission: ({ name, key, rangeEnd }, call) =>
@@ -99,11 +99,11 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
 const EVERYTHING: readonly Permission[] = [{ type: "readwrite", key: Uint8Array.of(), rangeEnd: Uint8Array.of(0) }];
 
 async function proposeChange(
-  { replica, responder, log }: UsersOptions,
+  { raftHost, responder, log }: UsersOptions,
   command: UsersCommand,
   call: Call,
 ): Promise<Response> {
-  const by = replica.machine.users.userByNumber(call.user)?.name;
+  const by = raftHost.machine.users.userByNumber(call.user)?.name;
   const response = await responder.write(command, call);
   const { kind: change, ...rest } = command;
   const { name, role } = rest as { readonly name?: string; readonly role?: string };

@@ -7,7 +7,7 @@ import type { CallOptions } from "../../protocol/channel.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response } from "../../protocol/responses.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { type Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
 import { isDelayed } from "../../state-machine/lock-delay.ts";
 import type { Authorizer } from "../auth/authorizer.ts";
@@ -20,7 +20,7 @@ const propose: Handler = (request) => {
 };
 
 export class Dispatcher {
-  readonly #replica: Pick<Replica, "machine">;
+  readonly #raftHost: Pick<RaftHost, "machine">;
   readonly #authorizer: Authorizer;
   readonly #quota: QuotaEnforcer;
   readonly #responder: Responder;
@@ -30,7 +30,7 @@ export class Dispatcher {
   readonly #handlers: ReadonlyMap<string, Handler>;
 
   constructor(
-    replica: Pick<Replica, "machine">,
+    raftHost: Pick<RaftHost, "machine">,
     authorizer: Authorizer,
     quota: QuotaEnforcer,
     responder: Responder,
@@ -38,7 +38,7 @@ export class Dispatcher {
     requestTimeoutMs: number,
     handlers: Handlers,
   ) {
-    this.#replica = replica;
+    this.#raftHost = raftHost;
     this.#authorizer = authorizer;
     this.#quota = quota;
     this.#responder = responder;
@@ -91,7 +91,7 @@ export class Dispatcher {
     try {
       // Each change of users or roles creates a new `permissions` object. If it has changed, `recheck` checks the
       // permissions again.
-      const { users, lessor, generation } = this.#replica.machine;
+      const { users, lessor, generation } = this.#raftHost.machine;
       const { permissions } = users;
       this.#quota.admit(request);
       if (isDelayed(request, lessor, generation.recoveryRevision)) {

@@ -9,7 +9,7 @@ import type { CallOptions } from "../../protocol/channel.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
@@ -50,13 +50,13 @@ type AsSentKind = (typeof PASSTHROUGH_KINDS)[number];
 export type Handlers = HandlersOf<Exclude<Request["kind"], AsSentKind>> & Partial<HandlersOf<AsSentKind>>;
 
 export class Responder {
-  readonly #replica: Replica;
+  readonly #raftHost: RaftHost;
   readonly #reads: ReadScheduler;
   /** Between two writes, all responses share one header. */
   #header: ResponseHeader | undefined;
 
-  constructor(replica: Replica, clock: Clock, budget: MemoryBudget) {
-    this.#replica = replica;
+  constructor(raftHost: RaftHost, clock: Clock, budget: MemoryBudget) {
+    this.#raftHost = raftHost;
     this.#reads = new ReadScheduler(clock, budget);
   }
 
@@ -64,13 +64,13 @@ export class Responder {
   respond<R extends Result>(
     result: R,
     at?: Revision,
-    raftTerm: Term = this.#replica.machine.applied.term,
+    raftTerm: Term = this.#raftHost.machine.applied.term,
   ): Response<R> {
     // A slow range reports the revision at which its read started, so a caller that watches from there misses nothing.
-    const stamp = at ?? ("revision" in result ? result.revision : this.#replica.machine.revision);
+    const stamp = at ?? ("revision" in result ? result.revision : this.#raftHost.machine.revision);
     let header = this.#header;
     if (header === undefined || header.revision !== stamp || header.raftTerm !== raftTerm) {
-      header = new Header(this.#replica.machine.clusterId, this.#replica.id, stamp, raftTerm);
+      header = new Header(this.#raftHost.machine.clusterId, this.#raftHost.id, stamp, raftTerm);
       this.#header = header;
     }
     return { header, result };
@@ -84,10 +84,10 @@ export class Responder {
   /** If the quorum is lost, adds the names of the missing members to the error. */
   explainError(error: unknown): unknown {
     if (!StoreError.is(error) || !LEADERLESS.has(error.code) || "missingMembers" in error.details) return error;
-    const replica = this.#replica;
+    const raftHost = this.#raftHost;
     const missing = lostQuorum(
-      { members: replica.machine.members(), votersOutgoing: replica.conf.votersOutgoing },
-      (id) => id === replica.id || replica.connectedSince(id) !== undefined,
+      { members: raftHost.machine.members(), votersOutgoing: raftHost.conf.votersOutgoing },
+      (id) => id === raftHost.id || raftHost.connectedSince(id) !== undefined,
     );
     if (missing === undefined) return error;
     const { code, outcome } = error;
@@ -130,7 +130,7 @@ export class Responder {
       const { clientId, sequence, lowestUnacknowledged: lowest } = operation;
       if (!(clientId > 0 && lowest > 0 && lowest <= sequence)) throw malformedRequest("invalid client id or sequence");
     }
-    this.#replica.submit(command, deadline, new WriteWaiter(this, caller), { operation, encoded, user });
+    this.#raftHost.submit(command, deadline, new WriteWaiter(this, caller), { operation, encoded, user });
   }
 
   /**

@@ -12,14 +12,14 @@ import { isReadOnlyTxn } from "../../protocol/request-table.ts";
 import type { PutRequest, RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { hasTtlPut, replaceTtlPuts, type TtlPut, ttlPutsOf } from "../../protocol/ttl-puts.ts";
-import { randomId } from "../../replica/bootstrap.ts";
-import { checkPeerUrls } from "../../replica/membership.ts";
-import type { Replica } from "../../replica/replica.ts";
+import { randomId } from "../../raft-host/bootstrap.ts";
+import { checkPeerUrls } from "../../raft-host/membership.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Command, TxnCommand } from "../../state-machine/command.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
 
 export interface KvOptions {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly responder: Responder;
   readonly clock: Clock;
   readonly electionTimeoutMs: number;
@@ -30,7 +30,7 @@ export interface KvOptions {
 }
 
 export function kvHandlers({
-  replica,
+  raftHost,
   responder,
   clock,
   electionTimeoutMs,
@@ -40,13 +40,13 @@ export function kvHandlers({
   random,
 }: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
   async function range(request: RangeRequest, call: Call): Promise<Response> {
-    if (!request.serializable) await replica.linearizable(call.deadline);
-    const one = replica.machine.rangeOne(request);
+    if (!request.serializable) await raftHost.linearizable(call.deadline);
+    const one = raftHost.machine.rangeOne(request);
     if (one !== undefined) return responder.respond(one);
     const startedAt = clock.now();
     let isRead = false;
     try {
-      const read = await responder.inSlices(replica.machine.startRange(request), call);
+      const read = await responder.inSlices(raftHost.machine.startRange(request), call);
       isRead = true;
       return responder.respond(read);
     } finally {
@@ -54,8 +54,8 @@ export function kvHandlers({
     }
   }
   async function readTxn(request: TxnRequest, call: Call): Promise<Response> {
-    if (!isSerializableTxn(request)) await replica.linearizable(call.deadline);
-    return responder.respond(await responder.inSlices(replica.machine.startTxnRead(request), call));
+    if (!isSerializableTxn(request)) await raftHost.linearizable(call.deadline);
+    return responder.respond(await responder.inSlices(raftHost.machine.startTxnRead(request), call));
   }
   /** Raises TTLs that are too short, so that the effect of the entry does not depend on the members' options. */
   function withTtls(command: PutRequest | TxnCommand): Command {
@@ -68,12 +68,12 @@ export function kvHandlers({
       checkRange(request);
       if (request.serializable || !isOneKey(request)) return range(request, call);
       // This is the most frequent request, and an async function would cost more than the read itself.
-      return replica.linearizable(call.deadline).then(() => responder.respond(replica.machine.rangeOne(request)!));
+      return raftHost.linearizable(call.deadline).then(() => responder.respond(raftHost.machine.rangeOne(request)!));
     },
     children: async (request, call) => {
       checkChildren(request);
-      if (!request.serializable) await replica.linearizable(call.deadline);
-      return responder.respond(await responder.inSlices(replica.machine.startChildren(request, call.user), call));
+      if (!request.serializable) await raftHost.linearizable(call.deadline);
+      return responder.respond(await responder.inSlices(raftHost.machine.startChildren(request, call.user), call));
     },
     put: (request) => {
       checkPut(request);
@@ -87,7 +87,7 @@ export function kvHandlers({
     },
     compact: async (request, call) => {
       const response = await responder.write(request, call);
-      const dropped = replica.compacted();
+      const dropped = raftHost.compacted();
       if (request.physical && !(await waitUntil(dropped, call.callerDeadline, clock))) {
         throw new StoreError("STOPPED", { outcome: "applied" });
       }
@@ -116,7 +116,7 @@ export function validateRequest(request: Request, maxTxnOps: number): void {
  * copy. `admit` throws if the caller may not read the key.
  */
 export function readNow(
-  replica: Replica,
+  raftHost: RaftHost,
   responder: Responder,
   request: RangeRequest,
   own: boolean,
@@ -125,7 +125,7 @@ export function readNow(
   if (request.serializable !== true) return undefined;
   checkRange(request);
   admit();
-  const result = replica.machine.rangeOne(request, own);
+  const result = raftHost.machine.rangeOne(request, own);
   return result === undefined ? undefined : responder.respond(result);
 }
 

@@ -53,7 +53,7 @@ import type {
   TxnResult,
 } from "../../protocol/responses.ts";
 import type { WatchCreate } from "../../protocol/watch.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { Envelope } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { Call, Handlers } from "./handlers.ts";
@@ -89,7 +89,7 @@ export interface QueueServiceResponse {
   readonly result: QueueResult;
 }
 
-export class LockService implements ReplicaObserver {
+export class LockService implements RaftHostObserver {
   readonly #o: LockServiceOptions;
   readonly #keys = new SharedKeys();
   readonly #views: QueueViews;
@@ -103,7 +103,7 @@ export class LockService implements ReplicaObserver {
    */
   readonly #unconfirmed = new Map<string, { token: Revision | undefined }>();
   /** Unset while `#unconfirmed` is empty, so that other writes pay nothing for it. */
-  onApplied: ReplicaObserver["onApplied"] = undefined;
+  onApplied: RaftHostObserver["onApplied"] = undefined;
   #isStopped = false;
 
   constructor(options: LockServiceOptions) {

@@ -6,7 +6,7 @@ import type { Clock } from "../../platform/clock.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import type { AlarmRequest, StatsRequest } from "../../protocol/requests.ts";
 import type { HashKvResult, Response, StatsResult } from "../../protocol/responses.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Call, Handlers, ReadCall, Responder } from "./handlers.ts";
 import { READ_STEPS_PER_SLICE } from "./read-scheduler.ts";
 import type { SnapshotSessions } from "./snapshot-sessions.ts";
@@ -14,7 +14,7 @@ import type { MemberStatus } from "./status.ts";
 
 export interface MaintenanceOptions {
   readonly clock: Clock;
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly responder: Responder;
   readonly snapshots: SnapshotSessions;
   readonly memberStatus: MemberStatus;
@@ -26,16 +26,16 @@ export interface MaintenanceOptions {
 
 export function maintenanceHandlers({
   clock,
-  replica,
+  raftHost,
   responder,
   snapshots,
   memberStatus,
   stats,
 }: MaintenanceOptions): Pick<Handlers, "alarm" | "hashKv" | "snapshot" | "status" | "stats"> {
   return {
-    alarm: async (request, call) => alarm(replica, responder, request, call),
+    alarm: async (request, call) => alarm(raftHost, responder, request, call),
     hashKv: async (request, call) => {
-      return responder.respond(await hashKv(replica, responder, request.revision ?? 0, call));
+      return responder.respond(await hashKv(raftHost, responder, request.revision ?? 0, call));
     },
     snapshot: async (request, { signal }) => responder.respond(await snapshots.handle(request, signal)),
     status: async () => {
@@ -54,14 +54,14 @@ export function maintenanceHandlers({
 
 /** `get` needs no log entry: a linearizable read sees the same alarms (etcd-semantics 7.3). */
 async function alarm(
-  replica: Replica,
+  raftHost: RaftHost,
   responder: Responder,
   { action, member = EVERY_MEMBER, alarm }: AlarmRequest,
   { deadline, signal, user }: Call,
 ): Promise<Response> {
   if (action === "get") {
-    await replica.linearizable(deadline);
-    const { list } = replica.machine.alarms;
+    await raftHost.linearizable(deadline);
+    const { list } = raftHost.machine.alarms;
     return responder.respond({
       kind: "alarm",
       alarms: list.filter((one) => alarm === undefined || one.alarm === alarm),
@@ -75,15 +75,15 @@ async function alarm(
 
 /** Hashes the records in the order in which the state stores them, so they can be read in bulk. */
 export async function hashKv(
-  replica: Replica,
+  raftHost: RaftHost,
   responder: Responder,
   revision: number,
   call: ReadCall,
 ): Promise<HashKvResult> {
-  const read = replica.machine.startHashKv(revision);
+  const read = raftHost.machine.startHashKv(revision);
   return responder.inSlices(read, call, async () => {
     const { next } = read.cursor;
     // `readAhead` finds nothing if the next records are still in memory.
-    return (next && (await replica.readAhead(next.main, next.sub))) || READ_STEPS_PER_SLICE;
+    return (next && (await raftHost.readAhead(next.main, next.sub))) || READ_STEPS_PER_SLICE;
   });
 }

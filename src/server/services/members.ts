@@ -7,13 +7,13 @@ import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { MemberAddRequest, MemberPromoteRequest, Request } from "../../protocol/requests.ts";
 import type { MembersResult } from "../../protocol/responses.ts";
-import { randomId } from "../../replica/bootstrap.ts";
-import { checkPeerUrls } from "../../replica/membership.ts";
-import type { Replica } from "../../replica/replica.ts";
+import { randomId } from "../../raft-host/bootstrap.ts";
+import { checkPeerUrls } from "../../raft-host/membership.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
 
 export interface MembersOptions {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly responder: Responder;
   readonly clock: Clock;
   readonly random: Random;
@@ -36,28 +36,28 @@ export class MemberService {
     Handlers,
     "memberList" | "memberAdd" | "memberRemove" | "memberUpdate" | "memberPromote" | "moveLeader"
   > {
-    const { replica, responder } = this.#o;
+    const { raftHost, responder } = this.#o;
     return {
       memberList: async ({ linearizable }, { deadline }) => {
-        if (linearizable) await replica.linearizable(deadline);
-        const { machine, peerClusterId } = replica;
+        if (linearizable) await raftHost.linearizable(deadline);
+        const { machine, peerClusterId } = raftHost;
         return responder.respondWithoutRevision({ kind: "members", members: machine.members(), peerClusterId });
       },
       memberAdd: async (request, call) => responder.respondWithoutRevision(await this.#add(request, call)),
       memberRemove: async ({ id }, call) => responder.respondWithoutRevision(await this.#remove(id, call)),
       memberUpdate: async ({ id, peerUrls }, { deadline, user }) => {
         // etcd looks up the member before it validates the URLs.
-        await replica.linearizable(deadline);
-        requireMember(replica.machine.members(), id);
+        await raftHost.linearizable(deadline);
+        requireMember(raftHost.machine.members(), id);
         const command = { kind: "memberUpdate", id, peerUrls } as const;
         const steps = [{ action: "updateNode", id }] as const;
-        return responder.respondWithoutRevision(await replica.changeMembers(command, steps, deadline, user));
+        return responder.respondWithoutRevision(await raftHost.changeMembers(command, steps, deadline, user));
       },
       memberPromote: async (request, call) => responder.respondWithoutRevision(await this.#promote(request, call)),
       moveLeader: async (request, call) => {
         // A new leader may not have applied the current users yet, and no log entry checks this request.
-        const { role, term } = replica.soft;
-        if (role === "leader" && replica.machine.applied.term !== term) await this.#authorizeAfterRead(request, call);
+        const { role, term } = raftHost.soft;
+        if (role === "leader" && raftHost.machine.applied.term !== term) await this.#authorizeAfterRead(request, call);
         await this.#moveLeader(request.target, call.deadline);
         return responder.respondWithoutRevision({ kind: "moveLeader" });
       },
@@ -66,21 +66,21 @@ export class MemberService {
 
   /** Handles a request that another member has forwarded. */
   async servePromote(request: MemberPromoteRequest, deadline: number): Promise<MembersResult> {
-    if (this.#o.replica.soft.role !== "leader") throw new StoreError("NOT_LEADER");
+    if (this.#o.raftHost.soft.role !== "leader") throw new StoreError("NOT_LEADER");
     // That member has checked the caller's permissions.
     return this.#promote(request, { deadline, user: SYSTEM_USER });
   }
 
   async #add({ peerUrls, isLearner = false }: MemberAddRequest, { deadline, user }: Caller): Promise<MembersResult> {
-    const { replica, random } = this.#o;
+    const { raftHost, random } = this.#o;
     checkPeerUrls(peerUrls);
     // The new member could never reach this one. It would still count towards the quorum, so all writes would fail.
-    if (replica.peerUrl === undefined) {
+    if (raftHost.peerUrl === undefined) {
       throw badConfig(
         "this member has no peer URL: restart it with --listen-peer-urls (listenPeerUrl), then add the new one",
       );
     }
-    const voters = votersOf(replica.machine.members());
+    const voters = votersOf(raftHost.machine.members());
     const quorum = quorumOf(voters.length + 1);
     const started = startedOf(voters);
     // A single member may add a second voter, although the second voter cannot have started yet (etcd-semantics 7.1).
@@ -89,7 +89,7 @@ export class MemberService {
     }
     if (voters.length > 1) await this.#requireHealthy(voters, quorum, deadline);
     const id = memberId(randomId(random));
-    return replica.changeMembers(
+    return raftHost.changeMembers(
       { kind: "memberAdd", id, name: "", peerUrls, clientUrls: [], isLearner },
       [{ action: isLearner ? "addLearner" : "addVoter", id }],
       deadline,
@@ -98,8 +98,8 @@ export class MemberService {
   }
 
   async #remove(id: MemberId, { deadline, user }: Caller): Promise<MembersResult> {
-    const { replica } = this.#o;
-    const members = replica.machine.members();
+    const { raftHost } = this.#o;
+    const members = raftHost.machine.members();
     const target = requireMember(members, id);
     if (!target.isLearner) {
       const left = votersOf(members).filter((member) => member.id !== id);
@@ -107,28 +107,28 @@ export class MemberService {
       if (startedOf(left) < quorum) throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
       if (this.#isConnected(id)) await this.#requireHealthy(left, quorum, deadline);
     }
-    return replica.changeMembers({ kind: "memberRemove", id }, [{ action: "remove", id }], deadline, user);
+    return raftHost.changeMembers({ kind: "memberRemove", id }, [{ action: "remove", id }], deadline, user);
   }
 
   /** Only the leader knows how far a learner has caught up, so other members forward the request (thesis 4.2.1). */
   async #promote(request: MemberPromoteRequest, { deadline, user }: Caller): Promise<MembersResult> {
-    const { replica } = this.#o;
+    const { raftHost } = this.#o;
     const { id } = request;
-    if (replica.soft.role !== "leader" && user !== SYSTEM_USER) {
+    if (raftHost.soft.role !== "leader" && user !== SYSTEM_USER) {
       // The leader does not know the caller, and this member's users may be outdated, or still missing.
-      if (replica.soft.leader === undefined) throw new StoreError("NO_LEADER");
+      if (raftHost.soft.leader === undefined) throw new StoreError("NO_LEADER");
       await this.#authorizeAfterRead(request, { deadline, user });
     }
-    const { role, leader } = replica.soft;
+    const { role, leader } = raftHost.soft;
     if (role !== "leader") {
       if (leader === undefined) throw new StoreError("NO_LEADER");
-      return replica.callPeer(leader, request, deadline);
+      return raftHost.callPeer(leader, request, deadline);
     }
-    await replica.linearizable(deadline);
-    const members = replica.machine.members();
+    await raftHost.linearizable(deadline);
+    const members = raftHost.machine.members();
     const target = requireMember(members, id);
     if (target.isLearner) {
-      const { progress, lastIndex } = replica.status();
+      const { progress, lastIndex } = raftHost.status();
       const match = progress.find((peer) => peer.id === id)?.match ?? 0;
       if (match < 0.9 * lastIndex) throw new StoreError("MEMBER_LEARNER_NOT_READY");
       const voters = votersOf(members);
@@ -136,26 +136,26 @@ export class MemberService {
         throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
       }
     }
-    return replica.changeMembers({ kind: "memberPromote", id }, [{ action: "addVoter", id }], deadline, user);
+    return raftHost.changeMembers({ kind: "memberPromote", id }, [{ action: "addVoter", id }], deadline, user);
   }
 
   async #authorizeAfterRead(request: Request, { deadline, user }: Caller): Promise<void> {
-    const { replica } = this.#o;
-    await replica.linearizable(deadline);
-    const denial = replica.machine.access.authorize(user, request);
+    const { raftHost } = this.#o;
+    await raftHost.linearizable(deadline);
+    const denial = raftHost.machine.access.authorize(user, request);
     if (denial !== undefined) throw denial;
   }
 
   async #moveLeader(target: MemberId, deadline: number): Promise<void> {
-    const { replica, clock } = this.#o;
-    if (replica.soft.role !== "leader") throw new StoreError("NOT_LEADER");
-    if (target === replica.id) return;
-    if (!replica.conf.voters.includes(target) || !replica.transferLeader(target)) {
+    const { raftHost, clock } = this.#o;
+    if (raftHost.soft.role !== "leader") throw new StoreError("NOT_LEADER");
+    if (target === raftHost.id) return;
+    if (!raftHost.conf.voters.includes(target) || !raftHost.transferLeader(target)) {
       throw new StoreError("BAD_LEADER_TRANSFEREE");
     }
     await new Promise<void>((resolve, reject) => {
       const timer = clock.every(10, () => {
-        if (replica.soft.leader === target) {
+        if (raftHost.soft.leader === target) {
           timer.cancel();
           resolve();
         } else if (clock.now() >= deadline) {
@@ -167,8 +167,8 @@ export class MemberService {
   }
 
   #isConnected(id: MemberId): boolean {
-    const { replica } = this.#o;
-    return id === replica.id || replica.connectedSince(id) !== undefined;
+    const { raftHost } = this.#o;
+    return id === raftHost.id || raftHost.connectedSince(id) !== undefined;
   }
 
   /**
@@ -176,9 +176,9 @@ export class MemberService {
    * as the deadline allows: an operator may replace a lost member right after a restart of the whole cluster.
    */
   async #requireHealthy(members: readonly Member[], needed: number, deadline: number): Promise<void> {
-    const { clock, replica } = this.#o;
+    const { clock, raftHost } = this.#o;
     for (;;) {
-      const others = members.filter(({ id }) => id !== replica.id).map(({ id }) => replica.connectedSince(id));
+      const others = members.filter(({ id }) => id !== raftHost.id).map(({ id }) => raftHost.connectedSince(id));
       const selfCount = members.length - others.length;
       // The time at which the quorum got its last connection.
       const since = others.filter((at) => at !== undefined).sort((a, b) => a - b)[needed - selfCount - 1];

@@ -12,9 +12,9 @@ import { type Clock, pauseAwareTimeout, type Timer } from "../../platform/clock.
 import type { Random } from "../../platform/random.ts";
 import type { SnapshotRequest } from "../../protocol/requests.ts";
 import type { SnapshotPartResult } from "../../protocol/responses.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
-import { snapshotHeadOf } from "../../replica/snapshot-head.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { snapshotHeadOf } from "../../raft-host/snapshot-head.ts";
 import { snapshotPieces } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
 
@@ -27,7 +27,7 @@ const LIFETIME_MS = 3_600_000;
 export interface SnapshotSessionsHost {
   readonly clock: Clock;
   readonly random: Random;
-  readonly replica: Pick<Replica, "id" | "peerClusterId" | "snapshot" | "soft" | "stateBytes">;
+  readonly raftHost: Pick<RaftHost, "id" | "peerClusterId" | "snapshot" | "soft" | "stateBytes">;
   /** The maximum lifetime of a session. Default: an hour. */
   readonly lifetimeMs?: number | undefined;
 }
@@ -46,7 +46,7 @@ interface SnapshotSession {
   closed: boolean;
 }
 
-export class SnapshotSessions implements ReplicaObserver {
+export class SnapshotSessions implements RaftHostObserver {
   readonly #host: SnapshotSessionsHost;
   readonly #sessions = new Map<number, SnapshotSession>();
   /**
@@ -93,17 +93,17 @@ export class SnapshotSessions implements ReplicaObserver {
     if (this.#sessions.size + this.#opening >= SESSIONS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     this.#opening += 1;
     try {
-      return await this.#begin(await this.#host.replica.snapshot());
+      return await this.#begin(await this.#host.raftHost.snapshot());
     } finally {
       this.#opening -= 1;
     }
   }
 
   async #begin(state: StateSnapshot): Promise<SnapshotSession> {
-    const { clock, random, replica } = this.#host;
+    const { clock, random, raftHost } = this.#host;
     try {
-      const head = await snapshotHeadOf(state, replica);
-      const estimatedBytes = Math.max(1, await replica.stateBytes());
+      const head = await snapshotHeadOf(state, raftHost);
+      const estimatedBytes = Math.max(1, await raftHost.stateBytes());
       // The member may have stopped in the meantime.
       if (this.#stopped) throw new StoreError("STOPPED");
       let id: number;
@@ -144,7 +144,7 @@ export class SnapshotSessions implements ReplicaObserver {
       const isLast = next.done === true;
       if (isLast) {
         this.#close(session);
-        if (this.#host.replica.soft.leader !== undefined) this.lastBackupAt = this.#host.clock.wallNow();
+        if (this.#host.raftHost.soft.leader !== undefined) this.lastBackupAt = this.#host.clock.wallNow();
       }
       return this.#result(session, isLast ? EMPTY : next.value, isLast);
     } catch (error) {

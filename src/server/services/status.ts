@@ -5,8 +5,8 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { StatusResult } from "../../protocol/responses.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
 import type { SoftState } from "../../raft/ready.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { QuotaEnforcer } from "../background/quota.ts";
 
 export interface ServerStatus {
@@ -27,14 +27,14 @@ export interface ServerStatus {
 
 export interface MemberStatusOptions {
   readonly clock: Clock;
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly quota: QuotaEnforcer;
 }
 
 /** How often the sizes of the databases are measured. */
 const MEASURE_MS = 5_000;
 
-export class MemberStatus implements ReplicaObserver {
+export class MemberStatus implements RaftHostObserver {
   readonly #o: MemberStatusOptions;
   #leader: MemberId | undefined;
   /** The number of leader changes seen. */
@@ -71,8 +71,8 @@ export class MemberStatus implements ReplicaObserver {
   }
 
   status(): ServerStatus {
-    const { role, leader, term, commit, base, lastIndex, voteDurable } = this.#o.replica.status();
-    const { machine, id, conf } = this.#o.replica;
+    const { role, leader, term, commit, base, lastIndex, voteDurable } = this.#o.raftHost.status();
+    const { machine, id, conf } = this.#o.raftHost;
     return {
       id,
       role,
@@ -91,7 +91,7 @@ export class MemberStatus implements ReplicaObserver {
 
   statusResult(): StatusResult {
     const status = this.status();
-    const { machine, usedBytes, isLearner } = this.#o.replica;
+    const { machine, usedBytes, isLearner } = this.#o.raftHost;
     const errors = machine.alarms.list.map(alarmText);
     if (status.leader === undefined) errors.unshift("etcdserver: no leader");
     return {
@@ -113,12 +113,12 @@ export class MemberStatus implements ReplicaObserver {
 
   /** Never 0. At least the current size of all records, because the size on disk is measured only periodically. */
   get diskBytes(): number {
-    return Math.max(1, this.#stateBytes, this.#o.replica.usedBytes);
+    return Math.max(1, this.#stateBytes, this.#o.raftHost.usedBytes);
   }
 
   async measure(): Promise<void> {
     try {
-      const { state, wal } = await this.#o.replica.measure();
+      const { state, wal } = await this.#o.raftHost.measure();
       this.#stateBytes = state;
       this.walBytes = Math.max(1, wal);
     } catch {

@@ -9,12 +9,12 @@ import { ANONYMOUS, type Identity, INVALID_AUTH_TOKEN, USER_EMPTY } from "../../
 import { selecting } from "../../protocol/range.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { WatchCreate } from "../../protocol/watch.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { ServerWatchStream } from "./hub.ts";
 
 export interface WatchPermissionsOptions {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly authenticator: Authenticator;
   readonly clock: Clock;
   /** How long a new watcher may wait for a permission that this member has not applied yet. */
@@ -31,7 +31,7 @@ export class WatchPermissions {
   readonly #asEtcd: boolean;
   /** The caller's user. Decides which changes a watcher with `onlyReadable` gets. */
   #user: number = ANONYMOUS;
-  readonly #mayRead = (key: Uint8Array): boolean => this.#o.replica.machine.access.mayReadKeys(this.#user, [key]);
+  readonly #mayRead = (key: Uint8Array): boolean => this.#o.raftHost.machine.access.mayReadKeys(this.#user, [key]);
   /** Requests that are queued during a permission check, because clients rely on the order of responses. */
   #waiting: (() => void)[] | undefined;
 
@@ -56,11 +56,11 @@ export class WatchPermissions {
       create();
       return;
     }
-    const { replica, authenticator, clock, requestTimeoutMs } = this.#o;
+    const { raftHost, authenticator, clock, requestTimeoutMs } = this.#o;
     const deadline = clock.now() + requestTimeoutMs;
     this.#waiting = [];
     (authenticator.isAuthenticated(this.#identity)
-      ? replica.linearizable(deadline)
+      ? raftHost.linearizable(deadline)
       : authenticator.linearizableForUnauthenticated(deadline)
     )
       // The read may be rejected immediately. Without yielding, the queued requests of all streams would run in one
@@ -87,7 +87,7 @@ export class WatchPermissions {
    * Cancels the watchers whose keys the client may no longer read. Returns an error if the client must authenticate.
    */
   check(): StoreError | undefined {
-    const { machine } = this.#o.replica;
+    const { machine } = this.#o.raftHost;
     if (!machine.users.isEnabled) return undefined;
     try {
       const user = this.#o.authenticator.userOf(this.#identity);

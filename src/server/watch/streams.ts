@@ -10,8 +10,8 @@ import type { ServedWatch, WatchSender, WatchStreamOptions } from "../../protoco
 import { type Identity, unauthenticated } from "../../protocol/identity.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { ObserveRequest, WatchRequest } from "../../protocol/watch.ts";
-import type { ReplicaObserver } from "../../replica/observer.ts";
-import type { Replica } from "../../replica/replica.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Retention } from "../background/compactor.ts";
@@ -33,7 +33,7 @@ const UNAUTHENTICATED_STREAMS_MAX = 256;
 const PERIODS_PER_RETENTION = 4;
 
 export interface WatchesOptions {
-  readonly replica: Replica;
+  readonly raftHost: RaftHost;
   readonly clock: Clock;
   readonly random: Random;
   readonly electionTimeoutMs: number;
@@ -62,7 +62,7 @@ interface OpenStream {
   end(error: StoreError): void;
 }
 
-export class Watches implements ReplicaObserver {
+export class Watches implements RaftHostObserver {
   readonly #o: WatchesOptions;
   readonly #hub: WatchHub;
   readonly #open = new Set<OpenStream>();
@@ -84,13 +84,13 @@ export class Watches implements ReplicaObserver {
 
   constructor(options: WatchesOptions) {
     this.#o = options;
-    this.#version = options.replica.machine.users.permissions;
-    const { replica, clock, random, watchProgressIntervalMs, maxMessageBytes } = options;
+    this.#version = options.raftHost.machine.users.permissions;
+    const { raftHost, clock, random, watchProgressIntervalMs, maxMessageBytes } = options;
     this.#hub = new WatchHub({
-      source: replica.machine,
+      source: raftHost.machine,
       clock,
       random,
-      onFailure: (error) => replica.fail(error),
+      onFailure: (error) => raftHost.fail(error),
       progressIntervalMs: watchProgressIntervalMs,
       fragmentBytes: maxMessageBytes,
     });
@@ -109,8 +109,8 @@ export class Watches implements ReplicaObserver {
   }
 
   start(): void {
-    const { clock, electionTimeoutMs, replica } = this.#o;
-    this.#period = { atMs: clock.now(), revision: replica.machine.revision };
+    const { clock, electionTimeoutMs, raftHost } = this.#o;
+    this.#period = { atMs: clock.now(), revision: raftHost.machine.revision };
     this.#timer = clock.every(electionTimeoutMs, () => {
       this.#checkLeader();
       this.#notifyIdleWatchers();
@@ -119,7 +119,7 @@ export class Watches implements ReplicaObserver {
 
   onApplied(): void {
     // Check the permissions first: a user who has lost one must not get the changes that follow.
-    if (this.#o.replica.machine.users.permissions !== this.#version) this.#checkAll();
+    if (this.#o.raftHost.machine.users.permissions !== this.#version) this.#checkAll();
     this.#hub.published();
   }
 
@@ -129,7 +129,7 @@ export class Watches implements ReplicaObserver {
   }
 
   #checkAll(): void {
-    this.#version = this.#o.replica.machine.users.permissions;
+    this.#version = this.#o.raftHost.machine.users.permissions;
     for (const open of [...this.#open]) open.check();
   }
 
@@ -237,7 +237,7 @@ export class Watches implements ReplicaObserver {
   }
 
   #headerOf(at: number): ResponseHeader {
-    const { id, machine } = this.#o.replica;
+    const { id, machine } = this.#o.raftHost;
     const { term } = machine.applied;
     const last = this.#header;
     if (last !== undefined && last.revision === at && last.raftTerm === term) return last;
@@ -277,7 +277,7 @@ export class Watches implements ReplicaObserver {
   }
 
   get #hasLeader(): boolean {
-    return this.#o.replica.soft.leader !== undefined;
+    return this.#o.raftHost.soft.leader !== undefined;
   }
 
   get isWithoutLeader(): boolean {
@@ -290,9 +290,9 @@ export class Watches implements ReplicaObserver {
   }
 
   #notifyIdleWatchers(): void {
-    const { clock, replica, retention } = this.#o;
+    const { clock, raftHost, retention } = this.#o;
     if (retention === undefined) return;
-    const [began, now] = [this.#period, { atMs: clock.now(), revision: replica.machine.revision }];
+    const [began, now] = [this.#period, { atMs: clock.now(), revision: raftHost.machine.revision }];
     const elapsed =
       retention.mode === "periodic"
         ? (now.atMs - began.atMs) / retention.ms

@@ -88,8 +88,15 @@ export interface Fault {
 export const DEFAULT_FAULT_MS = 15_000;
 
 const KINDS: Readonly<Record<Fault["kind"], true>> = {
-  ...{ pause: true, partition: true, crash: true, unknown: true, slow: true },
-  ...{ reset: true, clock: true, compaction: true, stale: true },
+  pause: true,
+  partition: true,
+  crash: true,
+  unknown: true,
+  slow: true,
+  reset: true,
+  clock: true,
+  compaction: true,
+  stale: true,
 };
 const MOMENTS: Readonly<Record<Moment, true>> = {
   "lock acquired": true,

@@ -118,7 +118,7 @@ export class Run implements ProcessOwner, HttpOwner {
   readonly #embedded = new Map<string, Embedded>();
   /** The tenures whose keys exist, each with the revision up to which that is known. */
   readonly #live = new Map<Tenure, number>();
-  readonly #replicas = new WeakMap<Server, ReturnType<Server["metricSources"]>["replica"]>();
+  readonly #raftHosts = new WeakMap<Server, ReturnType<Server["metricSources"]>["raftHost"]>();
   #cluster!: Members;
   #injector!: Injector;
   /** Undefined until the programs start. */
@@ -599,11 +599,11 @@ export class Run implements ProcessOwner, HttpOwner {
     }
   }
 
-  #newestState(): ReturnType<Server["metricSources"]>["replica"]["machine"] | undefined {
-    let newest: ReturnType<Server["metricSources"]>["replica"]["machine"] | undefined;
+  #newestState(): ReturnType<Server["metricSources"]>["raftHost"]["machine"] | undefined {
+    let newest: ReturnType<Server["metricSources"]>["raftHost"]["machine"] | undefined;
     for (const server of this.#cluster.servers.values()) {
-      if (!this.#replicas.has(server)) this.#replicas.set(server, server.metricSources().replica);
-      const { machine } = this.#replicas.get(server)!;
+      if (!this.#raftHosts.has(server)) this.#raftHosts.set(server, server.metricSources().raftHost);
+      const { machine } = this.#raftHosts.get(server)!;
       if (machine.revision > (newest?.revision ?? -1)) newest = machine;
     }
     return newest;

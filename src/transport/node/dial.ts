@@ -127,7 +127,8 @@ function connectReading(options: TcpNetConnectOpts): Socket {
   const socket: Socket = createConnection({
     ...options,
     // `options.path` is the URL's path here. `createConnection` would take it for the name of a pipe.
-    ...{ path: undefined, lookup },
+    path: undefined,
+    lookup,
     onread: {
       buffer: received,
       callback: (length: number, bytes: Uint8Array): boolean => {

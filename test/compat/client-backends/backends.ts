@@ -1,8 +1,8 @@
 /** The four backends of quorate's client. An application must see the same behaviour on each. */
 import { onTestFinished } from "vitest";
 import type { Client } from "../../../src/client/client.ts";
-import { type ConnectOptions, connect } from "../../../src/node/connect.ts";
-import { Node } from "../../../src/node/node.ts";
+import { type ConnectOptions, connect } from "../../../src/embed/connect.ts";
+import { Node } from "../../../src/embed/node.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
 

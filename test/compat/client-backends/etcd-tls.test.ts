@@ -2,8 +2,8 @@
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { type ConnectOptions, connect } from "../../../src/node/connect.ts";
-import type { ClientTls } from "../../../src/node/tls.ts";
+import { type ConnectOptions, connect } from "../../../src/embed/connect.ts";
+import type { ClientTls } from "../../../src/embed/tls.ts";
 import { CertificateFolder, EXPIRED_DAYS } from "../../support/certificates.ts";
 import { quorate } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { Client } from "../../../src/client/client.ts";
 import { compare, op } from "../../../src/client/txn.ts";
-import { type ConnectOptions, connect } from "../../../src/node/connect.ts";
+import { type ConnectOptions, connect } from "../../../src/embed/connect.ts";
 import { quorate } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { EtcdUsers } from "../../support/etcd-users.ts";

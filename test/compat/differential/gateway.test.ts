@@ -102,8 +102,14 @@ test("a watch stream's requests have the names of the .proto", () => {
   const options = { noPut: true, noDelete: true, prevKv: true, progressNotify: true, fragment: true };
   expect(watchBodyOf({ ...create, ...options })).toEqual({
     create_request: {
-      ...{ key: "YQ==", range_end: "AA==", start_revision: "-2", watch_id: "7", filters: ["NOPUT", "NODELETE"] },
-      ...{ prev_kv: true, progress_notify: true, fragment: true },
+      key: "YQ==",
+      range_end: "AA==",
+      start_revision: "-2",
+      watch_id: "7",
+      filters: ["NOPUT", "NODELETE"],
+      prev_kv: true,
+      progress_notify: true,
+      fragment: true,
     },
   });
   expect(watchBodyOf({ kind: "create", key: bytes("a") })).toMatchObject({ create_request: { filters: [] } });
@@ -196,7 +202,10 @@ describe("a gateway response", () => {
     ];
     const message = (result: object) => watchMessageOfGateway(JSON.stringify({ result }));
     expect(message({ header, watch_id: "3", fragment: true, events })).toEqual({
-      ...{ ...EMPTY_WATCH_RESPONSE, revision: 9, watchId: 3, fragment: true },
+      ...EMPTY_WATCH_RESPONSE,
+      revision: 9,
+      watchId: 3,
+      fragment: true,
       events: [
         { type: "put", kv: kvRead, prevKv: kvRead },
         {
@@ -207,19 +216,21 @@ describe("a gateway response", () => {
       ],
     });
     expect(message({ header, watch_id: "-1", created: true, canceled: true, cancel_reason: "no" })).toEqual({
-      ...{
-        ...EMPTY_WATCH_RESPONSE,
-        revision: 9,
-        watchId: -1,
-        created: true,
-        canceled: true,
-        cancelReason: "no",
-        events: [],
-      },
+      ...EMPTY_WATCH_RESPONSE,
+      revision: 9,
+      watchId: -1,
+      created: true,
+      canceled: true,
+      cancelReason: "no",
+      events: [],
     });
     const { revision: _, ...unstamped } = header;
     expect(message({ header: unstamped, canceled: true, compact_revision: "5" })).toEqual({
-      ...{ ...EMPTY_WATCH_RESPONSE, revision: 0, canceled: true, compactRevision: 5, events: [] },
+      ...EMPTY_WATCH_RESPONSE,
+      revision: 0,
+      canceled: true,
+      compactRevision: 5,
+      events: [],
     });
     expect(() => message({ header, progress: true })).toThrow("not compared");
     expect(() => message({ header, events: [{ type: "EXPIRE", kv }] })).toThrow("not a type of event");

@@ -15,10 +15,17 @@ const granted = (result: PlainResult, revision = 9): StepResponse => ({ kind: "g
 const told = (...messages: WatchMessage[]): StepResponse => ({ kind: "told", messages });
 const message = (more: Partial<WatchMessage>): WatchMessage => ({ ...EMPTY_WATCH_RESPONSE, revision: 0, ...more });
 const kvOf = (key: string, modRevision: number, lease = "0"): PlainKv => ({
-  ...{ key, createRevision: modRevision, modRevision, version: 1, value: "", lease },
+  key,
+  createRevision: modRevision,
+  modRevision,
+  version: 1,
+  value: "",
+  lease,
 });
 const put = (key: string, modRevision: number): PlainEvent => ({
-  ...{ type: "put", kv: kvOf(key, modRevision), prevKv: undefined },
+  type: "put",
+  kv: kvOf(key, modRevision),
+  prevKv: undefined,
 });
 const deletion = (key: string, modRevision: number): PlainEvent => ({
   type: "delete",
@@ -124,7 +131,9 @@ describe("lease of keys only", () => {
       return granted({ kind: "txn", succeeded: true, results: [{ revision: 0, result: nested as never }] });
     };
     const request: TxnRequest = {
-      ...{ kind: "txn", compare: [], failure: [range({})] },
+      kind: "txn",
+      compare: [],
+      failure: [range({})],
       success: [{ kind: "txn", compare: [], success: [range({})], failure: [keysOnly] }],
     };
     expect(normaliser.normalise(request, inTxn(answer("0")), inTxn(answer("7")))).toEqual(inTxn(answer("7")));
@@ -143,12 +152,17 @@ describe("lease of keys only", () => {
 describe("watch from below zero", () => {
   const normaliser = named("watch from below zero");
   const step = (startRevision: number): Step => ({
-    ...{ kind: "watch", inStep: false, request: { kind: "create", key: bytes("k"), startRevision } },
+    kind: "watch",
+    inStep: false,
+    request: { kind: "create", key: bytes("k"), startRevision },
   });
   const created = message({ revision: 9, watchId: 4, created: true });
   const canceled = message({ watchId: 4, canceled: true, compactRevision: 5 });
   const refused = message({
-    ...{ revision: 9, watchId: -1, created: true, canceled: true },
+    revision: 9,
+    watchId: -1,
+    created: true,
+    canceled: true,
     cancelReason: ERRORS.COMPACTED.message,
   });
 

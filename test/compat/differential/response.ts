@@ -196,7 +196,12 @@ export function watchMessageOf(response: WireWatchResponse): WatchMessage {
   const { header, watchId, created, canceled, compactRevision, cancelReason, fragment } = response;
   return {
     revision: header.revision,
-    ...{ watchId, created, canceled, compactRevision, cancelReason, fragment },
+    watchId,
+    created,
+    canceled,
+    compactRevision,
+    cancelReason,
+    fragment,
     events: response.events.map(({ type, kv, prevKv }) => ({
       type,
       kv: kvAnswer(kv),

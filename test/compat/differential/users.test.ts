@@ -189,7 +189,7 @@ const by = fc.oneof(
 /** In quorate a lease belongs to its user, in etcd it does not. `root` may use every lease in both. */
 const grant = fc.record({
   by: fc.constant("root"),
-  ...{ path: fc.constant("/v3/lease/grant") },
+  path: fc.constant("/v3/lease/grant"),
   body: lease.map((ID) => ({ TTL: "600", ID })),
 });
 const step: fc.Arbitrary<Step> = fc.oneof(

@@ -47,7 +47,10 @@ const files = {
   "private.pem": privateKey,
   "tokens.csv": "secret,admin,1,system:masters\n",
   config: JSON.stringify({
-    ...{ apiVersion: "v1", kind: "Config", "current-context": "it", users: [user] },
+    apiVersion: "v1",
+    kind: "Config",
+    "current-context": "it",
+    users: [user],
     clusters: [{ name: "it", cluster: server }],
     contexts: [{ name: "it", context: { cluster: "it", user: "admin" } }],
   }),

@@ -23,7 +23,10 @@ test.skipIf(!isRequired && !hasTool({ tool: "go" }))(
       return skip(error.message);
     }
     const listener = await new WebSocketNetwork().listen({
-      ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 1_024, allowedOrigins: [], onConnection() {} },
+      url: "ws://127.0.0.1:0",
+      maxFrameBytes: 1_024,
+      allowedOrigins: [],
+      onConnection() {},
       // Several cases need a stream that stays open until its request has ended, as that of a gRPC call does.
       onRequest(exchange) {
         exchange.onData = ({ length }) => exchange.consumed(length);

@@ -9,7 +9,7 @@ import { formatId } from "../../../src/base/ids.ts";
 import { FORMATS } from "../../../src/cli/formats.ts";
 import { parseDuration } from "../../../src/cli/globals.ts";
 import { buildProgram } from "../../../src/cli/program.ts";
-import { Node } from "../../../src/node/node.ts";
+import { Node } from "../../../src/embed/node.ts";
 import { MAIN, quorate, Running, temporaryDir } from "../../support/cli.ts";
 import { freeBlock } from "../../support/ports.ts";
 
@@ -322,7 +322,8 @@ test("an argument with invalid UTF-8 is rejected instead of matching another key
   const ran = spawnSync("sh", ["-c", script], { encoding: "utf8", env: { ...process.env, ...env } });
   expect(ran).toMatchObject({ status: 128, stdout: "", stderr: expect.stringContaining("is not valid UTF-8") });
   const txn = spawnSync("sh", ["-c", `printf '\\ndel \\377\\n\\n\\n' | "${process.execPath}" "${MAIN}" txn`], {
-    ...{ encoding: "utf8", env: { ...process.env, ...env } },
+    encoding: "utf8",
+    env: { ...process.env, ...env },
   });
   expect(txn).toMatchObject({ status: 3, stdout: "", stderr: expect.stringContaining("is not valid UTF-8") });
   expect((await client.get("\ufffd")).count).toBe(1);

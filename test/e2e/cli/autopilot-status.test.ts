@@ -16,7 +16,9 @@ test("after a swap", async () => {
   expect(status).toMatch(steps);
   expect(await run("doctor")).toMatch(steps);
   expect(JSON.parse(await run("doctor", "-w", "json")).autopilot).toMatchObject({
-    ...{ failureTolerance: 0, zoneFailureTolerance: 0, standbys: [] },
+    failureTolerance: 0,
+    zoneFailureTolerance: 0,
+    standbys: [],
     spares: [{ name: "c", mayVote: true }],
     steps: [{ action: "add" }, { action: "swap", name: "b", replaces: "a", reason: "a is shutting down" }],
   });

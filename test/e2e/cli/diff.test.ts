@@ -31,7 +31,8 @@ test("diff names each key that is missing, extra, changed or on a lease in one c
     }
   }
   expect(await diff("--prefix", "key/")).toEqual({
-    ...{ code: 0, stderr: "" },
+    code: 0,
+    stderr: "",
     stdout: "--from: 1500 keys, 0 with leases; --to: 1500 keys, 0 with leases\nno difference\n",
   });
 
@@ -40,7 +41,8 @@ test("diff names each key that is missing, extra, changed or on a lease in one c
   await from.put("key/999", "new");
   await to.delete("key/7");
   expect(await diff()).toEqual({
-    ...{ code: 1, stderr: "" },
+    code: 1,
+    stderr: "",
     stdout:
       "! key/1000\n- key/7\n~ key/999\n+ other\n--from: 1500 keys, 1 with leases; --to: 1500 keys, 0 with leases\n" +
       "4 different: 1 missing, 1 extra, 1 with different values, 1 with a lease in only one cluster\n",
@@ -49,8 +51,13 @@ test("diff names each key that is missing, extra, changed or on a lease in one c
   expect([code, JSON.parse(stdout)]).toEqual([
     1,
     {
-      ...{ from: { keys: 111, leased: 0 }, to: { keys: 110, leased: 0 } },
-      ...{ different: 1, missing: 1, extra: 0, value: 0, lease: 0 },
+      from: { keys: 111, leased: 0 },
+      to: { keys: 110, leased: 0 },
+      different: 1,
+      missing: 1,
+      extra: 0,
+      value: 0,
+      lease: 0,
       found: [{ key: Buffer.from("key/7").toString("base64"), difference: "missing" }],
     },
   ]);

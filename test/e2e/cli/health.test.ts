@@ -11,7 +11,9 @@ let env: Record<string, string>;
 beforeAll(async () => {
   const port = await freeBlock(6);
   const peers = ["n1", "n2", "n3"].map((name, i) => ({
-    ...{ name, peerUrl: `ws://127.0.0.1:${port + i}`, clientUrl: `ws://127.0.0.1:${port + 3 + i}` },
+    name,
+    peerUrl: `ws://127.0.0.1:${port + i}`,
+    clientUrl: `ws://127.0.0.1:${port + 3 + i}`,
   }));
   nodes = await Promise.all(peers.map(({ name }) => Node.open({ name, peers })));
   client = nodes[0]!.client();
@@ -58,7 +60,8 @@ describe("quorate doctor", () => {
     const [gone] = nodes.splice(2, 1);
     await gone!.close();
     expect(await quorate(["doctor"], { env })).toEqual({
-      ...{ code: 1, stderr: "" },
+      code: 1,
+      stderr: "",
       stdout:
         "warning: n3 does not respond\n" +
         "  Start the member. If its data is lost, replace it. If it is no longer needed, remove it.\n" +

@@ -32,7 +32,10 @@ test("an interrupted replacement prints the command that completes it, and a run
     },
   });
   const listener = new ClientListener(service, {
-    ...{ network: new WebSocketNetwork(), url: "ws://127.0.0.1:0", allowedOrigins: [], maxFrameBytes: 2 << 20 },
+    network: new WebSocketNetwork(),
+    url: "ws://127.0.0.1:0",
+    allowedOrigins: [],
+    maxFrameBytes: 2 << 20,
   });
   const url = await listener.listen();
   onTestFinished(() => listener.close());

@@ -7,7 +7,7 @@ import { compareClusters } from "../../../src/cli/diff.ts";
 import { mirror } from "../../../src/cli/mirror.ts";
 import { Client } from "../../../src/client/client.ts";
 import { op } from "../../../src/client/txn.ts";
-import type { Node } from "../../../src/node/node.ts";
+import type { Node } from "../../../src/embed/node.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../../src/platform/node/random.ts";
@@ -89,7 +89,10 @@ test("dropped connections and responses lost in leader changes leave no differen
   let elections = 0;
   const unsteady = async (node: Node): Promise<Client> => {
     const client = await Client.open({
-      ...{ clock, random: new NodeRandom(), endpoints: [node.clientUrl!], exactlyOnce: false },
+      clock,
+      random: new NodeRandom(),
+      endpoints: [node.clientUrl!],
+      exactlyOnce: false,
       dial: async (endpoint, timeoutMs) => {
         const connection = await network.dial(endpoint, { maxFrameBytes: 1 << 24, timeoutMs });
         const cut = (): boolean => chance() < 0.05 && ++cuts > 0;
@@ -111,7 +114,9 @@ test("dropped connections and responses lost in leader changes leave no differen
   const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
   const copied = deferred<void>();
   const mirroring = mirror(await unsteady(one), await unsteady(two), {
-    ...{ ...options, replace: true, onRetry() {} },
+    ...options,
+    replace: true,
+    onRetry() {},
     onCopied: () => copied.resolve(),
   });
   await Promise.race([copied.promise, mirroring]);

@@ -97,7 +97,10 @@ test("a command warns of the lost quorum although it misses the member's first r
     },
   });
   const listener = new ClientListener(service, {
-    ...{ network: new WebSocketNetwork(), url: "ws://127.0.0.1:0", allowedOrigins: [], maxFrameBytes: 2 << 20 },
+    network: new WebSocketNetwork(),
+    url: "ws://127.0.0.1:0",
+    allowedOrigins: [],
+    maxFrameBytes: 2 << 20,
   });
   onTestFinished(() => listener.close());
   const watching = start(["watch", "a", "--endpoints", await listener.listen()]);

@@ -182,7 +182,11 @@ describe("at a terminal", () => {
     const now = { isLeader: 0, revision: 123_456_789, memoryBytes: 1.2e9, dbSizeBytes: 1.2e9, openFds: 1_024 };
     const one = (name: string, more: object = {}) =>
       ({
-        ...{ member: { name, peerUrls: [], clientUrls: [] }, version: "1", clockAheadMs: 0, peers: [], samples: [] },
+        member: { name, peerUrls: [], clientUrls: [] },
+        version: "1",
+        clockAheadMs: 0,
+        peers: [],
+        samples: [],
         now: { ...now, writeP99Us: 1e6, fsyncP99Us: 1e6, eventLoopDelayP99Us: 1e6 } as Stats,
         ...more,
       }) as unknown as MemberStats;

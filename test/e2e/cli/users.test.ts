@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { Node } from "../../../src/node/node.ts";
+import { Node } from "../../../src/embed/node.ts";
 import { quorate, start } from "../../support/cli.ts";
 import { jwtKeyFile, tokenOf } from "../../support/jwt.ts";
 import { memberWithAnn, PASSWORD } from "../../support/users.ts";

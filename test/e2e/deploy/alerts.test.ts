@@ -184,7 +184,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
   // A process that is low on file descriptors and blocks its event loop. Its metrics are replayed for ten minutes.
   const program = `
     import { openSync } from "node:fs";
-    import { NodeMetrics } from ${JSON.stringify(resolve("src/node/metrics.ts"))};
+    import { NodeMetrics } from ${JSON.stringify(resolve("src/embed/metrics.ts"))};
     import { renderMetrics } from ${JSON.stringify(resolve("src/server/metrics/registry.ts"))};
     for (let i = 0; i < 100; i++) openSync("/dev/null");
     const metrics = new NodeMetrics();

@@ -63,7 +63,11 @@ it("a bundled member with a directory reports that LevelDB is missing", async ()
   const contents = `import { Node } from "quorate"; Node.open({ dir: "data" }).catch((error) => console.log(error.code, error.message));`;
   await build({
     stdin: { contents, resolveDir: project },
-    ...{ bundle: true, platform: "node", format: "cjs", external: ["level"], logLevel: "silent" },
+    bundle: true,
+    platform: "node",
+    format: "cjs",
+    external: ["level"],
+    logLevel: "silent",
     outfile: join(elsewhere, "program.cjs"),
   });
   const { output } = run(process.execPath, ["program.cjs"], elsewhere);

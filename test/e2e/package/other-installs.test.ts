@@ -54,7 +54,11 @@ it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async (
   cpSync(PROGRAM, join(source, "program.mjs"));
   const main = join(source, "bundle.cjs");
   await build({
-    ...{ entryPoints: [join(source, "program.mjs")], outfile: main, bundle: true, platform: "node", format: "cjs" },
+    entryPoints: [join(source, "program.mjs")],
+    outfile: main,
+    bundle: true,
+    platform: "node",
+    format: "cjs",
     external: ["level"],
   });
   const output = join(dir, "program");

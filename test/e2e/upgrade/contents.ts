@@ -8,14 +8,18 @@ export const ROOT = { username: "root", password: PASSWORD };
 
 /** The options of the recorded replica with the autopilot. */
 export const REPLICA = {
-  ...{ name: "second", listenPeerUrl: "ws://127.0.0.1:0" },
+  name: "second",
+  listenPeerUrl: "ws://127.0.0.1:0",
   autopilot: { voters: 1, closeTimeoutMs: 60_000 },
 };
 
 /** The options of the recorded replica that is sealed. */
 export const sealedOptions = (root: string, dir = "sealed") => ({
-  ...{ name: "sealed", dir: join(root, dir), listenClientUrl: "ws://127.0.0.1:0" },
-  ...{ listenPeerUrl: "ws://127.0.0.1:0", autopilot: true },
+  name: "sealed",
+  dir: join(root, dir),
+  listenClientUrl: "ws://127.0.0.1:0",
+  listenPeerUrl: "ws://127.0.0.1:0",
+  autopilot: true,
   backup: { url: `file:${join(root, "target")}` },
 });
 

@@ -36,7 +36,8 @@ describe("configs", () => {
   const check = (seen: readonly ConfigObservation[], more: Partial<ConfigRecord & { endsInvalid: boolean }> = {}) =>
     violations(
       checkConfig([{ name: "w", seen, current: "current" in more ? more.current : "ok 7" }], writes, {
-        ...{ isValid: (text) => text.startsWith("ok"), newest: "ok 7" },
+        isValid: (text) => text.startsWith("ok"),
+        newest: "ok 7",
         endsInvalid: more.endsInvalid ?? false,
       }),
     );

@@ -177,7 +177,13 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
   const clients = await context.open("contender", randomInt(random, 3, 6));
   const observers = await context.open("observer", kind === "election" ? 3 : 0);
   const workload = new ContenderWorkload({
-    ...{ kind, service, clock, random, clients, observers, note },
+    kind,
+    service,
+    clock,
+    random,
+    clients,
+    observers,
+    note,
     pause: pause && ((contender, isPaused) => pause(`contender${contender}`, isPaused)),
   });
   return {
@@ -212,8 +218,11 @@ async function contenders(context: WorkloadContext, kind: ContenderOptions["kind
         writes.filter((each) => each.outcome === outcome).length;
       return {
         acquisitions: tenures.length,
-        ...{ lost: tenures.filter(({ lost }) => lost).length, pauses: pauses.length },
-        ...{ committed: count("committed"), fenced: count("fenced"), unknown: count("unknown") },
+        lost: tenures.filter(({ lost }) => lost).length,
+        pauses: pauses.length,
+        committed: count("committed"),
+        fenced: count("fenced"),
+        unknown: count("unknown"),
         unguardedOverlaps: unguardedOverlaps(tenures),
       };
     },

@@ -2,7 +2,10 @@ import { describe, expect, test } from "vitest";
 import { checkWatches, type WatchedEvent, type WatchedRecord, type WatchSegment } from "./checkers/watches.ts";
 
 const put = (revision: number, key: string, value: string, previous?: string): WatchedEvent => ({
-  ...{ revision, type: "put", key, value },
+  revision,
+  type: "put",
+  key,
+  value,
   ...(previous === undefined ? {} : { previous }),
 });
 const deletion = (revision: number, key: string, previous?: string): WatchedEvent => ({
@@ -27,7 +30,10 @@ const segment = (start: number, ...batches: readonly (readonly WatchedEvent[])[]
   batches: batches.map((events) => ({ revision: events.at(-1)!.revision, events })),
 });
 const record = (segments: readonly WatchSegment[], more: Partial<WatchedRecord> = {}): WatchedRecord => ({
-  ...{ name: "w", key: "a", end: "c", prevKv: true },
+  name: "w",
+  key: "a",
+  end: "c",
+  prevKv: true,
   segments,
   ...more,
 });

@@ -161,7 +161,9 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   /** The real client, on the run's clock, because its session deadlines are compared with other times. */
   const open = async (endpoints: readonly string[], credentials?: Credentials): Promise<Client> => {
     const client = await Client.open({
-      ...{ clock: time, random: new NodeRandom(), endpoints },
+      clock: time,
+      random: new NodeRandom(),
+      endpoints,
       dial: async (endpoint, timeoutMs) => {
         const connection = await network.dial(endpoint, { maxFrameBytes: MAX_FRAME_BYTES, timeoutMs });
         return connectChannel(connection, { clock: time, log: silent, timeoutMs, credentials });
@@ -211,7 +213,10 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     } else if (makeLoad !== undefined) {
       if (NEEDS_FULL_HISTORY.has(options.workloads[0]!)) cluster.compactLimit = () => 0;
       load = await makeLoad({
-        ...{ clock: time, random, clients: await openSome(2 * nodes), open: (_, count, user) => openSome(count, user) },
+        clock: time,
+        random,
+        clients: await openSome(2 * nodes),
+        open: (_, count, user) => openSome(count, user),
         note: (note, detail) => history.note(time.now(), note, "", detail),
         onCall: (call) => history.add({ type: "call", ...call }),
         faults: () => kinds,

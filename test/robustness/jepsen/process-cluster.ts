@@ -20,7 +20,7 @@ import { createInterface } from "node:readline";
 import { formatId, type MemberId, revision as toRevision } from "../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { connect } from "../../../src/node/connect.ts";
+import { connect } from "../../../src/embed/connect.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import type { FaultControls, LinkFaults } from "../../../src/testing/nemesis.ts";

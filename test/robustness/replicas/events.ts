@@ -56,13 +56,17 @@ async function rollOut(platform: Platform, old: ConstructorParameters<typeof Dep
 }
 
 const rollout = (replicas: number): Event => ({
-  ...{ what: "Kubernetes' default rollout", replicas, act: rollOut },
+  what: "Kubernetes' default rollout",
+  replicas,
+  act: rollOut,
   voters: replicas < 3 ? 1 : 3,
 });
 
 /** All at once, and the replicas with the data first, which is the worst choice. */
 const scaleDown = (from: number, to: number): Event => ({
-  ...{ what: `scale down to ${to}`, replicas: from, voters: to < 3 ? 1 : 3 },
+  what: `scale down to ${to}`,
+  replicas: from,
+  voters: to < 3 ? 1 : 3,
   act(platform) {
     const rank = ({ probe }: Replica): number => ["voter", "standby", "spare"].indexOf(probe!.role);
     return stopAll(platform, platform.replicas.toSorted((a, b) => rank(a) - rank(b)).slice(0, from - to));

@@ -186,10 +186,17 @@ export class Platform {
     const urlOf = (i: number, port: number): string => `ws://${this.#subnet}.${i}:${port}`;
     const routes = Array.from({ length: 255 }, (_, i) => [urlOf(i, this.#peerPort), urlOf(i, this.#peerPort + 1)]);
     const env = {
-      ...{ REPLICA_NAME: name, REPLICA_ADDRESSES: join(this.#root, "dns.json"), HOST: address, PORT: "0" },
-      ...{ DATA_DIR: dir, PEER_URL: `ws://${address}:${this.#peerPort}`, QUORATE_SECRET: this.#secret },
-      ...{ DISCOVERY: "dns:web-peers", ...this.#backupEnv() },
-      ...{ ZONE: zone, REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)) },
+      REPLICA_NAME: name,
+      REPLICA_ADDRESSES: join(this.#root, "dns.json"),
+      HOST: address,
+      PORT: "0",
+      DATA_DIR: dir,
+      PEER_URL: `ws://${address}:${this.#peerPort}`,
+      QUORATE_SECRET: this.#secret,
+      DISCOVERY: "dns:web-peers",
+      ...this.#backupEnv(),
+      ZONE: zone,
+      REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)),
       // Worker threads read this too.
       NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
     };

@@ -165,7 +165,7 @@ describe("a member that does not know the users yet", () => {
 
   test("gets no stats from the leader for an anonymous caller", async () => {
     const { world, leader, follower } = await outdated();
-    const called = vi.spyOn(follower.replica, "callPeer");
+    const called = vi.spyOn(follower.raftHost, "callPeer");
     await world.settle(follower.handle({ kind: "stats" }, CALL, ANONYMOUS).catch(() => {}));
     const at = called.mock.calls.findIndex(([member]) => member === leader.id);
     expect(called.mock.settledResults[at]).toMatchObject({ value: { code: "UNAUTHENTICATED" } });
@@ -174,7 +174,7 @@ describe("a member that does not know the users yet", () => {
   test("moves no leadership for an anonymous caller, right after its election", async () => {
     const { world, cluster, leader } = await outdated();
     cluster.kill(cluster.nameOf(leader.id)!, "process");
-    const find = () => [...cluster.servers.values()].find(({ replica }) => replica.soft.role === "leader");
+    const find = () => [...cluster.servers.values()].find(({ raftHost }) => raftHost.soft.role === "leader");
     await world.until(() => find() !== undefined, 30_000);
     const elected = find()!;
     expect(elected.isAuthenticated(ANONYMOUS)).toBe(true);

@@ -282,7 +282,7 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
     const memberOf = (host: string) => replicas.get(host).autopilot.member;
     const outgoingId = formatId(memberOf(outgoing)!.id);
     void replicas.close(outgoing);
-    await until(() => survivors.every((host) => memberOf(host) && isJoint(memberOf(host)!.replica.conf)), 1_000);
+    await until(() => survivors.every((host) => memberOf(host) && isJoint(memberOf(host)!.raftHost.conf)), 1_000);
     for (const host of [leader, outgoing]) replicas.kill(host);
     return { ...rig, leader, outgoing, outgoingId, survivors };
   }
@@ -319,7 +319,7 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
     const [outgoing, staying] = followersOf(rig) as [string, string];
     const leader = replicas.leader!;
     const others = [staying, replicas.withRole("spare")[0]!];
-    const confOf = (host: string) => replicas.get(host).autopilot.member?.replica.conf;
+    const confOf = (host: string) => replicas.get(host).autopilot.member?.raftHost.conf;
     const heal = partition(rig, [outgoing], [leader, ...others]);
     await until(() => isJoint(confOf(leader)!), 4 * SWAP_AFTER_MS);
     await until(() => !isJoint(confOf(leader)!), 1_000);
@@ -351,11 +351,11 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
 
   test("a step that was decided for other voters is rejected", async () => {
     const { world, replicas } = await started(16, THREE);
-    const { replica } = replicas.get(replicas.leader!).autopilot.member!;
-    const [remove, other] = replica.conf.voters.filter((id) => id !== replica.id);
+    const { raftHost } = replicas.get(replicas.leader!).autopilot.member!;
+    const [remove, other] = raftHost.conf.voters.filter((id) => id !== raftHost.id);
     const command = { kind: "memberReconfigure", voters: [remove!, other!], promote: [], remove: [remove!] } as const;
     const deadline = world.clock.now() + 5_000;
-    const change = replica.changeMembers(command, [{ action: "remove", id: remove! }], deadline, SYSTEM_USER);
+    const change = raftHost.changeMembers(command, [{ action: "remove", id: remove! }], deadline, SYSTEM_USER);
     await expect(world.settle(change)).rejects.toMatchObject({ code: "MEMBER_NOT_FOUND" });
     expect(replicas.voters).toEqual(THREE);
   });

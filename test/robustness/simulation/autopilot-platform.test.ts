@@ -164,7 +164,7 @@ describe("graceful exits", () => {
   test("a voter does not wait for a spare that has exited while the leader was adding it", async () => {
     const rig = await started(22, FOUR, withSettings({ standbys: 0, swapAfterMs: 30_000 }));
     const { world, replicas } = rig;
-    const log = replicas.get(replicas.leader!).autopilot.member!.replica;
+    const log = replicas.get(replicas.leader!).autopilot.member!.raftHost;
     const { index } = log.lastEntry;
     const closing = replicas.close(followersOf(rig)[0]!);
     await rig.until(() => log.lastEntry.index > index, 1_000);
@@ -320,7 +320,7 @@ describe("repairs", () => {
       await world.runFor(3_800);
       heal();
       await world.runFor(2_000);
-      replicas.get(replicas.leader!).autopilot.member!.replica.transferLeader(rig.stateOf(next).id);
+      replicas.get(replicas.leader!).autopilot.member!.raftHost.transferLeader(rig.stateOf(next).id);
       await world.runFor(200);
     }
     expect(stepsOf(rig).filter((step) => step.startsWith("swap"))).toHaveLength(1);

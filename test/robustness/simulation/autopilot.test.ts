@@ -138,7 +138,9 @@ describe("a voter that fails", () => {
     expect(await world.settle(world.host(victim).disk.list(""))).toEqual(["cluster", "removed"]);
     const { members } = await world.settle(replicas.get(victim).client.stats());
     expect(members[0]?.autopilot?.steps.at(-1)).toMatchObject({
-      ...{ action: "swap", name: spare, replaces: victim },
+      action: "swap",
+      name: spare,
+      replaces: victim,
       reason: `${victim} has been silent for 5000 ms`,
     });
   });
@@ -278,9 +280,9 @@ describe("close", () => {
     const { world, replicas, start, ready, until, stateOf, get } = await started(42, THREE);
     await start(spares);
     await ready();
-    const { replica } = replicas.get(replicas.leader!).autopilot.member!;
-    const leader = replica.conf.voters[position]!;
-    replica.transferLeader(leader);
+    const { raftHost } = replicas.get(replicas.leader!).autopilot.member!;
+    const leader = raftHost.conf.voters[position]!;
+    raftHost.transferLeader(leader);
     await until(() => [...THREE, ...spares].every((host) => stateOf(host).leader === leader), 1_000);
     await world.settle(Promise.all(THREE.map((host) => replicas.close(host))));
     await until(() => replicas.voters.join() === spares.join(), 2_000);

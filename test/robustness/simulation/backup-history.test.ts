@@ -7,7 +7,7 @@ import { Catalog } from "../../../src/backup/catalog.ts";
 import type { Moment } from "../../../src/backup/moment.ts";
 import { type Backup, nameOf } from "../../../src/backup/names.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { replay } from "../../../src/replica/replay.ts";
+import { replay } from "../../../src/raft-host/replay.ts";
 import type { StateMachine } from "../../../src/state-machine/state-machine.ts";
 import { backupsOf, corrupt, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
@@ -54,7 +54,7 @@ class History {
   /** Like `world.until`, and records what the members apply meanwhile. */
   until(holds: () => boolean, limitMs: number): Promise<boolean> {
     return this.#rig.world.until(() => {
-      for (const { autopilot } of this.#rig.replicas.running.values()) this.#watch(autopilot.member?.replica.machine);
+      for (const { autopilot } of this.#rig.replicas.running.values()) this.#watch(autopilot.member?.raftHost.machine);
       return holds();
     }, limitMs);
   }
@@ -113,7 +113,7 @@ class History {
     const start = (name: string) => this.#settle(replicas.start(name));
     const newHost = (): string => `new-${++this.#hosts}`;
     await this.pick<() => unknown>([
-      () => this.#settle(replicas.get(host).autopilot.member!.replica.transferLeadership()),
+      () => this.#settle(replicas.get(host).autopilot.member!.raftHost.transferLeadership()),
       () => {
         replicas.kill(host, "power loss");
         return start(host);

@@ -47,7 +47,7 @@ test("new leaders keep the schedule, and continue the chain", async () => {
   const before = backupsOf(rig).length;
   for (let second = 0; second < 30; second++) {
     await rig.put("a", String(second));
-    void rig.replicas.get(rig.replicas.leader!).autopilot.member!.replica.transferLeadership();
+    void rig.replicas.get(rig.replicas.leader!).autopilot.member!.raftHost.transferLeadership();
     await rig.world.runFor(1_000);
   }
   expect(backupsOf(rig).length - before).toBeGreaterThanOrEqual(5);

@@ -42,7 +42,7 @@ class Once extends ScriptedCluster {
   async values(): Promise<string[]> {
     const server = this.cluster.server(await this.leader())!;
     const values: string[] = [];
-    for (let revision = 2; revision <= server.metricSources().replica.machine.revision; revision++) {
+    for (let revision = 2; revision <= server.metricSources().raftHost.machine.revision; revision++) {
       const range = { kind: "range", key: encodeUtf8("a"), revision, minModRevision: revision } as const;
       const { result } = await this.settle(server.handle(range, { timeoutMs: 5_000 }));
       if (result.kind === "range") values.push(...result.kvs.map(({ value }) => decodeUtf8(value)));

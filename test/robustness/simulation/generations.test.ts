@@ -12,7 +12,7 @@ import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { FIVE, FOUR, followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { listOf, type ReplicaOptions, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
+import { listOf, type RaftHostOptions, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
 
 const NEW = ["x", "y", "z"];
 const closeAll = ({ world, replicas }: Rig, limitMs = 1_000) =>
@@ -27,7 +27,7 @@ const tokenOf = ({ world, replicas }: Rig, host: string) =>
     60_000,
   );
 const isSealed = ({ replicas }: Rig, host: string) =>
-  replicas.get(host).autopilot.member!.replica.machine.generation.isSealed;
+  replicas.get(host).autopilot.member!.raftHost.machine.generation.isSealed;
 const isWhole = (rig: Rig) => rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, 15_000);
 const backedUp = async (rig: Rig, host: string, value: string): Promise<void> => {
   const { header } = await rig.put(host, value);
@@ -196,7 +196,7 @@ describe("a clean stop of all replicas", () => {
     for (const host of THREE) void replicas.close(host);
     await rig.until(() => THREE.some((host) => isSealed(rig, host)), 5_000);
     const leader = THREE.find((host) => isSealed(rig, host))!;
-    await world.settle(replicas.get(leader).autopilot.member!.replica.flush());
+    await world.settle(replicas.get(leader).autopilot.member!.raftHost.flush());
     world.backupTarget.fault = "down";
     killAll(rig);
     await rig.start([leader]);
@@ -324,7 +324,7 @@ describe("replicas with a target each, as with a file: path that is not shared,"
     const rig = setUp(seed, withBackup());
     const targets = new Map(THREE.map((host) => [host, new MemoryTarget()]));
     const backupOf = (host: string) => ({ target: targets.get(host)!.through(rig.world.clock, () => false) });
-    const start = (hosts: readonly string[], options: ReplicaOptions = {}) =>
+    const start = (hosts: readonly string[], options: RaftHostOptions = {}) =>
       rig.world.settle(
         Promise.all(hosts.map((host) => rig.replicas.start(host, { ...options, backup: backupOf(host) }))),
       );
@@ -413,7 +413,7 @@ describe("recover", () => {
     const { world, replicas } = rig;
     const [leader, [survivor, other]] = [replicas.leader!, followersOf(rig) as [string, string]];
     const value = "large".repeat(20_000);
-    const log = replicas.get(survivor).autopilot.member!.replica;
+    const log = replicas.get(survivor).autopilot.member!.raftHost;
     await world.runFor(500);
     const { index } = log.lastEntry;
     const writing = replicas.get(leader).client.put("key", value);

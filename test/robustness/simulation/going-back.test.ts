@@ -231,7 +231,7 @@ describe("a healthy cluster", () => {
 describe("a fault while a cluster goes back", () => {
   const STEPS: Record<string, (rig: Rig, leader: string) => boolean> = {
     "the seal": ({ replicas }, leader) =>
-      replicas.get(leader).autopilot.member?.replica.machine.generation.isSealed === true,
+      replicas.get(leader).autopilot.member?.raftHost.machine.generation.isSealed === true,
     "its upload": (rig) => backupsOf(rig)[0]!.isSealed,
     "the claim": (rig) => generationsOf(rig) === 2,
     "the copy is in place": (rig, leader) => rig.stateOf(leader).role === "joining",

@@ -173,7 +173,7 @@ describe("keep-alive", () => {
         .commit(),
     );
     await story.world.runFor(500);
-    const here = (): number => story.cluster.server(leader)!.metricSources().replica.machine.revision;
+    const here = (): number => story.cluster.server(leader)!.metricSources().raftHost.machine.revision;
 
     busy = leader;
     const { revision } = await story.settle(follower.delete("many/", { prefix: true }));
@@ -331,7 +331,11 @@ describe("a thousand leases across ten leader changes", { tags: ["nightly"] }, (
     const census = new LeaseCensus({ electionTimeoutMs: ELECTION_MS });
     const random = world.random("many leases");
     const leases = new ManyLeases({
-      ...{ clock: world.clock, random, census, leases: LEASES, ttl: { min: 2, max: 30 } },
+      clock: world.clock,
+      random,
+      census,
+      leases: LEASES,
+      ttl: { min: 2, max: 30 },
       client: await story.client(),
       members: await Promise.all(cluster.names.map((name) => story.client(name))),
     });

@@ -99,7 +99,7 @@ test("a removed member that keeps running ends and rejects watches, so that they
   let events: number | undefined;
   void watch.next().then(({ value }) => (events = value?.events.length));
   await world.runFor(5_000);
-  expect([events, removed.replica.isStopped]).toEqual([1, false]);
+  expect([events, removed.raftHost.isStopped]).toEqual([1, false]);
   const rejected = new Promise((ended) => removed.watch({ writable: true, send() {}, ended }, {}));
   expect(await world.settle(rejected)).toMatchObject({ code: "MEMBER_REMOVED" });
   await world.settle(client.close());

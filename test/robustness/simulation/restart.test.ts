@@ -12,7 +12,7 @@ import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
 import { FIVE, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
-import { listOf, peerUrlOf, type ReplicaOptions } from "../../support/simulated-replicas.ts";
+import { listOf, peerUrlOf, type RaftHostOptions } from "../../support/simulated-replicas.ts";
 
 const LARGE = "large".repeat(10_000);
 const hostsOf = ({ replicas }: Rig) => [...replicas.running.keys()];
@@ -24,7 +24,7 @@ const filesOf = ({ world }: Rig, host: string) => world.settle(world.host(host).
 const markersOf = ({ world }: Rig) => [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(MARKERS));
 const copyDisk = ({ world }: Rig, from: string, to: string) => world.host(from).disk.checkpoint()(world.host(to).disk);
 const serving = (rig: Rig) => hostsOf(rig).filter((host) => rig.stateOf(host).isReady);
-const asList = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names), backup: {} });
+const asList = (names: readonly string[]) => (): RaftHostOptions => ({ peers: listOf(names), backup: {} });
 
 async function whole(rig: Rig, limitMs = 3_000): Promise<void> {
   const voters = hostsOf(rig).length >= 3 ? 3 : 1;
@@ -226,7 +226,7 @@ describe("a restart with the disks", () => {
     await rig.start(["x"]);
     await rig.until(() => rig.replicas.get("x").autopilot.member !== undefined, 1_000);
     rig.wipe("a");
-    expect(memberOf(rig, "x").replica.machine.clusterId).toBe(NO_CLUSTER);
+    expect(memberOf(rig, "x").raftHost.machine.clusterId).toBe(NO_CLUSTER);
     await rig.start(["b"]);
     const recovery = await rig.world.settle(rig.replicas.get("b").autopilot.recover({}), 30_000).catch(messageOf);
     expect(recovery).toMatchObject({ source: { name: "b" }, generation: 3 });
@@ -322,7 +322,7 @@ describe("a restart with the disks", () => {
   test("a crash between the seal and its flush costs no write", async () => {
     const rig = await started(11, THREE, withBackup());
     for (const host of THREE) void rig.replicas.close(host);
-    await rig.until(() => THREE.some((host) => memberOf(rig, host).replica.machine.generation.isSealed), 5_000);
+    await rig.until(() => THREE.some((host) => memberOf(rig, host).raftHost.machine.generation.isSealed), 5_000);
     killAll(rig);
     await rig.start(THREE);
     await whole(rig, 15_000);
@@ -561,7 +561,7 @@ describe("a stop of all replicas", () => {
     const leader = rig.replicas.leader!;
     const closing = Promise.all(THREE.map((host) => rig.replicas.close(host)));
     if (how === "fails after the seal") {
-      await rig.until(() => THREE.some((host) => memberOf(rig, host).replica.machine.generation.isSealed), 5_000);
+      await rig.until(() => THREE.some((host) => memberOf(rig, host).raftHost.machine.generation.isSealed), 5_000);
       backupTarget.fault = "hanging";
     }
     await rig.world.settle(closing, 21_000);
@@ -587,7 +587,7 @@ describe("a stop of all replicas", () => {
     async (fault) => {
       const rig = await started(58, ["a"], withBackup({ intervalMs: 60_000 }));
       const closing = rig.replicas.close("a");
-      await rig.until(() => memberOf(rig, "a").replica.machine.generation.isSealed, 5_000);
+      await rig.until(() => memberOf(rig, "a").raftHost.machine.generation.isSealed, 5_000);
       rig.world.backupTarget.fault = fault;
       await rig.world.settle(closing, 21_000);
       await rig.start(["a"]);

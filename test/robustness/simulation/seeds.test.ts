@@ -281,7 +281,11 @@ describe("every fault and rare event is covered", { tags: ["nightly"] }, () => {
     { ...all, seed: 65, faults: ["compaction"], workload: "watches", clients: 2 },
     // An isolated leader whose clients keep writing has entries to truncate afterwards.
     {
-      ...{ ...all, seed: 64, faults: ["leader isolation"], clients: 12, meanPauseMs: 1_500 },
+      ...all,
+      seed: 64,
+      faults: ["leader isolation"],
+      clients: 12,
+      meanPauseMs: 1_500,
       server: { trailingEntries: 5_000 },
     },
   ];

@@ -209,7 +209,10 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     return opened;
   };
   const load = await LOADS[workloadName]?.({
-    ...{ clock: world.clock, clients, open, slackMs: 0 },
+    clock: world.clock,
+    clients,
+    open,
+    slackMs: 0,
     random: (label) => world.random(label),
     pause: (machine, isPaused) => {
       const host = world.host(machine);
@@ -267,7 +270,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     cluster.sample();
     if (options.server?.quotaBackendBytes !== undefined) {
       const free = (): boolean =>
-        cluster.names.every((name) => cluster.server(name)?.metricSources().replica.machine.alarms.list.length === 0);
+        cluster.names.every((name) => cluster.server(name)?.metricSources().raftHost.machine.alarms.list.length === 0);
       verdicts["alarms clear by themselves"] = (await world.until(free, LIVENESS_MS))
         ? OK
         : violation(`an alarm is still raised ${LIVENESS_MS} ms after the faults ended`);
@@ -276,7 +279,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
     Object.assign(verdicts, await world.settle(checkStore(clients[0]!, world.clock, history, turn)));
     if (collector !== undefined) {
       const revisions = cluster.names.map(
-        (name) => cluster.server(name)?.metricSources().replica.machine.compactRevision ?? 0,
+        (name) => cluster.server(name)?.metricSources().raftHost.machine.compactRevision ?? 0,
       );
       const bounds = { compactedTo: Math.max(...revisions), limitMs: LIVENESS_MS };
       Object.assign(

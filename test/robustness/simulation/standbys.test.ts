@@ -286,7 +286,7 @@ describe("a replica that cannot serve sends etcd's clients to another one", () =
     // The leader stays until it has uploaded the seal.
     replicas.withoutTarget.add(leader);
     for (const host of THREE) void replicas.close(host);
-    await rig.until(() => memberOf(rig, leader)!.replica.machine.generation.isSealed, 5_000);
+    await rig.until(() => memberOf(rig, leader)!.raftHost.machine.generation.isSealed, 5_000);
     await expectRetries(rig, leader);
     expect(await call(rig, leader, "maintenance/snapshot", {})).toHaveProperty("result.blob");
   });
@@ -304,7 +304,7 @@ describe("a replica that cannot serve sends etcd's clients to another one", () =
     }
     replicas.kill("c");
     replicas.withoutTarget.delete("a");
-    await rig.until(() => memberOf(rig, "a")?.replica.rejection !== undefined, 20_000);
+    await rig.until(() => memberOf(rig, "a")?.raftHost.rejection !== undefined, 20_000);
     await expectRetries(rig, "a");
   });
 
@@ -315,7 +315,7 @@ describe("a replica that cannot serve sends etcd's clients to another one", () =
     const head = { method: "POST", path: "/v3/kv/put", headers: {} };
     const begun = await rig.world.settle(requestIn(rig.world, "curl", `http://${host}:7400`, head));
     rig.replicas.get(host).autopilot.handover({});
-    await rig.until(() => member.replica.machine.removedMembers.has(member.id), 2_000);
+    await rig.until(() => member.raftHost.machine.removedMembers.has(member.id), 2_000);
     // It must not hear that the others have persisted the removal, or it would stop.
     partition(rig, [host], FIVE);
     await expectRetries(rig, host);

@@ -54,7 +54,7 @@ class Mismatch extends ScriptedCluster {
   /** Changes the state of one member outside the log. Its keys stay the same. */
   diverge(name: string): Server {
     const server = this.cluster.server(name)!;
-    server.metricSources().replica.machine.clientSessions.register(1, 0, 77);
+    server.metricSources().raftHost.machine.clientSessions.register(1, 0, 77);
     return server;
   }
 

@@ -20,7 +20,12 @@ const DAY = 24 * HOUR;
 
 /** By default, each entry is a revision, and takes a minute. */
 const snapshot = (index: number, more: Partial<Backup> = {}): Backup => ({
-  ...{ generation: 1, isSealed: false, term: 1, index, revision: index, time: index * MINUTE },
+  generation: 1,
+  isSealed: false,
+  term: 1,
+  index,
+  revision: index,
+  time: index * MINUTE,
   ...more,
 });
 const log = (after: number, index: number, more: Partial<Backup> = {}, bytes = 100): Backup =>

@@ -7,7 +7,12 @@ import { nodeChecksum } from "../../../src/platform/node/checksum.ts";
 import { FROZEN } from "../../support/frozen.ts";
 
 const entry = (index: number, data = Uint8Array.of(index)) => ({
-  ...{ index: logIndex(index), term: term(2), revision: 3, time: 4, stateHash: "00112233445566ff", data },
+  index: logIndex(index),
+  term: term(2),
+  revision: 3,
+  time: 4,
+  stateHash: "00112233445566ff",
+  data,
 });
 const OBJECT = { verifiedFrom: "s", entries: [entry(6), entry(7)] };
 const POSITION = { generation: 1, isSealed: false, term: 2, index: 7, revision: 3, time: 5 };

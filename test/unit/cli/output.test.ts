@@ -472,18 +472,21 @@ describe("lease", () => {
 
 describe("doctor", () => {
   const slow = (member: string): HealthIssue => ({
-    ...{ id: "HighFsyncDurations", severity: "warning", member, on: member },
-    ...{ text: `log writes are slow at ${member}`, action: "Take a faster disk.", command: "ionice" },
+    id: "HighFsyncDurations",
+    severity: "warning",
+    member,
+    on: member,
+    text: `log writes are slow at ${member}`,
+    action: "Take a faster disk.",
+    command: "ionice",
   });
   const full: HealthIssue = {
-    ...{
-      id: "DatabaseQuotaLowSpace",
-      severity: "critical",
-      member: "n2",
-      text: "n2 is full",
-      action: "Compact.",
-      command: "compact",
-    },
+    id: "DatabaseQuotaLowSpace",
+    severity: "critical",
+    member: "n2",
+    text: "n2 is full",
+    action: "Compact.",
+    command: "compact",
   };
 
   test("members with the same health issue share the advice", () => {
@@ -502,8 +505,16 @@ describe("doctor", () => {
 
   test("top shows a dash, not 0, for what is not measured yet", () => {
     const now = {
-      ...{ isLeader: 1, revision: 7, memoryBytes: 50_000_000, dbSizeBytes: 20_000, openFds: 0, cpuMs: 0 },
-      ...{ time: 0, writeP99Us: 0, fsyncP99Us: 0, eventLoopDelayP99Us: 0 },
+      isLeader: 1,
+      revision: 7,
+      memoryBytes: 50_000_000,
+      dbSizeBytes: 20_000,
+      openFds: 0,
+      cpuMs: 0,
+      time: 0,
+      writeP99Us: 0,
+      fsyncP99Us: 0,
+      eventLoopDelayP99Us: 0,
     } as Stats;
     const cells = (samples: readonly Sample[]) =>
       formatTop([{ member: { name: "n1" }, now, samples } as MemberStats], [])

@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { endpointUrl } from "../../../src/client/addresses.ts";
-import { connect } from "../../../src/node/connect.ts";
-import { Node } from "../../../src/node/node.ts";
+import { connect } from "../../../src/embed/connect.ts";
+import { Node } from "../../../src/embed/node.ts";
 
 test.each([
   ["n1", "ws://n1:7400"],

@@ -174,7 +174,10 @@ describe("a missing client argument", () => {
     stm: quorate.stm,
     "ConfigWatcher.open": ConfigWatcher.open,
     observeElection: (...given) => observeElection(...(given as unknown as [never, never])).next(),
-    ...{ initializeOnce, withLeadership, putEphemeral, saveSnapshot },
+    initializeOnce,
+    withLeadership,
+    putEphemeral,
+    saveSnapshot,
   };
 
   test.each(Object.entries(calls))("is reported by %s", async (name, call) => {

@@ -55,7 +55,9 @@ describe("a ConfigWatcher", () => {
     expect(config.current).toBeUndefined();
     const { value: update } = await config.updates().next();
     expect(update).toMatchObject({
-      ...{ kind: "invalid", revision: 2, issues: [{ path: [{ key: "max" }] }] },
+      kind: "invalid",
+      revision: 2,
+      issues: [{ path: [{ key: "max" }] }],
       error: { code: "INVALID_VALUE", outcome: "rejected", details: { key: "limits", revision: 2 } },
     });
     if (update?.kind !== "invalid") return expect.fail("it was not reported");

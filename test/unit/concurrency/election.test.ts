@@ -74,7 +74,9 @@ describe("the election's keys and transactions are etcd's", () => {
       [`boss/${b.session.lease.toString(16)}`, "b", b.election.fencingToken],
     ]);
     expect(b.election.isLeader()).toEqual({
-      ...{ key: b.election.key, result: "equal", target: "create" },
+      key: b.election.key,
+      result: "equal",
+      target: "create",
       createRevision: b.election.fencingToken,
     });
   });
@@ -177,7 +179,9 @@ describe("an election", () => {
     await election.campaign("a");
     await client.delete(election.key);
     expect(await failure(election.proclaim("b"))).toMatchObject({
-      ...{ code: "ELECTION_NOT_LEADER", message: "election: not leader", outcome: "rejected" },
+      code: "ELECTION_NOT_LEADER",
+      message: "election: not leader",
+      outcome: "rejected",
     });
     expect(election.fencingToken).toBeUndefined();
     expect(() => election.isLeader()).toThrow("election: not leader");

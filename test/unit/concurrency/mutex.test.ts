@@ -11,8 +11,12 @@ import { failure, member, Stage } from "../../support/lock-member.ts";
 
 const prefix = encodeUtf8("jobs/");
 const getOwner = {
-  ...{ kind: "range", key: prefix, rangeEnd: prefixEnd(prefix), limit: 1 },
-  ...{ sortOrder: "ascend", sortTarget: "create" },
+  kind: "range",
+  key: prefix,
+  rangeEnd: prefixEnd(prefix),
+  limit: 1,
+  sortOrder: "ascend",
+  sortTarget: "create",
 } as const;
 
 /** Returns once `count` contenders are queued. */
@@ -81,7 +85,9 @@ describe("the lock's keys and transactions are etcd's", () => {
     const { kvs } = await client.get(mutex.key);
     expect(mutex.fencingToken).toBe(kvs[0]?.createRevision);
     expect(mutex.isOwner()).toEqual({
-      ...{ key: mutex.key, result: "equal", target: "create" },
+      key: mutex.key,
+      result: "equal",
+      target: "create",
       createRevision: kvs[0]?.createRevision,
     });
     expect(mutex.header?.revision).toBe(kvs[0]?.createRevision);

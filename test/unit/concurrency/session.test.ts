@@ -47,7 +47,8 @@ describe("a session", () => {
     await client.lease.revoke(session.lease);
     await new Promise((resolve) => session.signal.addEventListener("abort", resolve));
     expect(session.signal.reason).toMatchObject({
-      ...{ code: "SESSION_LOST", details: { leaseId: session.lease } },
+      code: "SESSION_LOST",
+      details: { leaseId: session.lease },
       cause: expect.objectContaining({ code: "LEASE_NOT_FOUND" }),
     });
   });

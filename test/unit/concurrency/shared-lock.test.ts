@@ -103,7 +103,8 @@ describe("a semaphore", () => {
     await using _ = await acquireSemaphore(client, "s", 2);
     for (const call of [tryAcquireSemaphore, acquireSemaphore]) {
       expect(await failure(call(client, "s", 3))).toMatchObject({
-        ...{ code: "INVALID_REQUEST", outcome: "rejected" },
+        code: "INVALID_REQUEST",
+        outcome: "rejected",
         message: expect.stringMatching(/holds "s" as a semaphore with 2 permits, .* a semaphore with 3 permits/),
       });
     }

@@ -54,7 +54,9 @@ describe("an stm commits with etcd's compares", () => {
     const options = { SerializableSnapshot: {}, Serializable: {} }[isolation as string] ?? { serializable: true };
     const later = { SerializableSnapshot: { revision: 3 }, Serializable: { revision: 3 } }[isolation as string] ?? {};
     const get = (key: string, more: object) => ({
-      ...{ kind: "txn", compare: [], failure: [] },
+      kind: "txn",
+      compare: [],
+      failure: [],
       success: [{ kind: "range", key: encodeUtf8(key), ...more }],
     });
     expect(reads).toEqual([get("a", options), get("b", { serializable: true, ...later })]);

@@ -10,9 +10,9 @@ import {
   retireData,
 } from "../../../src/lifecycle/directory.ts";
 import { foundCommand } from "../../../src/lifecycle/founder.ts";
-import { initialStateOf } from "../../../src/replica/bootstrap.ts";
-import { createFounder } from "../../../src/replica/founding.ts";
-import { createMember } from "../../../src/replica/opening.ts";
+import { initialStateOf } from "../../../src/raft-host/bootstrap.ts";
+import { createFounder } from "../../../src/raft-host/founding.ts";
+import { createMember } from "../../../src/raft-host/opening.ts";
 import { openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 

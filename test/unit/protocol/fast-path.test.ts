@@ -38,7 +38,12 @@ const lease = fc.oneof(fc.constant(NO_LEASE), fc.bigInt({ min: -(2n ** 63n), max
 const keyValue: fc.Arbitrary<KeyValue> = fc
   .tuple(bytes, counter, counter, counter, bytes, lease)
   .map(([key, create, mod, version, value, id]) => ({
-    ...{ key, createRevision: revision(create), modRevision: revision(mod), version, value, lease: id },
+    key,
+    createRevision: revision(create),
+    modRevision: revision(mod),
+    version,
+    value,
+    lease: id,
   }));
 const few = fc.array(keyValue, { maxLength: 4 });
 const many = fc.constantFrom(15, 16, 17).map((count) => Array<KeyValue>(count).fill(small(0, 1)));

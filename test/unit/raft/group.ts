@@ -111,7 +111,7 @@ export interface GroupOptions {
   readonly manual?: boolean;
   readonly trace?: boolean;
   /**
-   * As in src/replica/driver.ts: holds appends while a write is in flight, and commit updates until the next `push`.
+   * As in src/raft-host/driver.ts: holds appends while a write is in flight, and commit updates until the next `push`.
    */
   readonly holds?: boolean;
   /** Default: an oracle that checks all invariants on the whole group. */

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { connect } from "../../../src/node/connect.ts";
+import { connect } from "../../../src/embed/connect.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { nodeWorld } from "../../../src/platform/node/world.ts";

@@ -6,7 +6,7 @@
 import { spawn } from "node:child_process";
 import { createServer } from "node:http";
 import { expect, test } from "vitest";
-import type { Node } from "../../../src/node/node.ts";
+import type { Node } from "../../../src/embed/node.ts";
 import { BROWSER } from "../../support/browser.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { listen } from "../../support/listen.ts";

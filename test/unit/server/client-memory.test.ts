@@ -65,7 +65,10 @@ test("while evicted connections still hold the whole limit, a large connection m
 test("an evicted HTTP/2 connection starts no more requests", async () => {
   let begun = 0;
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
     onRequest({ account }) {
       begun += 1;
       account.evict();
@@ -86,7 +89,10 @@ test.runIf(isNode20)("after 4,096 dropped requests, only authenticated HTTP/1.1 
   watchPort();
   let begun = 0;
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
     budget: new MemoryBudget(1 << 30, () => true),
     onRequest({ request, account }) {
       begun += 1;
@@ -206,7 +212,10 @@ test("an unauthenticated frame with too many messages closes its connection", as
 test("too many pipelined requests close their connection and abort their handlers", async () => {
   let [begun, aborted] = [0, 0];
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
     onRequest(exchange) {
       begun += 1;
       exchange.onAbort = () => void (aborted += 1);
@@ -221,7 +230,10 @@ test("too many pipelined requests close their connection and abort their handler
 async function rawWebSocket(budget: MemoryBudget): Promise<[Connection, Socket]> {
   const accepted = deferred<Connection>();
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], budget },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    budget,
     onConnection: (connection) => accepted.resolve(connection),
   });
   onTestFinished(() => listener.close());
@@ -266,7 +278,11 @@ test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
   const budget = new MemoryBudget(1 << 30, () => true);
   const bytes = deferred<number>();
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], budget, onConnection() {} },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    budget,
+    onConnection() {},
     onRequest: () => bytes.resolve(budget.bytes),
   });
   onTestFinished(() => listener.close());
@@ -282,7 +298,10 @@ test("TLS clients connect while many handshakes are in progress", async () => {
   const folder = await CertificateFolder.make();
   onTestFinished(() => folder.remove());
   const listener = await secureNetwork(folder.member).listen({
-    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    url: "wss://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
   });
   onTestFinished(() => listener.close());
   const network = secureNetwork(folder.client);

@@ -33,7 +33,7 @@ class Rig {
       autoCompactionIntervalMs: 5 * MINUTE,
       clock,
       log: silent,
-      replica: {
+      raftHost: {
         get machine() {
           const at = revision(1 + Math.floor(grown(clock.now() / 1_000)));
           return { revision: at, compactRevision, metrics: { keys: rig.keys } };
@@ -217,7 +217,7 @@ describe("a cluster with auto-compaction", () => {
       await world.settle(cluster.server(cluster.leader!)!.handle(request, { timeoutMs: 5_000 }));
     };
     const compactRevisions = (): number[] =>
-      cluster.names.map((name) => cluster.server(name)!.metricSources().replica.machine.compactRevision);
+      cluster.names.map((name) => cluster.server(name)!.metricSources().raftHost.machine.compactRevision);
     for (let second = 0; second < 60; second++) {
       if (second === 25) {
         cluster.transferLeadership();
@@ -244,6 +244,6 @@ describe("a cluster with auto-compaction", () => {
       await world.settle(cluster.server("n1")!.handle(request, { timeoutMs: 5_000 }));
     }
     await world.runFor(5_000);
-    expect(cluster.server("n1")!.metricSources().replica.machine.compactRevision).toBe(-1);
+    expect(cluster.server("n1")!.metricSources().raftHost.machine.compactRevision).toBe(-1);
   });
 });

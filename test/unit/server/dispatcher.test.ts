@@ -4,7 +4,7 @@ import { EMPTY } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { Replica } from "../../../src/replica/replica.ts";
+import type { RaftHost } from "../../../src/raft-host/raft-host.ts";
 import type { Authorizer } from "../../../src/server/auth/authorizer.ts";
 import type { QuotaEnforcer } from "../../../src/server/background/quota.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
@@ -34,9 +34,17 @@ function dispatcherOf(): { readonly dispatcher: Dispatcher; readonly calls: Call
       throw new StoreError("EMPTY_KEY");
     },
   };
-  const replica = { machine: { users: { permissions: {} }, generation: FIRST_GENERATION } } as Replica;
+  const raftHost = { machine: { users: { permissions: {} }, generation: FIRST_GENERATION } } as RaftHost;
   return {
-    dispatcher: new Dispatcher(replica, OPEN, NO_QUOTA, {} as Responder, clock, 7_000, handlers as unknown as Handlers),
+    dispatcher: new Dispatcher(
+      raftHost,
+      OPEN,
+      NO_QUOTA,
+      {} as Responder,
+      clock,
+      7_000,
+      handlers as unknown as Handlers,
+    ),
     calls,
   };
 }

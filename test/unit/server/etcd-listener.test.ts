@@ -144,8 +144,16 @@ describe("incomplete messages", () => {
         const exchange: HttpExchange = {
           account,
           request: { version: "2", method: "POST", path, headers: {}, remote: "" },
-          ...{ onData() {}, onEnd() {}, onAbort() {}, onWritable() {} },
-          ...{ consumed() {}, write() {}, abort() {}, writable: true, bufferedBytes: 0, capacityBytes: 1 << 20 },
+          onData() {},
+          onEnd() {},
+          onAbort() {},
+          onWritable() {},
+          consumed() {},
+          write() {},
+          abort() {},
+          writable: true,
+          bufferedBytes: 0,
+          capacityBytes: 1 << 20,
           respond(code, headers) {
             status = headers["grpc-status"] ?? code;
           },

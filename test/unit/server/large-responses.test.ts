@@ -56,7 +56,8 @@ test("etcd's clients get the same error", async () => {
   using grpc = new GrpcClient(node.clientUrl!.replace("ws://", ""));
   const range = (more: object): Promise<unknown> =>
     grpc.call("/etcdserverpb.KV/Range", ["RangeRequest", "RangeResponse"], {
-      ...{ key: encodeUtf8("b/"), range_end: encodeUtf8("b0") },
+      key: encodeUtf8("b/"),
+      range_end: encodeUtf8("b0"),
       ...more,
     });
   await expect(range({})).rejects.toMatchObject({ code: 8, details: TOO_LARGE });

@@ -51,7 +51,7 @@ class Rig {
       random: { next: () => 0, bytes: (length) => new Uint8Array(length).fill(++drawn < 3 ? 0x80 : drawn) },
       electionTimeoutMs: ELECTION_MS,
       heartbeatIntervalMs: 100,
-      replica: {
+      raftHost: {
         get soft() {
           return rig.soft;
         },

@@ -61,7 +61,7 @@ test("permissions per role and roles per user are limited", async () => {
   const permissions = names.map((name) => ({ ...permission, key: bytes(name) }));
   machine.users.load({ kind: "role", role: { name: "r", permissions } });
   machine.users.load({ kind: "user", user: { name: "u", hash: "", roles: names, number: 2, passwordNumber: 2 } });
-  const handlers = userHandlers({ replica: { machine } } as UsersOptions);
+  const handlers = userHandlers({ raftHost: { machine } } as UsersOptions);
   await expect(
     handlers.roleGrantPermission?.({ kind: "roleGrantPermission", name: "r", permission }, {} as Call),
   ).rejects.toMatchObject({ code: "INVALID_REQUEST", message: expect.stringContaining("4096 permissions") });

@@ -11,8 +11,8 @@ import { op } from "../../../src/client/txn.ts";
 import { Election } from "../../../src/concurrency/election.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
-import { connect } from "../../../src/node/connect.ts";
-import type { Node } from "../../../src/node/node.ts";
+import { connect } from "../../../src/embed/connect.ts";
+import type { Node } from "../../../src/embed/node.ts";
 import type { WatchSender } from "../../../src/protocol/channel.ts";
 import { LockService } from "../../../src/server/services/locks.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
@@ -219,7 +219,9 @@ describe.each(TRANSPORTS)("the election service, %s", (transport) => {
     expect((await services(client).leader("e")).kv.text()).toBe("two");
     await next;
     expect(await failure(services(client).proclaim(leader, "late"))).toMatchObject({
-      ...{ code: "ELECTION_NOT_LEADER", message: "election: not leader", status: "UNKNOWN" },
+      code: "ELECTION_NOT_LEADER",
+      message: "election: not leader",
+      status: "UNKNOWN",
     });
     await services(client).resign(leader);
     expect((await services(client).leader("e")).kv.text()).toBe("two");

@@ -130,7 +130,7 @@ describe("a member beyond its quota", () => {
     await c.world.runFor(1_000);
     const { dbSizeInUse: full } = await c.status();
     // The compaction takes several iterations. A flush happens in between, and no entry follows.
-    await c.ask({ kind: "compact", revision: c.cluster.server("n1")!.metricSources().replica.machine.revision });
+    await c.ask({ kind: "compact", revision: c.cluster.server("n1")!.metricSources().raftHost.machine.revision });
     await c.world.runFor(1_000);
     expect((await c.status()).dbSizeInUse).toBeLessThan(full / 10);
   });
@@ -298,7 +298,7 @@ describe("QuotaEnforcer", () => {
       clock: world.clock,
       log: silent,
       quotaBackendBytes: 1_000,
-      replica: {
+      raftHost: {
         id: memberId(7),
         machine: member.machine,
         usedBytes: 1_000,

@@ -19,7 +19,9 @@ class Rig {
   held = 0;
   chunks = 0;
   readonly soft: { role: "follower"; term: Term; leader: MemberId | undefined } = {
-    ...{ role: "follower", term: term(1), leader: memberId(7n) },
+    role: "follower",
+    term: term(1),
+    leader: memberId(7n),
   };
   readonly sessions: SnapshotSessions;
 
@@ -28,7 +30,7 @@ class Rig {
       clock: this.clock,
       random: seededRandom(3),
       lifetimeMs: 120_000,
-      replica: {
+      raftHost: {
         soft: this.soft,
         peerClusterId: clusterId(5n),
         id: memberId(6n),

@@ -94,8 +94,11 @@ test("the web UI is one file that may run only its own script, and cannot be fra
   }
   expect(policy).toContain("require-trusted-types-for 'script'");
   expect(headers).toMatchObject({
-    ...{ "referrer-policy": "no-referrer", "cross-origin-opener-policy": "same-origin", "x-frame-options": "DENY" },
-    ...{ "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" },
+    "referrer-policy": "no-referrer",
+    "cross-origin-opener-policy": "same-origin",
+    "x-frame-options": "DENY",
+    "cross-origin-resource-policy": "same-origin",
+    "x-content-type-options": "nosniff",
   });
   // It loads nothing, so it contains no URLs.
   expect(gunzipSync(body).toString()).not.toMatch(/<(script|img|link|iframe)[^>]* (src|href)="(?!data:,")/);
@@ -110,7 +113,9 @@ test("callers that do not accept gzip get the web UI uncompressed", async () => 
     const { headers, body } = await ask(host, "/ui/", accepted === undefined ? {} : { "accept-encoding": accepted });
     const isSame = body.equals(gunzipSync(compressed));
     expect({ accepted, encoding: headers["content-encoding"], isSame }).toEqual({
-      ...{ accepted, encoding: undefined, isSame: true },
+      accepted,
+      encoding: undefined,
+      isSame: true,
     });
   }
 });

@@ -14,10 +14,10 @@ import { runInNewContext } from "node:vm";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { deferred } from "../../../src/base/deferred.ts";
-import { NodeMetrics } from "../../../src/node/metrics.ts";
+import { NodeMetrics } from "../../../src/embed/metrics.ts";
 import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
-import { checkPeerUrls } from "../../../src/replica/membership.ts";
+import { checkPeerUrls } from "../../../src/raft-host/membership.ts";
 import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
 import { HpackDecoder, HpackEncoder } from "../../../src/transport/http2/hpack.ts";
 import { MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
@@ -28,7 +28,11 @@ import { enableUsers } from "../../support/users.ts";
 
 async function listen(options: Partial<ListenOptions>): Promise<string> {
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, ...options },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
+    ...options,
   });
   onTestFinished(() => listener.close());
   return listener.url;

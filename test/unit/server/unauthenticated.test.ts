@@ -13,7 +13,7 @@ import { decodeError, encodeClientHello, encodeRequest } from "../../../src/prot
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
-import { Replica } from "../../../src/replica/replica.ts";
+import { RaftHost } from "../../../src/raft-host/raft-host.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
 import { Host } from "../../../src/testing/world.ts";
 import { FROM_CLIENT, FROM_SERVER, FrameWriter, RESPONSE_HEADER } from "../../../src/transport/client-wire.ts";
@@ -156,7 +156,9 @@ test("requests for /metrics that come close together share one response", async 
   const pages = vi.spyOn(server, "metricsText");
   const scrape = async (): Promise<number> => {
     const call = await requestIn(story.world, "scraper", server.clientUrl!, {
-      ...{ method: "GET", path: "/metrics", headers: {} },
+      method: "GET",
+      path: "/metrics",
+      headers: {},
     });
     call.end();
     return new Promise((resolve) => {
@@ -176,7 +178,10 @@ test("at most four TLS handshakes begin in one iteration of the event loop, and 
   const certificates = await CertificateFolder.make();
   onTestFinished(() => certificates.remove());
   const listener = await secureNetwork(certificates.member).listen({
-    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
+    url: "wss://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
   });
   onTestFinished(() => listener.close());
   const dial = async (): Promise<Socket> => {
@@ -276,7 +281,11 @@ test("an unauthenticated request does not keep its frame in memory", async () =>
 /** Connects to a new listener that passes its requests to `onRequest`. */
 async function httpSocket(onRequest: (exchange: HttpExchange) => void): Promise<Socket> {
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {}, onRequest },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
+    onRequest,
   });
   const socket = connect(Number(new URL(listener.url).port), "127.0.0.1").on("error", () => {});
   onTestFinished(() => {
@@ -344,7 +353,7 @@ test("requests whose bodies end together are admitted one by one", async () => {
   const node = await openNode({ maxClientMemoryBytes: 16 * (94 << 10) });
   await enableUsers(node.client());
   const leader = deferred<void>();
-  const reads = vi.spyOn(Replica.prototype, "linearizable").mockReturnValue(leader.promise);
+  const reads = vi.spyOn(RaftHost.prototype, "linearizable").mockReturnValue(leader.promise);
   onTestFinished(() => reads.mockRestore());
   const session = http2Session(node.clientUrl!);
   const calls = [0, 1, 2].map(() => session.request({ ":method": "POST", ":path": "/v3/kv/put" }));

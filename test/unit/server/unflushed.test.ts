@@ -90,7 +90,7 @@ describe("a compaction", () => {
     const revision = await rig.rounds(100, 200);
     const compaction = rig.handle({ kind: "compact", revision, physical: true }).catch((error: unknown) => error);
     expect(
-      await rig.world.until(() => rig.server.metricSources().replica.machine.compactRevision === revision, 60_000),
+      await rig.world.until(() => rig.server.metricSources().raftHost.machine.compactRevision === revision, 60_000),
     ).toBe(true);
     const closed = rig.server.close();
     expect(await rig.world.settle(compaction)).toMatchObject({ code: "STOPPED", outcome: "applied" });
@@ -127,7 +127,7 @@ describe("writes that come faster than they are flushed", () => {
     const loads = Array.from({ length: 200 }, (_, i) => load(`k${i}`));
     expect(await world.until(() => done > 2_000, 60_000)).toBe(true);
     const before = done;
-    void rig.handle(request(server.metricSources().replica.machine.revision)).then(() => {
+    void rig.handle(request(server.metricSources().raftHost.machine.revision)).then(() => {
       responded = true;
     });
     expect(await world.until(() => responded || done - before > 20_000, 60_000)).toBe(true);

@@ -111,7 +111,10 @@ const numbered = fc.record({
 const envelope: fc.Arbitrary<Envelope> = fc
   .tuple(
     fc.record({
-      ...{ proposer: member, incarnation: counter, ref: counter, command },
+      proposer: member,
+      incarnation: counter,
+      ref: counter,
+      command,
       user: fc.oneof(fc.constantFrom(0, 1), counter),
     }),
     fc.oneof(fc.constant({ clientId: 0, sequence: 0, lowestUnacknowledged: 0 }), numbered),
@@ -172,14 +175,18 @@ test("golden bytes of the commands", () => {
     leaseRevoke: { kind: "leaseRevoke", id: leaseId(5) },
     "leaseRevoke of an expiry": { kind: "leaseRevoke", id: leaseId(5), term: term(9) },
     "leaseRevoke of an empty lease only": { kind: "leaseRevoke", id: leaseId(5), ifEmpty: true },
-    ...{
-      leaseCheckpoint: { kind: "leaseCheckpoint", term: term(9), checkpoints: [{ id: leaseId(5), remainingTtl: 7 }] },
-    },
+
+    leaseCheckpoint: { kind: "leaseCheckpoint", term: term(9), checkpoints: [{ id: leaseId(5), remainingTtl: 7 }] },
     clientRegister: { kind: "clientRegister" },
     clientExpire: { kind: "clientExpire", term: term(9), clients: [{ id: 17, lastSequence: 5 }] },
     alarm: { kind: "alarm", action: "deactivate", member: memberId(0xb2n), alarm: "corrupt" },
     memberAdd: {
-      ...{ kind: "memberAdd", id: memberId(0xb2n), name: "n2", peerUrls: ["p", "ö"], clientUrls: [], isLearner: true },
+      kind: "memberAdd",
+      id: memberId(0xb2n),
+      name: "n2",
+      peerUrls: ["p", "ö"],
+      clientUrls: [],
+      isLearner: true,
     },
     "txn with a limit of keys": { kind: "txn", compare: [], success: [], failure: [], maxKeys: 100_000 },
     memberRemove: { kind: "memberRemove", id: memberId(0xb2n) },

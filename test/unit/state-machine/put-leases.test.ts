@@ -11,7 +11,10 @@ import { testSeed } from "../../support/seed.ts";
 import { bytes, del, Member, put, text } from "../../support/state.ts";
 
 const txn = (success: RequestOp[], failure: RequestOp[] = [], compare: Compare[] = []): TxnRequest => ({
-  ...{ kind: "txn", compare, success, failure },
+  kind: "txn",
+  compare,
+  success,
+  failure,
 });
 const exists = (key: string): Compare => ({ key: bytes(key), result: "greater", target: "version", version: 0 });
 const kvsOf = (member: Member) =>

@@ -39,7 +39,12 @@ describe("a snapshot file", () => {
     // The last chunk, which holds the total length of the others, and the digest.
     expect(hex.slice(-128, -64), FROZEN).toMatch(/^0000001c[0-9a-f]{8}010100000{16}[0-9a-f]{24}$/);
     await expect(inspectSnapshot(inPieces(file, [7]), checksum)).resolves.toMatchObject({
-      ...{ revision: 1, compactRevision: -1, index: 1, term: 1, serverVersion: "0.0.1", bytes: file.length },
+      revision: 1,
+      compactRevision: -1,
+      index: 1,
+      term: 1,
+      serverVersion: "0.0.1",
+      bytes: file.length,
       records: 2,
     });
   });

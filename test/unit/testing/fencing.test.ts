@@ -15,11 +15,18 @@ const tenure = (
   until: number,
   more: Partial<Tenure> = {},
 ): Tenure => ({
-  ...{ holder, fencingToken, from, until, deadline: Infinity, lost: false },
+  holder,
+  fencingToken,
+  from,
+  until,
+  deadline: Infinity,
+  lost: false,
   ...more,
 });
 const fencedWrite = (id: string, fencingToken: number, outcome: FencedWrite["outcome"] = "committed"): FencedWrite => ({
-  ...{ id, fencingToken, outcome },
+  id,
+  fencingToken,
+  outcome,
   holder: "a",
 });
 

@@ -18,8 +18,12 @@ import { enableUsers, PASSWORD } from "../../support/users.ts";
 
 async function listen(options: Partial<ListenOptions> = {}): Promise<string> {
   const listener = await new WebSocketNetwork().listen({
-    ...{ url: "ws://127.0.0.1:0", maxFrameBytes: 100, allowedOrigins: [], onConnection() {} },
-    ...{ budget: new MemoryBudget(1 << 30, () => true), ...options },
+    url: "ws://127.0.0.1:0",
+    maxFrameBytes: 100,
+    allowedOrigins: [],
+    onConnection() {},
+    budget: new MemoryBudget(1 << 30, () => true),
+    ...options,
   });
   onTestFinished(() => listener.close());
   return listener.url;

@@ -24,7 +24,9 @@ async function relay(world: SimulatedWorld, url: string, target: string, change 
   const { network } = world.host("relay").boot();
   const seen = { connections: 0, wasAdmitted: false };
   const listening = network.listen({
-    ...{ ...LIMITS, url, allowedOrigins: [] },
+    ...LIMITS,
+    url,
+    allowedOrigins: [],
     onConnection: (caller) => {
       seen.connections += 1;
       const dialled = network.dial(target, LIMITS).then((callee) => {
@@ -79,9 +81,19 @@ async function waitingReplica(advertiseUrl?: string) {
 function meshOf(world: SimulatedWorld, name: string, id: number): PeerMesh {
   const ignore = (): void => {};
   return new PeerMesh({
-    ...{ ...world.host(name).boot(), ...LIMITS, secret, listenUrl: `ws://${name}:7401`, allowedOrigins: [] },
-    ...{ hello: () => new Uint8Array(0), onHello: async () => {}, onQuery: ignore, onStream: ignore },
-    ...{ onMessage: ignore, onUp: ignore, onDown: ignore, onRoundTrip: ignore },
+    ...world.host(name).boot(),
+    ...LIMITS,
+    secret,
+    listenUrl: `ws://${name}:7401`,
+    allowedOrigins: [],
+    hello: () => new Uint8Array(0),
+    onHello: async () => {},
+    onQuery: ignore,
+    onStream: ignore,
+    onMessage: ignore,
+    onUp: ignore,
+    onDown: ignore,
+    onRoundTrip: ignore,
     self: { id: memberId(id), clusterId: clusterId(1), incarnation: 1 },
   });
 }

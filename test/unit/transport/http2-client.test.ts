@@ -90,7 +90,10 @@ test("reports an invalid client certificate, whether a member rejects the call o
   });
 
   const member = await secureNetwork(certs.member).listen({
-    ...{ url: "wss://127.0.0.1:0", maxFrameBytes: 1_000, allowedOrigins: [], onConnection() {} },
+    url: "wss://127.0.0.1:0",
+    maxFrameBytes: 1_000,
+    allowedOrigins: [],
+    onConnection() {},
   });
   onTestFinished(() => member.close());
   const memberUrl = member.url.replace("wss:", "https:");

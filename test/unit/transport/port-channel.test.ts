@@ -1,7 +1,7 @@
 /** Channels over a message port, to a real member. The test decides when the requests cross the port. */
 import { expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { openMember } from "../../../src/node/member.ts";
+import { openMember } from "../../../src/embed/member.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { PortChannels, PortListener, type ToListener } from "../../../src/transport/port-channel.ts";
 import { failure } from "../../support/failure.ts";

@@ -116,9 +116,16 @@ export class PermissionsWorkload extends Workload {
     const added = await this.call(() => root.request({ kind: "roleAdd", name: role }, { timeoutMs: TIMEOUT_MS }));
     if (!("value" in added)) return;
     const granted: Mutable<GrantedPermission> = {
-      ...{ user, area, reads: type !== "write", writes: type !== "read" },
-      ...{ after: added.value.header.revision, possibleFrom: clock.now() },
-      ...{ certainFrom: Infinity, certainUntil: Infinity, possibleUntil: Infinity, upTo: Infinity },
+      user,
+      area,
+      reads: type !== "write",
+      writes: type !== "read",
+      after: added.value.header.revision,
+      possibleFrom: clock.now(),
+      certainFrom: Infinity,
+      certainUntil: Infinity,
+      possibleUntil: Infinity,
+      upTo: Infinity,
     };
     this.#rights.push(granted);
     const key = encodeUtf8(`${PREFIX}${area}/`);
@@ -162,7 +169,10 @@ export class PermissionsWorkload extends Workload {
       const answer = await this.call(() => client.request(request, { timeoutMs: TIMEOUT_MS }));
       const isDenied = "error" in answer && answer.error?.code === "PERMISSION_DENIED";
       this.#calls.push({
-        ...{ user: name, needs: needsOf(request), invoked, returned: clock.now() },
+        user: name,
+        needs: needsOf(request),
+        invoked,
+        returned: clock.now(),
         end: "value" in answer ? "ok" : isDenied ? "denied" : "failed",
         isSerializable: request.kind === "range" && request.serializable === true,
       });

@@ -94,7 +94,10 @@ export class WatchWorkload {
   /** Everything that the readers saw, for `checkWatches()`. */
   records(): readonly WatchedRecord[] {
     return this.#readers.map(({ kind: { name, key, end, options }, segments }) => ({
-      ...{ name, key, end, prevKv: options.prevKv === true },
+      name,
+      key,
+      end,
+      prevKv: options.prevKv === true,
       segments: [...segments],
     }));
   }
@@ -151,7 +154,10 @@ export class WatchWorkload {
       segment.batches.push({
         revision,
         events: events.map(({ type, kv, prevKv }) => ({
-          ...{ revision: kv.modRevision, type, key: kv.keyText(), value: fromValue(kv.value) },
+          revision: kv.modRevision,
+          type,
+          key: kv.keyText(),
+          value: fromValue(kv.value),
           ...(prevKv === undefined ? {} : { previous: fromValue(prevKv.value) }),
         })),
       });

@@ -84,8 +84,13 @@ export class Applications {
       }
     };
     this.kv = new KvWorkload({
-      ...{ clock, random, history, calls: Array.from({ length: CLIENTS }, () => call), valueBytes: 2_048 },
-      ...{ keys: randomInt(random, 1, 6), thinkMs: randomInt(random, 40, 300) },
+      clock,
+      random,
+      history,
+      calls: Array.from({ length: CLIENTS }, () => call),
+      valueBytes: 2_048,
+      keys: randomInt(random, 1, 6),
+      thinkMs: randomInt(random, 40, 300),
     });
   }
 

@@ -205,7 +205,7 @@ export class Fleet implements FaultControls {
         replica.autopilot.onChange(() => this.observe());
         void replica.autopilot.stopped.then((error) => {
           if (pod.process !== process) return;
-          pod.isSealed = process.member?.replica.machine.generation.isSealed === true && error === undefined;
+          pod.isSealed = process.member?.raftHost.machine.generation.isSealed === true && error === undefined;
           if (error === undefined) return;
           if (error.code === "BACKUP_INCOMPLETE" && this.#couldNotSeal(process)) {
             this.#explained.push(`${host}: ${error.code} ${error.message}`);
@@ -399,7 +399,7 @@ export class Fleet implements FaultControls {
       pod.process!.member = member;
       if (member.clusterId === NO_CLUSTER) continue;
       this.clusters.add(member.clusterId);
-      const { conf, machine } = member.replica;
+      const { conf, machine } = member.raftHost;
       pod.conf = conf;
       const { generation } = machine;
       this.#recordGeneration(generation, member.peerClusterId);
@@ -430,7 +430,7 @@ export class Fleet implements FaultControls {
     for (const [host, { autopilot }] of this.replicas.running) {
       if (autopilot.member === undefined || autopilot.member.clusterId === NO_CLUSTER) continue;
       const { applied, stateHash } = autopilot.member.status();
-      const { number } = autopilot.member.replica.machine.generation;
+      const { number } = autopilot.member.raftHost.machine.generation;
       if (!this.hashes.has(number)) this.hashes.set(number, new HashAgreement());
       this.hashes.get(number)!.add({ member: host, time: this.world.clock.now(), applied, stateHash });
     }

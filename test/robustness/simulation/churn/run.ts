@@ -90,19 +90,28 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     };
   });
   const fleet: Fleet = new Fleet(world, {
-    ...{ bootstrap, hasBackup, voters, note, founders: voters + draw(undefined, 0, 0, 1, 2) },
-    ...{ swapAfterMs: draw(undefined, 2_000, 5_000, 30_000), stabilizationMs: draw(undefined, 0, 1_000, 10_000) },
+    bootstrap,
+    hasBackup,
+    voters,
+    note,
+    founders: voters + draw(undefined, 0, 0, 1, 2),
+    swapAfterMs: draw(undefined, 2_000, 5_000, 30_000),
+    stabilizationMs: draw(undefined, 0, 1_000, 10_000),
     // The default outlasts the grace period, so the platform kills a voter that is still waiting.
     closeTimeoutMs: seed % 2 === 0 ? 3_000 : undefined,
     server: { trailingEntries, trailingBytes: trailingEntries * 200, flushIntervalMs: randomInt(shape, 50, 2_000) },
-    ...{ standbys: draw(options.standbys, 0, 1, 2, 2), zones: draw(undefined, 0, 2, 3) },
+    standbys: draw(options.standbys, 0, 1, 2, 2),
+    zones: draw(undefined, 0, 2, 3),
     log: (host) => logInto(events, (message, detail) => note(message, host, detail)),
     launch: (host, replica) => applications.launch(host, replica),
     onClockRate: (host, rate) => applications.onClockRate(host, rate),
   });
   const churn = new Churn(fleet, severity);
   const nemesis = new Nemesis({
-    ...{ clock, random: world.random("nemesis"), controls: fleet, custom: churn.faults },
+    clock,
+    random: world.random("nemesis"),
+    controls: fleet,
+    custom: churn.faults,
     kinds: options.faults ?? drawFaults(fleet, severity, world.random("kinds")),
     onFault: (fault) => history.fault(clock.now(), fault),
   });
@@ -197,7 +206,12 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     verdicts["close ends in time"] = unless(fleet.overdue);
   }
   const report: SimReport = {
-    ...{ seed, nodes: voters, workload, verdicts, history, trace: undefined },
+    seed,
+    nodes: voters,
+    workload,
+    verdicts,
+    history,
+    trace: undefined,
     ok: Object.values(verdicts).every(({ verdict }) => verdict === "ok"),
     operations: applications.kv.counts,
     errors: Object.fromEntries(applications.kv.errors),
@@ -205,7 +219,9 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     faults: Object.fromEntries(nemesis.kinds.map((kind) => [kind, nemesis.counts.get(kind) ?? 0])),
     rareEvents: events,
     hashComparisons: hashes.reduce((sum, { compared }) => sum + compared, 0),
-    ...{ virtualMs: clock.now(), events: clock.events, traceHash: world.trace.hash },
+    virtualMs: clock.now(),
+    events: clock.events,
+    traceHash: world.trace.hash,
   };
   for (const host of fleet.names) fleet.kill(host, "process");
   return report;

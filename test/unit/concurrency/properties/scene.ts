@@ -104,7 +104,10 @@ export class Scene {
     const clientClock = new CountingClock(clock);
     const client = await Client.open({
       SnapshotStream,
-      ...{ clock: clientClock, random, holder: name, preferLeader },
+      clock: clientClock,
+      random,
+      holder: name,
+      preferLeader,
       endpoints: this.cluster.names.map(SimulatedCluster.clientUrl),
       dial: async (endpoint, timeoutMs, signal) => {
         const connection = await network.dial(endpoint, { maxFrameBytes: MAX_FRAME_BYTES, timeoutMs });

@@ -1,0 +1,235 @@
+import { restorable } from "../backup/chain.ts";
+import { nameOf } from "../backup/names.ts";
+import { deferred } from "../base/deferred.ts";
+import { badConfig } from "../base/errors.ts";
+import type { MemberId } from "../base/ids.ts";
+import { printable } from "../base/printable.ts";
+import { check, count, firstArgument, flag, func, object, type Schema, text } from "../base/validate.ts";
+import type { Client } from "../client/client.ts";
+import { SNAPSHOT } from "../client/client.ts";
+import type { SnapshotOptions } from "../client/snapshot.ts";
+import { writeFileAtomically } from "../platform/node/files.ts";
+import type { World } from "../platform/world.ts";
+import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
+import type { SnapshotSummary } from "../storage/snapshot-file.ts";
+import { Node } from "./node.ts";
+import type { OpenSnapshot } from "./open-snapshot.ts";
+
+export type { SnapshotSummary } from "../storage/snapshot-file.ts";
+
+const storage = () => import("./snapshot-storage.ts");
+
+/** Options of `saveSnapshot()`. */
+export interface SaveOptions extends SnapshotOptions {
+  /** Called periodically with the bytes written so far, and the estimated total. */
+  readonly onProgress?: ((bytes: number, estimatedBytes: number) => void) | undefined;
+}
+
+const SAVE_OPTIONS: Schema<SaveOptions> = object({ ...SNAPSHOT, onProgress: func() });
+const RESTORE_OPTIONS: Schema<RestoreSnapshotOptions> = object(
+  {
+    file: text,
+    dir: text,
+    name: text,
+    peers: STATIC_MEMBERS,
+    clusterToken: text,
+    bumpRevision: count,
+    markCompacted: flag,
+    withoutUsers: flag,
+  },
+  "file",
+  "dir",
+);
+
+/**
+ * Backs up a member's whole state to `file`. It writes `<file>.part`, reads that file back and verifies it, and only
+ * then renames it. After an error, `file` is unchanged.
+ *
+ * Throws the errors of `client.snapshot()`, `DISK_FAILED`, `DISK_FULL`, and `SNAPSHOT_CORRUPT` if the bytes read back
+ * differ from the bytes written.
+ *
+ * @example
+ * const { revision } = await saveSnapshot(client, "backup.snap");
+ */
+export async function saveSnapshot(client: Client, file: string, options: SaveOptions = {}): Promise<SnapshotSummary> {
+  check(firstArgument<Client>("a client", "snapshot"), client, "client");
+  check(text, file, "file");
+  check(SAVE_OPTIONS, options);
+  const { onProgress, ...taking } = options;
+  await using stream = client.snapshot(taking);
+  const { estimatedBytes } = await stream.opened();
+  const summary = deferred<SnapshotSummary>();
+  let written = 0;
+  const counted = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
+    for await (const bytes of stream) {
+      yield bytes;
+      written += bytes.length;
+      onProgress?.(written, Math.max(written, estimatedBytes));
+    }
+  };
+  await writeFileAtomically(file, counted(), async (part) => {
+    summary.resolve(await snapshotStatus(part));
+  });
+  return summary.promise;
+}
+
+/**
+ * Backs up a stopped member from its data directory, for disaster recovery after a cluster has lost its quorum. Throws
+ * the errors of `saveSnapshot` and `Node.open`, and `BAD_CONFIG` if the directory has no member's data.
+ */
+export async function saveStoppedSnapshot(dir: string, file: string, options: SaveOptions = {}): Promise<void> {
+  const { nodeWorld, probeDataDir } = await storage();
+  const world = nodeWorld({ dir });
+  if ((await probeDataDir(world.disk)) === "empty") {
+    throw badConfig(`there is no member in ${dir}`);
+  }
+  // This node has no address, so it cannot reach other members. In a multi-member cluster, it commits nothing.
+  await using node = await Node.open({ dir, name: await nameIn(world) });
+  await saveSnapshot(node.client(), file, options);
+}
+
+/** Reads the member's stored name. Without it, `Node.open` would rename the member. */
+async function nameIn({ disk, checksum }: World): Promise<string | undefined> {
+  const { openDataDir, memberKey, decodeMember } = await storage();
+  const { identity, state, close } = await openDataDir(disk, { checksum });
+  try {
+    const key = memberKey(identity.memberId);
+    const found = state.read(key);
+    const record = found === undefined ? undefined : decodeMember(key, found);
+    return record?.kind === "member" && record.member.name !== "" ? record.member.name : undefined;
+  } finally {
+    await close();
+  }
+}
+
+/** An automatic backup: a snapshot, or the state at the end of a log object. */
+export interface BackupInfo {
+  /** Pass it to `snapshotStatus` or `restoreSnapshot` as the file. */
+  readonly url: string;
+  /** When it was taken, as Unix time in milliseconds. */
+  readonly time: number;
+  /** The generation of the cluster. */
+  readonly generation: number;
+  /** The store's revision. */
+  readonly revision: number;
+  /** Whether it was taken at a clean stop of all replicas, and so has all writes of its generation. */
+  readonly isSealed: boolean;
+}
+
+/**
+ * Lists the automatic backups at a `backup.url`, newest first. It leaves out log objects that come after a gap, and
+ * verifies nothing. Throws `BAD_CONFIG`, and `UNAVAILABLE` if the target fails.
+ */
+export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
+  check(text, url, "url");
+  const { catalogAt } = await storage();
+  return restorable(await (await catalogAt(url)).objects()).map((backup) => {
+    const { time, generation, revision, isSealed } = backup;
+    return { url: url.replace(/\/*(?=\?|$)/, `/${nameOf(backup)}`), time, generation, revision, isSealed };
+  });
+}
+
+/**
+ * Reads a whole snapshot file, verifies it, and returns a summary of its contents. `file` may also be a URL from
+ * `listBackups`, or a `backup.url` for its newest backup. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DISK_FAILED`, and
+ * the errors of `listBackups`.
+ */
+export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
+  check(text, file, "file");
+  const { openSnapshot, statusOf } = await storage();
+  await using snapshot = await openSnapshot(file);
+  return await statusOf(snapshot);
+}
+
+/** Options of `restoreSnapshot()`. */
+export interface RestoreSnapshotOptions {
+  /** The snapshot file, or a URL as for `snapshotStatus`. */
+  readonly file: string;
+  /** The data directory to create. It must be absent or empty. */
+  readonly dir: string;
+  /** The name of the new member. Default "default". */
+  readonly name?: string | undefined;
+  /** All members of the new cluster. Restore a directory for each of them. Default: a single-member cluster. */
+  readonly peers?: readonly StaticMember[] | undefined;
+  /**
+   * The cluster token, which distinguishes the new cluster from the old one. Required with `peers`. Pass the same one
+   * to `Node.open()`.
+   */
+  readonly clusterToken?: string | undefined;
+  /**
+   * Added to the snapshot's revision, so that existing clients notice the restore, and fencing tokens do not go back.
+   * With 0, the revision and the history are kept. By default, the new revision is the time since 2026, in units of 10 µs.
+   *
+   * With `peers`, all members need the same number, so the default is 1,000,000,000. A second restore would then repeat
+   * the fencing tokens of the first: pass `(Date.now() - Date.UTC(2026, 0)) * 100 - revision`, computed once
+   * for all members.
+   */
+  readonly bumpRevision?: number | undefined;
+  /**
+   * Whether all older revisions are marked as compacted. You can omit this: it must be true if `bumpRevision` is above
+   * 0, and false otherwise.
+   */
+  readonly markCompacted?: boolean | undefined;
+  /** Omits users and roles, so that every client has full access. Use it if the password of `root` is lost. */
+  readonly withoutUsers?: boolean | undefined;
+}
+
+/** The result of `restoreSnapshot()`. */
+export interface RestoredMember {
+  readonly memberId: MemberId;
+  /** The first revision of the new cluster. */
+  readonly revision: number;
+  /** A summary of the snapshot file. */
+  readonly snapshot: SnapshotSummary;
+}
+
+/**
+ * Restores a backup: creates the data directory of a new member from a snapshot. For a multi-member cluster, call it
+ * for each member with the same file and options. Then open the members as usual. If the process crashes midway, the
+ * directory is either empty or complete.
+ *
+ * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE`, `BAD_CONFIG`, `DISK_FAILED`.
+ * After an error, nothing has changed.
+ *
+ * @example
+ * for (const { name } of peers) {
+ *   await restoreSnapshot({ file: "backup.snap", dir: `data/${name}`, name, peers, clusterToken: "second" });
+ * }
+ */
+export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<RestoredMember> {
+  check(RESTORE_OPTIONS, options, "", "BAD_CONFIG");
+  if (options.peers !== undefined && options.clusterToken === undefined) {
+    throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
+  }
+  await requireNewDir(options.dir);
+  const { openSnapshot } = await storage();
+  await using snapshot = await openSnapshot(options.file);
+  return await restoreFrom(snapshot, options);
+}
+
+/** `restoreSnapshot`, with options that are valid. */
+export async function restoreFrom(
+  { read, knownRevision }: OpenSnapshot,
+  options: Omit<RestoreSnapshotOptions, "file">,
+): Promise<RestoredMember> {
+  const { dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
+  const { nodeWorld, restoreDataDir } = await storage();
+  const world = nodeWorld({ dir });
+  const restored = await restoreDataDir(world, read, {
+    knownRevision,
+    wallNow: peers === undefined ? world.clock.wallNow() : undefined,
+    name,
+    bootstrap:
+      peers === undefined ? { kind: "alone" } : { kind: "static", clusterToken: clusterToken!, members: peers },
+    bumpRevision,
+    markCompacted,
+    withoutUsers,
+  });
+  return printable({ ...restored, snapshot: printable(restored.snapshot) });
+}
+
+/** Throws if `restoreSnapshot` would reject this directory. Check all directories before restoring the first. */
+export async function requireNewDir(dir: string): Promise<void> {
+  const { nodeWorld, requireEmpty } = await storage();
+  return requireEmpty(nodeWorld({ dir }));
+}
