@@ -333,8 +333,9 @@ export class Backups implements RaftHostObserver {
       this.#shipped = undefined;
       return;
     }
-    const isAtHand = ({ generation, log }: Backup): boolean =>
-      generation === tail.generation && tail.reaches(log!.after);
+    // As a follower, this member may have applied the entries much later. Its times must not replace their leader's.
+    const isAtHand = ({ generation, term, log }: Backup): boolean =>
+      generation === tail.generation && term === raftHost.soft.term && tail.reaches(log!.after);
     const merged = this.#seal === "none" && this.#chain.at(-1) === from ? mergeable(this.#chain, isAtHand) : [];
     const after = Math.min(this.#shippedIndex, ...merged.map(({ log }) => log!.after));
     const entries = tail.entriesAfter(after, OBJECT_BYTES);

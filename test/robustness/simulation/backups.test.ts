@@ -7,7 +7,7 @@ import { deferred } from "../../../src/base/deferred.ts";
 import { describeBackups } from "../../../src/health/backup.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
-import { type Rig, started, THREE } from "../../support/replica-scenario.ts";
+import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
 const CHECK_MS = 60_000;
 const NO_HISTORY = { keepLast: 1, keepHourly: 0, keepDaily: 0 };
@@ -129,6 +129,28 @@ test("a quiet cluster merges its log objects, and a reader that they overtake re
   const indexes = await world.settle(reading);
   expect(indexes).toEqual(indexes.map((_, at) => state!.index - indexes.length + 1 + at));
   expect(indexes.length).toBeGreaterThanOrEqual(5);
+});
+
+test("a leader that has applied entries late does not replace their times by a merge", async () => {
+  const rig = await started(8, THREE, withBackup({ intervalMs: 100 }));
+  const { world, replicas } = rig;
+  await world.runFor(2_000);
+  const leader = replicas.leader!;
+  const [late, other] = followersOf(rig) as [string, string];
+  const heal = partition(rig, [late], [leader, other]);
+  const { revision } = (await rig.put(leader, "2")).header;
+  await world.runFor(200);
+  const time = world.clock.wallNow();
+  await world.runFor(200);
+  heal();
+  await world.runFor(5_000);
+  const { id } = rig.stateOf(late);
+  replicas.get(leader).autopilot.member!.raftHost.transferLeader(id);
+  await rig.until(() => replicas.leader === late, 2_000);
+  for (let i = 0; i < 45; i++) await backedUp(rig, `${i}`);
+  expect(backupsOf(rig).length).toBeLessThan(30);
+  const catalog = new Catalog(world.host("reader").boot(), world.backupTarget.through(world.clock));
+  expect(await world.settle(catalog.positionAt({ time }))).toMatchObject({ revision });
 });
 
 describe.each(["missing", "corrupt"])("with an object of the chain that is %s,", (how) => {
