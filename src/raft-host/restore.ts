@@ -106,7 +106,9 @@ export async function restoreDataDir(
   const snapshot = await inspectSnapshot(source(), checksum);
   const { wallNow } = options;
   const known = Math.max(snapshot.revision, options.knownRevision ?? 0);
-  const byDefault = wallNow === undefined ? known + BUMP_REVISION : revisionAbove(known, wallNow);
+  // Members that are restored one by one must agree, although the old cluster may still upload. So the bump is a multiple.
+  const bumps = 1 + Math.round((known - snapshot.revision) / BUMP_REVISION);
+  const byDefault = wallNow === undefined ? snapshot.revision + bumps * BUMP_REVISION : revisionAbove(known, wallNow);
   const revision = options.bumpRevision === undefined ? byDefault : snapshot.revision + bumpRevision;
   const data = [snapshot.hash, revision, options.withoutUsers === true].join();
   const clusterId = restoredClusterId(world, initial.clusterId, data);

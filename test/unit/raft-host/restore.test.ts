@@ -42,9 +42,10 @@ const source = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
   for (let at = 0; at < file.length; at += 200_000) yield file.subarray(at, at + 200_000);
 };
 
-const restore = (disk: Disk, withoutUsers?: boolean) =>
+const restore = (disk: Disk, withoutUsers?: boolean, knownRevision?: number) =>
   restoreDataDir({ disk, checksum, hmac, random: seededRandom(9) }, source, {
     withoutUsers,
+    knownRevision,
     name: "n1",
     bootstrap: {
       kind: "static",
@@ -102,6 +103,13 @@ test("a restored state has bumped and compacted revisions, full lease TTLs and t
       .map(({ name }) => name)
       .sort(),
   ).toEqual(["n1", "n2"]);
+});
+
+test.each([20, 5e13])("members restored one by one agree, while the old cluster goes on after %d", async (known) => {
+  const first = await restore(newDisk(seed), false, known);
+  const second = await restore(newDisk(seed), false, known + 1_000);
+  expect(second.revision).toBe(first.revision);
+  expect(first.revision).toBeGreaterThan(known + 500_000_000);
 });
 
 test("a restored cluster has its users, and still requires authentication", () => {
