@@ -15,20 +15,17 @@ import type { RaftHostWorld } from "../raft-host/options.ts";
 import { type Founder, foundCommand, type OwnData, sealedPosition } from "./founder.ts";
 import { describe, type Founding, recoveryOf } from "./generations.ts";
 import type { RecoveryRequest, RecoveryResponse } from "./links.ts";
-import { HAS_QUORUM, NEW_LEADER, refusal, remainsOf, remainsOfLeader } from "./recovery.ts";
-import { LEADER_WAIT_MS } from "./request-rules.ts";
+import { HAS_QUORUM, NEW_LEADER, refusal, remainsOf, remainsOfLeader, stillUploads } from "./recovery.ts";
 import { isLeader, type Search } from "./search.ts";
 import type { Situation } from "./situation.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery } from "./status.ts";
-import { hasArrivedWithin, watchMs } from "./uploads.ts";
+import { watchMs } from "./uploads.ts";
 
 /** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
 const LOCK_DELAY_MS = 15_000;
 /** `recover` waits this long for a reason against it to go away. A leader and its links outlive a quorum by seconds. */
 const RECOVER_WAIT_MS = 5_000;
 const RETRY_MS = 250;
-/** An upload that was in flight when a leader died may be seen this much later. */
-const LATE_UPLOAD_MS = 2_000;
 /** Before it goes back, a leader waits this long until the target has its writes. */
 const CATCH_UP_MS = 30_000;
 
@@ -223,9 +220,7 @@ async function requireSilence(replica: RecoveringReplica, contents: Contents, ha
     if (!isInDoubt()) return;
     if (await replica.isLeaderAlive(generation)) throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
   }
-  if (hasArrivedWithin(founder.uploads, LEADER_WAIT_MS - LATE_UPLOAD_MS, clock.now())) {
-    throw refusal("it still uploads backups");
-  }
+  if (stillUploads(founder.uploads, clock.now())) throw refusal("it still uploads backups");
 }
 
 /**

@@ -6,13 +6,17 @@ import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
 import { badConfig, type StoreError } from "../base/errors.ts";
 import { type Remains, type Source, supersedes } from "./generations.ts";
 import { objectionOfTarget } from "./reasons.ts";
+import { LEADER_WAIT_MS } from "./request-rules.ts";
 import { isLeader, type Search } from "./search.ts";
 import { ownReport, quorumLoss, type Situation } from "./situation.ts";
 import { objectionTo } from "./startup.ts";
 import { isResting } from "./state.ts";
+import { hasArrivedWithin, type Uploads } from "./uploads.ts";
 
 export const HAS_QUORUM = "the cluster has a quorum";
 export const NEW_LEADER = "the leader has changed: try again";
+/** An upload that was in flight when a leader died may be seen this much later. */
+const LATE_UPLOAD_MS = 2_000;
 
 export function refusal(why: string): StoreError {
   return badConfig(`cannot recover the cluster: ${why}`);
@@ -87,6 +91,11 @@ export function objectionToRecovery(situation: Situation): string | undefined {
   if (successor !== undefined) return `generation ${successor.generation} exists already`;
   const serves = (view: ClusterView): boolean => view.leader !== undefined || quorumLoss(view, situation) === undefined;
   return !isOver && views.some(serves) ? HAS_QUORUM : undefined;
+}
+
+/** Whether an upload has arrived while the leader had its time to answer a request, or later. */
+export function stillUploads(uploads: Uploads | undefined, now: number): boolean {
+  return hasArrivedWithin(uploads, LEADER_WAIT_MS - LATE_UPLOAD_MS, now);
 }
 
 /** This replica's own data, once its cluster has stopped. */

@@ -8,7 +8,7 @@ import { isJoint } from "../raft/membership.ts";
 import { fitsOrigin } from "../raft-host/founding.ts";
 import { isRemovalDurable } from "../raft-host/removal.ts";
 import { type Founding, hasLaterBackup, type Knowledge, successorOf } from "./generations.ts";
-import { NEW_LEADER, objectionToRecovery, ownSource } from "./recovery.ts";
+import { NEW_LEADER, objectionToRecovery, ownSource, stillUploads } from "./recovery.ts";
 import { isLeader, type Search, startupOf, turnsOver } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
 import { mayRestartInPlace, type RunningMember, type Situation } from "./situation.ts";
@@ -150,14 +150,16 @@ function mayClaim({ config, exit, reports, target, claimFailure }: Situation): b
 
 /** Why a replica should give its founding up, if it has not sent its claim yet. */
 export function objectionToFounding(founding: Founding, situation: Situation): string | undefined {
-  const { config, exit, reports, successor, isOver } = situation;
+  const { config, exit, reports, successor, isOver, uploads, now } = situation;
   if (exit?.kind === "close") return `${config.name} is closing`;
   const hasWon = ({ cluster }: Report): boolean =>
     cluster?.id === founding.id && cluster.generation === founding.generation;
   if (successor !== undefined || reports.some(hasWon)) return "another replica has founded the generation";
   // A follower may apply the seal before the leader does.
   if (founding.mustSeal === true) return isOver || isLeader(situation) ? undefined : NEW_LEADER;
-  return founding.recovery === undefined ? undefined : objectionToRecovery(situation);
+  if (founding.recovery === undefined) return undefined;
+  // A download may take minutes, and a cluster that this replica does not reach may come back meanwhile.
+  return stillUploads(uploads, now) ? "the cluster uploads backups again" : objectionToRecovery(situation);
 }
 
 function knowledgeOf(situation: Situation): Knowledge {

@@ -296,6 +296,27 @@ describe("a cluster that a replica does not reach", () => {
     await expect(recoverOn(rig, "x")).rejects.toThrow("it still uploads backups");
   });
 
+  test.each([5_000, 25_000])("is alive if it uploads again %i ms into the recovery's download", async (ms) => {
+    const rig = await backedUp(24, ["a"]);
+    rig.replicas.kill("a");
+    let isDownloading = false;
+    const get = async (inner: BackupTarget, name: string, signal: AbortSignal) => {
+      if (name.endsWith(".snap")) {
+        isDownloading = true;
+        await sleep(rig.world.clock, 20_000);
+      }
+      return inner.get(name, signal);
+    };
+    await rig.start(["x"], { ...WITHOUT_PORT, ...targetWith(rig, (inner) => ({ get: get.bind(null, inner) })) });
+    const sent = send(rig).catch((error) => error);
+    await rig.until(() => isDownloading, 30_000);
+    await rig.world.runFor(ms);
+    await rig.start(["a"]);
+    keepWriting(rig, "a");
+    expect((await rig.world.settle(sent, 60_000)).message).toContain("the cluster uploads backups again");
+    expect(generationsOf(rig)).toBe(1);
+  });
+
   test.each([0, 60_000])("is asked if it has uploaded nothing since a restart %i ms ago", async (ms) => {
     const rig = await backedUp(23, ["a"]);
     await rig.close("a");
