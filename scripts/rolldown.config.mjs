@@ -44,7 +44,7 @@ export const forNode = (commit) => ({
       groups: [
         // What every command needs.
         { name: "base", test: /src.(base.|(cli.exit|client.addresses|platform.(log|node.(clock|files)))\.ts)/ },
-        { name: "client", test: /src.(concurrency.|(node.connect|health.autopilot)\.ts)/ },
+        { name: "client", test: /src.(concurrency.|(embed.connect|health.autopilot)\.ts)/ },
         // With `thread`, the application's thread loads no more than this.
         { name: "node", test: /src.embed.(node|snapshot|thread)\.ts/ },
         { name: "member", test: /src.embed.(autopilot|snapshot-storage)\.ts/ },

@@ -19,12 +19,14 @@ export async function catalogAt(url: string): Promise<Catalog> {
 const BACKUP_NAME = /\/(backups\/[^/?]+\.(?:snap|log))(?=\?|$)/;
 
 /** The bytes of a snapshot file, which can be read several times. */
-export interface OpenSnapshot extends AsyncDisposable {
+export interface OpenSnapshot {
   readonly read: () => AsyncIterable<Uint8Array>;
   /** The highest revision that its backup target knows. 0 for a file. */
   readonly knownRevision: number;
   /** When its state was current, as Unix time in milliseconds. Undefined for a file. */
   readonly time: number | undefined;
+  /** Not `Symbol.asyncDispose`, which a `vm` context of Node.js 20 lacks. */
+  readonly close: () => Promise<void>;
 }
 
 /**
@@ -36,7 +38,7 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
   if (to !== undefined && (!isBackupUrl(file) || name !== undefined)) {
     throw badConfig("to go back to a moment, give the URL of a backup target");
   }
-  const nothingToClose = { [Symbol.asyncDispose]: async () => {} };
+  const nothingToClose = { close: async () => {} };
   if (!isBackupUrl(file))
     return { ...nothingToClose, read: () => readFileChunks(file), knownRevision: 0, time: undefined };
   const catalog = await catalogAt(file.replace(BACKUP_NAME, ""));
@@ -62,7 +64,7 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
         .finally(() => state.close())
         .finally(remove);
     const own = await snapshotHeadOf(replayed, { id: head.memberId, peerClusterId: head.peerClusterId });
-    return { ...known, read: () => snapshotFile(own, replayed), [Symbol.asyncDispose]: close };
+    return { ...known, read: () => snapshotFile(own, replayed), close };
   } catch (error) {
     await close();
     throw error;

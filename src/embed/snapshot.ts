@@ -137,8 +137,8 @@ export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
   const { openSnapshot, statusOf } = await storage();
-  await using snapshot = await openSnapshot(file);
-  return await statusOf(snapshot);
+  const snapshot = await openSnapshot(file);
+  return statusOf(snapshot).finally(snapshot.close);
 }
 
 /** Options of `restoreSnapshot()`. */
@@ -203,8 +203,8 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   }
   await requireNewDir(options.dir);
   const { openSnapshot } = await storage();
-  await using snapshot = await openSnapshot(options.file);
-  return await restoreFrom(snapshot, options);
+  const snapshot = await openSnapshot(options.file);
+  return restoreFrom(snapshot, options).finally(snapshot.close);
 }
 
 /** `restoreSnapshot`, with options that are valid. */

@@ -4,8 +4,9 @@
  * @module-tag slow
  */
 import { fork } from "node:child_process";
-import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join, relative } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test } from "vitest";
@@ -180,4 +181,22 @@ test("a snapshot is restored to a new volume, which has a lost+found", async () 
   const node = await Node.open({ dir });
   expect((await node.client().get("a")).kvs.length).toBe(1);
   await node.close();
+});
+
+test("a directory that is moved while a database is created leaves nothing at the old path", async () => {
+  const root = temporaryDir();
+  const dir = join(root, "data");
+  const disk = new NodeDisk(dir);
+  const lock = await disk.lock();
+  const opening = disk.openDatabase("wal/1", { create: true }).then(
+    (database) => database.close(),
+    (error) => error.code,
+  );
+  // Poll without yielding, so that the move comes before the continuation of the `mkdir`.
+  const isBegun = (): boolean => ["wal/1.new", "wal/1"].some((path) => existsSync(join(dir, path)));
+  while (!Array.from({ length: 500 }).some(isBegun)) await setImmediate();
+  renameSync(dir, join(root, "moved"));
+  await opening;
+  await lock.close();
+  expect(readdirSync(root)).toEqual(["moved"]);
 });

@@ -93,7 +93,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .examples(
       "$ quorate snapshot restore backup.snap --data-dir data/restored",
       "$ quorate snapshot restore backup.snap --config restored.config.json",
-      "$ quorate snapshot restore s3://bucket/my-app --to 2026-12-28T09:30:00Z --data-dir data/restored",
+      "$ quorate snapshot restore s3://bucket/my-app --to 4200 --data-dir restored",
       "$ quorate snapshot restore backup.snap --name n1 --data-dir data/n1 \\",
       "    --initial-cluster n1=ws://n1:7401,n2=ws://n2:7401,n3=ws://n3:7401 \\",
       "    --initial-cluster-token second",
@@ -155,7 +155,8 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   const { targets, cluster } = await planOf(options);
   // Check all directories first. Otherwise the command could stop half-way at one that is not empty.
   for (const { dir } of targets) await requireNewDir(dir);
-  await using source = await openSnapshot(given, to);
+  const source = await openSnapshot(given, to);
+  await using _ = { [Symbol.asyncDispose]: source.close };
   const { isBackupUrl } = await import("../../platform/node/backup-url.ts");
   let { bumpRevision } = options;
   let warning = "";

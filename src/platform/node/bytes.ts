@@ -3,6 +3,16 @@ import { markAsUntransferable } from "node:worker_threads";
 import { EMPTY, encodeUtf8, setByteStringConverter } from "../../base/bytes.ts";
 import { setSlabPinner } from "../../base/slab.ts";
 
+const scratch = Buffer.alloc(1_024);
+
+function latin1Of(bytes: Uint8Array): string {
+  const { length } = bytes;
+  if (length > scratch.length) return Buffer.from(bytes.buffer, bytes.byteOffset, length).toString("latin1");
+  // A copy is cheaper than a view. To read `buffer` would also move a short array out of the heap.
+  scratch.set(bytes);
+  return scratch.toString("latin1", 0, length);
+}
+
 /** Call this before the application receives any bytes. */
 export function useNodeBytes(): void {
   // Many arrays share one buffer, a slab. If an application transferred one of them to another thread, all of them
@@ -12,5 +22,5 @@ export function useNodeBytes(): void {
   markAsUntransferable(encodeUtf8("-").buffer);
   // All empty arrays share this buffer.
   markAsUntransferable(EMPTY.buffer);
-  setByteStringConverter((bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1"));
+  setByteStringConverter(latin1Of);
 }

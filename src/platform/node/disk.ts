@@ -7,7 +7,20 @@
  */
 
 import { close, constants, fdatasync, fstat, fsync, ftruncate, open, read, write } from "node:fs";
-import { access, chmod, lchown, lstat, mkdir, readdir, readFile, rename, rm, stat, statfs } from "node:fs/promises";
+import {
+  access,
+  chmod,
+  lchown,
+  lstat,
+  mkdir,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  rmdir,
+  stat,
+  statfs,
+} from "node:fs/promises";
 // Imported under another name, because some bundles declare `createRequire` themselves.
 import { createRequire as requireFrom } from "node:module";
 import { dirname, join, resolve } from "node:path";
@@ -742,12 +755,22 @@ export class NodeDisk implements Disk {
     await mkdir(building, PRIVATE_DIR_MODE);
     const store = await openStore(building, { createIfMissing: true });
     await store.close();
+    if (this.#lock?.isInPlace() === false) await this.#removeStray(building);
+    this.#requireInPlace();
     // LevelDB does not sync all of these files, nor the directory.
     await measure(building);
     for (const name of await readdir(building)) await syncFile(join(building, name));
     await syncDirectory(building);
     await move(building, directory);
     await syncDirectory(dirname(directory));
+  }
+
+  /** If the data directory has just been moved, `level` has created all parents of the new database at the old path. */
+  async #removeStray(building: string): Promise<void> {
+    await removeTree(building);
+    for (let parent = dirname(building); parent !== dirname(this.#root); parent = dirname(parent)) {
+      await rmdir(parent).catch(() => {}); // Another member may use it by now.
+    }
   }
 
   /** Creates the missing directories from the top, and fsyncs the parent of each. */

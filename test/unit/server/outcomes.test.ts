@@ -23,7 +23,7 @@ test("a write that was rejected before it was proposed is not proposed afterward
   expect(await world.until(() => server.status().role === "leader", 10_000)).toBe(true);
   busyMs = 500;
   const rejected: string[] = [];
-  for (let i = 0; i < 60; i++) {
+  for (let i = 0; i < 180; i++) {
     // Try every offset from the tick that checks deadlines.
     await world.runFor(7);
     // A lone write would be proposed at once. After a read, it waits for the end of the event loop iteration.
