@@ -106,6 +106,8 @@ async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: 
     if (request.isForwarded === true) throw refusal(NEW_LEADER);
     return replica.forward(leader.peerUrl, { ...request, generation });
   }
+  // Writes up to such a moment would be lost. And a wrong time zone is likely.
+  if ("time" in to && to.time > replica.clock.wallNow()) throw refusal("that moment is in the future");
   const mustSeal = isLeader(situation);
   if (mustSeal) await uploadUpTo(replica, to);
   else await requireSilence(replica, contents, request.hasAskedLeader === true);
@@ -172,8 +174,7 @@ async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<void>
   const own = replica.data();
   if (own?.kind !== "running" || own.backups === undefined) throw refusal(NEW_LEADER);
   const { revision, changedAt } = own.raftHost.machine;
-  // Writes up to such a moment would be lost. And a wrong time zone is likely.
-  if ("time" in to ? to.time > clock.wallNow() : to.revision > revision) {
+  if ("revision" in to && to.revision > revision) {
     throw refusal(`that moment is in the future. The cluster is at revision ${revision}`);
   }
   for (const deadline = clock.now() + CATCH_UP_MS; !own.backups.uploadUpTo(changedAt); await replica.pause(RETRY_MS)) {

@@ -305,6 +305,7 @@ test("a cluster without its quorum goes back whatever a survivor holds, and begi
   for (const host of followersOf(rig)) rig.wipe(host);
   await rig.world.runFor(5_000);
   rig.replicas.withoutTarget.clear();
+  await expect(command(rig, "2999-01-01T00:00:00Z")).rejects.toThrow("in the future");
   // With this clock, only the known revisions count.
   const { drift } = rig.world.host(survivor);
   drift.jumpWall(Date.UTC(2025, 0) - drift.wallNow());
