@@ -72,3 +72,8 @@ test("the same seed gives the same run", async () => {
   expect(first.faults["kill during a swap"]).toBeGreaterThan(0);
   expect((await simulateChurn(options)).traceHash).toBe(first.traceHash);
 });
+
+test("a seal counts although its members close at once (seed 2988079444)", { tags: ["nightly"] }, async () => {
+  const { verdicts } = await simulateChurn({ seed: 2_988_079_444 });
+  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+});

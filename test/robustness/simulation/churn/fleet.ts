@@ -393,6 +393,9 @@ export class Fleet implements FaultControls {
       const { member, state } = autopilot;
       pod.ids.add(state.id);
       if (pod.isDoomed) this.#lost.add(state.id);
+      // A member may apply the seal, and close, between two calls.
+      const last = pod.process!.member?.raftHost.machine.generation;
+      if (last?.isSealed === true) this.#sealed.add(last.number);
       if (member === undefined) continue;
       up.add(member.id);
       if (pod.process!.member !== member) this.options.note("start", formatId(member.id), host);
