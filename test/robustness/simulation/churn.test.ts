@@ -73,7 +73,10 @@ test("the same seed gives the same run", async () => {
   expect((await simulateChurn(options)).traceHash).toBe(first.traceHash);
 });
 
-test("a seal counts although its members close at once (seed 2988079444)", { tags: ["nightly"] }, async () => {
-  const { verdicts } = await simulateChurn({ seed: 2_988_079_444 });
+test.for([
+  { seed: 2_988_079_444, what: "a seal counts although its members close at once" },
+  { seed: 3_999_176_210, what: "without any disk or backup, new replicas ask for a bootstrap" },
+])("$what (seed $seed)", { tags: ["nightly"] }, async ({ seed }) => {
+  const { verdicts } = await simulateChurn({ seed });
   expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
 });

@@ -158,7 +158,10 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     verdicts["the cluster recovers by itself"] = violation(`not within ${limitMs} ms: ${statusText(fleet)}`);
   } else {
     events["lost quorum"] = 1;
-    const saysSo = fleet.running.every((pod) => /quorate recover/.test(fleet.stateOf(pod)?.reason ?? ""));
+    // If all disks are gone, and there is no backup, new replicas cannot know that there was a cluster.
+    const isForgotten = !hasBackup && [...fleet.pods.values()].every(({ conf }) => conf === undefined);
+    const advice = isForgotten ? /quorate (recover|bootstrap)/ : /quorate recover/;
+    const saysSo = fleet.running.every((pod) => advice.test(fleet.stateOf(pod)?.reason ?? ""));
     verdicts["a cluster without its quorum says so"] = unless(saysSo ? [] : [statusText(fleet)]);
     Object.assign(verdicts, await recover(fleet, applications, recovers, events));
   }
