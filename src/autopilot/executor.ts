@@ -34,6 +34,8 @@ const STEP_TIMEOUT_MS = 5_000;
 const RETRY_MS = 100;
 /** How long the leader waits for all members to persist its probe. */
 const PROBE_WAIT_MS = 300;
+/** A follower that exits without the seal needs a snapshot at its next start. So the leader waits this long for it. */
+const SEAL_FOLLOWERS_MS = 2_000;
 /** For how long a probe shows that a member works. */
 const PROBE_VALID_MS = 1_000;
 /** How often the leader looks again while a replica waits for it. */
@@ -83,6 +85,8 @@ export class Executor {
   #probe = { index: 0, at: -Infinity };
   /** Since when all replicas are closing. */
   #allClosingSince: number | undefined;
+  /** When this member first led the sealed cluster. */
+  #sealedAt: number | undefined;
 
   constructor(options: ExecutorOptions) {
     this.#o = options;
@@ -117,7 +121,7 @@ export class Executor {
     this.#allClosingSince = isSealing ? (this.#allClosingSince ?? now) : undefined;
     let decision: Decision;
     if (this.#pending !== undefined) decision = this.#pending;
-    else if (isSealed) decision = this.#uploadSeal();
+    else if (isSealed) decision = this.#uploadSeal(reports);
     else if (isJoint(raftHost.conf)) decision = { kind: "wait", reason: "a swap is in flight" };
     else if (!raftHost.conf.voters.includes(raftHost.id)) decision = { kind: "wait", reason: "the leader was removed" };
     else if (isSealing) decision = this.#seal(reports, term);
@@ -160,12 +164,19 @@ export class Executor {
     return wait;
   }
 
-  #uploadSeal(): Decision {
-    const { backups } = this.#o;
-    if (backups === undefined || backups.uploadSeal() || !backups.hasTarget)
-      return { kind: "idle", reason: "the data is sealed", settled: [] };
+  #uploadSeal(reports: readonly Report[]): Decision {
+    const { backups, clock } = this.#o;
+    this.#sealedAt ??= clock.now();
+    const isUploaded = backups === undefined || backups.uploadSeal() || !backups.hasTarget;
+    const isFollowerBehind =
+      reports.some(({ view }) => view !== undefined && view.position?.isSealed !== true) &&
+      clock.now() - this.#sealedAt < SEAL_FOLLOWERS_MS;
+    if (isUploaded && !isFollowerBehind) return { kind: "idle", reason: "the data is sealed", settled: [] };
     this.#wakeSoon();
-    return { kind: "wait", reason: "the sealed data is not in the backup target yet" };
+    const reason = isUploaded
+      ? "a follower has not applied the seal yet"
+      : "the sealed data is not in the backup target yet";
+    return { kind: "wait", reason };
   }
 
   /**

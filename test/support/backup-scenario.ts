@@ -3,14 +3,14 @@ import { newestObjectFirst } from "../../src/backup/chain.ts";
 import { BACKUPS, type Backup, positionOf } from "../../src/backup/names.ts";
 import type { BackupOptions } from "../../src/backup/options.ts";
 import type { Rig } from "./replica-scenario.ts";
-import type { RaftHostOptions, SimulatedReplicas } from "./simulated-replicas.ts";
+import type { ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
 
 export const INTERVAL_MS = 5_000;
 
 /** As in a Deployment, with a backup target. */
 export const withBackup =
   (backup: BackupOptions = {}) =>
-  ({ platform }: SimulatedReplicas): RaftHostOptions => ({
+  ({ platform }: SimulatedReplicas): ReplicaOptions => ({
     autopilot: platform,
     backup: { intervalMs: INTERVAL_MS, ...backup },
   });

@@ -3,20 +3,20 @@ import { expect } from "vitest";
 import type { AutopilotSettings } from "../../src/autopilot/options.ts";
 import { silent } from "../../src/platform/log.ts";
 import { SimulatedWorld } from "../../src/testing/index.ts";
-import { listOf, type RaftHostOptions, SimulatedReplicas } from "./simulated-replicas.ts";
+import { listOf, type ReplicaOptions, SimulatedReplicas } from "./simulated-replicas.ts";
 
 export const THREE = ["a", "b", "c"];
 export const FOUR = [...THREE, "d"];
 export const FIVE = [...FOUR, "e"];
-export const listed = (names: readonly string[]) => (): RaftHostOptions => ({ peers: listOf(names) });
+export const listed = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names) });
 /** As in a Deployment, with these settings. */
 export const withSettings =
   (settings: AutopilotSettings) =>
-  ({ platform }: SimulatedReplicas): RaftHostOptions => ({ autopilot: { ...platform, ...settings } });
+  ({ platform }: SimulatedReplicas): ReplicaOptions => ({ autopilot: { ...platform, ...settings } });
 
 export type Rig = ReturnType<typeof setUp>;
 
-export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => RaftHostOptions) {
+export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
   const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
   const warnings: string[] = [];
   const replicas = new SimulatedReplicas(world, options, (host) => {
@@ -24,7 +24,7 @@ export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => R
       void warnings.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
     return { ...silent, warn: record, error: record };
   });
-  const start = (hosts: readonly string[], own?: RaftHostOptions) =>
+  const start = (hosts: readonly string[], own?: ReplicaOptions) =>
     world.settle(Promise.all(hosts.map((host) => replicas.start(host, own))));
   const stateOf = (host: string) => replicas.get(host).autopilot.state;
   const until = async (holds: () => boolean, limitMs: number): Promise<void> => {

@@ -24,7 +24,7 @@ export interface SimulatedReplica {
   readonly client: Client;
 }
 
-export type RaftHostOptions = Partial<LifecycleOptions>;
+export type ReplicaOptions = Partial<LifecycleOptions>;
 
 export const SECRET = "the cluster secret";
 export const peerUrlOf = (host: string): string => `ws://${host}:7401`;
@@ -44,13 +44,13 @@ export class SimulatedReplicas {
     discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
   };
   #starts = 0;
-  readonly #options: (replicas: SimulatedReplicas) => RaftHostOptions;
+  readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
 
   /** `options` returns the options of every replica. */
   constructor(
     world: SimulatedWorld,
-    options: (replicas: SimulatedReplicas) => RaftHostOptions = ({ platform }) => ({ autopilot: platform }),
+    options: (replicas: SimulatedReplicas) => ReplicaOptions = ({ platform }) => ({ autopilot: platform }),
     log: (host: string) => Logger = () => silent,
   ) {
     this.world = world;
@@ -59,7 +59,7 @@ export class SimulatedReplicas {
   }
 
   /** Starts a replica on this host. Resolves when it listens, which takes virtual time. */
-  async start(host: string, options: RaftHostOptions = {}): Promise<SimulatedReplica> {
+  async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
     const target =

@@ -12,7 +12,7 @@ import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { FIVE, FOUR, followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
-import { listOf, type RaftHostOptions, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
+import { listOf, type ReplicaOptions, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
 
 const NEW = ["x", "y", "z"];
 const closeAll = ({ world, replicas }: Rig, limitMs = 1_000) =>
@@ -324,7 +324,7 @@ describe("replicas with a target each, as with a file: path that is not shared,"
     const rig = setUp(seed, withBackup());
     const targets = new Map(THREE.map((host) => [host, new MemoryTarget()]));
     const backupOf = (host: string) => ({ target: targets.get(host)!.through(rig.world.clock, () => false) });
-    const start = (hosts: readonly string[], options: RaftHostOptions = {}) =>
+    const start = (hosts: readonly string[], options: ReplicaOptions = {}) =>
       rig.world.settle(
         Promise.all(hosts.map((host) => rig.replicas.start(host, { ...options, backup: backupOf(host) }))),
       );

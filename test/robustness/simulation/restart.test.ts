@@ -12,7 +12,7 @@ import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
 import { FIVE, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
-import { listOf, peerUrlOf, type RaftHostOptions } from "../../support/simulated-replicas.ts";
+import { listOf, peerUrlOf, type ReplicaOptions } from "../../support/simulated-replicas.ts";
 
 const LARGE = "large".repeat(10_000);
 const hostsOf = ({ replicas }: Rig) => [...replicas.running.keys()];
@@ -24,7 +24,7 @@ const filesOf = ({ world }: Rig, host: string) => world.settle(world.host(host).
 const markersOf = ({ world }: Rig) => [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(MARKERS));
 const copyDisk = ({ world }: Rig, from: string, to: string) => world.host(from).disk.checkpoint()(world.host(to).disk);
 const serving = (rig: Rig) => hostsOf(rig).filter((host) => rig.stateOf(host).isReady);
-const asList = (names: readonly string[]) => (): RaftHostOptions => ({ peers: listOf(names), backup: {} });
+const asList = (names: readonly string[]) => (): ReplicaOptions => ({ peers: listOf(names), backup: {} });
 
 async function whole(rig: Rig, limitMs = 3_000): Promise<void> {
   const voters = hostsOf(rig).length >= 3 ? 3 : 1;
@@ -84,6 +84,20 @@ const statesOf = (rig: Rig, hosts: readonly string[]) =>
   );
 
 describe("a restart with the disks", () => {
+  test("copies nothing although a follower is slower than the upload of the seal", async () => {
+    const rig = await started(2, THREE, withBackup());
+    await rig.put("a", "1");
+    await rig.world.runFor(3 * INTERVAL_MS);
+    const before = await statesOf(rig, THREE);
+    const { disk } = rig.world.host(THREE.find((host) => host !== rig.replicas.leader)!);
+    disk.stall(true);
+    rig.world.clock.after(500, () => disk.stall(false));
+    await closeAll(rig);
+    await rig.start(THREE);
+    await whole(rig);
+    expect(await statesOf(rig, THREE)).toEqual(before);
+  });
+
   test.each<[string, readonly string[], Parameters<typeof setUp>[1]]>([
     ["one replica", ["a"], withBackup()],
     ["three", THREE, withBackup()],
