@@ -72,7 +72,9 @@ export function copyBytes(bytes: Uint8Array, start: number = 0, end: number = by
 export function unshared(bytes: Uint8Array): Uint8Array {
   const { length } = bytes;
   if (length === 0) return EMPTY;
-  if (length > SHORT_COPY) return 2 * length > bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+  // Shorter bytes may be a view of a socket's buffer.
+  if (length > SHARED_COPY_MAX && 2 * length > bytes.buffer.byteLength) return bytes;
+  if (length > SHORT_COPY) return new Uint8Array(bytes);
   const copy = new Uint8Array(length);
   for (let i = 0; i < length; i++) copy[i] = bytes[i]!;
   return copy;
@@ -109,7 +111,7 @@ export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
 /** From this length on, the platform's own conversion is faster than `String.fromCharCode`. */
 const LONG_BYTES = 20;
 
-const portableByteString = (bytes: Uint8Array): string => {
+let longByteString = (bytes: Uint8Array): string => {
   let text = "";
   // Engines limit the number of arguments.
   for (let at = 0; at < bytes.length; at += 4096) {
@@ -117,10 +119,6 @@ const portableByteString = (bytes: Uint8Array): string => {
   }
   return text;
 };
-
-let longByteString = portableByteString;
-
-export const hasFastByteStrings = (): boolean => longByteString !== portableByteString;
 
 /** Installs the platform's own conversion, which is six times as fast for 256 bytes. */
 export function setByteStringConverter(make: (bytes: Uint8Array) => string): void {

@@ -2,19 +2,7 @@
  * Key-value options and responses. Builds requests from the caller's arguments, and public objects from the results.
  */
 
-import {
-  decodeUtf8,
-  EMPTY,
-  encodeUtf8,
-  fromByteString,
-  hasFastByteStrings,
-  isBytes,
-  ownBytes,
-  SHARED_COPY_MAX,
-  SHORT_COPY,
-  toByteString,
-  unshared,
-} from "../base/bytes.ts";
+import { decodeUtf8, EMPTY, encodeUtf8, isBytes, ownBytes, unshared } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
@@ -193,8 +181,6 @@ const DELETE: Fields<DeleteOptions> = { ...SELECTION, prevKv: flag };
 export const DELETE_OPTIONS: Schema<DeleteOptions & RequestOptions> = object({ ...DELETE, ...CALL });
 export const DELETE_OP_OPTIONS: Schema<DeleteOptions> = object(DELETE);
 
-const NOT_ASCII = /[\x80-\xff]/;
-
 /**
  * A key-value that was read from the store. You may modify its bytes, and you may retain it: it pins no larger buffer
  * in memory.
@@ -207,27 +193,9 @@ export class StoredKeyValue extends Printable implements KeyValue {
   readonly modRevision: Revision;
   /** The number of puts since the key was created, starting at 1. */
   readonly version: number;
-  declare readonly value: Uint8Array;
+  readonly value: Uint8Array;
   /** The lease that the key is attached to, or 0n for none. */
-  declare readonly lease: LeaseId;
-  /**
-   * A buffer of its own costs a value more than all the rest of its decoding, and most callers only read `text()`. So a
-   * value of medium size is a byte string until `value` is first read (decision 28).
-   */
-  #lazy: string | Uint8Array | undefined;
-
-  /** An own, enumerable property, so that `{ ...kv }` and `structuredClone(kv)` have the value. */
-  static readonly #LAZY_VALUE: PropertyDescriptor & ThisType<StoredKeyValue> = {
-    enumerable: true,
-    configurable: true,
-    get() {
-      if (typeof this.#lazy === "string") this.#lazy = fromByteString(this.#lazy);
-      return this.#lazy;
-    },
-    set(value: Uint8Array) {
-      this.#lazy = value;
-    },
-  };
+  readonly lease: LeaseId;
 
   constructor(kv: KeyValue) {
     super();
@@ -235,14 +203,7 @@ export class StoredKeyValue extends Printable implements KeyValue {
     this.createRevision = kv.createRevision;
     this.modRevision = kv.modRevision;
     this.version = kv.version;
-    const { value } = kv;
-    // Shorter bytes need no buffer outside the heap, and longer ones have their own already.
-    if (value.length <= SHORT_COPY || value.length > SHARED_COPY_MAX) this.value = unshared(value);
-    else if (!hasFastByteStrings()) this.value = new Uint8Array(value);
-    else {
-      this.#lazy = toByteString(value);
-      Object.defineProperty(this, "value", StoredKeyValue.#LAZY_VALUE);
-    }
+    this.value = unshared(kv.value);
     this.lease = kv.lease;
   }
 
@@ -253,9 +214,7 @@ export class StoredKeyValue extends Printable implements KeyValue {
 
   /** The value as UTF-8 text. */
   text(): string {
-    // A copy by a library has the methods, but no private field.
-    const lazy = #lazy in this ? this.#lazy : undefined;
-    return typeof lazy === "string" && !NOT_ASCII.test(lazy) ? lazy : decodeUtf8(this.value);
+    return decodeUtf8(this.value);
   }
 
   /** The value parsed as JSON. Throws `SyntaxError` if it is not JSON. */
