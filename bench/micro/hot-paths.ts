@@ -275,7 +275,6 @@ function partPaths(): readonly HotPath[] {
     { name: "protocol: decode a txn", once: () => void decodeRequest(swapBytes) },
     { name: "client: decode a range of 100 keys", once: readRange },
     { name: "client: the same, and each text()", once: () => readRange().map((each) => each.text()) },
-    { name: "client: the same, and each value", once: () => readRange().map((each) => each.value) },
     {
       name: "client: decode a watch event",
       once: () => decodeWatchResponse(eventBytes, stamp, 0, "short key-values").events.map(eventOf),
