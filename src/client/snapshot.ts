@@ -1,8 +1,8 @@
-import { sha256 } from "@noble/hashes/sha2.js";
 import { unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
+import { createSha256 } from "../base/sha256.ts";
 import type { Channel } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { SnapshotRequest } from "../protocol/requests.ts";
@@ -47,7 +47,7 @@ export interface SnapshotHost {
 export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncDisposable {
   readonly #host: SnapshotHost;
   readonly #opened = deferred<SnapshotInfo>();
-  readonly #digest = sha256.create();
+  readonly #digest = createSha256();
   /** Aborts a pending `next()`. */
   readonly #closing = new AbortController();
   #channel: Channel | undefined;

@@ -8,7 +8,6 @@
  * member does not spend time on it.
  */
 
-import { sha256 } from "@noble/hashes/sha2.js";
 import {
   concatBytes,
   decodeUtf8,
@@ -30,6 +29,7 @@ import {
   type Term,
   term,
 } from "../base/ids.ts";
+import { createSha256 } from "../base/sha256.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import { tooNew } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
@@ -103,7 +103,7 @@ export async function* snapshotFile(
   head: SnapshotHead,
   source: SnapshotSource,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const digest = sha256.create();
+  const digest = createSha256();
   for await (const piece of snapshotPieces(head, source)) {
     digest.update(piece);
     yield piece;
@@ -167,7 +167,7 @@ export async function* readSnapshotFile(
   source: AsyncIterable<Uint8Array>,
   checksum: Checksum,
 ): AsyncGenerator<readonly StoredRecord[], SnapshotSummary, undefined> {
-  const digest = sha256.create();
+  const digest = createSha256();
   let records: StoredRecord[] = [];
   let count = 0;
   const reader = new SnapshotReader({

@@ -1,8 +1,8 @@
 /** Handlers for etcd's streaming gRPC methods, except watches. */
 
-import { sha256 } from "@noble/hashes/sha2.js";
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
+import { createSha256 } from "../../base/sha256.ts";
 import type { ServedWatch } from "../../protocol/channel.ts";
 import {
   HEALTH_WATCH,
@@ -134,7 +134,7 @@ async function* snapshotBlobs(
   const version = ETCD_CLUSTER_VERSION;
   const fetchPart = async (request: SnapshotRequest): Promise<SnapshotPartResult> =>
     ((await service.handle(request, { timeoutMs, signal }, identity)) as Response<ResultOf<SnapshotRequest>>).result;
-  const digest = sha256.create();
+  const digest = createSha256();
   let sent = 0;
   let part = await fetchPart({ kind: "snapshot" });
   const { session } = part;
