@@ -4,6 +4,7 @@
  */
 import { expect, test } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";
+import { gaplessSince, restorable } from "../../../src/backup/chain.ts";
 import type { Moment } from "../../../src/backup/moment.ts";
 import { type Backup, nameOf } from "../../../src/backup/names.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -17,8 +18,7 @@ const INTERVAL_MS = 200;
 const STEPS = 120;
 const MOMENTS = 12;
 const KEYS = ["k0", "k1", "k2", "k3", "k4"];
-/** Seed 2 deletes the first object of the log, so it has no moment that can be restored exactly. */
-const SEEDS = Array.from({ length: budget(4, 100) + 1 }, (_, at) => at + 1).filter((seed) => seed !== 2);
+const SEEDS = Array.from({ length: budget(5, 100) }, (_, at) => at + 1);
 
 /** The state after an entry, as the first member to apply it has had it. */
 interface Seen {
@@ -166,10 +166,13 @@ test.each(SEEDS)("each moment restores to the state that the cluster had (seed %
   const [seal] = backupsOf(rig);
   expect(states.at(-1)).toMatchObject(await world.settle(restored(seal!)));
 
+  // A history may lose most of its log. So every other moment is from the part that is left.
+  const since = gaplessSince(restorable(backupsOf(rig)))!;
+  const gapless = states.filter(({ revision }) => revision >= since.revision);
   let exact = 0;
   for (let round = 0; round < MOMENTS; round++) {
     if (round === MOMENTS - 2) corrupt(rig, nameOf(history.pick(backupsOf(rig))));
-    const wanted = history.pick(states);
+    const wanted = history.pick(round % 2 === 0 ? gapless : states);
     const moment: Moment = history.pick([{ time: wanted.time + 20 }, { revision: wanted.revision }]);
     const position = await world.settle(catalog.positionAt(moment));
     // A lost object or an outage may leave a gap.
