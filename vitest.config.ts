@@ -2,6 +2,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { delimiter, resolve } from "node:path";
 import { defineConfig } from "vitest/config";
 import { SHORT_RUN } from "./scripts/v8-flags.ts";
+import { budget } from "./test/support/budget.ts";
 
 /** The tests in these folders are slow, also without the tag. */
 const SLOW_FOLDERS = /^test\/(e2e|compat|robustness|model-check|mutation)\//;
@@ -41,8 +42,8 @@ export default defineConfig({
     // Many tests wait most of their time for elections, processes and disks, so even two cores need four workers.
     maxWorkers: 4,
     execArgv: [...SHORT_RUN],
-    // These bounds only end a hang. A busy machine must not reach them.
-    testTimeout: 120_000,
+    // These bounds only end a hang. A busy machine must not reach them, even with the budgets of the night.
+    testTimeout: budget(120_000, 1_200_000),
     hookTimeout: 120_000,
     expect: { poll: { timeout: 60_000 } },
     // The summary of a failure has no diff (scripts/test.ts), so its message shows more of each value than the default 40 characters.
