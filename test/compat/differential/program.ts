@@ -345,6 +345,8 @@ const watchFromCompacted: fc.Arbitrary<Operation> = fc
   });
 
 const request: fc.Arbitrary<CallRequest> = fc.oneof(
+  // If a difference only needs another revision, any request shrinks to a put.
+  { withCrossShrink: true },
   { weight: 30, arbitrary: put },
   { weight: 10, arbitrary: deleteRange },
   { weight: 22, arbitrary: range },
