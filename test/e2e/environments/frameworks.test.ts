@@ -109,7 +109,8 @@ it("Jest tests browser code with jsdom", { ...LONG_TIMEOUT, tags: ["nightly"] },
       await node.close();
     });`;
   writeFileSync(join(dir, "page.test.js"), tested);
-  await run(dir, "node", "node_modules/jest/bin/jest.js", "--watchman=false");
+  // On a busy machine, Jest's own five seconds are too few.
+  await run(dir, "node", "node_modules/jest/bin/jest.js", "--watchman=false", "--testTimeout=120000");
 });
 
 it("hot-reloaded code reuses the open member", async () => {
