@@ -35,7 +35,7 @@ interface Row {
 
 function copyProject(): string {
   const dir = mkdtempSync(join(tmpdir(), "quorate-mutants-"));
-  for (const part of ["src", "test", "package.json", "tsconfig.json"]) {
+  for (const part of ["src", "test", "scripts", "package.json", "tsconfig.json"]) {
     cpSync(join(root, part), join(dir, part), { recursive: true });
   }
   symlinkSync(join(root, "node_modules"), join(dir, "node_modules"));
