@@ -250,6 +250,8 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
         const requireOlderWrites = acknowledgedSoFar(run);
         await run.progress();
         load.mayFail = true;
+        // The old voters still acknowledge the deposits that are in flight, and the recovery loses those.
+        load.mayGoBack = true;
         platform.isolate(old);
         await recover(platform, others);
         await requireOlderWrites(others[0]!);
