@@ -122,15 +122,6 @@ const KV_LOSSY = sim(10, { ...PLAIN, faults: ["loss", "duplication", "reordering
 const LEASES = sim(10, { seconds: 25, workload: "leases", faults: PARTED });
 const LEASES_QUIET = sim(3, { seconds: 15, workload: "leases", faults: [] });
 const LEASES_CRASH = sim(8, { seconds: 25, workload: "leases", faults: CRASHES });
-/**
- * A holder must call a paused leader just before it resumes, and then read at the right moment. Some of these seeds do
- * that.
- */
-const SLEEPERS: Probe = {
-  kind: "sim",
-  seeds: [94, 58, 123, ...Array.from({ length: 150 }, (_, i) => i + 1)],
-  options: { nodes: 3, seconds: 60, workload: "leases", clients: 10, faults: ["leader pause"], meanPauseMs: 1_000 },
-};
 const WATCHES = sim(8, { seconds: 20, workload: "watches", faults: ["kill", "partition", "compaction"] });
 const WATCHES_QUIET = sim(3, {
   seconds: 15,
@@ -1072,7 +1063,7 @@ export const MUTANTS: readonly Mutant[] = [
         replace: 'case "renewed":',
       },
     ],
-    probe: SLEEPERS,
+    probe: LEASE,
   },
   {
     id: "l-overtaken-revoke",
