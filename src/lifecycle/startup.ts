@@ -91,7 +91,8 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
   if (cluster !== undefined) return { kind: "adopt", cluster };
   const member = peers.find(({ view }) => view !== undefined);
   const waitForMember = (objection: string): StartupStep => {
-    const remedy = turnsOver > 0 && member === undefined ? `. If its voters are lost, ${advice.recover}` : "";
+    const mayBeLost = turnsOver > 0 && member === undefined && !peers.some(({ isFounding }) => isFounding);
+    const remedy = mayBeLost ? `. If its voters are lost, ${advice.recover}` : "";
     return wait(`${objection}: waiting for a member of that cluster${remedy}`);
   };
   if (member?.hasOnlyDialledIn === true) {

@@ -105,6 +105,15 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
     expect(startupStep(self, [{ ...b, confirms: "a2,b1" }]).kind).toBe("bootstrap");
   });
 
+  test("an empty replica advises no recovery while it sees a founder", () => {
+    const advice = { bootstrap: "", recover: "recover" };
+    const self: EmptyReplica = { instance: "a1", name: "a", authority: { kind: "target" }, advice, turnsOver: 1 };
+    const b: Peer = { instance: "b1", name: "b", hasData: true };
+    const reason = "b has data: waiting for a member of that cluster";
+    expect(startupStep(self, [{ ...b, isFounding: true }])).toEqual({ kind: "wait", reason });
+    expect(startupStep(self, [b])).toEqual({ kind: "wait", reason: `${reason}. If its voters are lost, recover` });
+  });
+
   test("the command bootstraps nothing beside a replica that knows a cluster", async () => {
     const { world, replicas, start, wipe, stateOf } = await started(5, FOUR);
     for (const host of replicas.voters) wipe(host);
