@@ -1678,7 +1678,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "sn-dropped",
     what: "a block is sent whole although revisions in it are dropped",
     edits: [{ in: "Unpacker.isWhole", find: "this.#notes.size === 0", replace: "true" }],
-    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "arrives whole" },
+    probe: {
+      kind: "rule",
+      file: "test/unit/conformance/state.test.ts",
+      name: "transfers records, position and checksums",
+    },
   },
   {
     id: "sn-refers",
@@ -2353,11 +2357,11 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "Founder.withoutCorrupt", find: "this.corrupt.size === 0", replace: "true" },
     "newest backup that is not corrupt",
   ),
-  generation(
+  modelled(
     "ignores-marker",
     "an old quorum does not look at the target",
     { in: "ownershipOf", find: "newestGeneration(contents) > own.generation", replace: "false" },
-    "sees it in the target",
+    "expired-after-recovery",
   ),
   generation(
     "ignores-successor",
@@ -2765,16 +2769,20 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "newestGeneration", find: "newestUpload(contents)?.generation ?? 0", replace: "0" },
     "expired-after-recovery",
   ),
-  modelled(
-    "founds-without-marker",
-    "an old disk founds a generation again whose marker has expired",
-    {
-      in: "isSealedElsewhere",
-      find: "markerTime !== marker?.time",
-      replace: "marker !== undefined && markerTime !== marker.time",
-    },
-    "expired-markers",
-  ),
+  {
+    id: "pilot-founds-without-marker",
+    what: "an old disk founds a generation again whose marker has expired",
+    // Each of these two rules alone prevents it.
+    edits: [
+      {
+        in: "isSealedElsewhere",
+        find: "markerTime !== marker?.time",
+        replace: "marker !== undefined && markerTime !== marker.time",
+      },
+      { in: "successorOf", find: "|| hasLostMarkers(contents)", replace: "" },
+    ],
+    probe: { kind: "small", cases: ["autopilot/expired-markers"] },
+  },
   modelled(
     "request-of-nobody",
     "a request strikes although its sender has stopped rewriting it",

@@ -123,7 +123,7 @@ test("a slow request still succeeds, although its copy is rejected", async () =>
     response.socket!.once("end", respond);
     response.writeHead(409, { connection: "close", "content-length": 0 }).flushHeaders();
   });
-  expect(await target.create("a/1", SMALL, signal)).toBe(true);
+  await expect(target.create("a/1", SMALL, signal)).resolves.toBe(true);
 });
 
 test("after a slow upload, the next one gets more time before it is copied", async () => {
@@ -167,7 +167,7 @@ test.each([
   valid = "second-key";
   await expect(read()).rejects.toThrow(`${code}: *** is wrong`);
   rotate(valid);
-  expect(await read()).toEqual(SMALL);
+  await expect(read()).resolves.toEqual(SMALL);
 });
 
 test.each([

@@ -120,6 +120,7 @@ describe("the deadline for the login", () => {
     sendResponse(exchanges[0]!, textResponse(200, "ok"));
     expect(await Promise.race(results)).toBe(200);
     port.advance(1);
+    expect(port.open()).toBe(0);
     expect((await Promise.all(results)).sort()).toEqual([200, "closed"]);
   });
 
