@@ -4,8 +4,8 @@
  *    "QSNAP\r\n\x1a" | frames | fewer than 512 zeros | SHA-256 of everything before it
  *
  * Each frame is prefixed with its length, in 4 bytes. The first frame is a `SnapshotHead`. The others are the chunks of
- * a snapshot stream (snapshot-format.ts). The receiver of the file computes the SHA-256 and appends it, so that the
- * member does not spend time on it.
+ * a snapshot stream (snapshot-format.ts). quorate's client computes the SHA-256 of a file that it downloads, so that the
+ * member does not spend time on it. For a backup, and for etcd's clients, the member computes it.
  */
 
 import {
