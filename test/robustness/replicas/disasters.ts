@@ -43,10 +43,14 @@ async function comeBack({ platform, progress }: Run, replicas: number): Promise<
 
 const show = (output: string): void => console.log(output.replace(/^(?=.)/gm, "    ").trimEnd());
 
+function untilAdvised(platform: Platform, replicas: readonly Replica[]): Promise<void> {
+  const asks = ({ probe }: Replica): boolean => probe?.isReady === false && / recover ws:/.test(probe.reason ?? "");
+  return platform.until("each replica names the command", () => replicas.every(asks));
+}
+
 /** Waits until the replicas ask for the command, and runs it. Returns what it has printed. */
 async function recover(platform: Platform, replicas: readonly Replica[], usesUrl = false): Promise<string> {
-  const asks = ({ probe }: Replica): boolean => probe?.isReady === false && / recover ws:/.test(probe.reason ?? "");
-  await platform.until("each replica names the command", () => replicas.every(asks));
+  await untilAdvised(platform, replicas);
   const output = await (usesUrl ? platform.recoverThroughTarget() : platform.recover(replicas.at(-1)!));
   show(output);
   await platform.until("they are ready", () => replicas.every((replica) => platform.ready.includes(replica)));
@@ -250,9 +254,10 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
         const requireOlderWrites = acknowledgedSoFar(run);
         await run.progress();
         load.mayFail = true;
-        // The old voters still acknowledge the deposits that are in flight, and the recovery loses those.
-        load.mayGoBack = true;
         platform.isolate(old);
+        await untilAdvised(platform, others);
+        // The old voters have acknowledged the deposits that were in flight. Only the recovery may lose those.
+        load.mayGoBack = true;
         await recover(platform, others);
         await requireOlderWrites(others[0]!);
         assert.equal(await put("lost"), 200);
