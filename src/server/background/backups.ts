@@ -20,7 +20,7 @@ import {
 } from "../../backup/chain.ts";
 import { encodeLogObject } from "../../backup/log-object.ts";
 import { LogTail } from "../../backup/log-tail.ts";
-import { type Backup, isSealedElsewhere, type Marker, nameOf, newestFirst } from "../../backup/names.ts";
+import { type Backup, isSealedElsewhere, type Marker, nameOf, newestFirst, positionOf } from "../../backup/names.ts";
 import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
 import { expired } from "../../backup/retention.ts";
 import { copyBytes } from "../../base/bytes.ts";
@@ -429,6 +429,7 @@ export class Backups implements RaftHostObserver {
 
   /** Uploads a snapshot, reads it back, and only then deletes older backups. */
   async #beginChain(marker: Marker): Promise<void> {
+    const [previous] = this.#chain;
     const snapshot = await this.#uploadSnapshot(marker);
     await this.#readBack(snapshot);
     this.#setVerified([snapshot, ...this.#verified.filter((each) => newestObjectFirst(each, snapshot) < 0)]);
@@ -437,9 +438,30 @@ export class Backups implements RaftHostObserver {
     this.#update();
     const contents = await this.#list();
     if (!this.#verified.includes(snapshot)) return;
+    const older = this.#withoutCorrupt(contents).filter((each) => newestObjectFirst(snapshot, each) < 0);
+    // Retention must not keep a corrupt snapshot instead of a good one.
+    for (const unverified of await this.#unverifiedAmong(older, previous)) {
+      const dropped = expired(this.#withoutCorrupt(contents), snapshot, this.#o.backup);
+      if (!dropped.includes(unverified)) await this.#areIntact([unverified]);
+    }
     const objects = this.#withoutCorrupt(contents);
     const corrupt = without(uploadsOf(contents), objects).filter((each) => newestObjectFirst(snapshot, each) < 0);
     await this.#delete([...corrupt, ...expired(objects, snapshot, this.#o.backup)]);
+  }
+
+  /**
+   * The snapshots whose leaders may have stopped before they had read them back, newest first. They come after the last
+   * verified one. If this member does not know which that is, the log names it.
+   */
+  async #unverifiedAmong(objects: readonly Backup[], known: Backup | undefined): Promise<readonly Backup[]> {
+    const sorted = objects.toSorted(newestObjectFirst);
+    const chainEnds = sorted.filter(({ log }, at) => log !== undefined && sorted[at - 1]?.log === undefined);
+    let verified = known;
+    for (const end of chainEnds) {
+      verified ??= positionOf((await this.#catalog.readLog(end).catch(ignoreCorruption))?.verifiedFrom ?? "");
+    }
+    const snapshots = sorted.filter(({ log }) => log === undefined);
+    return snapshots.filter((each) => verified === undefined || newestObjectFirst(each, verified) < 0);
   }
 
   #withoutCorrupt(contents: Contents): readonly Backup[] {
