@@ -34,7 +34,7 @@ export interface RecoveringReplica {
   readonly clock: Clock;
   readonly founder: Founder;
   data(): OwnData | undefined;
-  /** Throws `STOPPED` if the replica closes. */
+  /** Throws `STOPPED` if the replica closes, and `CANCELLED` if the caller no longer waits. */
   look(): [Situation, Search];
   /** Ends early if the replica stops. */
   pause(ms: number): Promise<unknown>;
@@ -90,7 +90,7 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
       verified.add(nameOf(position));
       continue;
     }
-    if (!dryRun) await replica.found(founding);
+    if (!dryRun) await replica.found({ ...founding, lastUpload: contents && newestUpload(contents) });
     return { ...describe(founding), corrupt: [...founder.corrupt] };
   }
 }
@@ -121,6 +121,7 @@ async function foundAt(
   mustSeal: boolean,
 ): Promise<RecoveryResponse> {
   const { clock, founder } = replica;
+  const lastUpload = mustSeal ? undefined : newestUpload((await read(founder, generation))!);
   const position = await verifiedAt(founder, to);
   const contents = founder.withoutCorrupt(await read(founder, generation));
   // The founding must begin without an await in between.
@@ -129,7 +130,7 @@ async function foundAt(
   if (typeof remains === "string") throw refusal(remains);
   const { name, policy } = situation.config;
   if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
-  const founding = { ...recoveryOf(remains, clock.wallNow(), lockDelayMs, { to, position }), mustSeal };
+  const founding = { ...recoveryOf(remains, clock.wallNow(), lockDelayMs, { to, position }), mustSeal, lastUpload };
   const recovery = { ...describe(founding), corrupt: [...founder.corrupt] };
   if (dryRun) return recovery;
   await replica.found(founding);

@@ -25,7 +25,7 @@ import { type Claim, type Founding, isOvertaken, peerIdOf, withClaim } from "./g
 import { Polled } from "./polled.ts";
 import type { Config, LastCall } from "./situation.ts";
 import type { Opening } from "./state.ts";
-import { nextUploads, type Uploads } from "./uploads.ts";
+import { hasUploadAfter, nextUploads, UPLOADS_AGAIN, type Uploads } from "./uploads.ts";
 
 /** The backoff after a founding has failed doubles from the first up to the second. */
 const BACKOFF_MIN_MS = 1_000;
@@ -187,6 +187,7 @@ export class Founder {
         ? await this.#copy(founding, own, signal, peerId, command)
         : (recovery?.revision ?? sealed.generation.recoveryRevision);
     if (founding.mustSeal === true) await this.#seal(founding, own, signal);
+    else if (recovery !== undefined) await this.#requireNoUpload(founding, signal);
     signal.throwIfAborted();
     this.#preparing = undefined;
     await this.#win(founding, peerId);
@@ -238,6 +239,13 @@ export class Founder {
     if (isOvertaken(founding, raftHost.machine.revision)) throw cancelled("the revisions rise too fast: try again");
   }
 
+  /** The old cluster may have come back during the download, and be idle by now. Throws `CANCELLED` or `UNAVAILABLE`. */
+  async #requireNoUpload({ lastUpload }: Founding, signal: AbortSignal): Promise<void> {
+    if (this.#catalog === undefined) return;
+    const contents = await unlessAborted(this.#list(this.#catalog, false), signal, () => signal.reason);
+    if (hasUploadAfter(contents, lastUpload)) throw cancelled(UPLOADS_AGAIN);
+  }
+
   /** Without a target, there is nothing to win. */
   async #win({ id, generation, source, recovery }: Founding, peerId: ClusterId): Promise<void> {
     const { disk, clock, config } = this.#o;
@@ -259,7 +267,7 @@ export class Founder {
   }
 }
 
-function cancelled(why: string): StoreError {
+export function cancelled(why: string): StoreError {
   return new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${why}` });
 }
 

@@ -5,6 +5,7 @@
  */
 import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "../autopilot/options.ts";
 import { BACKUP_DEFAULTS } from "../backup/options.ts";
+import { onceAborted } from "../base/abort.ts";
 import { fail } from "../base/assert.ts";
 import { toHex } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
@@ -23,9 +24,9 @@ import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
-import { recover } from "./commands.ts";
+import { type RecoveringReplica, recover } from "./commands.ts";
 import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster } from "./directory.ts";
-import { Founder } from "./founder.ts";
+import { cancelled, Founder } from "./founder.ts";
 import { describe } from "./generations.ts";
 import { Links, type RecoveryRequest } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
@@ -73,6 +74,7 @@ const TICK_MS = 250;
 const IDLE_TICK_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
+const CALLER_LOST = "the replica has lost contact with the command: try again";
 
 export class Lifecycle implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();
@@ -140,7 +142,7 @@ export class Lifecycle implements Stage {
       onChange: this.#wake,
       member: () => this.member?.raftHost,
       onBootstrap: () => this.bootstrap(),
-      onRecover: (request) => this.recover(request),
+      onRecover: (request, signal) => this.recover(request, signal),
     });
   }
 
@@ -173,17 +175,23 @@ export class Lifecycle implements Stage {
     }
   }
 
-  recover(request: RecoveryRequest): Promise<Recovery> {
-    const replica = {
+  /** The signal aborts when the caller no longer waits. Unless its claim is sent, the recovery then ends: it must not strike later. */
+  recover(request: RecoveryRequest, signal?: AbortSignal): Promise<Recovery> {
+    const replica: RecoveringReplica = {
       clock: this.#world.clock,
       founder: this.#founder,
       data: () => this.#host.data,
-      isLeaderAlive: (generation: number) => this.#requests!.isLeaderAlive(generation),
-      look: () => this.#lookForCommand(),
-      pause: (ms: number) => this.#pause(ms),
-      found: (founding: Claiming["founding"]) =>
-        this.#obey({ kind: "claiming", founding, from: this.#state as Claiming["from"] }),
-      forward: this.#links.forward.bind(this.#links),
+      isLeaderAlive: (generation) => this.#requests!.isLeaderAlive(generation),
+      look: () => {
+        if (signal?.aborted === true) throw cancelled(CALLER_LOST);
+        return this.#lookForCommand();
+      },
+      pause: (ms) => this.#pause(ms),
+      found: (founding) => {
+        const founded = this.#obey({ kind: "claiming", founding, from: this.#state as Claiming["from"] });
+        return founded.finally(onceAborted(signal, () => this.#founder.cancel(CALLER_LOST)));
+      },
+      forward: (peerUrl, forwarded) => this.#links.forward(peerUrl, forwarded, signal),
     };
     return recover(replica, request);
   }
@@ -493,7 +501,7 @@ export class Lifecycle implements Stage {
     const target = backup?.target;
     const standing = (): Standing => standingOf(this.#situation!);
     this.#requests =
-      target && new Requests({ ...world, name: config.name, target, standing, recover: (each) => this.recover(each) });
+      target && new Requests({ ...world, name: config.name, target, standing, recover: this.recover.bind(this) });
     const onPoll = (): void => this.#requests?.poll();
     this.#founder = new Founder({ ...world, config, claims, target, onChange: this.#wake, onPoll });
     this.#host = new MemberHost({

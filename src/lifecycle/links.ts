@@ -6,6 +6,7 @@
  */
 
 import { decodeReport, encodeReport, type Report } from "../autopilot/report.ts";
+import { onceAborted } from "../base/abort.ts";
 import {
   concatBytes,
   decodeUtf8,
@@ -78,8 +79,8 @@ export interface LinksOptions extends LinkWorld, Pick<RaftHostWorld, "log"> {
   readonly onChange: () => void;
   /** Handles `requestBootstrap`. */
   readonly onBootstrap: () => Promise<void>;
-  /** Handles `requestRecovery`. */
-  readonly onRecover: (request: RecoveryRequest) => Promise<Recovery>;
+  /** Handles `requestRecovery`. The signal aborts when the caller's link closes. */
+  readonly onRecover: (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
   /** The member that runs in this replica, if there is one. */
   readonly member?: () => Pick<RaftHost, "connectedSince" | "receivedBytes"> | undefined;
 }
@@ -103,7 +104,8 @@ export interface RecoveryResponse extends Recovery {
 interface Link {
   readonly connection: Connection;
   readonly target: Target | undefined;
-  readonly isCommand: boolean;
+  /** Set for the link of a command. It aborts when the link closes. */
+  readonly command: AbortController | undefined;
   received: { readonly sequence: number; readonly report: Report } | undefined;
   silentHeartbeats: number;
   /** When the last frame arrived. */
@@ -339,7 +341,7 @@ export class Links {
     const link: Link = {
       connection,
       target,
-      isCommand,
+      command: isCommand ? new AbortController() : undefined,
       received: undefined,
       silentHeartbeats: 0,
       heardAt: -Infinity,
@@ -358,7 +360,9 @@ export class Links {
     link.silentHeartbeats = 0;
     link.heardAt = this.#o.clock.now();
     if (frame[0] === PING) this.#send(link);
-    if (link.isCommand && (frame[0] === BOOTSTRAP || frame[0] === RECOVER)) void this.#serve(link.connection, frame);
+    if (link.command !== undefined && (frame[0] === BOOTSTRAP || frame[0] === RECOVER)) {
+      void this.#serve(link.connection, frame, link.command.signal);
+    }
     if (frame[0] !== REPORT) return;
     try {
       if (frame.length > REPORT_BYTES_MAX) throw new RangeError("too large");
@@ -388,9 +392,9 @@ export class Links {
     this.#o.onChange();
   }
 
-  async #serve(connection: Connection, frame: Uint8Array): Promise<void> {
+  async #serve(connection: Connection, frame: Uint8Array, signal: AbortSignal): Promise<void> {
     try {
-      if (frame[0] === RECOVER) connection.send(jsonFrame(RECOVERED, await this.#o.onRecover(jsonIn(frame))));
+      if (frame[0] === RECOVER) connection.send(jsonFrame(RECOVERED, await this.#o.onRecover(jsonIn(frame), signal)));
       else {
         await this.#o.onBootstrap();
         connection.send(Uint8Array.of(RESULT));
@@ -402,9 +406,9 @@ export class Links {
   }
 
   /** Passes a call of `recover` on to the replica at this address. */
-  forward(url: string, request: RecoveryRequest): Promise<Recovery> {
+  forward(url: string, request: RecoveryRequest, signal: AbortSignal | undefined): Promise<Recovery> {
     const network = { dial: (to: string) => this.#connect(to) };
-    return requestRecovery({ ...this.#o, network }, url, { ...request, isForwarded: true });
+    return requestRecovery({ ...this.#o, network, signal }, url, { ...request, isForwarded: true });
   }
 
   /** A slow receiver misses reports. It gets the newest one at a later heartbeat. */
@@ -446,6 +450,7 @@ export class Links {
     link.connection.onFrame = () => {};
     link.connection.onClose = () => {};
     link.connection.close(reason);
+    link.command?.abort();
   }
 
   #lost(link: Link, reason: string = "done"): void {
@@ -507,7 +512,11 @@ export async function requestRecovery(world: CommandWorld, url: string, request:
   return jsonIn(await sendCommand(world, url, jsonFrame(RECOVER, request)));
 }
 
-type CommandWorld = Omit<LinkWorld, "network"> & { readonly network: Pick<Network, "dial"> };
+type CommandWorld = Omit<LinkWorld, "network"> & {
+  readonly network: Pick<Network, "dial">;
+  /** Closes the connection, which ends the command at the replica too. */
+  readonly signal?: AbortSignal | undefined;
+};
 
 const jsonFrame = (kind: number, value: object): Uint8Array =>
   concatBytes([Uint8Array.of(kind), encodeUtf8(JSON.stringify(value))]);
@@ -526,6 +535,7 @@ async function sendCommand(
     done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
   const startTimer = (): Timer => world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
   let timer = startTimer();
+  const unsubscribe = onceAborted(world.signal, () => fail("CANCELLED"));
   shakeHands(
     world,
     connection,
@@ -551,6 +561,7 @@ async function sendCommand(
   );
   const response = await done.promise.finally(() => {
     timer.cancel();
+    unsubscribe();
     connection.close("done");
   });
   return typeof response === "string" ? sendCommand(world, response, command, true) : response;

@@ -38,6 +38,8 @@ const HEARTBEAT_MS = 1_000;
 const EXPIRY_MS = 60_000;
 /** The sender gives up if the replica that has taken the request shows no sign of life for this long. */
 const SILENCE_MS = 30_000;
+/** The replica gives up first: this long after it has begun to write its last sign of life. */
+const GIVE_UP_MS = 20_000;
 
 type Result =
   | { readonly recovery: Recovery }
@@ -138,7 +140,8 @@ export interface RequestsOptions extends Pick<World, "clock" | "random" | "check
   readonly name: string;
   readonly target: BackupTarget;
   readonly standing: () => Standing;
-  readonly recover: (request: RecoveryRequest) => Promise<Recovery>;
+  /** The signal aborts when the sender may no longer wait. */
+  readonly recover: (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
 }
 
 /** A replica's end. */
@@ -191,22 +194,41 @@ export class Requests {
     const winner = await this.#retried(FRESH_MS, () => this.#catalog.createText(takenName(id), claim));
     this.#tried = id;
     if (winner !== claim) return;
-    void this.#answer(id, claim, async () => {
+    void this.#answer(id, claim, at, async (signal) => {
       if (step === "refuse") throw refusal(`${HAS_QUORUM}. To go back in time, add --to`);
       const { generation, options } = request;
       this.#o.log.info({ generation, ...options }, "carrying out a request to recover, from the backup target");
-      return this.#o.recover({ ...options, generation, hasAskedLeader: own.kind !== "leader" });
+      return this.#o.recover({ ...options, generation, hasAskedLeader: own.kind !== "leader" }, signal);
     });
   }
 
   /** Never throws. */
-  async #answer(id: string, claim: string, work: () => Promise<Recovery>): Promise<void> {
+  async #answer(
+    id: string,
+    claim: string,
+    readAt: number,
+    work: (signal: AbortSignal) => Promise<Recovery>,
+  ): Promise<void> {
     const { clock } = this.#o;
+    const call = new AbortController();
     let beats = 0;
+    let shownAt = readAt;
+    const checkSilence = (): void => {
+      if (clock.now() - shownAt >= GIVE_UP_MS) call.abort();
+    };
+    const beat = async (): Promise<void> => {
+      const at = clock.now();
+      await this.#catalog.putText(takenName(id), `${claim}${++beats}\n`);
+      // The sender may have given up while this put was on its way.
+      checkSilence();
+      shownAt = Math.max(shownAt, at);
+    };
     const heartbeat = clock.every(5 * HEARTBEAT_MS, () => {
-      this.#catalog.putText(takenName(id), `${claim}${++beats}\n`).catch(() => {});
+      checkSilence();
+      beat().catch(() => {});
     });
-    const result = await work().then((recovery): Result => ({ recovery }), failureOf);
+    checkSilence();
+    const result = await work(call.signal).then((recovery): Result => ({ recovery }), failureOf);
     heartbeat.cancel();
     const text = `${JSON.stringify(result)}\n`;
     await this.#retried(SILENCE_MS, () => this.#catalog.putText(resultName(id), text)).catch(() => {});

@@ -14,6 +14,7 @@ import { failed, stoppingOf } from "./shutdown.ts";
 import { mayRestartInPlace, type RunningMember, type Situation } from "./situation.ts";
 import { startupStep } from "./startup.ts";
 import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
+import { UPLOADS_AGAIN } from "./uploads.ts";
 
 /** The longest time of `Forming`. */
 const FORMING_MS = 10_000;
@@ -159,7 +160,7 @@ export function objectionToFounding(founding: Founding, situation: Situation): s
   if (founding.mustSeal === true) return isOver || isLeader(situation) ? undefined : NEW_LEADER;
   if (founding.recovery === undefined) return undefined;
   // A download may take minutes, and a cluster that this replica does not reach may come back meanwhile.
-  return stillUploads(uploads, now) ? "the cluster uploads backups again" : objectionToRecovery(situation);
+  return stillUploads(uploads, now) ? UPLOADS_AGAIN : objectionToRecovery(situation);
 }
 
 function knowledgeOf(situation: Situation): Knowledge {

@@ -5,6 +5,8 @@
 import { type Contents, newestUpload } from "../backup/catalog.ts";
 import { newestFirst, type Position } from "../backup/names.ts";
 
+export const UPLOADS_AGAIN = "the cluster uploads backups again";
+
 export interface Uploads {
   /** When the replica began to watch. */
   readonly since: number;
@@ -16,8 +18,13 @@ export interface Uploads {
 export function nextUploads(last: Uploads | undefined, contents: Contents, now: number): Uploads {
   const newest = newestUpload(contents);
   if (last === undefined) return { since: now, newest, arrivedAt: undefined };
-  const isNew = newest !== undefined && (last.newest === undefined || newestFirst(newest, last.newest) < 0);
-  return isNew ? { since: last.since, newest, arrivedAt: newest.isSealed ? undefined : now } : last;
+  if (!hasUploadAfter(contents, last.newest)) return last;
+  return { since: last.since, newest, arrivedAt: newest!.isSealed ? undefined : now };
+}
+
+export function hasUploadAfter(contents: Contents, known: Position | undefined): boolean {
+  const newest = newestUpload(contents);
+  return newest !== undefined && (known === undefined || newestFirst(newest, known) < 0);
 }
 
 export function hasArrivedWithin(uploads: Uploads | undefined, ms: number, now: number): boolean {

@@ -1,13 +1,14 @@
 /** `quorate recover --to`, on virtual time (decision 58). */
 import { describe, expect, test } from "vitest";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
-import type { RecoveryRequest, RecoveryResponse } from "../../../src/lifecycle/links.ts";
+import { type RecoveryRequest, type RecoveryResponse, requestRecovery } from "../../../src/lifecycle/links.ts";
 import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
+import { SECRET } from "../../support/simulated-replicas.ts";
 
 const WITHOUT_PORT = { listenPeerUrl: undefined, autopilot: {} };
 const generationsOf = ({ world }: Rig) =>
@@ -60,6 +61,25 @@ function beforeCopy(work: () => Promise<unknown>): Hook {
   let downloads = 0;
   return (method, name) => (method === "get" && name.endsWith(".snap") && ++downloads === 2 ? work() : undefined);
 }
+
+test.each(["the target", "a follower"])("a paused leader drops a call through %s that has timed out", async (route) => {
+  const { rig, hook } = await hooked(40, THREE);
+  const good = await makeMistake(rig, "a");
+  // A leader that is paused alone is replaced, and gives up for that reason.
+  const hosts = THREE.map((name) => rig.world.host(name));
+  hook.current = beforeCopy(async () => {
+    for (const host of hosts) host.pause();
+  });
+  const { peerUrl } = rig.replicas.get(followersOf(rig)[0]!).autopilot.member!;
+  const sent =
+    route === "the target"
+      ? send(rig, good)
+      : requestRecovery({ ...rig.world.host("operator").boot(silent), secret: SECRET }, peerUrl!, { to: String(good) });
+  await expect(rig.world.settle(sent, 120_000)).rejects.toMatchObject({ code: "TIMEOUT" });
+  for (const host of hosts) host.resume();
+  await rig.world.runFor(30_000);
+  expect(await rig.get("a")).toBe("bad");
+});
 
 describe("a healthy cluster", () => {
   test.each([[["a"]], [THREE]])("goes back, and forth again, and its revisions rise (%j)", async (hosts) => {

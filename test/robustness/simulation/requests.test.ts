@@ -56,6 +56,22 @@ function targetWith({ world, replicas }: Rig, replace: (inner: BackupTarget) => 
   return { backup: { intervalMs: INTERVAL_MS, target: { ...inner, ...replace(inner) } } };
 }
 
+/** Starts "x", whose downloads of a snapshot take 20 s, and the command. Resolves when the first download begins. */
+async function slowRecovery(rig: Rig, options?: Options): Promise<{ readonly outcome: Promise<Error> }> {
+  let isDownloading = false;
+  const get = async (inner: BackupTarget, name: string, signal: AbortSignal) => {
+    if (name.endsWith(".snap")) {
+      isDownloading = true;
+      await sleep(rig.world.clock, 20_000);
+    }
+    return inner.get(name, signal);
+  };
+  await rig.start(["x"], { ...WITHOUT_PORT, ...targetWith(rig, (inner) => ({ get: get.bind(null, inner) })) });
+  const outcome = send(rig, options).catch((error) => error);
+  await rig.until(() => isDownloading, 30_000);
+  return { outcome };
+}
+
 describe("a request in the target", () => {
   test.each([0, -86_400_000, 86_400_000])("reaches a process without a port (clocks differ by %i ms)", async (ms) => {
     const rig = await crashed(1);
@@ -208,6 +224,19 @@ describe("a request in the target", () => {
     expect(await rig.world.settle(sent, 120_000)).toMatchObject(expected);
   });
 
+  test.each([5_000, 25_000])("never strikes after a pause that begins %i ms into the download", async (ms) => {
+    const rig = await backedUp(16, ["a"]);
+    killAll(rig);
+    const { outcome } = await slowRecovery(rig);
+    await rig.world.runFor(ms);
+    rig.world.host("x").pause();
+    expect(await rig.world.settle(outcome, 60_000)).toMatchObject({ code: "TIMEOUT" });
+    rig.world.host("x").resume();
+    await rig.world.runFor(60_000);
+    expect(generationsOf(rig)).toBe(1);
+    expect(await command(rig)).toMatchObject({ generation: 2 });
+  });
+
   test("two at once make one generation", async () => {
     const rig = await crashed(12);
     const first = send(rig);
@@ -299,22 +328,28 @@ describe("a cluster that a replica does not reach", () => {
   test.each([5_000, 25_000])("is alive if it uploads again %i ms into the recovery's download", async (ms) => {
     const rig = await backedUp(24, ["a"]);
     rig.replicas.kill("a");
-    let isDownloading = false;
-    const get = async (inner: BackupTarget, name: string, signal: AbortSignal) => {
-      if (name.endsWith(".snap")) {
-        isDownloading = true;
-        await sleep(rig.world.clock, 20_000);
-      }
-      return inner.get(name, signal);
-    };
-    await rig.start(["x"], { ...WITHOUT_PORT, ...targetWith(rig, (inner) => ({ get: get.bind(null, inner) })) });
-    const sent = send(rig).catch((error) => error);
-    await rig.until(() => isDownloading, 30_000);
+    const { outcome } = await slowRecovery(rig);
     await rig.world.runFor(ms);
     await rig.start(["a"]);
     keepWriting(rig, "a");
-    expect((await rig.world.settle(sent, 60_000)).message).toContain("the cluster uploads backups again");
+    expect((await rig.world.settle(outcome, 60_000)).message).toContain("the cluster uploads backups again");
     expect(generationsOf(rig)).toBe(1);
+  });
+
+  test.each([
+    ["is idle", {}],
+    ["stops cleanly", {}],
+    ["is idle", { to: "2" }],
+  ])("keeps one write from early in the recovery's download, and then %s (%j)", async (then, options) => {
+    const rig = await backedUp(25, ["a"]);
+    rig.replicas.kill("a");
+    const { outcome } = await slowRecovery(rig, options);
+    await rig.start(["a"]);
+    await rig.put("a", "2");
+    if (then === "stops cleanly") await rig.close("a");
+    expect(await rig.world.settle(outcome, 60_000)).toMatchObject({ outcome: "rejected" });
+    await rig.world.runFor(60_000);
+    expect(await rig.get(then === "is idle" ? "a" : "x")).toBe("2");
   });
 
   test.each([0, 60_000])("is asked if it has uploaded nothing since a restart %i ms ago", async (ms) => {
