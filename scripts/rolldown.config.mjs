@@ -32,6 +32,8 @@ export const forNode = (commit) => ({
   output: {
     format: "cjs",
     strict: true,
+    // V8 keeps the text of each file. With one character beyond Latin-1, all of them take two bytes.
+    charset: "ascii",
     entryFileNames: "[name]",
     chunkFileNames: "cjs/[name].js",
     intro: ({ isEntry }) => (isEntry ? CHECK_OF_NODE : ""),

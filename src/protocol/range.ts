@@ -1,11 +1,8 @@
 /** Key ranges: the keys that a key and a range end select (etcd-semantics 1.3). */
 import { fromByteString, toByteString } from "../base/bytes.ts";
 
-/**
- * Sorts after every key as a byte string, because the characters of a byte string are at most 0xff. A literal would put
- * this character into the bundles, and V8 would keep their whole text with two bytes for each character.
- */
-export const TOP: string = String.fromCharCode(0xffff);
+/** Sorts after every key as a byte string, because the characters of a byte string are at most 0xff. */
+export const TOP: string = "\uffff";
 
 /** The count of a folder is exact up to this number. A count of 1,001 means "more than 1,000". */
 export const FOLDER_COUNT_MAX = 1_000;

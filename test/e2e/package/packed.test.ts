@@ -2,6 +2,7 @@
  * Tests the npm tarball as users install it, on each runtime and with each bundler. `program.mjs` is the same
  * everywhere.
  */
+import { isAscii } from "node:buffer";
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
@@ -51,6 +52,10 @@ it("has the licences of what it bundles, and loads each dependency", () => {
   expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
   // These parse untrusted input, so users must get their fixes from npm.
   expect(Object.keys(dependencies)).toEqual(expect.arrayContaining(["axios", "fast-jwt", "protobufjs", "ws"]));
+});
+
+it.each(["base", "client", "node", "member"])("has only ASCII in %s.js, whose text stays in memory", (chunk) => {
+  expect(isAscii(readFileSync(join(project, `node_modules/quorate/dist/cjs/${chunk}.js`)))).toBe(true);
 });
 
 it("contains the docs that its error messages refer to", () => {
