@@ -15,7 +15,8 @@
  *    30 ms for each request, and the writes that a crash loses.
  *
  * `--seconds N` is the length of one measurement (default 4, and 30 times that in 6 and 8), and `--rounds N` their number
- * (default 3). `--only NAME` runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup", "restart" or "log".
+ * (default 3). `--only NAME` runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup" and "snapshot" (6),
+ * "restart" or "log".
  * `--baseline DIR` also runs 5, 8 and the `kill -9` of 7 with the build of another checkout. In 5, only those of its runs
  * count that the data survives. `--megabytes N` replaces the 200 MB of 6 to 8.
  */
@@ -250,39 +251,59 @@ async function measureBlueGreen(): Promise<void> {
 const MINUTE_MS = 60_000;
 const DAY_MS = 1_440 * MINUTE_MS;
 
-/** Each round includes a check of the chain, and the snapshot that it begins. */
+/** One second of load. */
+interface Slice {
+  readonly rate: number;
+  /** The leader's resident memory. */
+  readonly bytes: number;
+  readonly hasSnapshot: boolean;
+}
+
+/** 100 clients write to a new, filled cluster. The window includes a check of the chain, and the snapshot that it begins. */
+async function saturate(options: NodeOptions, store?: MeteredStore): Promise<readonly Slice[]> {
+  const { voters } = await startCluster({}, options);
+  const leader = voters[(await statusesOf(voters)).findIndex(({ isLeader }) => isLeader)]!;
+  await ask(leader, "fill", { megabytes });
+  await putsPerSecond(voters);
+  const slices = [];
+  for (let second = 0; second < windowMs / 1_000; second++) {
+    const startedAt = performance.now();
+    const rates = voters.map((voter, i) => ask<number>(voter, "write", { ms: 1_000, callers: i === 0 ? 34 : 33 }));
+    const rate = (await Promise.all(rates)).reduce((a, b) => a + b);
+    const bytes = await ask<number>(leader, "sample");
+    slices.push({ rate, bytes, hasSnapshot: store !== undefined && store.snapshotAt > startedAt });
+  }
+  await killAll(voters);
+  return slices;
+}
+
+function recordSlices(when: string, slices: readonly Slice[]): void {
+  if (slices.length === 0) return;
+  record(`puts ${when}`, slices.reduce((sum, { rate }) => sum + rate, 0) / slices.length);
+  record(`memory ${when}`, Math.max(...slices.map(({ bytes }) => bytes)) / 1e6);
+}
+
+/** Not through the proxy, which would take CPU time from only one side. */
 async function measureBackup(): Promise<void> {
   await using store = await MeteredStore.start(join(scratch.dir, "s3"));
   for (let round = 0; round < rounds; round++) {
-    for (const how of ["without", "with"]) {
-      const { voters } = await startCluster({}, how === "with" ? { backup: { url: store.urlOf(`${round}`) } } : {});
-      const leader = voters[(await statusesOf(voters)).findIndex(({ isLeader }) => isLeader)]!;
-      await ask(leader, "fill", { megabytes });
-      await putsPerSecond(voters);
-      const slices = [];
-      for (let second = 0; second < windowMs / 1_000; second++) {
-        const startedAt = performance.now();
-        const rates = voters.map((voter, i) => ask<number>(voter, "write", { ms: 1_000, callers: i === 0 ? 34 : 33 }));
-        const rate = (await Promise.all(rates)).reduce((a, b) => a + b);
-        slices.push({ rate, bytes: await ask<number>(leader, "sample"), isDuring: store.snapshotAt > startedAt });
-      }
-      await killAll(voters);
-      const parts: [string, typeof slices][] = [[`${how} backup`, slices]];
-      if (how === "with") {
-        parts.push(["during a snapshot", slices.filter(({ isDuring }) => isDuring)]);
-        parts.push(["between snapshots", slices.filter(({ isDuring }) => !isDuring)]);
-      }
-      for (const [when, part] of parts.filter(([, each]) => each.length > 0)) {
-        record(`puts ${when}`, part.reduce((sum, { rate }) => sum + rate, 0) / part.length);
-        record(`memory ${when}`, Math.max(...part.map(({ bytes }) => bytes)) / 1e6);
-      }
-    }
+    recordSlices("without backup", await saturate({}));
+    recordSlices("with backup", await saturate({ backup: { url: store.directUrlOf(`${round}`) } }));
+  }
+  const pair = ["puts with backup", "puts without backup"] as const;
+  compare("puts of 100 clients, with backup / without", pair, "per s", [">=", 0.9]);
+}
+
+async function measureSnapshot(): Promise<void> {
+  await using store = await MeteredStore.start(join(scratch.dir, "s3-snapshot"));
+  for (let round = 0; round < rounds; round++) {
+    const slices = await saturate({ backup: { url: store.urlOf(`${round}`) } }, store);
+    const during = slices.filter(({ hasSnapshot }) => hasSnapshot);
+    const between = slices.filter(({ hasSnapshot }) => !hasSnapshot);
+    recordSlices("during a snapshot", during);
+    recordSlices("between snapshots", between);
   }
   const pair = (name: string) => [`${name} during a snapshot`, `${name} between snapshots`] as const;
-  compare("puts of 100 clients, with backup / without", ["puts with backup", "puts without backup"], "per s", [
-    ">=",
-    0.9,
-  ]);
   compare("puts, during a snapshot / between", pair("puts"), "per s", [">=", 0.8]);
   compare("the leader's peak memory, during - between", pair("memory"), "MB", ["<=", 50]);
 }
@@ -461,6 +482,7 @@ const PARTS = {
   standbys: measureStandbys,
   "blue-green": measureBlueGreen,
   backup: measureBackup,
+  snapshot: measureSnapshot,
   log: measureShipping,
   restart: measureRestart,
 };

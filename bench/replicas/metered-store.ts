@@ -38,9 +38,14 @@ export class MeteredStore implements AsyncDisposable {
     return this.#s3.urlOf(prefix, (this.#proxy.address() as AddressInfo).port);
   }
 
+  /** Bypasses the proxy. */
+  directUrlOf(prefix: string): string {
+    return this.#s3.urlOf(prefix);
+  }
+
   /** The newest revision, and the log since the newest snapshot. This is not counted. */
   async chainOf(prefix: string): Promise<{ revision: number; objects: number; logBytes: number }> {
-    const backups = await listBackups(this.#s3.urlOf(prefix));
+    const backups = await listBackups(this.directUrlOf(prefix));
     const logs = backups.map(({ url }) => positionOf(/backups\/[^?]+/.exec(url)![0])!.log);
     const chain = logs.slice(0, logs.indexOf(undefined));
     const logBytes = chain.reduce((sum, log) => sum + log!.bytes, 0);
