@@ -67,7 +67,7 @@ export class EventLoopDelay {
   #startTimer(ms: number): NodeJS.Timeout {
     const due = now() + ms;
     return setTimeout(() => {
-      this.#record(Math.max(0, now() - due, this.#longestMs, this.#iterationMs()));
+      this.#record(Math.max(0, now() - due, this.#longestMs, this.#takeIterationMs()));
       this.#continue(this.#isQuiet());
     }, ms).unref();
   }
@@ -85,18 +85,21 @@ export class EventLoopDelay {
     this.close();
     this.#timer = this.#startTimer(isQuiet ? QUIET_SAMPLE_MS : SAMPLE_MS);
     this.#afterIteration = undefined;
+    this.#activeMs = now() - idleMs();
     if (isQuiet) this.#measureIteration();
   }
 
-  /** 0 unless the loop is quiet. */
-  #iterationMs(): number {
-    return this.#afterIteration === undefined ? 0 : now() - idleMs() - this.#activeMs;
+  /** For how long the loop has been awake since the last call. 0 unless it is quiet. */
+  #takeIterationMs(): number {
+    if (this.#afterIteration === undefined) return 0;
+    const before = this.#activeMs;
+    this.#activeMs = now() - idleMs();
+    return this.#activeMs - before;
   }
 
   #measureIteration(): void {
-    this.#activeMs = now() - idleMs();
     this.#afterIteration = setImmediate(() => {
-      this.#longestMs = Math.max(this.#longestMs, this.#iterationMs());
+      this.#longestMs = Math.max(this.#longestMs, this.#takeIterationMs());
       if (this.#longestMs < STALL_MS) return this.#measureIteration();
       this.#record(this.#longestMs);
       this.#continue(false);
