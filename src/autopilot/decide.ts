@@ -161,6 +161,11 @@ export function decide(policy: Policy, observation: Observation): Decision {
   return isGathering ? { kind: "wait", reason: change.reason } : change;
 }
 
+/** Whether time alone may soon change the decision. */
+export function dependsOnTime({ stabilizationMs }: Policy, { members }: Observation): boolean {
+  return members.some(({ isCaughtUp, shutdown, ageMs }) => !isCaughtUp || shutdown !== "no" || ageMs < stabilizationMs);
+}
+
 /**
  * Whether the closing members may stop now. All of them stay until the last step is complete, because a joint change
  * needs the quorum of the old voters too.

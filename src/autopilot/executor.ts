@@ -15,6 +15,7 @@ import {
   areAllClosing,
   type Decision,
   decide,
+  dependsOnTime,
   GATHER_LAST_MS,
   isStalled,
   isStaying,
@@ -30,6 +31,8 @@ import { Observer, type Sight } from "./observer.ts";
 import type { Plan, Report } from "./report.ts";
 import { zoneTolerance } from "./zones.ts";
 
+/** Timeouts are checked this often. */
+export const TICK_MS = 250;
 const STEP_TIMEOUT_MS = 5_000;
 const RETRY_MS = 100;
 /** How long the leader waits for all members to persist its probe. */
@@ -69,6 +72,8 @@ export interface ExecutorOptions {
 }
 
 export class Executor {
+  /** This member leads, and no timeout is running. Then `run` needs no tick, but a call when the next entry is applied. */
+  isIdle = false;
   readonly #o: ExecutorOptions;
   readonly #observer: Observer;
   readonly #replacedAt = new Map<string, number>();
@@ -87,6 +92,8 @@ export class Executor {
   #allClosingSince: number | undefined;
   /** When this member first led the sealed cluster. */
   #sealedAt: number | undefined;
+  /** The commit index at the last run as the leader. */
+  #lastCommit = 0;
 
   constructor(options: ExecutorOptions) {
     this.#o = options;
@@ -102,6 +109,8 @@ export class Executor {
     const now = clock.now();
     const isConnectedTo = (id: MemberId): boolean => raftHost.connectedSince(id) !== undefined;
     const sight = { now, self: raftHost.id, members: raftHost.machine.members(), reports, isConnectedTo };
+    if (this.isIdle) this.#observer.recordIdleUntil(now - TICK_MS);
+    this.isIdle = false;
     this.#observer.record(sight);
     const { role, term } = raftHost.soft;
     // Before its first entry, a new leader may not have applied the last membership change.
@@ -135,6 +144,10 @@ export class Executor {
       if ("promote" in decision || "spare" in decision) this.#track(decision, this.#execute(decision, members, term));
       else if (decision.kind === "wait" || isCopying) this.#wakeSoon();
     }
+    const { commit, progress } = raftHost.status();
+    const isLogIdle = commit === this.#lastCommit && progress.every(({ match }) => match >= commit);
+    this.#lastCommit = commit;
+    this.isIdle = isLogIdle && decision.kind === "idle" && !dependsOnTime(policy, observation);
     const hasZones = reports.some(({ zone }) => zone !== undefined);
     const plan = planOf(policy, observation, decision, hasZones);
     return {

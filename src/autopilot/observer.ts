@@ -100,6 +100,16 @@ export class Observer {
     }
   }
 
+  /** The leader has slept. All members were alive and had the whole log until this time, or a change would have woken it. */
+  recordIdleUntil(time: number): void {
+    for (const known of this.#members.values()) {
+      if (time <= known.aliveAt) continue;
+      known.aliveAt = time;
+      if (known.round !== undefined)
+        Object.assign(known.round, { startedAt: time, progressAt: time, laggingSince: time });
+    }
+  }
+
   #recordProcess(report: Report, reports: readonly Report[], now: number): void {
     const last = this.#processes.get(keyOf(report));
     if (last?.report.startedAt === report.startedAt) {

@@ -104,6 +104,11 @@ export class Founder {
     this.#polled?.refresh(lists, intervalMs);
   }
 
+  /** When `refresh` reads again. */
+  refreshAt(intervalMs: number): number {
+    return this.#polled?.dueAt(intervalMs) ?? Infinity;
+  }
+
   /** Reads the target now, with all its markers. Throws `UNAVAILABLE`. */
   async read(): Promise<Contents | undefined> {
     return this.#catalog && this.#list(this.#catalog, true);

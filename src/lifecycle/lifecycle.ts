@@ -3,6 +3,7 @@
  * `#update` runs after every change, and asks the pure functions of this folder what follows. `#work` does the slow work
  * of a state.
  */
+import { TICK_MS } from "../autopilot/executor.ts";
 import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "../autopilot/options.ts";
 import { BACKUP_DEFAULTS } from "../backup/options.ts";
 import { onceAborted } from "../base/abort.ts";
@@ -68,9 +69,7 @@ export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
   readonly autopilot: AutopilotSettings;
 }
 
-/** Timeouts are checked this often. */
-const TICK_MS = 250;
-/** The same for a replica that waits for nothing. Each change wakes it, so this tick is only a safeguard. */
+/** The tick of a replica that waits for nothing. Each change wakes it, so this tick is only a safeguard. */
 const IDLE_TICK_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
@@ -263,17 +262,26 @@ export class Lifecycle implements Stage {
     this.#tick?.timer.cancel();
     const timer = this.#world.clock.every(ms, () => {
       this.#update();
-      if (this.#isIdle) this.#tickEvery(IDLE_TICK_MS);
+      if (this.#isIdle) this.#tickEvery(this.#idleMs);
     });
     this.#tick = { ms, timer };
   }
 
-  /** Whether the replica only follows the plan of a leader. The leader measures the others' progress, so it never is idle. */
+  /** Whether the replica only follows the plan of a leader, or leads a cluster in which nothing happens. */
   get #isIdle(): boolean {
     const situation = this.#situation;
     if (situation === undefined || !this.state.isReady || this.#exit !== undefined || isForming(this.#self))
       return false;
-    return isResting(this.#state!) && hasPlan(situation) && !isLeader(situation);
+    return isResting(this.#state!) && hasPlan(situation) && (!isLeader(situation) || this.#host.isIdleLeader);
+  }
+
+  /** An idle leader still calls discovery and reads the backup target, at the tick after that is due. */
+  get #idleMs(): number {
+    const situation = this.#situation!;
+    if (!isLeader(situation)) return IDLE_TICK_MS;
+    const discoveryAt = this.#discovery?.dueAt(discoveryIntervalMs(situation)!) ?? Infinity;
+    const targetAt = this.#founder.refreshAt(targetCall(situation)!.intervalMs);
+    return Math.min(IDLE_TICK_MS, Math.min(discoveryAt, targetAt) - situation.now + TICK_MS);
   }
 
   /** An error here stops the replica, never the embedding process. */

@@ -78,6 +78,11 @@ export class MemberHost {
     return this.#hosted.kind === "running" ? this.#hosted.server : undefined;
   }
 
+  /** See `Executor.isIdle`. */
+  get isIdleLeader(): boolean {
+    return this.#hosted.kind === "running" && this.#hosted.executor.isIdle;
+  }
+
   /** What a founder can take its data from. */
   get data(): OwnData | undefined {
     const hosted = this.#hosted;
@@ -159,7 +164,10 @@ export class MemberHost {
     const { processClock, config, metrics, wake, isSuperseded, status, formed } = this.#o;
     const { clock, log } = this.#o.world;
     const opened = this.#loaded;
-    const observer = { onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake, onFailure: wake };
+    const onApplied = (): void => {
+      if (this.isIdleLeader) wake();
+    };
+    const observer = { onApplied, onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake, onFailure: wake };
     const autopilot = { opened, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
     this.#hosted = { kind: "absent" };
     const server = await Server.open({ ...this.#world, clock: processClock, autopilot }, this.#options, metrics);

@@ -43,6 +43,11 @@ export class Polled<A, T> {
     return this.#endedAt > -Infinity;
   }
 
+  /** When the next call is due. Infinity during a call, because its end is reported. */
+  dueAt(intervalMs: number): number {
+    return this.#isCalling ? Infinity : this.#endedAt + intervalMs;
+  }
+
   /** From now on, a failure is expected. */
   close(): void {
     this.#isClosed = true;
@@ -51,7 +56,7 @@ export class Polled<A, T> {
   /** Calls the function, unless its last call has ended less than `intervalMs` ago. */
   refresh(argument: A, intervalMs: number): void {
     const { clock, log, onChange } = this.#world;
-    if (this.#isCalling || clock.now() - this.#endedAt < intervalMs) return;
+    if (clock.now() < this.dueAt(intervalMs)) return;
     this.#isCalling = true;
     const call = ++this.#calls;
     let isOver = false;
