@@ -1,5 +1,5 @@
 /** Which backups are kept. It is pure (docs/internals/decisions/0057). */
-import { chainAt, follows, newestObjectFirst, restorable } from "./chain.ts";
+import { chainAt, follows, newestObjectFirst, restorable, without } from "./chain.ts";
 import { type Backup, newestFirst } from "./names.ts";
 import { BACKUP_DEFAULTS, type BackupOptions } from "./options.ts";
 
@@ -41,6 +41,23 @@ export function expired(objects: readonly Backup[], verified: Backup, options: B
   ];
   const kept = new Set(chosen.flatMap((each) => (each === undefined ? [] : chainAt(states, states.indexOf(each)))));
   return older.filter((each) => !kept.has(each) && !recent.has(each));
+}
+
+/** Groups a result of `expired` by the next snapshot that stays. That one must be intact before its group is deleted. */
+export function bySuccessor(
+  objects: readonly Backup[],
+  dropped: readonly Backup[],
+): ReadonlyMap<Backup, readonly Backup[]> {
+  const kept = without(objects, dropped)
+    .filter(({ log }) => log === undefined)
+    .sort(newestObjectFirst);
+  const groups = new Map<Backup, Backup[]>();
+  for (const object of dropped) {
+    const successor = kept.findLast((each) => newestObjectFirst(each, object) < 0)!;
+    if (!groups.has(successor)) groups.set(successor, []);
+    groups.get(successor)!.push(object);
+  }
+  return groups;
 }
 
 function isSamePeriod(a: number, b: number, periodMs: number): boolean {

@@ -192,7 +192,10 @@ export class Founder {
         ? await this.#copy(founding, own, signal, peerId, command)
         : (recovery?.revision ?? sealed.generation.recoveryRevision);
     if (founding.mustSeal === true) await this.#seal(founding, own, signal);
-    else if (recovery !== undefined) await this.#requireNoUpload(founding, signal);
+    signal.throwIfAborted();
+    await this.#storeClaim(generation, peerId);
+    // Last, because a disk may stall for long.
+    if (recovery !== undefined && founding.mustSeal !== true) await this.#requireNoUpload(founding, signal);
     signal.throwIfAborted();
     this.#preparing = undefined;
     await this.#win(founding, peerId);
@@ -233,7 +236,7 @@ export class Founder {
     if (own?.kind !== "running" || own.backups === undefined) fail("lifecycle", "no member runs that could seal");
     const { raftHost, backups } = own;
     signal.throwIfAborted();
-    const sealing = backups.seal(raftHost.soft.term).catch((error: unknown) => {
+    const sealing = backups.seal(raftHost.soft.term, signal).catch((error: unknown) => {
       throw cancelled(`the seal has failed: ${messageOf(error).replace(/^quorate: /, "")}`);
     });
     await unlessAborted(sealing, signal, () => signal.reason);
@@ -242,6 +245,14 @@ export class Founder {
       if (!backups.hasTarget || clock.now() >= deadline) throw cancelled("the seal could not be uploaded");
     }
     if (isOvertaken(founding, raftHost.machine.revision)) throw cancelled("the revisions rise too fast: try again");
+  }
+
+  async #storeClaim(generation: number, peerId: ClusterId): Promise<void> {
+    if (this.#catalog === undefined) return;
+    // Stored only now, so that no earlier copy of the directory has it.
+    this.claims = withClaim(this.claims, peerId);
+    await writeClaims(this.#o.disk, this.claims);
+    this.#last = { generation, peerId };
   }
 
   /** The old cluster may have come back during the download, and be idle by now. Throws `CANCELLED` or `UNAVAILABLE`. */
@@ -253,12 +264,8 @@ export class Founder {
 
   /** Without a target, there is nothing to win. */
   async #win({ id, generation, source, recovery }: Founding, peerId: ClusterId): Promise<void> {
-    const { disk, clock, config } = this.#o;
+    const { clock, config } = this.#o;
     if (this.#catalog === undefined) return;
-    // Stored only now, so that no earlier copy of the directory has it.
-    this.claims = withClaim(this.claims, peerId);
-    await writeClaims(disk, this.claims);
-    this.#last = { generation, peerId };
     const revision = recovery?.revision ?? source?.position.revision ?? 1;
     const time = Math.round(clock.wallNow());
     const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time };

@@ -29,7 +29,7 @@ import { type RecoveringReplica, recover } from "./commands.ts";
 import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster } from "./directory.ts";
 import { cancelled, Founder } from "./founder.ts";
 import { describe } from "./generations.ts";
-import { Links, type RecoveryRequest } from "./links.ts";
+import { CALLER_LOST, Links, type RecoveryRequest } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
 import { MemberHost, type Metrics } from "./member-host.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
@@ -73,7 +73,6 @@ export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
 const IDLE_TICK_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
-const CALLER_LOST = "the replica has lost contact with the command: try again";
 
 export class Lifecycle implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();

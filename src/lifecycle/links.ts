@@ -60,6 +60,7 @@ const BACKOFF_MIN_MS = 50;
 const BACKOFF_MAX_MS = 1_000;
 const LINKS_MAX = 2_048;
 const COMMAND_TIMEOUT_MS = 10_000;
+export const CALLER_LOST = "the replica has lost contact with the command: try again";
 /**
  * The ids in the handshake, which the proof covers. Only a command has the second. So whoever hijacks a
  * replica's link does not get the right to bootstrap or recover.
@@ -535,7 +536,7 @@ async function sendCommand(
     done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
   const startTimer = (): Timer => world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
   let timer = startTimer();
-  const unsubscribe = onceAborted(world.signal, () => fail("CANCELLED"));
+  const unsubscribe = onceAborted(world.signal, () => fail("CANCELLED", `quorate: ${CALLER_LOST}`));
   shakeHands(
     world,
     connection,

@@ -3,9 +3,10 @@
  *
  *     recoveries/request      the request that waits. Its sender rewrites it each second, and deletes it at the end
  *     recoveries/ID-taken     create-if-absent decides who answers. The sender creates it to withdraw the request
+ *     recoveries/ID-echo      the replica rewrites ID-taken as its heartbeat, and the sender copies that to here
  *     recoveries/ID-result    the answer
  *
- * The last two stay, so that a request that arrives late is never answered twice.
+ * The last three stay, so that a request that arrives late is never answered twice.
  */
 import { Catalog, isEmpty } from "../backup/catalog.ts";
 import { newestGeneration } from "../backup/ownership.ts";
@@ -29,6 +30,7 @@ import type { Recovery } from "./status.ts";
 
 export const REQUEST = "recoveries/request";
 const takenName = (id: string): string => `recoveries/${id}-taken`;
+const echoName = (id: string): string => `recoveries/${id}-echo`;
 const resultName = (id: string): string => `recoveries/${id}-result`;
 const WITHDRAWN = "withdrawn\n";
 
@@ -38,7 +40,7 @@ const HEARTBEAT_MS = 1_000;
 const EXPIRY_MS = 60_000;
 /** The sender gives up if the replica that has taken the request shows no sign of life for this long. */
 const SILENCE_MS = 30_000;
-/** The replica gives up first: this long after it has begun to write its last sign of life. */
+/** The replica gives up first: this long after the last heartbeat that the sender has echoed. */
 const GIVE_UP_MS = 20_000;
 
 type Result =
@@ -127,7 +129,10 @@ class Sender {
       const result = await read(resultName(id));
       if (result !== undefined) return decodeResult(result);
       const taken = await read(takenName(id));
-      if (taken !== undefined && taken !== heartbeat) [heartbeat, heardAt] = [taken, this.#clock.now()];
+      if (taken !== undefined && taken !== heartbeat) {
+        [heartbeat, heardAt] = [taken, this.#clock.now()];
+        await this.#catalog.putText(echoName(id), taken).catch(() => {});
+      }
       await sleep(this.#clock, HEARTBEAT_MS / 2);
     }
     const message = "quorate: a replica has taken the request, but has not sent the result. Look at its log";
@@ -211,23 +216,22 @@ export class Requests {
   ): Promise<void> {
     const { clock } = this.#o;
     const call = new AbortController();
-    let beats = 0;
-    let shownAt = readAt;
-    const checkSilence = (): void => {
-      if (clock.now() - shownAt >= GIVE_UP_MS) call.abort();
-    };
+    // Each heartbeat has this replica's time. Its echo shows that the sender has waited until then, and waits on.
+    let awaitedAt = readAt;
     const beat = async (): Promise<void> => {
-      const at = clock.now();
-      await this.#catalog.putText(takenName(id), `${claim}${++beats}\n`);
-      // The sender may have given up while this put was on its way.
-      checkSilence();
-      shownAt = Math.max(shownAt, at);
+      await this.#catalog.putText(takenName(id), `${claim}${Math.floor(clock.now())}\n`);
+      const echo = await this.#catalog.text(echoName(id));
+      const at = Number.parseInt(echo?.slice(claim.length) ?? "", 10);
+      if (at > awaitedAt) awaitedAt = at;
     };
-    const heartbeat = clock.every(5 * HEARTBEAT_MS, () => {
-      checkSilence();
+    const checkSender = (): void => {
+      if (clock.now() - awaitedAt >= GIVE_UP_MS) call.abort();
+    };
+    const heartbeat = clock.every(2 * HEARTBEAT_MS, () => {
+      checkSender();
       beat().catch(() => {});
     });
-    checkSilence();
+    checkSender();
     const result = await work(call.signal).then((recovery): Result => ({ recovery }), failureOf);
     heartbeat.cancel();
     const text = `${JSON.stringify(result)}\n`;

@@ -20,9 +20,9 @@ import {
 } from "../../backup/chain.ts";
 import { encodeLogObject } from "../../backup/log-object.ts";
 import { LogTail } from "../../backup/log-tail.ts";
-import { type Backup, isSealedElsewhere, type Marker, nameOf, newestFirst, positionOf } from "../../backup/names.ts";
+import { type Backup, isSealedElsewhere, type Marker, nameOf, newestFirst } from "../../backup/names.ts";
 import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
-import { expired } from "../../backup/retention.ts";
+import { bySuccessor, expired } from "../../backup/retention.ts";
 import { copyBytes } from "../../base/bytes.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
@@ -86,6 +86,8 @@ export class Backups implements RaftHostObserver {
   #verified: readonly Backup[] = [];
   /** The newest chain among them, oldest first. */
   #chain: readonly Backup[] = [];
+  /** The names of the snapshots that this member has read back, for retention. */
+  #intactSnapshots = new Set<string>();
   /** `verifiedFrom` of the last log object. */
   #attested: string | undefined;
   #shipAt = 0;
@@ -230,7 +232,7 @@ export class Backups implements RaftHostObserver {
    * Commits the last entry of the generation, as the leader of this term. While the target fails, it throws instead: the
    * next start would have to wait for the target, even with the data on its disk.
    */
-  async seal(term: Term): Promise<void> {
+  async seal(term: Term, signal?: AbortSignal): Promise<void> {
     const { raftHost, clock, log } = this.#o;
     let marker: Marker;
     try {
@@ -240,6 +242,7 @@ export class Backups implements RaftHostObserver {
       this.#warn(error);
       throw error;
     }
+    signal?.throwIfAborted();
     const command = { kind: "clusterSeal", markerTime: marker.time } as const;
     await raftHost.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
     log.info({ generation: raftHost.machine.generation.number }, "sealed the data");
@@ -429,7 +432,6 @@ export class Backups implements RaftHostObserver {
 
   /** Uploads a snapshot, reads it back, and only then deletes older backups. */
   async #beginChain(marker: Marker): Promise<void> {
-    const [previous] = this.#chain;
     const snapshot = await this.#uploadSnapshot(marker);
     await this.#readBack(snapshot);
     this.#setVerified([snapshot, ...this.#verified.filter((each) => newestObjectFirst(each, snapshot) < 0)]);
@@ -438,30 +440,32 @@ export class Backups implements RaftHostObserver {
     this.#update();
     const contents = await this.#list();
     if (!this.#verified.includes(snapshot)) return;
-    const older = this.#withoutCorrupt(contents).filter((each) => newestObjectFirst(snapshot, each) < 0);
-    // Retention must not keep a corrupt snapshot instead of a good one.
-    for (const unverified of await this.#unverifiedAmong(older, previous)) {
-      const dropped = expired(this.#withoutCorrupt(contents), snapshot, this.#o.backup);
-      if (!dropped.includes(unverified)) await this.#areIntact([unverified]);
-    }
-    const objects = this.#withoutCorrupt(contents);
-    const corrupt = without(uploadsOf(contents), objects).filter((each) => newestObjectFirst(snapshot, each) < 0);
-    await this.#delete([...corrupt, ...expired(objects, snapshot, this.#o.backup)]);
+    this.#intactSnapshots.add(nameOf(snapshot));
+    await this.#thinOut(contents, snapshot);
   }
 
-  /**
-   * The snapshots whose leaders may have stopped before they had read them back, newest first. They come after the last
-   * verified one. If this member does not know which that is, the log names it.
-   */
-  async #unverifiedAmong(objects: readonly Backup[], known: Backup | undefined): Promise<readonly Backup[]> {
-    const sorted = objects.toSorted(newestObjectFirst);
-    const chainEnds = sorted.filter(({ log }, at) => log !== undefined && sorted[at - 1]?.log === undefined);
-    let verified = known;
-    for (const end of chainEnds) {
-      verified ??= positionOf((await this.#catalog.readLog(end).catch(ignoreCorruption))?.verifiedFrom ?? "");
+  /** An earlier leader may have stopped before it had read its snapshot back. Such a snapshot must not replace a good one. */
+  async #thinOut(contents: Contents, newest: Backup): Promise<void> {
+    const objects = this.#withoutCorrupt(contents);
+    this.#intactSnapshots = new Set(objects.map(nameOf).filter((name) => this.#intactSnapshots.has(name)));
+    const replaced: Backup[] = [];
+    for (const [successor, older] of bySuccessor(objects, expired(objects, newest, this.#o.backup))) {
+      if (await this.#isIntact(successor)) replaced.push(...older);
     }
-    const snapshots = sorted.filter(({ log }) => log === undefined);
-    return snapshots.filter((each) => verified === undefined || newestObjectFirst(each, verified) < 0);
+    const corrupt = without(uploadsOf(contents), this.#withoutCorrupt(contents));
+    await this.#delete([...corrupt.filter((each) => newestObjectFirst(newest, each) < 0), ...replaced]);
+  }
+
+  /** Also false if the snapshot cannot be read. One that the store has archived must not stop all retention. */
+  async #isIntact(snapshot: Backup): Promise<boolean> {
+    const backup = nameOf(snapshot);
+    try {
+      if (!this.#intactSnapshots.has(backup) && (await this.#areIntact([snapshot]))) this.#intactSnapshots.add(backup);
+    } catch (error) {
+      if (StoreError.is(error, "CANCELLED")) throw error;
+      this.#o.log.warn({ backup, error: messageOf(error) }, "cannot read a backup, so the ones before it stay");
+    }
+    return this.#intactSnapshots.has(backup);
   }
 
   #withoutCorrupt(contents: Contents): readonly Backup[] {

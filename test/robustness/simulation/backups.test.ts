@@ -106,25 +106,37 @@ test("a long log gets a snapshot, and only then does retention thin out", async 
   expect(backupsOf(rig).at(-1)!.index).toBeGreaterThan(first!.index);
 });
 
-test("a snapshot whose leader has crashed before reading it back does not replace a good one", async () => {
-  const rig = await started(15, ["a"], withBackup({ ...NO_HISTORY, keepDaily: 2 }));
-  await backedUp(rig, "2");
-  const [good] = snapshotsOf(rig);
-  await overwrite(rig, 5);
-  await rig.until(() => snapshotsOf(rig).length === 2, CHECK_MS + INTERVAL_MS);
-  const [unverified] = snapshotsOf(rig);
-  rig.replicas.kill("a");
-  corrupt(rig, nameOf(unverified!));
-  // The next leader cannot continue the chain, because it misses too much of the log.
-  rig.world.backupTarget.fault = "down";
-  await rig.start(["a"]);
-  await rig.ready();
-  await overwrite(rig, 40);
-  rig.world.host("a").drift.jumpWall(86_400_000);
-  rig.world.backupTarget.fault = undefined;
-  await rig.world.runFor(2 * CHECK_MS);
-  expect(snapshotsOf(rig).slice(1)).toEqual([good]);
-});
+test.each([false, true])(
+  "a snapshot that was never read back replaces no good one (a read fails: %s)",
+  async (fails) => {
+    const failOnce = new Set<string>();
+    const rig = await started(15, ["a"], (replicas) => {
+      const inner = replicas.world.backupTarget.through(replicas.world.clock);
+      const get: typeof inner.get = (name, signal) =>
+        failOnce.delete(name) ? Promise.reject(new Error("status 503")) : inner.get(name, signal);
+      return withBackup({ ...NO_HISTORY, keepDaily: 2, target: { ...inner, get } })(replicas);
+    });
+    await backedUp(rig, "2");
+    const [good] = snapshotsOf(rig);
+    await overwrite(rig, 5);
+    await rig.until(() => snapshotsOf(rig).length === 2, CHECK_MS + INTERVAL_MS);
+    const [unverified] = snapshotsOf(rig);
+    rig.replicas.kill("a");
+    corrupt(rig, nameOf(unverified!));
+    // The next leader cannot continue the chain, because it misses too much of the log.
+    rig.world.backupTarget.fault = "down";
+    await rig.start(["a"]);
+    await rig.ready();
+    await overwrite(rig, 40);
+    rig.world.host("a").drift.jumpWall(86_400_000);
+    if (fails) failOnce.add(nameOf(unverified!));
+    rig.world.backupTarget.fault = undefined;
+    await rig.world.runFor(2 * CHECK_MS);
+    await overwrite(rig, 6);
+    await rig.world.runFor(2 * CHECK_MS);
+    expect(snapshotsOf(rig).slice(1)).toEqual([good]);
+  },
+);
 
 test("a quiet cluster merges its log objects, and a reader that they overtake reads on", async () => {
   const rig = await started(8, ["a"], withBackup({ intervalMs: 100 }));

@@ -81,6 +81,22 @@ test.each(["the target", "a follower"])("a paused leader drops a call through %s
   expect(await rig.get("a")).toBe("bad");
 });
 
+test("a leader does not seal after the command has closed its connection", async () => {
+  const { rig, hook } = await hooked(41, THREE);
+  const good = await makeMistake(rig, "a");
+  const call = new AbortController();
+  hook.current = (_, name) => {
+    if (name !== "writable") return undefined;
+    call.abort();
+    return sleep(rig.world.clock, 3_000);
+  };
+  const operator = { ...rig.world.host("operator").boot(silent), secret: SECRET, signal: call.signal };
+  const sent = requestRecovery(operator, rig.stateOf(rig.replicas.leader!).peerUrl!, { to: String(good) });
+  await expect(rig.world.settle(sent)).rejects.toMatchObject({ code: "CANCELLED" });
+  await rig.world.runFor(30_000);
+  expect([await rig.get("a"), generationsOf(rig)]).toEqual(["bad", 1]);
+});
+
 describe("a healthy cluster", () => {
   test.each([[["a"]], [THREE]])("goes back, and forth again, and its revisions rise (%j)", async (hosts) => {
     const rig = await started(1, hosts, withBackup());

@@ -237,6 +237,15 @@ describe("a request in the target", () => {
     expect(await command(rig)).toMatchObject({ generation: 2 });
   });
 
+  test("ends during a long download if its command is killed", async () => {
+    const rig = await backedUp(17, ["a"]);
+    killAll(rig);
+    await slowRecovery(rig);
+    rig.world.host("operator").kill("process");
+    await rig.world.runFor(90_000);
+    expect(generationsOf(rig)).toBe(1);
+  });
+
   test("two at once make one generation", async () => {
     const rig = await crashed(12);
     const first = send(rig);
@@ -350,6 +359,25 @@ describe("a cluster that a replica does not reach", () => {
     expect(await rig.world.settle(outcome, 60_000)).toMatchObject({ outcome: "rejected" });
     await rig.world.runFor(60_000);
     expect(await rig.get(then === "is idle" ? "a" : "x")).toBe("2");
+  });
+
+  test("keeps a write from while the founder's disk hangs, right before the claim", async () => {
+    const rig = await crashed(26);
+    const { disk } = rig.world.host("x");
+    let isStalled = false;
+    disk.onStep = (_, path) => {
+      if (isStalled || !path.includes("claim")) return;
+      isStalled = true;
+      disk.stall(true);
+    };
+    const outcome = send(rig).catch((error) => error);
+    await rig.until(() => isStalled, 30_000);
+    await rig.start(["a"]);
+    await rig.put("a", "2");
+    await rig.world.runFor(30_000);
+    disk.stall(false);
+    expect((await rig.world.settle(outcome)).message).toContain("the cluster uploads backups again");
+    expect(generationsOf(rig)).toBe(1);
   });
 
   test.each([0, 60_000])("is asked if it has uploaded nothing since a restart %i ms ago", async (ms) => {
