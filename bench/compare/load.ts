@@ -86,7 +86,7 @@ export async function runLoad(
   const child = scratch.run(command!, [...args, ...flags], { stdio: ["ignore", "pipe", "inherit"] });
   share.add(child);
   const limit = setTimeout(() => child.kill("SIGKILL"), ((seconds ?? 600) + SLACK_SECONDS) * 1_000);
-  const ended = new Promise((resolve) => child.once("exit", resolve));
+  const ended = new Promise((resolve) => child.once("exit", (code, signal) => resolve(signal ?? code)));
   try {
     for await (const line of createInterface({ input: child.stdout! })) {
       await ended;
@@ -98,7 +98,7 @@ export async function runLoad(
         cpuShare: result.cpuShare * stretch,
       };
     }
-    throw new Error(`the load generator of ${contender.name} exited without results (${load.kind})`);
+    throw new Error(`the load generator of ${contender.name} exited with ${await ended}, without results (${load.kind})`);
   } finally {
     clearTimeout(limit);
   }

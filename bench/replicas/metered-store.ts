@@ -60,6 +60,8 @@ export class MeteredStore implements AsyncDisposable {
       if (path!.includes(".snap")) this.snapshotAt = performance.now();
     };
     const forwarded = request({ host: "127.0.0.1", port: this.#s3.port, method, path, headers }, (response) => {
+      // The replica may have stopped meanwhile, and `pipeline` then throws.
+      if (outgoing.destroyed) return void response.destroy();
       pipeline(response, outgoing.writeHead(response.statusCode!, response.headers), () => {});
       response.on("data", note);
     });
