@@ -98,7 +98,9 @@ export async function runLoad(
         cpuShare: result.cpuShare * stretch,
       };
     }
-    throw new Error(`the load generator of ${contender.name} exited with ${await ended}, without results (${load.kind})`);
+    throw new Error(
+      `the load generator of ${contender.name} exited with ${await ended}, without results (${load.kind})`,
+    );
   } finally {
     clearTimeout(limit);
   }
