@@ -2855,7 +2855,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "claim-not-stored",
     "a founder sends its claim without storing it",
-    { in: "Founder.#win", find: "await writeClaims(disk, this.claims);", replace: "" },
+    { in: "Founder.#storeClaim", find: "await writeClaims(this.#o.disk, this.claims);", replace: "" },
     "drawn another",
   ),
   generation(

@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import type { Page } from "playwright-core";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFailed, onTestFinished, test } from "vitest";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { findBun } from "../../support/bun.ts";
@@ -148,6 +148,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     const page = await open(url);
     const shown = new Output();
     page.on("console", (message) => shown.add(message.text()));
+    page.on("pageerror", (error) => shown.add(String(error)));
+    onTestFailed(() => console.error("the page has printed:", shown.lines));
     await page.evaluate(`import("./client.mjs").then(async ({ connect }) => {
       const client = await connect({ endpoints: "${node.clientUrl}" });
       const watch = client.watch("jobs/", { prefix: true });
