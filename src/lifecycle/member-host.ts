@@ -197,7 +197,9 @@ export class MemberHost {
     const started = this.#hosted.kind === "running" ? this.#hosted : fail("lifecycle", "no member runs");
     const { server, executor, origin, error } = started;
     const { id, raftHost, clientUrl, localUrl } = server;
-    const { term, leader } = raftHost.soft;
+    const { leader } = raftHost.soft;
+    // A candidate whose disk hangs sends no vote requests. Its term must not hide the leader that the others still have.
+    const term = leader === undefined ? raftHost.status().persistedTerm : raftHost.soft.term;
     const { number: generation, isSealed } = raftHost.machine.generation;
     const cluster = identityOf(raftHost.machine, server.peerClusterId);
     const isCurrent = leader !== undefined && !isSealed && !server.isSuperseded;

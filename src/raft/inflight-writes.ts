@@ -31,13 +31,13 @@ export class Writes {
   votedFor: MemberId | undefined;
   /** The last entry of the log that is durable. */
   durableIndex: number;
-  #durableTerm: Term;
+  durableTerm: Term;
   #durableVote: MemberId | undefined;
 
   constructor(hardState: HardState, lastIndex: number) {
     this.term = hardState.term;
     this.votedFor = hardState.votedFor;
-    this.#durableTerm = hardState.term;
+    this.durableTerm = hardState.term;
     this.#durableVote = hardState.votedFor;
     this.durableIndex = lastIndex;
   }
@@ -47,7 +47,7 @@ export class Writes {
   }
 
   voteDurable(term: Term, id: MemberId): boolean {
-    return this.#durableTerm === term && this.#durableVote === id;
+    return this.durableTerm === term && this.#durableVote === id;
   }
 
   /** The log was truncated after `last`: later entries on disk no longer belong to it. */
@@ -73,7 +73,7 @@ export class Writes {
       if (write.seq > seq) break;
       done += 1;
       if (write.last > this.durableIndex) this.durableIndex = write.last;
-      this.#durableTerm = write.term;
+      this.durableTerm = write.term;
       this.#durableVote = write.votedFor;
       if (write.install !== undefined) install = write.install;
     }

@@ -66,6 +66,7 @@ export interface RaftStatus {
   readonly applied: LogIndex;
   readonly lastIndex: LogIndex;
   readonly persistedIndex: LogIndex;
+  readonly persistedTerm: Term;
   /** The member's vote in this term is persisted. */
   readonly voteDurable: boolean;
   readonly base: EntryId;
@@ -537,6 +538,7 @@ export class Raft {
       lastIndex: core.log.lastIndex,
       voteDurable: core.votedFor !== undefined && core.writes.voteDurable(core.term, core.votedFor),
       persistedIndex: core.writes.durableIndex as LogIndex,
+      persistedTerm: core.writes.durableTerm,
       base: core.log.base,
       conf: core.conf,
       progress,

@@ -5,6 +5,7 @@ import type { Report } from "../../../src/autopilot/report.ts";
 import { type MemberId, memberId } from "../../../src/base/ids.ts";
 import { handOver } from "../../../src/lifecycle/local-replica.ts";
 import { sleep } from "../../../src/platform/clock.ts";
+import { withBackup } from "../../support/backup-scenario.ts";
 import {
   FIVE,
   FOUR,
@@ -268,6 +269,21 @@ describe("repairs", () => {
     expect([await rig.get(victim), statusOf(rig).failureTolerance]).toEqual(["2", 0]);
     rig.world.host(victim).disk.stall(false);
     await rig.ready();
+  });
+
+  test("a leadership transfer to a voter whose disk hangs hides the leader from nobody, and delays no stop", async () => {
+    const rig = await started(1, THREE, withBackup());
+    await rig.world.runFor(31_000);
+    const victim = followersOf(rig)[0]!;
+    const { raftHost } = rig.replicas.get(rig.replicas.leader!).autopilot.member!;
+    rig.world.host(victim).disk.stall(true);
+    raftHost.transferLeader(rig.stateOf(victim).id);
+    await rig.world.runFor(3_000);
+    expect(rig.replicas.get(victim).autopilot.member!.raftHost.soft.term).toBe(raftHost.soft.term + 1);
+    const others = THREE.filter((host) => host !== victim);
+    expect(others.map((host) => rig.stateOf(host).leader)).toEqual([raftHost.id, raftHost.id]);
+    void rig.replicas.close(victim);
+    await closeAll(rig, others, 5_000);
   });
 
   test("a voter that keeps crashing is swapped, and is the last choice for a standby", async () => {
