@@ -19,7 +19,7 @@ import { HAS_QUORUM, NEW_LEADER, refusal, remainsOf, remainsOfLeader, stillUploa
 import { isLeader, type Search } from "./search.ts";
 import type { Situation } from "./situation.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery } from "./status.ts";
-import { watchMs } from "./uploads.ts";
+import { mayHaveLeader, watchMs } from "./uploads.ts";
 
 /** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
 const LOCK_DELAY_MS = 15_000;
@@ -64,6 +64,7 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
     await requireSilence(replica, contents, hasAskedLeader);
     contents = await read(founder, generation);
   }
+  const down = contents && { at: clock.now(), contents };
   const verified = new Set<string>();
   for (;;) {
     await waitOutObjections(replica, contents);
@@ -90,7 +91,7 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
       verified.add(nameOf(position));
       continue;
     }
-    if (!dryRun) await replica.found({ ...founding, lastUpload: contents && newestUpload(contents) });
+    if (!dryRun) await replica.found({ ...founding, down });
     return { ...describe(founding), corrupt: [...founder.corrupt] };
   }
 }
@@ -121,7 +122,7 @@ async function foundAt(
   mustSeal: boolean,
 ): Promise<RecoveryResponse> {
   const { clock, founder } = replica;
-  const lastUpload = mustSeal ? undefined : newestUpload((await read(founder, generation))!);
+  const down = mustSeal ? undefined : { at: clock.now(), contents: (await read(founder, generation))! };
   const position = await verifiedAt(founder, to);
   const contents = founder.withoutCorrupt(await read(founder, generation));
   // The founding must begin without an await in between.
@@ -130,7 +131,7 @@ async function foundAt(
   if (typeof remains === "string") throw refusal(remains);
   const { name, policy } = situation.config;
   if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
-  const founding = { ...recoveryOf(remains, clock.wallNow(), lockDelayMs, { to, position }), mustSeal, lastUpload };
+  const founding = { ...recoveryOf(remains, clock.wallNow(), lockDelayMs, { to, position }), mustSeal, down };
   const recovery = { ...describe(founding), corrupt: [...founder.corrupt] };
   if (dryRun) return recovery;
   await replica.found(founding);
@@ -205,11 +206,10 @@ async function waitOutObjections(replica: RecoveringReplica, contents: Contents 
 
 /** Refuses if the target shows a live cluster, which this replica does not reach. */
 async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
+  if (!mayHaveLeader(contents)) return;
   const { clock, founder } = replica;
   const generation = newestGeneration(contents);
-  const newest = newestUpload(contents);
-  const hasUploaded = newest?.generation === generation;
-  if (hasUploaded && newest.isSealed) return;
+  const hasUploaded = newestUpload(contents)?.generation === generation;
   if (!hasAskedLeader) {
     const [{ config }] = replica.look();
     // An idle generation uploads nothing after a restart, so silence shows nothing then.

@@ -2,9 +2,10 @@
  * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
  * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
  */
-import { Catalog, type Contents, contentsOf, uploadsOf } from "../backup/catalog.ts";
+import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import type { Moment } from "../backup/moment.ts";
 import type { Position } from "../backup/names.ts";
+import { newestGeneration } from "../backup/ownership.ts";
 import { unlessAborted } from "../base/abort.ts";
 import { fail } from "../base/assert.ts";
 import { messageOf, StoreError } from "../base/errors.ts";
@@ -23,9 +24,11 @@ import { snapshotFile } from "../storage/snapshot-file.ts";
 import { abandonFounding, beginFounding, commitFounding, writeClaims } from "./directory.ts";
 import { type Claim, type Founding, isOvertaken, peerIdOf, withClaim } from "./generations.ts";
 import { Polled } from "./polled.ts";
+import { HAS_QUORUM } from "./recovery.ts";
+import { LEADER_WAIT_MS } from "./request-rules.ts";
 import type { Config, LastCall } from "./situation.ts";
 import type { Opening } from "./state.ts";
-import { hasUploadAfter, nextUploads, UPLOADS_AGAIN, type Uploads } from "./uploads.ts";
+import { hasUploadAfter, mayHaveLeader, nextUploads, UPLOADS_AGAIN, type Uploads } from "./uploads.ts";
 
 /** The backoff after a founding has failed doubles from the first up to the second. */
 const BACKOFF_MIN_MS = 1_000;
@@ -44,6 +47,8 @@ export interface FounderOptions extends RaftHostWorld {
   readonly onChange: () => void;
   /** Called when a regular read of the target begins. */
   readonly onPoll: () => void;
+  /** See `Requests`. */
+  readonly isLeaderAlive: (generation: number) => Promise<boolean>;
 }
 
 /** The data of the founder's own replica. */
@@ -195,7 +200,7 @@ export class Founder {
     signal.throwIfAborted();
     await this.#storeClaim(generation, peerId);
     // Last, because a disk may stall for long.
-    if (recovery !== undefined && founding.mustSeal !== true) await this.#requireNoUpload(founding, signal);
+    await this.#requireStillDown(founding, signal);
     signal.throwIfAborted();
     this.#preparing = undefined;
     await this.#win(founding, peerId);
@@ -255,11 +260,18 @@ export class Founder {
     this.#last = { generation, peerId };
   }
 
-  /** The old cluster may have come back during the download, and be idle by now. Throws `CANCELLED` or `UNAVAILABLE`. */
-  async #requireNoUpload({ lastUpload }: Founding, signal: AbortSignal): Promise<void> {
-    if (this.#catalog === undefined) return;
-    const contents = await unlessAborted(this.#list(this.#catalog, false), signal, () => signal.reason);
-    if (hasUploadAfter(contents, lastUpload)) throw cancelled(UPLOADS_AGAIN);
+  /** The old cluster may have come back during the download. Throws `CANCELLED`, and the errors of `isLeaderAlive`. */
+  async #requireStillDown({ down }: Founding, signal: AbortSignal): Promise<void> {
+    if (down === undefined) return;
+    signal.throwIfAborted();
+    const { clock, isLeaderAlive } = this.#o;
+    // An idle leader uploads nothing. To ask for one takes time, so that is worth it only after a longer download.
+    if (mayHaveLeader(down.contents) && clock.now() - down.at > LEADER_WAIT_MS) {
+      const isAlive = await unlessAborted(isLeaderAlive(newestGeneration(down.contents)), signal, () => signal.reason);
+      if (isAlive) throw cancelled(`${HAS_QUORUM} again`);
+    }
+    const contents = await unlessAborted(this.#list(this.#catalog!, false), signal, () => signal.reason);
+    if (hasUploadAfter(contents, newestUpload(down.contents))) throw cancelled(UPLOADS_AGAIN);
   }
 
   /** Without a target, there is nothing to win. */

@@ -31,8 +31,8 @@ export interface Founding {
   readonly recovery?: { readonly revision: number; readonly lockDelayMs: number } | undefined;
   /** The newest upload, if it is newer than the source, and no chain reaches it. */
   readonly unreachable?: Position | undefined;
-  /** The newest upload when `recover` concluded that the cluster is down. A later one shows that it is not. */
-  readonly lastUpload?: Position | undefined;
+  /** When `recover` concluded that the cluster is down, by the monotonic clock, and what the target had then. */
+  readonly down?: { readonly at: number; readonly contents: Contents } | undefined;
   /** The operator has chosen the source, with a moment. */
   readonly isPast?: boolean | undefined;
   /** The founder leads a cluster that goes back in time. It seals that, and uploads the seal, before it claims the marker. */

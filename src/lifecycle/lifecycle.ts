@@ -510,7 +510,8 @@ export class Lifecycle implements Stage {
     this.#requests =
       target && new Requests({ ...world, name: config.name, target, standing, recover: this.recover.bind(this) });
     const onPoll = (): void => this.#requests?.poll();
-    this.#founder = new Founder({ ...world, config, claims, target, onChange: this.#wake, onPoll });
+    const isLeaderAlive = (generation: number): Promise<boolean> => this.#requests!.isLeaderAlive(generation);
+    this.#founder = new Founder({ ...world, config, claims, target, onChange: this.#wake, onPoll, isLeaderAlive });
     this.#host = new MemberHost({
       world,
       processClock: process.clock,

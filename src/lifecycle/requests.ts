@@ -155,6 +155,8 @@ export class Requests {
   readonly #catalog: Catalog;
   #isReading = false;
   #last: Sighting | undefined;
+  /** When a read last found a new request, or a new age. */
+  #changedAt = 0;
   /** The id of the last request that this replica has tried to take. */
   #tried: string | undefined;
 
@@ -167,7 +169,7 @@ export class Requests {
   poll(): void {
     if (this.#isReading) return;
     this.#isReading = true;
-    this.#read()
+    this.#follow()
       .catch(() => {})
       .finally(() => {
         this.#isReading = false;
@@ -183,28 +185,37 @@ export class Requests {
     this.#catalog.abort();
   }
 
-  async #read(): Promise<void> {
+  /** With slow listings, two polls are too far apart to show that the sender waits. So this reads on while the request changes. */
+  async #follow(): Promise<void> {
+    const { clock } = this.#o;
+    while ((await this.#read()) && clock.now() - this.#changedAt < FRESH_MS) await sleep(clock, HEARTBEAT_MS);
+  }
+
+  /** Returns whether there is a request that this replica may take later. */
+  async #read(): Promise<boolean> {
     const { clock, random, name, standing } = this.#o;
     const at = clock.now();
     const request = await readRequest(this.#catalog);
-    if (request === undefined || request.id === this.#tried) return;
+    if (request === undefined || request.id === this.#tried) return false;
     const { id, ageMs } = request;
     const earlier = this.#last;
     this.#last = { id, ageMs, at };
+    if (earlier?.id !== id || earlier.ageMs !== ageMs) this.#changedAt = at;
     const own = standing();
     const step = stepFor(request, earlier, own, clock.now());
-    if (step === "wait") return;
+    if (step === "wait") return own.kind !== "bystander";
     const claim = `${name} ${toHex(random.bytes(8))}\n`;
     // If only the response is lost, the request is taken, and nobody else can answer it.
     const winner = await this.#retried(FRESH_MS, () => this.#catalog.createText(takenName(id), claim));
     this.#tried = id;
-    if (winner !== claim) return;
+    if (winner !== claim) return false;
     void this.#answer(id, claim, at, async (signal) => {
       if (step === "refuse") throw refusal(`${HAS_QUORUM}. To go back in time, add --to`);
       const { generation, options } = request;
       this.#o.log.info({ generation, ...options }, "carrying out a request to recover, from the backup target");
       return this.#o.recover({ ...options, generation, hasAskedLeader: own.kind !== "leader" }, signal);
     });
+    return false;
   }
 
   /** Never throws. */

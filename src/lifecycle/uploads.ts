@@ -2,8 +2,9 @@
  * What a replica without a leader learns from the uploads in the backup target: while they arrive, the cluster is alive.
  * It is pure. All times are those of the replica's monotonic clock, because the uploader's clock may differ.
  */
-import { type Contents, newestUpload } from "../backup/catalog.ts";
+import { type Contents, isEmpty, newestUpload } from "../backup/catalog.ts";
 import { newestFirst, type Position } from "../backup/names.ts";
+import { newestGeneration } from "../backup/ownership.ts";
 
 export const UPLOADS_AGAIN = "the cluster uploads backups again";
 
@@ -25,6 +26,13 @@ export function nextUploads(last: Uploads | undefined, contents: Contents, now: 
 export function hasUploadAfter(contents: Contents, known: Position | undefined): boolean {
   const newest = newestUpload(contents);
   return newest !== undefined && (known === undefined || newestFirst(newest, known) < 0);
+}
+
+/** False if no generation has begun, or if the newest one is sealed. */
+export function mayHaveLeader(contents: Contents): boolean {
+  const newest = newestUpload(contents);
+  const isSealed = newest?.generation === newestGeneration(contents) && newest.isSealed;
+  return !isEmpty(contents) && !isSealed;
 }
 
 export function hasArrivedWithin(uploads: Uploads | undefined, ms: number, now: number): boolean {

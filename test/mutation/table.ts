@@ -2846,6 +2846,31 @@ export const MUTANTS: readonly Mutant[] = [
     "no advice, and no recovery after 0 ms",
     "requests",
   ),
+  pilot(
+    "recovers-beside-returned-leader",
+    "a founder does not ask for a leader after a long download",
+    { in: "Founder.#requireStillDown", find: "mayHaveLeader(down.contents)", replace: "false" },
+    "returns during the download",
+    "requests",
+  ),
+  pilot(
+    "recovers-after-upload",
+    "a founder ignores an upload from during its download",
+    {
+      in: "Founder.#requireStillDown",
+      find: "hasUploadAfter(contents, newestUpload(down.contents))",
+      replace: "false",
+    },
+    "right before the claim",
+    "requests",
+  ),
+  pilot(
+    "follows-abandoned-request",
+    "a leader reads an abandoned request each second, for ever",
+    { in: "Requests.#follow", find: "clock.now() - this.#changedAt < FRESH_MS", replace: "true" },
+    "leaves an idle cluster",
+    "requests",
+  ),
   modelled(
     "other-token-founds",
     "a replica with another cluster token takes the seal",

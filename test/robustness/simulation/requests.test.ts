@@ -1,6 +1,6 @@
 /** `quorate recover` through the backup target, and against a live cluster, on virtual time (decision 58). */
 import { describe, expect, test } from "vitest";
-import { MARKERS } from "../../../src/backup/names.ts";
+import { BACKUPS, MARKERS } from "../../../src/backup/names.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { REQUEST, recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
@@ -91,6 +91,18 @@ describe("a request in the target", () => {
     await rig.world.runFor(40_000);
     await rig.start(["x"]);
     expect(await rig.world.settle(sent)).toMatchObject({ generation: 2 });
+  });
+
+  test("is taken although each listing takes seconds", async () => {
+    const rig = await backedUp(18, ["a"]);
+    killAll(rig);
+    const list = (inner: BackupTarget, prefix: string, signal: AbortSignal) =>
+      sleep(rig.world.clock, prefix === BACKUPS ? 7_500 : 0).then(() => inner.list(prefix, signal));
+    await rig.start(
+      ["x"],
+      targetWith(rig, (inner) => ({ list: list.bind(null, inner) })),
+    );
+    expect(await command(rig)).toMatchObject({ generation: 2 });
   });
 
   test("lets a survivor with newer data win, even one that the empty replicas do not reach", async () => {
@@ -277,20 +289,25 @@ describe("a request in the target", () => {
     expect(rig.world.backupTarget.objects.size).toBe(0);
   });
 
-  test("costs an idle cluster nothing: it still makes two requests each five seconds, and three each minute", async () => {
-    const rig = setUp(15, withBackup());
-    let requests = 0;
-    const counted = <T>(call: Promise<T>): Promise<T> => call.finally(() => requests++);
-    const { target } = targetWith(rig, (inner) => ({
-      get: (...args) => counted(inner.get(...args)),
-      list: (...args) => counted(inner.list(...args)),
-    })).backup;
-    await rig.start(["a", "b"], { backup: { target } });
-    await rig.world.runFor(10_000);
-    requests = 0;
-    await rig.world.runFor(120_000);
-    expect(requests).toBeLessThanOrEqual(2 * (2 * 12 + 3));
-  });
+  test.each([false, true])(
+    "leaves an idle cluster at two requests each five seconds, and three each minute (abandoned: %s)",
+    async (isAbandoned) => {
+      const rig = setUp(15, withBackup());
+      let requests = 0;
+      const counted = <T>(call: Promise<T>): Promise<T> => call.finally(() => requests++);
+      const { target } = targetWith(rig, (inner) => ({
+        get: (...args) => counted(inner.get(...args)),
+        list: (...args) => counted(inner.list(...args)),
+      })).backup;
+      await rig.start(["a", "b"], { backup: { target } });
+      const request = { id: "0".repeat(16), generation: 1, ageMs: 0, options: { to: "1" } };
+      if (isAbandoned) rig.world.backupTarget.objects.set(REQUEST, [encodeUtf8(JSON.stringify(request))]);
+      await rig.world.runFor(20_000);
+      requests = 0;
+      await rig.world.runFor(120_000);
+      expect(requests).toBeLessThanOrEqual(2 * (2 * 12 + 3));
+    },
+  );
 });
 
 describe("a cluster that a replica does not reach", () => {
@@ -361,6 +378,22 @@ describe("a cluster that a replica does not reach", () => {
     expect(await rig.get(then === "is idle" ? "a" : "x")).toBe("2");
   });
 
+  test.each([{}, { to: "2" }])(
+    "is alive if it returns during the download, and uploads nothing (%j)",
+    async (options) => {
+      const rig = await backedUp(27, ["a"]);
+      rig.replicas.kill("a");
+      const { outcome } = await slowRecovery(rig, options);
+      await rig.start(["a"]);
+      expect(await rig.world.settle(outcome, 60_000)).toMatchObject({
+        outcome: "rejected",
+        message: expect.stringContaining("the cluster has a quorum again"),
+      });
+      await rig.put("a", "2");
+      expect(generationsOf(rig)).toBe(1);
+    },
+  );
+
   test("keeps a write from while the founder's disk hangs, right before the claim", async () => {
     const rig = await crashed(26);
     const { disk } = rig.world.host("x");
@@ -375,6 +408,7 @@ describe("a cluster that a replica does not reach", () => {
     await rig.start(["a"]);
     await rig.put("a", "2");
     await rig.world.runFor(30_000);
+    rig.replicas.kill("a");
     disk.stall(false);
     expect((await rig.world.settle(outcome)).message).toContain("the cluster uploads backups again");
     expect(generationsOf(rig)).toBe(1);
