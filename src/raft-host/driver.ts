@@ -24,7 +24,7 @@ import type { Logger } from "../platform/log.ts";
 import { decodeMessage, writeMessage } from "../raft/codec.ts";
 import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { Message, Outgoing } from "../raft/message.ts";
-import type { Raft } from "../raft/raft.ts";
+import type { PeerStatus, Raft } from "../raft/raft.ts";
 import type { HardState, Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
 import { canBatch, encodeEntry, GROUP_REQUESTS_MAX } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
@@ -575,15 +575,17 @@ export class Driver {
 }
 
 /**
- * The best transferee: the recently active voter with the longest matching log. Members in state `replicate` come
- * first: the others may have lost their connection.
+ * The best transferee: the voter with the longest matching log. Recently active members come first, and among them those
+ * in state `replicate`: the others may have lost their connection.
  */
 export function bestTransferee(status: ReturnType<Raft["status"]>): MemberId | undefined {
-  let best: (typeof status.progress)[number] | undefined;
-  for (const peer of status.progress) {
-    if (peer.id === status.id || peer.isLearner || !peer.recentActive) continue;
-    const [replicates, bestReplicates] = [peer.state === "replicate", best?.state === "replicate"];
-    if (best === undefined || (replicates === bestReplicates ? peer.match > best.match : replicates)) best = peer;
-  }
-  return best?.id;
+  const rank = ({ recentActive, state }: PeerStatus): number =>
+    2 * Number(recentActive) + Number(state === "replicate");
+  const voters = status.progress.filter((peer) => peer.id !== status.id && !peer.isLearner && mayBeUp(peer));
+  return voters.sort((a, b) => rank(b) - rank(a) || b.match - a.match)[0]?.id;
+}
+
+/** CheckQuorum clears `recentActive` once per election timeout, so a healthy follower lacks it until its next response. */
+export function mayBeUp({ recentActive, state }: PeerStatus): boolean {
+  return recentActive || state === "replicate";
 }

@@ -8,6 +8,7 @@ import type { Raft } from "../raft/raft.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { Applier } from "./applier.ts";
+import { mayBeUp } from "./driver.ts";
 
 export interface FlusherOptions {
   readonly raft: Raft;
@@ -219,7 +220,7 @@ export class Flusher {
     const snapshot = this.#o.snapshotIndex();
     if (snapshot !== undefined) retainFor(snapshot, snapshotRetainBytes);
     for (const peer of status.progress) {
-      if (peer.recentActive && peer.id !== status.id && peer.match > 0) retainFor(peer.match, followerRetainBytes);
+      if (mayBeUp(peer) && peer.id !== status.id && peer.match > 0) retainFor(peer.match, followerRetainBytes);
     }
     for (const [peer, { base, until }] of this.#disconnected) {
       if (until <= this.#o.clock.now()) this.#disconnected.delete(peer);

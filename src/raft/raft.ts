@@ -47,7 +47,7 @@ import { becomeFollower } from "./roles.ts";
 import { CoreState } from "./state.ts";
 import { transferLeader } from "./transfer.ts";
 
-interface PeerStatus {
+export interface PeerStatus {
   readonly id: MemberId;
   readonly match: LogIndex;
   readonly next: LogIndex;

@@ -27,7 +27,7 @@ import { envelopeOf } from "../../support/state.ts";
 
 const SELF = memberId(0xa1n);
 export const OTHER = memberId(0xa2n);
-const THIRD = memberId(0xa3n);
+export const THIRD = memberId(0xa3n);
 
 const ELECTION_MS = 1_000;
 export const FLUSH_MS = 100;
@@ -219,16 +219,19 @@ export class RaftHostFixture {
     await this.world.until(() => this.driver.soft.role === "leader", 1_000);
   }
 
-  /** `OTHER` acknowledges everything that it was sent. */
-  acknowledge(): void {
-    const last = this.sent.findLast(({ to, message }) => to === OTHER && message.kind === "append")!.message as Append;
+  /** The follower acknowledges everything that it was sent. */
+  acknowledge(from = OTHER): void {
+    const last = this.sent.findLast(({ to, message }) => to === from && message.kind === "append")!.message as Append;
     const index = logIndex(last.prevIndex + last.entries.length);
     const hint = { hintIndex: logIndex(0), hintTerm: term(0) };
-    this.hear({ kind: "appendResponse", term: last.term, session: last.session, index, rejected: false, ...hint });
+    this.hear(
+      { kind: "appendResponse", term: last.term, session: last.session, index, rejected: false, ...hint },
+      from,
+    );
   }
 
-  hear(message: Message): void {
-    this.driver.onMessage(OTHER, encodeMessage(message));
+  hear(message: Message, from = OTHER): void {
+    this.driver.onMessage(from, encodeMessage(message));
     this.driver.wake();
   }
 
