@@ -165,7 +165,8 @@ function compare(
   const [a, b] = [one, other].map((name) => (samples.has(name) ? median(samples.get(name)!) : NaN)) as [number, number];
   const [result, suffix] = unit === "MB" ? [a - b, "MB"] : [a / b, "x"];
   const isMet = target?.[0] === "<=" ? result <= target[1] : result >= (target?.[1] ?? 0);
-  const verdict = target === undefined ? ["", ""] : [`${target.join(" ")} ${suffix}`, isMet ? "met" : "MISSED"];
+  const unmet = Number.isNaN(result) ? "not measured" : "MISSED";
+  const verdict = target === undefined ? ["", ""] : [`${target.join(" ")} ${suffix}`, isMet ? "met" : unmet];
   table.push([
     what,
     `${formatNumber(a)} / ${formatNumber(b)} ${unit}`,
