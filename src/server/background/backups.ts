@@ -46,6 +46,8 @@ const SEAL_TIMEOUT_MS = 5_000;
 const BACKOFF_MIN_MS = 1_000;
 /** After a seal, the process exits soon, so there is no time for a longer backoff. */
 const SEAL_BACKOFF_MS = 250;
+/** A stop waits this long for retention, or as long as its own snapshot has taken. */
+const SEAL_RETENTION_MS = 2_000;
 /** The time between two checks, unless the interval is longer, or shorter than the default. */
 const CHECK_MS = 60_000;
 /** A listing takes one request for this many objects. */
@@ -432,6 +434,8 @@ export class Backups implements RaftHostObserver {
 
   /** Uploads a snapshot, reads it back, and only then deletes older backups. */
   async #beginChain(marker: Marker): Promise<void> {
+    const { clock } = this.#o;
+    const startedAt = clock.now();
     const snapshot = await this.#uploadSnapshot(marker);
     await this.#readBack(snapshot);
     this.#setVerified([snapshot, ...this.#verified.filter((each) => newestObjectFirst(each, snapshot) < 0)]);
@@ -441,19 +445,23 @@ export class Backups implements RaftHostObserver {
     const contents = await this.#list();
     if (!this.#verified.includes(snapshot)) return;
     this.#intactSnapshots.add(nameOf(snapshot));
-    await this.#thinOut(contents, snapshot);
+    if (!snapshot.isSealed || this.#seal === "none") return this.#thinOut(contents, snapshot);
+    // The seal is safe, and the stop waits. But short-lived processes have no other time for retention.
+    const timer = clock.after(Math.max(SEAL_RETENTION_MS, clock.now() - startedAt), () => {
+      this.#seal = "checked";
+    });
+    await this.#thinOut(contents, snapshot).finally(() => timer.cancel());
   }
 
   /** An earlier leader may have stopped before it had read its snapshot back. Such a snapshot must not replace a good one. */
   async #thinOut(contents: Contents, newest: Backup): Promise<void> {
     const objects = this.#withoutCorrupt(contents);
     this.#intactSnapshots = new Set(objects.map(nameOf).filter((name) => this.#intactSnapshots.has(name)));
-    const replaced: Backup[] = [];
     for (const [successor, older] of bySuccessor(objects, expired(objects, newest, this.#o.backup))) {
-      if (await this.#isIntact(successor)) replaced.push(...older);
+      if (await this.#isIntact(successor)) await this.#delete(older);
     }
     const corrupt = without(uploadsOf(contents), this.#withoutCorrupt(contents));
-    await this.#delete([...corrupt.filter((each) => newestObjectFirst(newest, each) < 0), ...replaced]);
+    await this.#delete(corrupt.filter((each) => newestObjectFirst(newest, each) < 0));
   }
 
   /** Also false if the snapshot cannot be read. One that the store has archived must not stop all retention. */

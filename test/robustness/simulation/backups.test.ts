@@ -6,6 +6,7 @@ import { MARKERS, nameOf } from "../../../src/backup/names.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { describeBackups } from "../../../src/health/backup.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
@@ -137,6 +138,33 @@ test.each([false, true])(
     expect(snapshotsOf(rig).slice(1)).toEqual([good]);
   },
 );
+
+test("a clean stop does not wait for retention to read a slow, old snapshot", async () => {
+  let slow: readonly string[] = [];
+  let slowReads = 0;
+  const rig = await started(16, ["a"], ({ world, platform }) => {
+    const inner = world.backupTarget.through(world.clock);
+    const get: typeof inner.get = async (name, signal) => {
+      if (slow.includes(name)) {
+        slowReads += 1;
+        await sleep(world.clock, 50_000);
+      }
+      return inner.get(name, signal);
+    };
+    const backup = { intervalMs: INTERVAL_MS, ...NO_HISTORY, keepLast: 3, target: { ...inner, get } };
+    return { autopilot: platform, backup };
+  });
+  for (const isLast of [false, true]) {
+    for (const value of ["2", "3"]) await backedUp(rig, value);
+    // With a broken chain, the stop uploads a snapshot.
+    rig.world.backupTarget.objects.delete(nameOf(backupsOf(rig)[0]!));
+    if (isLast) slow = snapshotsOf(rig).map(nameOf);
+    await rig.close("a");
+    await rig.start(["a"]);
+    await rig.ready();
+  }
+  expect([slowReads, rig.replicas.failures]).toEqual([1, []]);
+});
 
 test("a quiet cluster merges its log objects, and a reader that they overtake reads on", async () => {
   const rig = await started(8, ["a"], withBackup({ intervalMs: 100 }));
