@@ -76,9 +76,13 @@ export function abandonFounding(disk: Disk): Promise<void> {
   return disk.remove(FOUNDING);
 }
 
-export async function commitFounding(disk: Disk, cluster: ClusterIdentity): Promise<void> {
-  await writeCluster(withoutLock(disk, FOUNDING), cluster);
-  await disk.rename(FOUNDING, FOUNDED);
+/** The last write of the copy. `commitFounding` then needs no free space. */
+export function prepareFounding(disk: Disk, cluster: ClusterIdentity): Promise<void> {
+  return writeCluster(withoutLock(disk, FOUNDING), cluster);
+}
+
+export function commitFounding(disk: Disk): Promise<void> {
+  return disk.rename(FOUNDING, FOUNDED);
 }
 
 /** Replaces the old member with the one of `commitFounding`, if there is one. Neither may be open. Safe to repeat. */

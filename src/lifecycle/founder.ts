@@ -21,10 +21,10 @@ import type { Backups } from "../server/background/backups.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import { snapshotFile } from "../storage/snapshot-file.ts";
-import { abandonFounding, beginFounding, commitFounding, writeClaims } from "./directory.ts";
+import { abandonFounding, beginFounding, commitFounding, prepareFounding, writeClaims } from "./directory.ts";
 import { type Claim, type Founding, isOvertaken, peerIdOf, withClaim } from "./generations.ts";
 import { Polled } from "./polled.ts";
-import { HAS_QUORUM } from "./recovery.ts";
+import { HAS_QUORUM, withOutcome } from "./recovery.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 import type { Config, LastCall } from "./situation.ts";
 import type { Opening } from "./state.ts";
@@ -48,7 +48,7 @@ export interface FounderOptions extends RaftHostWorld {
   /** Called when a regular read of the target begins. */
   readonly onPoll: () => void;
   /** See `Requests`. */
-  readonly isLeaderAlive: (generation: number) => Promise<boolean>;
+  readonly isLeaderAlive: (generation: number, signal: AbortSignal) => Promise<boolean>;
 }
 
 /** The data of the founder's own replica. */
@@ -161,7 +161,7 @@ export class Founder {
     } catch (error) {
       await abandonFounding(this.#o.disk).catch(() => {});
       this.#backOff(error);
-      throw error;
+      throw this.#preparing === undefined ? error : withOutcome(error, "rejected");
     } finally {
       this.#preparing = undefined;
     }
@@ -196,6 +196,8 @@ export class Founder {
       sealed === undefined
         ? await this.#copy(founding, own, signal, peerId, command)
         : (recovery?.revision ?? sealed.generation.recoveryRevision);
+    const cluster = { id, peerId, generation, recoveryRevision };
+    if (sealed === undefined) await prepareFounding(disk, cluster);
     if (founding.mustSeal === true) await this.#seal(founding, own, signal);
     signal.throwIfAborted();
     await this.#storeClaim(generation, peerId);
@@ -204,10 +206,9 @@ export class Founder {
     signal.throwIfAborted();
     this.#preparing = undefined;
     await this.#win(founding, peerId);
-    const cluster = { id, peerId, generation, recoveryRevision };
     const won = { kind: "opening", id: command.member.id, cluster, isFounder: true } as const;
     if (sealed !== undefined) return { ...won, source: { kind: "in place", origin: originAfter(sealed, command) } };
-    await commitFounding(disk, cluster);
+    await commitFounding(disk);
     return { ...won, source: { kind: "copy" } };
   }
 
@@ -267,8 +268,8 @@ export class Founder {
     const { clock, isLeaderAlive } = this.#o;
     // An idle leader uploads nothing. To ask for one takes time, so that is worth it only after a longer download.
     if (mayHaveLeader(down.contents) && clock.now() - down.at > LEADER_WAIT_MS) {
-      const isAlive = await unlessAborted(isLeaderAlive(newestGeneration(down.contents)), signal, () => signal.reason);
-      if (isAlive) throw cancelled(`${HAS_QUORUM} again`);
+      const asking = isLeaderAlive(newestGeneration(down.contents), signal);
+      if (await unlessAborted(asking, signal, () => signal.reason)) throw cancelled(`${HAS_QUORUM} again`);
     }
     const contents = await unlessAborted(this.#list(this.#catalog!, false), signal, () => signal.reason);
     if (hasUploadAfter(contents, newestUpload(down.contents))) throw cancelled(UPLOADS_AGAIN);
@@ -283,7 +284,7 @@ export class Founder {
     const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time };
     const winner = await this.#catalog.claim(marker).catch((error: unknown) => {
       // The marker may exist now, and stops the old generation.
-      throw StoreError.is(error) ? new StoreError(error.code, { outcome: "unknown", message: error.message }) : error;
+      throw withOutcome(error, "unknown");
     });
     if (winner.peerId === peerId && winner.id === id) return;
     const message = `quorate: another replica has founded generation ${generation}. If that one is lost too, try again`;

@@ -179,7 +179,7 @@ export class Lifecycle implements Stage {
       clock: this.#world.clock,
       founder: this.#founder,
       data: () => this.#host.data,
-      isLeaderAlive: (generation) => this.#requests!.isLeaderAlive(generation),
+      isLeaderAlive: (generation) => this.#requests!.isLeaderAlive(generation, signal),
       look: () => {
         if (signal?.aborted === true) throw cancelled(CALLER_LOST);
         return this.#lookForCommand();
@@ -510,7 +510,8 @@ export class Lifecycle implements Stage {
     this.#requests =
       target && new Requests({ ...world, name: config.name, target, standing, recover: this.recover.bind(this) });
     const onPoll = (): void => this.#requests?.poll();
-    const isLeaderAlive = (generation: number): Promise<boolean> => this.#requests!.isLeaderAlive(generation);
+    const isLeaderAlive = (generation: number, signal: AbortSignal): Promise<boolean> =>
+      this.#requests!.isLeaderAlive(generation, signal);
     this.#founder = new Founder({ ...world, config, claims, target, onChange: this.#wake, onPoll, isLeaderAlive });
     this.#host = new MemberHost({
       world,

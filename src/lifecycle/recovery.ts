@@ -3,7 +3,7 @@ import { mayVote } from "../autopilot/decide.ts";
 import { type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
 import { type Contents, newestUpload } from "../backup/catalog.ts";
 import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
-import { badConfig, type StoreError } from "../base/errors.ts";
+import { badConfig, type Outcome, StoreError } from "../base/errors.ts";
 import { type Remains, type Source, supersedes } from "./generations.ts";
 import { objectionOfTarget } from "./reasons.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
@@ -20,6 +20,12 @@ const LATE_UPLOAD_MS = 2_000;
 
 export function refusal(why: string): StoreError {
   return badConfig(`cannot recover the cluster: ${why}`);
+}
+
+/** The outcome of a failed step is not that of the whole founding. */
+export function withOutcome(error: unknown, outcome: Outcome): unknown {
+  if (!StoreError.is(error) || error.outcome === outcome) return error;
+  return new StoreError(error.code, { outcome, message: error.message, cause: error });
 }
 
 /** For `bootstrap`: why the replica must not obey it. Undefined while the replica does not know yet. */

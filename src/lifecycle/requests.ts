@@ -17,7 +17,7 @@ import type { BackupTarget } from "../platform/backup-target.ts";
 import { sleep } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
 import type { RecoveryRequest, RecoveryResponse } from "./links.ts";
-import { HAS_QUORUM, refusal } from "./recovery.ts";
+import { HAS_QUORUM, refusal, withOutcome } from "./recovery.ts";
 import {
   FRESH_MS,
   LEADER_WAIT_MS,
@@ -42,6 +42,7 @@ const EXPIRY_MS = 60_000;
 const SILENCE_MS = 30_000;
 /** The replica gives up first: this long after the last heartbeat that the sender has echoed. */
 const GIVE_UP_MS = 20_000;
+const QUESTION_ATTEMPTS = 4;
 
 type Result =
   | { readonly recovery: Recovery }
@@ -176,9 +177,39 @@ export class Requests {
       });
   }
 
-  /** Whether a leader of this generation, or of a later one, answers. Throws `UNAVAILABLE` or `BAD_CONFIG`. */
-  isLeaderAlive(generation: number): Promise<boolean> {
-    return new Sender(this.#o, this.#catalog, { generation }).isTakenWithin(LEADER_WAIT_MS);
+  /** Whether a leader of this generation, or of a later one, answers. Throws `UNAVAILABLE`, `BAD_CONFIG` or `CANCELLED`. */
+  async isLeaderAlive(generation: number, signal?: AbortSignal): Promise<boolean> {
+    const { clock } = this.#o;
+    for (let attempt = 1; ; attempt++) {
+      try {
+        if (await this.#isOtherUnanswered(generation)) return false;
+        if (signal?.aborted === true) throw new StoreError("CANCELLED");
+        return await new Sender(this.#o, this.#catalog, { generation }).isTakenWithin(LEADER_WAIT_MS);
+      } catch (error) {
+        // A command may have displaced the question, or one call has failed. Neither is worth a whole download.
+        if (attempt === QUESTION_ATTEMPTS || StoreError.is(error, "CANCELLED")) throw withOutcome(error, "rejected");
+      }
+      await sleep(clock, HEARTBEAT_MS);
+    }
+  }
+
+  /**
+   * The target holds only one request, so this waits while another sender keeps one there. Returns true if no leader has
+   * answered that one in time, which makes a question needless.
+   */
+  async #isOtherUnanswered(generation: number): Promise<boolean> {
+    const { clock } = this.#o;
+    let earlier: Sighting | undefined;
+    for (; ; await sleep(clock, HEARTBEAT_MS)) {
+      const at = clock.now();
+      const request = await readRequest(this.#catalog);
+      if (request === undefined) return false;
+      const step = stepFor(request, earlier, { kind: "leaderless", hasData: true }, clock.now());
+      if (step === "carry out" && request.generation <= generation) return true;
+      const { id, ageMs } = request;
+      if (earlier?.id !== id || earlier.ageMs !== ageMs) earlier = { id, ageMs, at };
+      else if (at - earlier.at >= FRESH_MS) return false;
+    }
   }
 
   close(): void {

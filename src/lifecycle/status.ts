@@ -1,5 +1,6 @@
 /** The public types of a replica's status. They have a file of their own, so that the package's types need no internal ones. */
-import { count, flag, object, type Schema } from "../base/validate.ts";
+import { count, flag, object, type Schema, schema } from "../base/validate.ts";
+import { TTL_MAX } from "../protocol/requests.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 
 /**
@@ -38,7 +39,16 @@ export interface RecoverOptions {
   readonly lockDelayMs?: number | undefined;
 }
 
-export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({ dryRun: flag, lockDelayMs: count });
+/** The lock delay is a lease. With a longer TTL, the first entry of the generation would fail. */
+const LOCK_DELAY = schema<number>(
+  `an integer from 0 to ${1_000 * TTL_MAX}`,
+  (ms) => count.validate(ms) === undefined && Number(ms) <= 1_000 * TTL_MAX,
+);
+
+export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({
+  dryRun: flag,
+  lockDelayMs: LOCK_DELAY,
+});
 
 /** What a recovery has done, or would do. */
 export interface Recovery {

@@ -6,6 +6,7 @@ import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
+import { TTL_MAX } from "../../../src/protocol/requests.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 import { SECRET } from "../../support/simulated-replicas.ts";
@@ -98,6 +99,38 @@ test("a leader does not seal after the command has closed its connection", async
 });
 
 describe("a healthy cluster", () => {
+  test("stays as it is if the leader's disk has no room for the copy", async () => {
+    const rig = await started(42, THREE, withBackup());
+    const good = await makeMistake(rig, "a");
+    await rig.world.runFor(10_000);
+    rig.world.host(rig.replicas.leader!).disk.fillUp(0);
+    await expect(command(rig, good)).rejects.toMatchObject({ code: "DISK_FULL", outcome: "rejected" });
+    expect([await rig.get("a"), generationsOf(rig)]).toEqual(["bad", 1]);
+  });
+
+  test("needs only a restart if the leader's disk fills during the claim", async () => {
+    const rig = await started(43, THREE, withBackup());
+    const good = await makeMistake(rig, "a");
+    const leader = rig.replicas.leader!;
+    const { disk } = rig.world.host(leader);
+    send(rig, good).catch(() => {});
+    await rig.until(() => generationsOf(rig) === 2, 30_000);
+    disk.fillUp(0);
+    await rig.until(() => !rig.replicas.running.has(leader), 30_000);
+    disk.fillUp(undefined);
+    await rig.start([leader]);
+    await rig.ready(30_000);
+    expect([await rig.get("a"), generationsOf(rig)]).toEqual(["good", 2]);
+  });
+
+  test("rejects a lock delay that is longer than any lease", async () => {
+    const rig = await started(44, ["a"], withBackup());
+    const good = await makeMistake(rig, "a");
+    const lockDelayMs = 1_000 * TTL_MAX;
+    await expect(callOn(rig, "a", good, { lockDelayMs: lockDelayMs + 1 })).rejects.toThrow("lockDelayMs");
+    expect(await callOn(rig, "a", good, { lockDelayMs })).toMatchObject({ generation: 2 });
+  });
+
   test.each([[["a"]], [THREE]])("goes back, and forth again, and its revisions rise (%j)", async (hosts) => {
     const rig = await started(1, hosts, withBackup());
     const good = await makeMistake(rig, "a");

@@ -310,6 +310,57 @@ describe("a request in the target", () => {
   );
 });
 
+describe("the question for a leader after a download of 40 s", () => {
+  async function downloading(ms: number) {
+    const rig = await backedUp(30, ["a"]);
+    killAll(rig);
+    const { outcome } = await slowRecovery(rig);
+    await rig.world.runFor(ms);
+    return { rig, outcome };
+  }
+
+  test.each([35_000, 41_300, 45_000])("outlasts a dry run that begins after %i ms", async (ms) => {
+    const { rig, outcome } = await downloading(ms);
+    const dryRun = send(rig, { dryRun: true }, "colleague").catch((error) => error);
+    expect(await rig.world.settle(outcome, 25_000)).toMatchObject({ generation: 2 });
+    expect((await rig.world.settle(dryRun)).message).toContain("the cluster has a quorum");
+  });
+
+  test("finds a leader that has answered another request first", async () => {
+    const { rig, outcome } = await downloading(39_000);
+    send(rig, { dryRun: true }, "colleague").catch(() => {});
+    await rig.world.runFor(5_000);
+    await rig.start(["a"]);
+    expect((await rig.world.settle(outcome, 30_000)).message).toContain("the cluster has a quorum again");
+  });
+
+  test("does not displace the command that follows an interrupted one", async () => {
+    const { rig } = await downloading(25_000);
+    // The first recovery goes on for a while, and completes.
+    await expect(command(rig)).rejects.toThrow("the cluster has a quorum");
+    expect([await rig.get("x"), generationsOf(rig)]).toEqual(["1", 2]);
+  });
+
+  test("does not wait for the request of a killed command", async () => {
+    const { rig, outcome } = await downloading(10_000);
+    void send(rig, {}, "colleague");
+    await rig.world.runFor(20_000);
+    rig.world.host("colleague").kill("process");
+    expect(await rig.world.settle(outcome, 40_000)).toMatchObject({ generation: 2 });
+  });
+
+  test.each([
+    [1_200, { generation: 2 }],
+    [8_000, { code: "UNAVAILABLE", outcome: "rejected" }],
+  ])("is retried while the target is down for %i ms", async (ms, expected) => {
+    const { rig, outcome } = await downloading(43_000);
+    rig.replicas.withoutTarget.add("x");
+    await rig.world.runFor(ms);
+    rig.replicas.withoutTarget.clear();
+    expect(await rig.world.settle(outcome, 60_000)).toMatchObject(expected);
+  });
+});
+
 describe("a cluster that a replica does not reach", () => {
   test.each([0, 30_000])("is alive while its uploads arrive: no advice, and no recovery after %i ms", async (ms) => {
     const rig = await backedUp(20, ["a"]);
@@ -409,6 +460,7 @@ describe("a cluster that a replica does not reach", () => {
     await rig.put("a", "2");
     await rig.world.runFor(30_000);
     rig.replicas.kill("a");
+    await rig.world.runFor(10_000);
     disk.stall(false);
     expect((await rig.world.settle(outcome)).message).toContain("the cluster uploads backups again");
     expect(generationsOf(rig)).toBe(1);

@@ -6,6 +6,7 @@ import {
   commitFounding,
   finishFounding,
   finishRetiring,
+  prepareFounding,
   readCluster,
   retireData,
 } from "../../../src/lifecycle/directory.ts";
@@ -65,7 +66,8 @@ test("a crash at any step of a founding leaves the old member, or the new one wi
         undefined,
       ),
     );
-    void commitFounding(process.disk, cluster)
+    void prepareFounding(process.disk, cluster)
+      .then(() => commitFounding(process.disk))
       .then(() => finishFounding(process.disk))
       .then(() => {
         isDone = true;
