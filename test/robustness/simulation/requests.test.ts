@@ -445,7 +445,8 @@ describe("a cluster that a replica does not reach", () => {
     },
   );
 
-  test("keeps a write from while the founder's disk hangs, right before the claim", async () => {
+  // A seal is no sign of life, so only the founder's last listing notices that write.
+  test.each(["crash", "seal"])("keeps a write from right before the claim, after a %s", async (end) => {
     const rig = await crashed(26);
     const { disk } = rig.world.host("x");
     let isStalled = false;
@@ -458,9 +459,11 @@ describe("a cluster that a replica does not reach", () => {
     await rig.until(() => isStalled, 30_000);
     await rig.start(["a"]);
     await rig.put("a", "2");
-    await rig.world.runFor(30_000);
-    rig.replicas.kill("a");
-    await rig.world.runFor(10_000);
+    if (end === "seal") await rig.close("a");
+    else {
+      await rig.world.runFor(30_000);
+      rig.replicas.kill("a");
+    }
     disk.stall(false);
     expect((await rig.world.settle(outcome)).message).toContain("the cluster uploads backups again");
     expect(generationsOf(rig)).toBe(1);
