@@ -3200,12 +3200,11 @@ export const MUTANTS: readonly Mutant[] = [
     "had .seed [1-4].$",
     "backup-history",
   ),
-  pilot(
+  backup(
     "replays-overlap",
     "a restore applies the entries of overlapping objects twice",
     { in: "Catalog.#entries", find: "index > after &&", replace: "" },
-    "had .seed [1-4].$",
-    "backup-history",
+    "its snapshot already has",
   ),
   backup(
     "misses-deleted-object",

@@ -107,6 +107,28 @@ test("a long log gets a snapshot, and only then does retention thin out", async 
   expect(backupsOf(rig).at(-1)!.index).toBeGreaterThan(first!.index);
 });
 
+test("a start skips the entries of a log object that its snapshot already has", async () => {
+  const rig = await started(17, ["a"], withBackup());
+  await backedUp(rig, "2");
+  // Writes must arrive while the snapshot is on its way.
+  rig.world.backupTarget.latencyMs = 150;
+  await overwrite(rig, 5);
+  for (let ms = 0; ms < CHECK_MS + INTERVAL_MS; ms += 100) {
+    await rig.put("a", `${ms}`);
+    await rig.world.runFor(100);
+  }
+  rig.world.backupTarget.latencyMs = 5;
+  await rig.put("a", "last");
+  await rig.close("a");
+  const [snapshot] = snapshotsOf(rig);
+  const next = backupsOf(rig).findLast(({ index }) => index > snapshot!.index);
+  expect(next!.log!.after).toBeLessThan(snapshot!.index);
+  await rig.start(["x"]);
+  await rig.ready();
+  expect(await rig.get("x")).toBe("last");
+  expect(rig.warnings.join()).not.toContain("a backup is corrupt");
+});
+
 test.each([false, true])(
   "a snapshot that was never read back replaces no good one (a read fails: %s)",
   async (fails) => {
