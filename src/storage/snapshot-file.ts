@@ -159,11 +159,13 @@ export type StoredRecord = readonly [key: Uint8Array, stored: Uint8Array];
 
 /**
  * Yields the records of a file in key order, and returns its summary. The digest is verified last, so do not rely on
- * any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of `source`.
+ * any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of `source`. Without
+ * `yieldsRecords`, it only verifies them: lists of records survive minor GCs, and make the heap grow.
  */
 export async function* readSnapshotFile(
   source: AsyncIterable<Uint8Array>,
   checksum: Checksum,
+  { yieldsRecords = true }: { readonly yieldsRecords?: boolean } = {},
 ): AsyncGenerator<readonly StoredRecord[], SnapshotSummary, undefined> {
   const digest = createSha256();
   let records: StoredRecord[] = [];
@@ -173,7 +175,7 @@ export async function* readSnapshotFile(
     path: "the snapshot",
     checksum,
     onRecord: (key, stored) => {
-      records.push([key, stored]);
+      if (yieldsRecords) records.push([key, stored]);
       count += 1;
     },
   });
@@ -248,7 +250,7 @@ export async function* readSnapshotFile(
 
 /** Verifies a whole file and returns its summary. Throws the same errors as `readSnapshotFile`. */
 export async function inspectSnapshot(source: AsyncIterable<Uint8Array>, checksum: Checksum): Promise<SnapshotSummary> {
-  const reading = readSnapshotFile(source, checksum);
+  const reading = readSnapshotFile(source, checksum, { yieldsRecords: false });
   for (;;) {
     const next = await reading.next();
     if (next.done === true) return next.value;

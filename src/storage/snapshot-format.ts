@@ -11,7 +11,7 @@ import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { isInValueLog, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt, tooNew } from "./corruption.ts";
 import { KeyspaceChecksum } from "./keyspace-checksum.ts";
-import { readAhead } from "./read-ahead.ts";
+import { readAhead, type StoredPairs } from "./read-ahead.ts";
 import { revisionKey } from "./revision-list.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
 import { openRecord, writeRecordCrc } from "./state-record.ts";
@@ -74,54 +74,63 @@ export const RECORD_HEADER_BYTES = 8;
  * With `hasPointer`, the record has a pointer into the value log (value-log.ts) instead of the value. The value and the
  * checksum are added when the record is sent.
  */
-type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, isShort?: boolean];
+type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, hasPointer?: boolean];
 
 /**
  * Yields the records of a state. Splits blocks into single revisions, which every release of quorate can read, unless
  * the receiver accepts whole blocks. Verifies all records, so that corruption does not spread to other members.
+ *
+ * Each batch is lazy: finish it before you take the next. A list of its thousands of records would survive minor GCs, and V8 would
+ * then allocate all later records in the old generation.
  */
 async function* recordsOf(
   snapshot: DatabaseSnapshot,
   path: string,
   checksum: Checksum,
   acceptsBlocks: boolean,
-): AsyncGenerator<readonly FoundRecord[], void, undefined> {
+): AsyncGenerator<Iterable<FoundRecord>, void, undefined> {
   const unpacker = new Unpacker();
   const found = new KeyspaceChecksum();
   const sent = new KeyspaceChecksum();
-  for await (const pairs of readAhead(snapshot.iterate({}), 256)) {
-    const records: FoundRecord[] = [];
-    const emit = (key: Uint8Array, stored: Uint8Array, hasPointer: boolean = false): void => {
-      sent.add(key, stored);
-      records.push([key, stored, hasPointer]);
-    };
+
+  function metaRecord(key: Uint8Array, stored: Uint8Array): FoundRecord {
+    const meta = decodeMeta(stored, path, checksum);
+    const difference = meta.tally.describeMismatch(found);
+    if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
+    sent.highestMain = meta.tally.highestMain;
+    sent.highestSub = meta.tally.highestSub;
+    return [key, encodeMeta({ ...meta, tally: sent }, checksum)];
+  }
+
+  function unpack(key: Uint8Array, stored: Uint8Array): readonly FoundRecord[] {
+    if (acceptsBlocks && unpacker.isWhole(key)) return [[key, stored]];
+    const revisions: FoundRecord[] = [];
+    const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
+      if (isDropped) return;
+      const own = revisionKey(main, sub);
+      const hasPointer = isInValueLog(record);
+      if (!hasPointer) writeRecordCrc(own, record, checksum);
+      revisions.push([own, record, hasPointer]);
+    });
+    return isPacked ? revisions : [[key, stored]];
+  }
+
+  function* recordsIn(pairs: StoredPairs): Generator<FoundRecord, void, undefined> {
     for (const [key, stored] of pairs) {
       if (openRecord(key, stored, checksum) === undefined) throw corruptRecord(path, key);
       if (key[0] === META_KEY[0]) {
-        const meta = decodeMeta(stored, path, checksum);
-        const difference = meta.tally.describeMismatch(found);
-        if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
-        sent.highestMain = meta.tally.highestMain;
-        sent.highestSub = meta.tally.highestSub;
-        records.push([key, encodeMeta({ ...meta, tally: sent }, checksum)]);
+        yield metaRecord(key, stored);
         continue;
       }
       found.add(key, stored);
-      if (acceptsBlocks && unpacker.isWhole(key)) {
-        emit(key, stored);
-        continue;
+      for (const record of unpack(key, stored)) {
+        sent.add(record[0], record[1]);
+        yield record;
       }
-      const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
-        if (isDropped) return;
-        const own = revisionKey(main, sub);
-        const hasPointer = isInValueLog(record);
-        if (!hasPointer) writeRecordCrc(own, record, checksum);
-        emit(own, record, hasPointer);
-      });
-      if (!isPacked) emit(key, stored);
     }
-    yield records;
   }
+
+  for await (const pairs of readAhead(snapshot.iterate({}), 256)) yield recordsIn(pairs);
 }
 
 /** `inlineValue` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt. */
