@@ -32,7 +32,7 @@ function versionAfter(version, isBreaking) {
 function write(version, changelog, pages) {
   run("npm", "version", version, "--no-git-tag-version", "--allow-same-version", "--ignore-scripts");
   const source = "src/base/version.ts";
-  writeFileSync(source, read(source).replace(/(?<=VERSION.* = )"[^"]+"/, `"${version}"`));
+  writeFileSync(source, read(source).replace(/(?<=const RELEASE = )"[^"]+"/, `"${version}"`));
   const today = new Date().toISOString().slice(0, 10);
   writeFileSync("CHANGELOG.md", changelog.replace(UNRELEASED, `${UNRELEASED}\n## ${version} (${today})\n`));
   for (const [page, text] of pages) writeFileSync(page, text);

@@ -51,8 +51,7 @@ test("a release sets its version everywhere, and its tag triggers publishing", (
   git("config", "user.name", "a");
   git("config", "user.email", "a@example.org");
   for (const folder of ["scripts", "src/base"]) mkdirSync(join(clone, folder), { recursive: true });
-  for (const file of ["scripts/release.mjs", "scripts/published-pages.mjs"]) cpSync(file, join(clone, file));
-  write("src/base/version.ts", 'export const VERSION = "0.1.0";\n');
+  for (const file of ["scripts/release.mjs", "scripts/published-pages.mjs", "src/base/version.ts"]) cpSync(file, join(clone, file));
   const scripts = { "release:check": "echo checked", "release:package": "echo tried" };
   write("package.json", JSON.stringify({ name: "small", version: "0.1.0", scripts }));
   write("CHANGELOG.md", "# Changelog\n\n## Unreleased\n\n- The first line.\n");
@@ -86,7 +85,7 @@ test("a release sets its version everywhere, and its tag triggers publishing", (
     commit();
     expect(release()).toContain("The workflow publishes it now.");
     expect(git("describe", "--tags", "origin/main")).toBe(`v${version}`);
-    expect(readFileSync(join(clone, "src/base/version.ts"), "utf8")).toContain(`"${version}"`);
+    expect(readFileSync(join(clone, "src/base/version.ts"), "utf8")).toContain(`RELEASE = "${version}"`);
     expect(JSON.parse(readFileSync(join(clone, "package.json"), "utf8"))).toMatchObject({ version });
   }
 });
