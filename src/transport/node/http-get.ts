@@ -18,7 +18,10 @@ export async function get(url: string, { timeoutMs, signal, tls }: Http2DialOpti
   const timer = pauseAwareTimeout(clock, timeoutMs, () => stop.abort(new Error(`no response within ${timeoutMs} ms`)));
   const forget = onceAborted(signal, () => stop.abort(new Error("cancelled")));
   try {
-    return await textOf(await send(new URL(url), tls, stop.signal));
+    const text = await textOf(await send(new URL(url), tls, stop.signal));
+    // A body without a length ends when its socket closes, also after an abort.
+    stop.signal.throwIfAborted();
+    return text;
   } catch (error) {
     throw stop.signal.reason ?? error;
   } finally {
@@ -34,7 +37,10 @@ function send(url: URL, tls: Tls | undefined, signal: AbortSignal): Promise<Inco
   if (isSecure && tls !== undefined)
     agent.createConnection = ({ host, port }) => tls.connect({ host: String(host), port: Number(port) });
   return new Promise((resolve, reject) => {
-    (isSecure ? secureGet : plainGet)(url, { agent, signal }, resolve).on("error", reject);
+    (isSecure ? secureGet : plainGet)(url, { agent, signal }, resolve)
+      .on("error", reject)
+      // Node.js emits no "response" for a 101. `textOf` rejects it, and closes the socket.
+      .on("upgrade", resolve);
   });
 }
 

@@ -54,6 +54,14 @@ test("times out on a server that sends its response byte by byte", async () => {
   await expect(reading).rejects.toThrow("no response within 200 ms");
 });
 
+test.each([
+  ["a body without a length stalls", "HTTP/1.1 200 OK\r\n\r\nhalf", "no response within 200 ms"],
+  ["the server switches protocols", "HTTP/1.1 101 \r\nconnection: upgrade\r\nupgrade: other\r\n\r\n", /101|200 ms/],
+])("a text request rejects if %s", async (_, bytes, reason) => {
+  const server = createServer((socket) => socket.on("error", () => {}).once("data", () => socket.write(bytes)));
+  await expect(get(`http://127.0.0.1:${await listen(server)}/`, { timeoutMs: 200 })).rejects.toThrow(reason);
+});
+
 test("a text request tells a truncated body from a server without HTTP/1.1", async () => {
   const failure = async (bytes: string): Promise<unknown> => {
     const server = createServer((socket) => socket.on("error", () => {}).once("data", () => socket.end(bytes)));
