@@ -253,6 +253,8 @@ export async function mergeTables(
   { name, database, bytes }: FoundSegment,
 ): Promise<void> {
   if ((await disk.list(`${path}/${name}`)).length <= FILES_MAX + bytes / TABLE_BYTES) return;
+  // A merge that fills the disk would fail this start. Leave room for the member's first writes too.
+  if ((await disk.freeBytes()) < 2 * bytes + TABLE_BYTES) return;
   const [low, high] = [Uint8Array.of(0), Uint8Array.of(0xff)];
   await database.batch(
     [

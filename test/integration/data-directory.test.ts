@@ -3,15 +3,26 @@
  *
  * @module-tag slow
  */
-import { fork } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync } from "node:fs";
+import { fork, spawnSync } from "node:child_process";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statfsSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join, relative } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
-import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
+import { compare, Node, op, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
+import { silent } from "../../src/platform/log.ts";
 import { NodeDisk } from "../../src/platform/node/disk.ts";
 import { temporaryDir } from "../support/cli.ts";
 import type { OpenerCommand } from "../support/opener.ts";
@@ -212,4 +223,25 @@ test("starts leave no more and more files in the WAL, and lose no large value", 
   await using node = await Node.open({ dir });
   const { kvs } = await node.client().get("", { prefix: true });
   expect(kvs.map((kv) => kv.text())).toEqual(Array.from({ length: 30 }, (_, start) => largeValue(start)));
+});
+
+test("a start does not merge the WAL's files on a disk that has no room for a copy", async ({ skip }) => {
+  const disk = temporaryDir();
+  if (spawnSync("mount", ["-t", "tmpfs", "-o", "size=32m", "quorate-test", disk]).status !== 0) skip("needs to mount");
+  onTestFinished(() => void spawnSync("umount", [disk]));
+  /** The write's condition fails, so only the WAL grows. */
+  const startAndWrite = async (bytes: number): Promise<void> => {
+    await using node = await Node.open({ dir: join(disk, "data"), log: silent });
+    await node
+      .client()
+      .txn()
+      .if(compare.version("key", ">", 0))
+      .then(op.put("key", new Uint8Array(bytes)))
+      .commit();
+  };
+  // The last start turns LevelDB's log into a table, which needs room in any case.
+  for (const bytes of [800_000, 800_000, 800_000, 800_000, 1]) await startAndWrite(bytes);
+  const { bavail, bsize } = statfsSync(disk);
+  writeFileSync(join(disk, "other"), new Uint8Array(bavail * bsize - 2_000_000));
+  for (let start = 0; start < 20; start++) await expect(startAndWrite(1)).resolves.toBeUndefined();
 });

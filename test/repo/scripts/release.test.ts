@@ -51,7 +51,8 @@ test("a release sets its version everywhere, and its tag triggers publishing", (
   git("config", "user.name", "a");
   git("config", "user.email", "a@example.org");
   for (const folder of ["scripts", "src/base"]) mkdirSync(join(clone, folder), { recursive: true });
-  for (const file of ["scripts/release.mjs", "scripts/published-pages.mjs", "src/base/version.ts"]) cpSync(file, join(clone, file));
+  for (const file of ["scripts/release.mjs", "scripts/published-pages.mjs", "src/base/version.ts"])
+    cpSync(file, join(clone, file));
   const scripts = { "release:check": "echo checked", "release:package": "echo tried" };
   write("package.json", JSON.stringify({ name: "small", version: "0.1.0", scripts }));
   write("CHANGELOG.md", "# Changelog\n\n## Unreleased\n\n- The first line.\n");
