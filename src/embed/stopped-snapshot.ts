@@ -2,13 +2,13 @@
 import { badConfig, StoreError } from "../base/errors.ts";
 import { sleep } from "../platform/clock.ts";
 import { silent } from "../platform/log.ts";
-import { writeFileAtomically } from "../platform/node/files.ts";
+import { absolutePath, ownerOf, requireOwner, writeFileAtomically } from "../platform/node/files.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
 import { snapshotHeadOf } from "../raft-host/snapshot-head.ts";
 import { decodeMember, memberKey } from "../state-machine/records.ts";
-import { openDataDir, probeDataDir } from "../storage/data-dir.ts";
+import { openDataDir, probeDataDir, WAL } from "../storage/data-dir.ts";
 import { snapshotFile } from "../storage/snapshot-file.ts";
 import { openMember } from "./member.ts";
 import { snapshotStatus } from "./snapshot.ts";
@@ -17,11 +17,13 @@ const POLL_MS = 5;
 
 /**
  * For disaster recovery after a cluster has lost its quorum, or its last backup. Sealed data stays sealed. Throws the errors
- * of `saveSnapshot` and `Node.open`, and `BAD_CONFIG` if the directory has no member's data.
+ * of `saveSnapshot` and `Node.open`, and `BAD_CONFIG` if the directory has no member's data, or if root would leave its files in it.
  */
 export async function saveStoppedSnapshot(dir: string, file: string): Promise<void> {
   const world = nodeWorld({ dir });
   if ((await probeDataDir(world.disk)) === "empty") throw badConfig(`there is no member in ${dir}`);
+  // Root gives its new files to the owner of the directory. On a mounted volume, that is often not the member's user.
+  if ((await ownerOf(dir)) === 0) await requireOwner(absolutePath(dir, WAL));
   // This member has no address, so it cannot reach other members. In a multi-member cluster, it commits nothing.
   const server = await openMember({ dir, name: await nameIn(world) }, { log: silent, isForSnapshot: true });
   try {

@@ -2,6 +2,7 @@
 import { chmodSync, chownSync, lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { saveStoppedSnapshot } from "../../src/embed/stopped-snapshot.ts";
 import { Node, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { exposedPaths, temporaryDir } from "../support/directory.ts";
 
@@ -61,5 +62,17 @@ it.skipIf(process.getuid?.() !== 0)(
     await (await Node.open({ dir })).close();
     const owners = readdirSync(dir, { recursive: true }).map((name) => statSync(join(dir, String(name))).uid);
     expect([...new Set(owners)]).toEqual([65_534]);
+  },
+);
+
+it.skipIf(process.getuid?.() !== 0)(
+  "root saves no snapshot of another user's member on a volume that belongs to root (needs root)",
+  async () => {
+    const dir = temporaryDir();
+    await (await Node.open({ dir })).close();
+    const paths = () => readdirSync(dir, { recursive: true }).map((name) => join(dir, String(name)));
+    for (const path of paths()) chownSync(path, 65_534, 65_534);
+    await expect(saveStoppedSnapshot(dir, join(temporaryDir(), "backup.snap"))).rejects.toThrow("sudo -u '#65534'");
+    expect(paths().filter((path) => statSync(path).uid === 0)).toEqual([]);
   },
 );

@@ -126,16 +126,21 @@ export function replaceText(file: string, text: string): void {
   renameSync(`${file}.new`, file);
 }
 
+/** The id of the user that owns the path. 0, like root's, if it cannot be read. */
+export async function ownerOf(path: string): Promise<number> {
+  return (await stat(path).catch(() => undefined))?.uid ?? 0;
+}
+
 /**
  * Throws `BAD_CONFIG` if this process is root's, and `path` belongs to another user. That user could not read the files that
  * root writes beside it. To give them away would be unsafe: the user can put links there.
  */
 export async function requireOwner(path: string): Promise<void> {
   if (process.geteuid?.() !== 0) return;
-  const { uid = 0 } = (await stat(path).catch(() => undefined)) ?? {};
+  const uid = await ownerOf(path);
   if (uid === 0) return;
   throw badConfig(
-    `${dirname(path)} belongs to the user ${uid}, who could not read what root writes there. Nothing was changed. Run the command as that user, for example with \`sudo -u '#${uid}'\``,
+    `the data in ${dirname(path)} belongs to the user ${uid}, who could not read what root writes there. Nothing was changed. Run the command as that user, for example with \`sudo -u '#${uid}'\``,
   );
 }
 
