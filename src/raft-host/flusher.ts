@@ -76,6 +76,9 @@ export class Flusher {
 
   start(): void {
     this.#timer = this.#options.clock.every(this.#options.flushIntervalMs, () => this.#maybeFlush());
+    const { voters, votersOutgoing, learners } = this.#options.raft.conf;
+    // The trailing window is for followers. Without any, each later start would only read it again.
+    if (voters.length + votersOutgoing.length + learners.length === 1) this.#compactUpTo(this.#state.appliedIndex);
   }
 
   stop(): void {
@@ -206,7 +209,7 @@ export class Flusher {
   }
 
   #compactLog(): void {
-    const { raft, wal, trailingEntries, trailingBytes, followerRetainBytes, snapshotRetainBytes } = this.#options;
+    const { raft, trailingEntries, trailingBytes, followerRetainBytes, snapshotRetainBytes } = this.#options;
     const status = raft.status();
     const flushed = this.#state.appliedIndex;
     const before = this.#indexBefore(trailingBytes, trailingEntries);
@@ -227,7 +230,12 @@ export class Flusher {
       else retainFor(base, DISCONNECTED_RETAIN_WINDOWS * trailingBytes);
     }
     this.#retainsForPeers = upTo < own;
-    if (upTo <= status.base.index) return;
+    this.#compactUpTo(upTo);
+  }
+
+  #compactUpTo(upTo: number): void {
+    const { raft, wal } = this.#options;
+    if (upTo <= raft.status().base.index) return;
     const index = logIndex(upTo);
     const term = raft.termAt(index);
     if (term === undefined) return;

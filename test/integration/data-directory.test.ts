@@ -23,7 +23,9 @@ import { expect, onTestFinished, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { compare, Node, op, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
+import { nodeChecksum } from "../../src/platform/node/checksum.ts";
 import { NodeDisk } from "../../src/platform/node/disk.ts";
+import { openDataDir } from "../../src/storage/data-dir.ts";
 import { temporaryDir } from "../support/cli.ts";
 import type { OpenerCommand } from "../support/opener.ts";
 
@@ -223,6 +225,22 @@ test("starts leave no more and more files in the WAL, and lose no large value", 
   await using node = await Node.open({ dir });
   const { kvs } = await node.client().get("", { prefix: true });
   expect(kvs.map((kv) => kv.text())).toEqual(Array.from({ length: 30 }, (_, start) => largeValue(start)));
+});
+
+test("the only member of a cluster does not read the log of all earlier runs at a start", async () => {
+  const dir = temporaryDir();
+  const entriesAfterRun = async (): Promise<number> => {
+    {
+      await using node = await Node.open({ dir });
+      await node.client().put("key", "value");
+    }
+    const { recovered, close } = await openDataDir(new NodeDisk(dir), { checksum: nodeChecksum });
+    await close();
+    return recovered.entries.length;
+  };
+  await entriesAfterRun();
+  const second = await entriesAfterRun();
+  expect([await entriesAfterRun(), await entriesAfterRun()]).toEqual([second, second]);
 });
 
 test("a start does not merge the WAL's files on a disk that has no room for a copy", async ({ skip }) => {
