@@ -289,12 +289,13 @@ describe("a restart with the disks", () => {
     expect([markersOf(rig).length, rig.replicas.failures]).toEqual([1, []]);
   });
 
-  test.each([
-    ["one replica", ["a"], 1],
-    ["three", THREE, budget(23, 1)],
-  ] as const)("of %s survives a power loss at each step", async (_, hosts, stride) => {
+  // Three replicas have too many steps for the time limit of one test. At night, all 23 tests together cover each step.
+  test.for([
+    { name: "one replica", hosts: ["a"], first: 0, stride: 1 },
+    ...Array.from({ length: budget(1, 23) }, (_, first) => ({ name: "three", hosts: THREE, first, stride: 23 })),
+  ])("of $name survives a power loss at each step, from $first by $stride", async ({ hosts, first, stride }) => {
     let crashes = 0;
-    for (let steps = 0, isDone = false; !isDone; steps += stride) {
+    for (let steps = first, isDone = false; !isDone; steps += stride) {
       const rig = await stopped(10, hosts);
       await rig.start(hosts);
       for (let i = 0; i < steps; i++) await rig.world.step();
