@@ -26,7 +26,9 @@ test("the packed package.json has no `prepare`, and that of the clone stays as i
   writeFileSync(join(dir, "package.json"), manifest);
   mkdirSync(join(dir, "scripts"));
   writeFileSync(join(dir, "scripts/build.mjs"), "");
-  execFileSync("npm", ["pack"], { cwd: dir, stdio: "pipe" });
+  // As the release calls it. npm passes these flags on to `npm pkg` in the scripts.
+  for (const flags of [["--json", "--dry-run"], ["--json"]])
+    execFileSync("npm", ["pack", ...flags], { cwd: dir, stdio: "pipe" });
   const tarball = readdirSync(dir).find((name) => name.endsWith(".tgz"))!;
   const packed = execFileSync("tar", ["-xzOf", tarball, "package/package.json"], { cwd: dir, encoding: "utf8" });
   expect(JSON.parse(packed)).not.toHaveProperty("scripts.prepare");
