@@ -172,8 +172,11 @@ test.each(SEEDS)("each moment restores to the state that the cluster had (seed %
   let exact = 0;
   for (let round = 0; round < MOMENTS; round++) {
     if (round === MOMENTS - 2) corrupt(rig, nameOf(history.pick(backupsOf(rig))));
-    const wanted = history.pick(round % 2 === 0 ? gapless : states);
-    const moment: Moment = history.pick([{ time: wanted.time + 20 }, { revision: wanted.revision }]);
+    const isGapless = round % 2 === 0;
+    const wanted = history.pick(isGapless ? gapless : states);
+    // The oldest state of that part may be older than its snapshot, and any time before the snapshot is in the gap.
+    const time = Math.max(wanted.time + 20, isGapless ? since.time : 0);
+    const moment: Moment = history.pick([{ time }, { revision: wanted.revision }]);
     const lookup = await world.settle(catalog.lookUp(moment));
     expect(lookup.kind).not.toBe("contradiction");
     // A lost object or an outage may leave a gap.
