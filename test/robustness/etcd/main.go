@@ -86,6 +86,7 @@ func main() {
 	if *withhold {
 		withholdEvent(reports)
 	}
+	dropFailedRetries(reports)
 	config := validate.Config{ExpectRevisionUnique: chosen.ExpectUniqueRevision()}
 	found := validate.ValidateAndReturnVisualize(logger, config, reports, requestsOf(commands), validationLimit)
 	if found.Error() != nil {
