@@ -39,12 +39,12 @@ const USAGE = `usage: npm test -- [VITEST ARGUMENTS...]
        npm run test:nightly -- [VITEST ARGUMENTS...]`;
 /** The simulations of the nightly suite, as arguments of `npm run`. They run side by side: each uses one core, and a virtual clock. */
 const NIGHTLY_SIMULATIONS = ["sim -- --seconds 600", "sim -- --churn --seconds 300", "test:applications"];
-/** Its other soak tests, and the mutants. Each needs the machine for itself. */
+/** Its mutants, and its other soak tests. Each needs the machine for itself. */
 const NIGHTLY_RUNS = [
-  "jepsen -- --seconds 300 --faults all",
+  "test:mutation",
   "test:replicas",
   "test:replicas -- --store seaweedfs",
-  "test:mutation",
+  "jepsen -- --seconds 300 --faults all",
 ];
 /** How many of the slowest files are named. */
 const SLOWEST = 10;
@@ -183,16 +183,17 @@ if (isAll) {
   ];
   for (const finish of checks) await finish();
 }
+// Before the suites, most of which CI runs for each commit. Nothing else runs these, so their failures must not take hours to show.
+if (isNightly && !isNamed) {
+  const npm = (run: string): readonly string[] => [process.env.npm_execpath!, "run", ...run.split(" ")];
+  for (const run of NIGHTLY_RUNS) check(`npm run ${run}`, npm(run));
+  const simulations = NIGHTLY_SIMULATIONS.map((run) => startCheck(`npm run ${run}`, npm(run)));
+  for (const finish of simulations) await finish();
+}
 // Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts).
 const finishGuard = isAll ? startCheck("microbenchmarks", [...RUN_TS, "bench/micro/main.ts"]) : undefined;
 suites();
 await finishGuard?.();
-if (isNightly && !isNamed) {
-  const npm = (run: string): readonly string[] => [process.env.npm_execpath!, "run", ...run.split(" ")];
-  const simulations = NIGHTLY_SIMULATIONS.map((run) => startCheck(`npm run ${run}`, npm(run)));
-  for (const finish of simulations) await finish();
-  for (const run of NIGHTLY_RUNS) check(`npm run ${run}`, npm(run));
-}
 
 console.log("");
 for (const name of skipped) console.log(`skipped: ${name}`);
