@@ -2225,7 +2225,7 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "same-peer-id",
     "all founders have one id, so each believes that it has won",
-    { in: "peerIdOf", find: "draw()", replace: "(BigInt(generation) as ClusterId)" },
+    { in: "peerIdOf", find: "draw()", replace: "(BigInt(founding.generation) as ClusterId)" },
     "in-place",
   ),
   generation(

@@ -310,7 +310,7 @@ async function run(tasks: readonly Task[], permits: number, seed: number): Promi
     // Throws if a call hangs.
     await world.settle(check(), 300_000);
   } finally {
-    for (const client of clients) await client.close();
+    for (const client of clients) await world.settle(client.close());
     cluster.kill(cluster.names[0]!, "process");
   }
 }

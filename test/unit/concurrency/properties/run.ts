@@ -52,7 +52,8 @@ async function runProgram(steps: readonly Step[], seed: number): Promise<void> {
     scene.require(cluster.failures.length === 0, `a member failed: ${cluster.failures[0]}`);
     if (violations.length > 0) throw new Violation(violations[0]);
   } finally {
-    for (const client of [operator, ...machines.map((machine) => machine.client)]) await client.close();
+    // After a violation, a function may still run under a lock. `close` waits for it, so the virtual clock must advance.
+    for (const client of [operator, ...machines.map((machine) => machine.client)]) await world.settle(client.close());
     for (const name of cluster.names) cluster.kill(name, "process");
   }
 }
