@@ -218,7 +218,7 @@ describe("a healthy cluster", () => {
     expect(rig.stateOf("a").isReady).toBe(true);
     const { undoRevision } = await rig.world.settle(going);
     expect(await rig.get("a")).toBe("good");
-    await callOn(rig, "a", undoRevision!);
+    await expect(callOn(rig, "a", undoRevision!)).resolves.toMatchObject({ source: { revision: undoRevision } });
     expect(await rig.get("a")).toBe("meanwhile");
   });
 
