@@ -1,5 +1,5 @@
 /** What `Mutex` and `Election` share: an object that acquires and releases one key on the caller's session, again and again. */
-import { EMPTY, unshared } from "../base/bytes.ts";
+import { EMPTY } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -122,10 +122,13 @@ export class Contender {
         if (this.fencingToken !== token) this.lose();
       },
     };
-    return new SharedLeaseWaiter(new ClientLockHost(client, ttl), lease, this.queueKey, unshared(value), waits);
+    return new SharedLeaseWaiter(new ClientLockHost(client, ttl), lease, this.queueKey, value, waits);
   }
 
-  /** Acquires the lock or the leadership. Unless the caller `waits`, returns false if another session holds it. */
+  /**
+   * Acquires the lock or the leadership. Unless the caller `waits`, returns false if another session holds it. The
+   * caller keeps `value` alive during the wait, so it must be `unshared`.
+   */
   async enter(value: Uint8Array, options: WaitOptions, waits: boolean): Promise<boolean> {
     const { session, queueKey } = this;
     session.assertHeld();

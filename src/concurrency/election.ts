@@ -1,4 +1,4 @@
-import { equalBytes } from "../base/bytes.ts";
+import { equalBytes, unshared } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
@@ -127,7 +127,7 @@ export class Election extends Printable {
   async campaign(value: string | Uint8Array, options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
     if (this.#contender.isEntering) throw malformedRequest("an earlier campaign() on this Election is still pending");
-    await this.#contender.enter(bytesOf(value, "value"), options, true);
+    await this.#contender.enter(unshared(bytesOf(value, "value")), options, true);
     this.#proclaimed = undefined;
   }
 

@@ -54,6 +54,16 @@ export async function followKey({ client, ttl }: Session, stop: Abortable, follo
     }
     isWatching = false;
   };
+  // Not inside the loop, whose variables would keep the response alive during the pause, and with it a slab.
+  const read = async (sentAt: number): Promise<void> => {
+    const call = { signal, timeoutMs: Math.min(intervalMs, READ_MS_MAX) };
+    // Not `keysOnly`: etcd 3.7 then omits the lease.
+    const { header, result } = await client.request({ kind: "range", key }, call, "urgent");
+    check(result.kvs[0]);
+    if (signal.aborted) return;
+    followed.confirmed?.(sentAt);
+    if (!isWatching) void watch(header.revision);
+  };
 
   void watch(followed.revision);
   let readAt = (followed.confirmedAt ?? clock.now()) + intervalMs;
@@ -62,13 +72,7 @@ export async function followKey({ client, ttl }: Session, stop: Abortable, follo
     if (signal.aborted) return;
     const sentAt = clock.now();
     try {
-      const call = { signal, timeoutMs: Math.min(intervalMs, READ_MS_MAX) };
-      // Not `keysOnly`: etcd 3.7 then omits the lease.
-      const { header, result } = await client.request({ kind: "range", key }, call, "urgent");
-      check(result.kvs[0]);
-      if (signal.aborted) return;
-      followed.confirmed?.(sentAt);
-      if (!isWatching) void watch(header.revision);
+      await read(sentAt);
       readAt = sentAt + intervalMs;
     } catch (error) {
       readAt = clock.now() + (StoreError.is(error, "PERMISSION_DENIED") ? intervalMs : RETRY_MS);

@@ -1,4 +1,4 @@
-import { encodeUtf8 } from "../base/bytes.ts";
+import { encodeUtf8, unshared } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
@@ -131,6 +131,6 @@ export class Mutex extends Printable {
         "an earlier lock() on this Mutex is still pending: give each task its own Session and Mutex",
       );
     }
-    return this.#contender.enter(encodeUtf8(this.session.holder), options, waits);
+    return this.#contender.enter(unshared(encodeUtf8(this.session.holder)), options, waits);
   }
 }

@@ -242,19 +242,24 @@ export abstract class Waiter {
     // Enough keys to include the first waiter.
     const limit = Number.isSafeInteger(permits + 1) ? permits + 1 : 0;
     const success = queueKeys.map(({ prefix }): RequestOp => ({ ...first(prefix), limit }));
+    // Returns no keys, because each would pin a slab during the pause.
+    const readQueues = async () => {
+      const { result } = await send<TxnRequest>({ kind: "txn", compare: [], success, failure: [] });
+      return (result.results as readonly RangeResult[]).map(({ kvs }) => ({
+        token: kvs[0]?.createRevision,
+        hasWaiter: countHolders(kvs.map(({ value }) => permitsOf(value))) < kvs.length,
+      }));
+    };
     let oldest: readonly { readonly token: Revision | undefined; readonly since: number }[] = [];
     for (;;) {
       await context.pause(DEADLOCK_TIMEOUT_MS);
-      const { result } = await send<TxnRequest>({ kind: "txn", compare: [], success, failure: [] });
-      const [queues, now] = [(result.results as readonly RangeResult[]).map(({ kvs }) => kvs), context.clock.now()];
-      oldest = queues.map(([kv], i) => {
-        const token = kv?.createRevision;
-        return oldest[i] !== undefined && oldest[i].token === token ? oldest[i] : { token, since: now };
-      });
-      const hasWaiter = (i: number): boolean =>
-        countHolders(queues[i]!.map(({ value }) => permitsOf(value))) < queues[i]!.length;
+      const queues = await readQueues();
+      const now = context.clock.now();
+      oldest = queues.map(({ token }, i) =>
+        oldest[i] !== undefined && oldest[i].token === token ? oldest[i] : { token, since: now },
+      );
       const waitsFor = queueKeys.find((one, i) => pending.has(one) && now - oldest[i]!.since >= deadlockTimeoutMs);
-      const blocks = queueKeys.find((one, i) => !pending.has(one) && hasWaiter(i));
+      const blocks = queueKeys.find((one, i) => !pending.has(one) && queues[i]!.hasWaiter);
       if (blocks === undefined || waitsFor === undefined) continue;
       this.yieldedFor = waitsFor;
       throw deadlock(waitsFor, blocks);

@@ -19,6 +19,7 @@ import {
   Session,
 } from "../../src/index.ts";
 import { openNode } from "../support/node.ts";
+import { started } from "../support/replica-scenario.ts";
 
 setFlagsFromString("--expose-gc");
 const gc: () => void = runInNewContext("gc");
@@ -44,11 +45,23 @@ const KINDS: Record<string, (client: Client, name: string, session: Session) => 
     acquireLock(client, name).catch(() => {}),
     acquireReadLock(client, name).catch(() => {}),
   ],
+  "a waiter with several names": async (client, name) => [
+    await acquireLock(client, name),
+    acquireLock(client, [name, `${name}z`]).catch(() => {}),
+  ],
   "a Mutex": async (_, name, session) => {
     const mutex = new Mutex(session, name);
     await mutex.lock();
     return mutex;
   },
+  "a waiting Mutex": async (client, name, session) => [
+    await acquireLock(client, name),
+    new Mutex(session, name).lock().catch(() => {}),
+  ],
+  "a waiting candidate": async (client, name, session) => [
+    await new Election(session, name).campaign("first"),
+    new Election(await Session.open(client), name).campaign("second").catch(() => {}),
+  ],
   "an observed election": async (client, name, session) => {
     const [election, leaders] = [new Election(session, name), observeElection(client, name)];
     await election.campaign("me");
@@ -66,6 +79,9 @@ async function bufferBytes(): Promise<number> {
   return process.memoryUsage().arrayBuffers;
 }
 
+const useUpSlab = (client: Client): Promise<unknown> =>
+  Promise.all(Array.from({ length: 17 }, () => client.get("k", { rangeEnd: new Uint8Array(500) })));
+
 describe.each(["in process", "over a socket"])("%s", (transport) => {
   test.each(Object.keys(KINDS))("%s pins no slab", async (kind) => {
     const node = await openNode();
@@ -76,13 +92,32 @@ describe.each(["in process", "over a socket"])("%s", (transport) => {
     const grow = async (): Promise<number> => {
       for (let i = 0; i < COUNT; i++) {
         kept.push(await KINDS[kind]!(client, `name${kept.length}`, session));
-        // Other calls use up the rest of the slab.
-        await Promise.all(Array.from({ length: 17 }, () => client.get("k", { rangeEnd: new Uint8Array(500) })));
+        await useUpSlab(client);
       }
       return await bufferBytes();
     };
     const before = await grow();
     const each = ((await grow()) - before) / COUNT;
+    expect(each).toBeLessThan(4_096);
+  });
+});
+
+// Holders read their keys three times per TTL of 10 s. A waiter with several names reads its queues each second.
+describe("after its periodic reads, on virtual time", () => {
+  test.each(Object.keys(KINDS))("%s pins no slab", async (kind) => {
+    const { world, replicas } = await started(1, ["a"]);
+    const { client } = replicas.get("a");
+    const session = await world.settle(Session.open(client, { ttl: 10 }));
+    // Each object reads at another time of the second, and so from another slab.
+    const step = (): Promise<void> => world.settle(useUpSlab(client)).then(() => world.runFor(1_000 / COUNT));
+    const kept: unknown[] = [];
+    while (kept.length < COUNT) {
+      kept.push(await world.settle(KINDS[kind]!(client, `name${kept.length}`, session)));
+      await step();
+    }
+    const before = await bufferBytes();
+    for (let i = 0; i < 4 * COUNT; i++) await step();
+    const each = ((await bufferBytes()) - before) / kept.length;
     expect(each).toBeLessThan(4_096);
   });
 });
