@@ -1,5 +1,5 @@
 import { onceAborted } from "../base/abort.ts";
-import { concatBytes, encodeUtf8, toByteString } from "../base/bytes.ts";
+import { concatBytes, encodeUtf8, toByteString, unshared } from "../base/bytes.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
@@ -83,8 +83,8 @@ export async function initializeOnce(
   check(func(), fn, "the initialization callback");
   check(OPTIONS, options);
   const { signal, timeoutMs, expireAfter: ttl, skipIfRunning } = options;
-  const key = bytesOf(name, "name of an initialization");
-  const jobLock = skipIfRunning === undefined ? undefined : bytesOf(skipIfRunning, "name of a lock");
+  const key = unshared(bytesOf(name, "name of an initialization"));
+  const jobLock = skipIfRunning === undefined ? undefined : unshared(bytesOf(skipIfRunning, "name of a lock"));
   const marker: Marker = { key, ttl, started: jobLock && concatBytes([key, encodeUtf8("/started")]) };
   if (key.length === 0) throw malformedRequest("an initialization needs a name");
   if (jobLock?.length === 0) throw malformedRequest("a lock needs a name");
@@ -97,8 +97,9 @@ export async function initializeOnce(
   if (ttl !== undefined && ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
   const what = (): string => `the wait for the initialization ${quoted(key)}`;
   using context = new ClientCallContext(client, { signal, timeoutMs, what });
+  const value = unshared(encodeUtf8(client.host.holder));
   const acquire = (name: Uint8Array, within: CallContext): Promise<LockHandle> =>
-    acquireWithin(client, within, { kind: "lock", names: [name], value: encodeUtf8(client.host.holder) }, options);
+    acquireWithin(client, within, { kind: "lock", names: [name], value }, options);
 
   if (await exists(client, key, context)) return false;
   for (;;) {

@@ -3,6 +3,7 @@
  *
  * @module-tag nightly
  */
+import { once } from "node:events";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -13,6 +14,8 @@ import {
   ConfigWatcher,
   connect,
   Election,
+  initializeOnce,
+  type LockHandle,
   Mutex,
   observeElection,
   putEphemeral,
@@ -62,6 +65,18 @@ const KINDS: Record<string, (client: Client, name: string, session: Session) => 
     await new Election(session, name).campaign("first"),
     new Election(await Session.open(client), name).campaign("second").catch(() => {}),
   ],
+  "a waiting initialization": async (client, name) => [
+    await acquireLock(client, name),
+    initializeOnce(client, name, () => {}).catch(() => {}),
+  ],
+  "a run with skipIfRunning": (client, name) =>
+    new Promise((resolve) => {
+      const run = async ({ signal }: LockHandle): Promise<void> => {
+        resolve(signal);
+        await once(signal, "abort");
+      };
+      initializeOnce(client, name, run, { skipIfRunning: `locks/${name}` }).catch(() => {});
+    }),
   "an observed election": async (client, name, session) => {
     const [election, leaders] = [new Election(session, name), observeElection(client, name)];
     await election.campaign("me");

@@ -584,12 +584,14 @@ class SocketSession {
       return;
     }
     if (request.kind === "range" && this.#handleNow(call, request)) return;
-    const cancel = (flags & CANCELLABLE) === 0 && !ruleOf(request, "waits") ? undefined : new AbortController();
+    const waits = ruleOf(request, "waits");
+    const cancel = (flags & CANCELLABLE) === 0 && !waits ? undefined : new AbortController();
     const inFlight = new InflightRequest(this, call, message.length, requestCost(request, message.length), cancel);
     this.#account.hold(inFlight.cost);
     this.#calls.set(call, inFlight);
     this.#callBytes += inFlight.size;
-    const encoded = message.subarray(start);
+    // A request that waits is never proposed, and the view would pin its whole frame.
+    const encoded = waits ? undefined : message.subarray(start);
     let timeoutMs = get32(message, 5);
     if (!this.#knowsLeader && this.#service.isWithoutLeader && ruleOf(request, "needsLeader")) {
       timeoutMs = Math.min(timeoutMs, LEADERLESS_TIMEOUT_MS);
