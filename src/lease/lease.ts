@@ -14,8 +14,8 @@ export class Lease {
   readonly owner: number;
   /** False for a lease from before a recovery. It only keeps its keys until it expires (decision 61). */
   isRenewable = true;
-  /** The attached keys, by their numbers in the index. Not sorted. */
-  keys: Set<number> | undefined = undefined;
+  /** Most leases have one key, and a `Set` would take as much memory as the lease itself. A `Set` is never empty. */
+  #keys: number | Set<number> | undefined = undefined;
 
   /** The leadership epoch in which the fields below were written. In any other epoch they are invalid. */
   epoch = 0;
@@ -42,5 +42,27 @@ export class Lease {
     this.grantedTtl = grantedTtl;
     this.remainingTtl = remainingTtl;
     this.owner = owner;
+  }
+
+  /** The attached keys, by their numbers in the index. Not sorted. */
+  get keys(): Iterable<number> {
+    return typeof this.#keys === "object" ? this.#keys : this.#keys === undefined ? [] : [this.#keys];
+  }
+
+  get keyCount(): number {
+    return typeof this.#keys === "object" ? this.#keys.size : this.#keys === undefined ? 0 : 1;
+  }
+
+  /** Only the lessor calls this. The key must not be attached yet. */
+  addKey(key: number): void {
+    if (this.#keys === undefined) this.#keys = key;
+    else if (typeof this.#keys === "number") this.#keys = new Set<number>().add(this.#keys).add(key);
+    else this.#keys.add(key);
+  }
+
+  /** Only the lessor calls this. The key must be attached. */
+  deleteKey(key: number): void {
+    if (typeof this.#keys === "object" && this.#keys.size > 1) this.#keys.delete(key);
+    else this.#keys = undefined;
   }
 }

@@ -41,18 +41,60 @@ export interface EmptiedLease {
   readonly key: number;
 }
 
+/**
+ * The heap for a lease, measured on Node.js 20 and 24: the `Lease`, its id, its entry in the map, and the leader's timer.
+ * Followers count the timer too, because each may become the leader.
+ */
+const LEASE_BYTES = 256;
+/** The heap for an attached key: its entries in `Attachments`, and in the set of its lease. */
+const ATTACHMENT_BYTES = 48;
+
+/** Tables by key number have blocks of this many keys. The loader yields after each block. */
+export const KEYS_PER_SLICE = 256;
+const blockOf = (key: number): number => Math.floor(key / KEYS_PER_SLICE);
+const rowOf = (key: number): number => key % KEYS_PER_SLICE;
+
+/** The lease of each key. The index numbers its keys densely, so arrays take a fraction of a `Map`'s memory. */
+class Attachments {
+  size = 0;
+  readonly #blocks: ((Lease | undefined)[] | undefined)[] = [];
+
+  leaseOf(key: number): Lease | undefined {
+    return this.#blocks[blockOf(key)]?.[rowOf(key)];
+  }
+
+  /** The key must have no lease. */
+  add(key: number, lease: Lease): void {
+    (this.#blocks[blockOf(key)] ??= new Array(KEYS_PER_SLICE))[rowOf(key)] = lease;
+    lease.addKey(key);
+    this.size += 1;
+  }
+
+  /** The key must have this lease. */
+  delete(key: number, lease: Lease): void {
+    this.#blocks[blockOf(key)]![rowOf(key)] = undefined;
+    lease.deleteKey(key);
+    this.size -= 1;
+  }
+}
+
+export interface LoadedLeases {
+  readonly leases: Map<LeaseId, Lease>;
+  readonly attachments: Attachments;
+}
+
 export class Lessor {
   /** The leader's timers. */
   observer: LeaseObserver | undefined = undefined;
   readonly #records: LeaseRecords;
   readonly #leases: Map<LeaseId, Lease>;
-  readonly #leaseOf: Map<number, Lease>;
+  readonly #attachments: Attachments;
   #emptied: EmptiedLease[] | undefined;
 
-  constructor(records: LeaseRecords, leases: Map<LeaseId, Lease> = new Map(), leaseOf: Map<number, Lease> = new Map()) {
+  constructor(records: LeaseRecords, loaded?: LoadedLeases) {
     this.#records = records;
-    this.#leases = leases;
-    this.#leaseOf = leaseOf;
+    this.#leases = loaded?.leases ?? new Map();
+    this.#attachments = loaded?.attachments ?? new Attachments();
   }
 
   get size(): number {
@@ -61,7 +103,12 @@ export class Lessor {
 
   /** The number of keys that have a lease. */
   get attached(): number {
-    return this.#leaseOf.size;
+    return this.#attachments.size;
+  }
+
+  /** An estimate of the heap that the leases and their attachments take. It is the same on all members. */
+  get memoryBytes(): number {
+    return LEASE_BYTES * this.size + ATTACHMENT_BYTES * this.attached;
   }
 
   lookup(id: LeaseId): Lease | undefined {
@@ -79,7 +126,7 @@ export class Lessor {
   }
 
   leaseOf(key: number): LeaseId {
-    return this.#leaseOf.get(key)?.id ?? NO_LEASE;
+    return this.#attachments.leaseOf(key)?.id ?? NO_LEASE;
   }
 
   /** Not sorted. Do not call this while an entry is applied, because it would show only some of the entry's changes. */
@@ -106,8 +153,7 @@ export class Lessor {
   /** The caller has already deleted the attached keys, in etcd's order (by name). Throws `LEASE_NOT_FOUND`. */
   revoke(id: LeaseId): void {
     const lease = this.#require(id);
-    for (const key of lease.keys ?? []) this.#leaseOf.delete(key);
-    lease.keys = undefined;
+    for (const key of lease.keys) this.#attachments.delete(key, lease);
     this.#leases.delete(id);
     this.#records.delete(lease);
     this.observer?.revoked(lease);
@@ -117,27 +163,16 @@ export class Lessor {
   attach(key: number, id: LeaseId): void {
     const lease = this.#leases.get(id);
     if (lease === undefined) fail("lease-attach", `no lease ${formatId(id)}`);
-    const before = this.#leaseOf.get(key);
-    if (before === lease) return;
-    if (before !== undefined) this.#release(before, key);
-    this.#leaseOf.set(key, lease);
-    lease.keys ??= new Set();
-    lease.keys.add(key);
+    if (this.#attachments.leaseOf(key) === lease) return;
+    this.detach(key);
+    this.#attachments.add(key, lease);
   }
 
   detach(key: number): void {
-    const lease = this.#leaseOf.get(key);
+    const lease = this.#attachments.leaseOf(key);
     if (lease === undefined) return;
-    this.#leaseOf.delete(key);
-    this.#release(lease, key);
-  }
-
-  #release(lease: Lease, key: number): void {
-    if (lease.keys!.size > 1) lease.keys!.delete(key);
-    else {
-      lease.keys = undefined;
-      (this.#emptied ??= []).push({ lease, key });
-    }
+    this.#attachments.delete(key, lease);
+    if (lease.keyCount === 0) (this.#emptied ??= []).push({ lease, key });
   }
 
   /** The leases that have lost their last key since the last call. They may have got another one since. */
@@ -181,21 +216,11 @@ export class Lessor {
   }
 }
 
-export interface LoadedLeases {
-  readonly leases: Map<LeaseId, Lease>;
-  readonly leaseOf: Map<number, Lease>;
-}
-
-/** The loader yields after this many keys. */
-export const KEYS_PER_SLICE = 256;
-
 /** Rebuilds the lessor from the persisted state. Leases and keys may come in any order (B50). */
 export class LessorLoader {
   readonly #granted = new Map<LeaseId, Lease>();
-  /** A placeholder for each lease that a key refers to. `finishInSlices` replaces it with the real lease. */
-  readonly #expected = new Map<LeaseId, Lease>();
-  readonly #leaseOf = new Map<number, Lease>();
-  #last: Lease | undefined;
+  /** The lease in the newest record of each key. The history may name millions of other leases, which are gone. */
+  readonly #ids: (BigInt64Array | undefined)[] = [];
 
   /** Throws `STATE_CORRUPT` for values that no lessor writes. */
   lease({ id, grantedTtl, remainingTtl, owner, isRenewable }: LeaseRecord): void {
@@ -214,44 +239,35 @@ export class LessorLoader {
    * record without a lease, `id` is `NO_LEASE`.
    */
   key(key: number, id: LeaseId): void {
-    if (id === NO_LEASE) {
-      if (this.#leaseOf.size > 0) this.#leaseOf.delete(key);
-      return;
-    }
-    // Consecutive keys often have the same lease, and looking up a bigint is expensive.
-    let lease = this.#last;
-    if (lease?.id !== id) {
-      lease = this.#expected.get(id);
-      if (lease === undefined) this.#expected.set(id, (lease = new Lease(id, 0, 0)));
-      this.#last = lease;
-    }
-    this.#leaseOf.set(key, lease!);
+    if (id === NO_LEASE && this.#ids[blockOf(key)] === undefined) return;
+    (this.#ids[blockOf(key)] ??= new BigInt64Array(KEYS_PER_SLICE))[rowOf(key)] = id;
   }
 
   /** Throws `STATE_CORRUPT` if a key is attached to a lease that does not exist. */
   finish(records: LeaseRecords): Lessor {
     for (const work = this.finishInSlices(); ; ) {
       const { done, value } = work.next();
-      if (done === true) return new Lessor(records, value.leases, value.leaseOf);
+      if (done === true) return new Lessor(records, value);
     }
   }
 
   /** The time-sliced form of `finish`: it yields after every `KEYS_PER_SLICE` keys. */
   *finishInSlices(): Generator<undefined, LoadedLeases, undefined> {
-    const leaseOf = new Map<number, Lease>();
-    for (const [key, { id }] of this.#leaseOf) {
-      if (leaseOf.size % KEYS_PER_SLICE === KEYS_PER_SLICE - 1) yield;
-      let lease = this.#last;
-      if (lease?.id !== id || lease.grantedTtl === 0) {
-        lease = this.#granted.get(id);
+    const attachments = new Attachments();
+    let lease: Lease | undefined;
+    for (const [block, ids] of this.#ids.entries()) {
+      if (ids === undefined) continue;
+      for (let row = 0; row < KEYS_PER_SLICE; row++) {
+        const id = ids[row] as LeaseId;
+        if (id === NO_LEASE) continue;
+        // Consecutive keys often have the same lease, and looking up a bigint is expensive.
+        if (lease?.id !== id) lease = this.#granted.get(id);
         if (lease === undefined) throw corrupt(`a key has lease ${formatId(id)}, which does not exist`);
-        this.#last = lease;
+        attachments.add(block * KEYS_PER_SLICE + row, lease);
       }
-      leaseOf.set(key, lease);
-      lease.keys ??= new Set();
-      lease.keys.add(key);
+      yield;
     }
-    return { leases: this.#granted, leaseOf };
+    return { leases: this.#granted, attachments };
   }
 }
 

@@ -285,7 +285,7 @@ export class Parts {
       onFailure: (error) => this.#owner.fail(error),
       isQuickRevoke: (id) => {
         const lease = this.applier.machine.lessor.lookup(id);
-        return lease !== undefined && (lease.keys?.size ?? 0) <= QUICK_REVOKE_KEYS;
+        return lease !== undefined && lease.keyCount <= QUICK_REVOKE_KEYS;
       },
     };
   }

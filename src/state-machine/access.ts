@@ -60,15 +60,16 @@ export class Access {
     if (this.#mayReadAll(number)) return true;
     const permissions = this.permissions(number);
     if (permissions === undefined || lease.owner === number) return permissions !== undefined;
-    for (const key of lease.keys ?? []) if (permissions.read(this.#keys.nameOf(key))) return true;
+    for (const key of lease.keys) if (permissions.read(this.#keys.nameOf(key))) return true;
     return false;
   }
 
   /** The attached keys that the user may read, by their numbers in the index. */
-  readableKeys(number: number, { keys = new Set() }: Lease): ReadonlySet<number> {
-    if (this.#mayReadAll(number)) return keys;
+  readableKeys(number: number, lease: Lease): Pick<Lease, "keys" | "keyCount"> {
+    if (this.#mayReadAll(number)) return lease;
     const permissions = this.permissions(number);
-    return new Set([...keys].filter((key) => permissions?.read(this.#keys.nameOf(key))));
+    const keys = [...lease.keys].filter((key) => permissions?.read(this.#keys.nameOf(key)));
+    return { keys, keyCount: keys.length };
   }
 
   #mayReadAll(number: number): boolean {

@@ -197,9 +197,9 @@ function* applyLeaseRevoke(
   const lease = lessor.lookup(id);
   if (lease === undefined) throw new StoreError("LEASE_NOT_FOUND", { details: { leaseId: id } });
   if (command.term !== undefined && command.term !== term) throw new StoreError("LEADER_CHANGED");
-  if (command.ifEmpty === true && lease.keys !== undefined) return { kind: "leaseRevoke", revision: store.revision };
+  if (command.ifEmpty === true && lease.keyCount > 0) return { kind: "leaseRevoke", revision: store.revision };
   const expired = command.term !== undefined;
-  const keys = yield* sortInSlices([...(lease.keys ?? [])], (a, b) => store.keys.compare(a, b), budget);
+  const keys = yield* sortInSlices([...lease.keys], (a, b) => store.keys.compare(a, b), budget);
   let matched = 0;
   store.beginWrite();
   for (const key of keys) {

@@ -77,7 +77,7 @@ export class CommandLeases implements PutLeases {
  * its whole TTL. Call this after the command's last operation, because a later put may attach its key to the lease.
  */
 export function revokeIfDedicated({ store, lessor, counts }: LeaseContext, { lease, key }: EmptiedLease): void {
-  if (lease.keys !== undefined || !isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key)))) return;
+  if (lease.keyCount > 0 || !isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key)))) return;
   // One command may empty a lease twice.
   if (lessor.lookup(lease.id) !== lease) return;
   lessor.revoke(lease.id);

@@ -362,7 +362,7 @@ export class StateMachine {
     for (const record of loaded.members) this.#members.load(record);
     this.alarms = new AlarmStore(options.store, this.#hash);
     for (const alarm of loaded.alarms) this.alarms.load(alarm);
-    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), loaded.leases.leases, loaded.leases.leaseOf);
+    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), loaded.leases);
     this.clientSessions = new ClientSessions(
       options.store,
       this.#hash,

@@ -888,7 +888,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-old-lease-stays",
     what: "a put with a ttl leaves the key's old lease",
-    edits: [{ in: "revokeIfDedicated", find: "lease.keys !== undefined", replace: "true" }],
+    edits: [{ in: "revokeIfDedicated", find: "lease.keyCount > 0", replace: "true" }],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/put-leases.test.ts",
@@ -914,7 +914,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-shared-lease",
     what: "a put with a ttl revokes a lease that has other keys",
-    edits: [{ in: "revokeIfDedicated", find: "lease.keys !== undefined ||", replace: "" }],
+    edits: [{ in: "revokeIfDedicated", find: "lease.keyCount > 0 ||", replace: "" }],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/put-leases.test.ts",
@@ -1107,7 +1107,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-keys-outlive-their-lease",
     what: "revoking a lease leaves its keys",
-    edits: [{ in: "applyLeaseRevoke", find: "[...(lease.keys ?? [])]", replace: "[...(lease.keys ?? [])].slice(1)" }],
+    edits: [{ in: "applyLeaseRevoke", find: "[...lease.keys]", replace: "[...lease.keys].slice(1)" }],
     probe: LEASES_QUIET,
   },
   {
@@ -1115,9 +1115,7 @@ export const MUTANTS: readonly Mutant[] = [
     catalogue: ["B50"],
     what: "a restarted member has forgotten which keys belong to which lease",
     edits: [
-      { in: "LessorLoader.finishInSlices", find: "leaseOf.set(key, lease);", replace: "" },
-      { in: "LessorLoader.finishInSlices", find: "lease.keys ??= new Set();", replace: "" },
-      { in: "LessorLoader.finishInSlices", find: "lease.keys.add(key);", replace: "" },
+      { in: "LessorLoader.finishInSlices", find: "attachments.add(block * KEYS_PER_SLICE + row, lease);", replace: "" },
     ],
     probe: LEASES_CRASH,
   },

@@ -295,7 +295,7 @@ export class LeaseExpirer implements RaftHostObserver {
     };
     let left = LEASES_PER_ITERATION;
     for (const lease of lessor.leases()) {
-      left -= 1 + (lease.keys?.size ?? 0);
+      left -= 1 + lease.keyCount;
       if (left <= 0) {
         left = LEASES_PER_ITERATION;
         await this.#withDeadline(new Promise<void>((resolve) => clock.defer(resolve)), deadline);
@@ -317,8 +317,8 @@ export class LeaseExpirer implements RaftHostObserver {
     for (const lease of first) {
       if (capacity <= 0) break;
       const readable = access.readableKeys(user, lease);
-      const [one] = readable;
-      const details = { id: lease.id, ...this.#expiry.timeToLive(lease, clock.now())!, keys: readable.size };
+      const [one] = readable.keys;
+      const details = { id: lease.id, ...this.#expiry.timeToLive(lease, clock.now())!, keys: readable.keyCount };
       const key = one === undefined ? undefined : keys.nameOf(one);
       leases.push(key === undefined ? details : { ...details, key });
       capacity -= key?.length ?? 0;

@@ -130,8 +130,8 @@ describe("Lessor.revoke", () => {
   test("keys may be detached one by one first", () => {
     const { lessor } = lessorOf([A, 10]);
     for (const key of [1, 2, 3]) lessor.attach(key, A);
-    for (const key of lessor.lookup(A)!.keys!) lessor.detach(key);
-    expect([lessor.lookup(A)!.keys, lessor.attached]).toEqual([undefined, 0]);
+    for (const key of lessor.lookup(A)!.keys) lessor.detach(key);
+    expect([lessor.lookup(A)!.keyCount, lessor.attached]).toEqual([0, 0]);
     lessor.revoke(A);
     expect(lessor.list()).toEqual([]);
   });
