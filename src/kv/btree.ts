@@ -20,6 +20,8 @@ import type { Budget, Slices } from "./time-slicing.ts";
 const NODE_CAPACITY = 256;
 /** How full `load` makes a node. The rest is for new keys, so that not each of the first ones splits a leaf. */
 const LOADED_NODE_SIZE = 224;
+/** Two neighbouring leaves merge if they have at most this many names. Otherwise a few old keys could keep a leaf each. */
+const MERGED_SIZE_MAX = 192;
 /**
  * Up to this many new keys are inserted one by one into a sorted leaf, because sorting would compare all its keys
  * again.
@@ -123,6 +125,13 @@ class InnerNode extends Subtree {
   /** The index of the child where a key of that name belongs. */
   childOf(name: Uint8Array): number {
     return search(this.shared, this.marks, this.bounds.length, name, (at) => compareBytes(this.bounds[at]!, name) <= 0);
+  }
+
+  /** The range of the child goes to the one before it, or to the next one if it is the first. */
+  removeChild(at: number): void {
+    this.children.splice(at, 1);
+    this.bounds.splice(Math.max(0, at - 1), 1);
+    this.marks.splice(Math.max(0, at - 1), 1);
   }
 
   mark(): void {
@@ -287,11 +296,15 @@ export class BTree {
     // At least half of the names have the same mark. Sort by name, and then compute marks from later bytes.
     this.#sort(leaf);
     const node = leaf.split(NODE_CAPACITY / 2, this.#records);
-    for (const one of [leaf, node]) {
-      const first = this.#records.nameOf(one.keys[0]!);
-      this.#mark(one, sharedBytes(first, this.#records.nameOf(one.keys[one.count - 1]!)));
-    }
+    this.#markSorted(leaf);
+    this.#markSorted(node);
     return { bound: this.#records.nameOf(node.keys[0]!), node };
+  }
+
+  /** Recomputes the marks of a sorted leaf, with the longest common prefix. */
+  #markSorted(leaf: Leaf): void {
+    const first = this.#records.nameOf(leaf.keys[0]!);
+    this.#mark(leaf, sharedBytes(first, this.#records.nameOf(leaf.keys[leaf.count - 1]!)));
   }
 
   /** Recomputes all marks from the bytes after the common prefix, which is `common` bytes long. */
@@ -310,11 +323,24 @@ export class BTree {
       return node.count === 0;
     }
     const at = node.childOf(name);
-    if (!this.#remove(node.children[at]!, key, name)) return false;
-    node.children.splice(at, 1);
-    node.bounds.splice(Math.max(0, at - 1), 1);
-    node.marks.splice(Math.max(0, at - 1), 1);
+    if (this.#remove(node.children[at]!, key, name)) node.removeChild(at);
+    else if (this.#merge(node.children[at - 1], node.children[at])) node.removeChild(at);
+    else if (this.#merge(node.children[at], node.children[at + 1])) node.removeChild(at + 1);
     return node.children.length === 0;
+  }
+
+  /** Copies the keys of `upper` into `lower`, if both are leaves and small enough. Returns whether it did. */
+  #merge(lower: TreeNode | undefined, upper: TreeNode | undefined): boolean {
+    if (!(lower instanceof Leaf && upper instanceof Leaf) || lower.count + upper.count > MERGED_SIZE_MAX) return false;
+    // Sorting the merged leaf later would take too long if the names are long.
+    this.#sort(lower);
+    this.#sort(upper);
+    lower.keys.set(upper.keys.subarray(0, upper.count), lower.count);
+    lower.count += upper.count;
+    lower.ordered = lower.count;
+    lower.changeLive(upper.live, upper.liveSince);
+    this.#markSorted(lower);
+    return true;
   }
 
   /** `low` and `high` are undefined if the range does not end within `node` on that side. */

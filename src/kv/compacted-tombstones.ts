@@ -10,13 +10,16 @@ import type { Budget, Slices } from "./time-slicing.ts";
 const OVERHEAD = 100;
 /** This many keys count as one step of the budget, because looking at a key here is cheap. */
 const KEYS_PER_STEP = 16;
+/** An iterator that stands still keeps each table alive that its `Map` has had since. So it is replaced this often. */
+const ADDS_PER_ITERATOR = 4_096;
 
 export class CompactedTombstones {
   readonly #budget: number;
   /** The revision of each key's last deletion, in the order in which the deletions were compacted. */
   readonly #deletedAt = new Map<string, number>();
   /** Points at the oldest key. A new iterator would first have to skip the gaps of removed keys. */
-  readonly #oldest = this.#deletedAt.entries();
+  #oldest = this.#deletedAt.entries();
+  #adds = 0;
   #bytes = 0;
   #evictedUpTo: number;
 
@@ -27,6 +30,7 @@ export class CompactedTombstones {
   }
 
   add(key: string, deletedAt: number): void {
+    if (++this.#adds % ADDS_PER_ITERATOR === 0) this.#oldest = this.#deletedAt.entries();
     if (!this.#deletedAt.delete(key)) this.#bytes += key.length + OVERHEAD;
     this.#deletedAt.set(key, deletedAt);
     while (this.#bytes > this.#budget) {

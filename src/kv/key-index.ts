@@ -51,9 +51,12 @@ export class KeyIndex extends KeyRecords {
     this.#first.set(0, NO_KEY);
   }
 
-  /** An estimate: the slabs of entries, plus 32 bytes per key for the columns and the B+ tree. */
+  /**
+   * An estimate: the entries, plus 32 bytes per key for the columns and the B+ tree. It falls with each removed record.
+   * It leaves out the gaps in slabs, which are bounded, and the rows of free numbers, which the next keys reuse.
+   */
   get memoryBytes(): number {
-    return this.bytes + 32 * this.#numbers;
+    return this.entryBytes + 32 * this.size;
   }
 
   /** The number of keys whose newest record is not a tombstone. */

@@ -1,7 +1,7 @@
 /**
  * The memory layout of the key index: one entry per key, in large typed arrays (slabs). No key has an object of its
- * own, so the garbage collector has nothing to trace. A key that outgrows its entry gets a new one. When half of a slab
- * is unused, its live entries move to another slab, and the old slab is freed.
+ * own, so the garbage collector has nothing to trace. A key that outgrows its entry gets a new one. When a quarter of a
+ * slab is unused, its live entries move to another slab, and the old slab is freed.
  *
  *    entry    key: 4 bytes | length of the name: 4 bytes | number of records: 4 bytes | name | records, oldest first
  *    record   main: 8 bytes | create: 8 bytes | version: 8 bytes | sub: 4 bytes | size of the stored record: 4 bytes
@@ -71,10 +71,17 @@ export class KeyRecords {
   readonly #freeSlabs: number[] = [];
   /** New entries go to this slab. */
   #open: number = this.#newSlab(new Uint32Array(SLAB), 0);
+  /** The number of words in all live entries. */
+  #live = 0;
 
   /** The size of all slabs. */
   get bytes(): number {
     return this.#slabs.reduce((sum, slab) => sum + (slab?.bytes.length ?? 0), 0);
+  }
+
+  /** The size of all live entries. The gaps between them add less than a third. */
+  get entryBytes(): number {
+    return 4 * this.#live;
   }
 
   /** A copy of the name, or of its bytes from `start` to `end`. */
@@ -195,7 +202,9 @@ export class KeyRecords {
 
   /** Writes the first entry of a key. It has no record yet. */
   protected open(key: number, name: Uint8Array): void {
-    const address = this.#allocate(sizeOf(name.length, 0));
+    const size = sizeOf(name.length, 0);
+    const address = this.#allocate(size);
+    this.#live += size;
     const { words, bytes } = this.#slabs[address >>> SLAB_BITS]!;
     const at = address & WORD;
     words[at] = key;
@@ -227,6 +236,7 @@ export class KeyRecords {
    */
   protected adopt(words: Uint32Array, number: (tag: number) => number): void {
     const slab = this.#newSlab(words, words.length);
+    this.#live += words.length;
     for (let at = 0; at < words.length; at += sizeAt(words, at)) {
       // Checksums do not prove that the sender of a checkpoint is correct.
       const fits = words[at + 1]! <= words.byteLength && words[at + 2]! > 0 && words[at + 2]! <= words.length;
@@ -261,7 +271,9 @@ export class KeyRecords {
   #rewrite(key: number, first: number, count: number): void {
     let old = this.#addresses.get(key);
     const nameLength = this.#slabs[old >>> SLAB_BITS]!.words[(old & WORD) + 1]!;
-    const address = this.#allocate(sizeOf(nameLength, count));
+    const size = sizeOf(nameLength, count);
+    const address = this.#allocate(size);
+    this.#live += size;
     // `#allocate` may have moved the old entry.
     old = this.#addresses.get(key);
     const { words: from } = this.#slabs[old >>> SLAB_BITS]!;
@@ -286,8 +298,8 @@ export class KeyRecords {
     const address = this.#open * SLAB + slab.used;
     slab.used += size;
     slab.live += size;
-    // The open slab is never defragmented, so defragment the previous one now. At most half of it moves into the new
-    // slab. That fits, because this entry takes at most a quarter.
+    // The open slab is never defragmented, so defragment the previous one now. At most three quarters of it move into
+    // the new slab. That fits, because this entry takes at most a quarter.
     if (this.#open !== full) this.#defragment(full);
     return address;
   }
@@ -307,14 +319,16 @@ export class KeyRecords {
   /** Call this when an entry is no longer used. */
   #release(address: number): void {
     const slab = this.#slabs[address >>> SLAB_BITS]!;
-    slab.live -= sizeAt(slab.words, address & WORD);
+    const size = sizeAt(slab.words, address & WORD);
+    slab.live -= size;
+    this.#live -= size;
     this.#defragment(address >>> SLAB_BITS);
   }
 
-  /** If half of the slab is unused, moves its live entries and frees it. */
+  /** If a quarter of the slab is unused, moves its live entries and frees it. */
   #defragment(number: number): void {
     const slab = this.#slabs[number]!;
-    if (number === this.#open || 2 * slab.live > slab.used) return;
+    if (number === this.#open || 4 * slab.live > 3 * slab.used) return;
     const { words } = slab;
     for (let at = 0; slab.live > 0; ) {
       const key = words[at]!;

@@ -114,7 +114,7 @@ export class Store {
     this.dropped = new CompactedTombstones(droppedBytes, state.compactRevision - 1);
   }
 
-  /** The memory used by the key index. Too slow to compute for each request. */
+  /** The memory used by the key index. */
   get indexBytes(): number {
     return this.keys.memoryBytes;
   }

@@ -692,6 +692,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/kv/live-counts.test.ts", name: "counts and pages agree" },
   },
   {
+    id: "kv-merge-forgets-changes",
+    what: "a merged leaf forgets that a key of its upper half was created or deleted lately",
+    edits: [{ in: "BTree.#merge", find: "upper.liveSince", replace: "0" }],
+    probe: { kind: "rule", file: "test/unit/kv/memory.test.ts", name: "a read at an old revision" },
+  },
+  {
     id: "s-needed-segment-removed",
     what: "a segment of the log is removed although its last record is still needed",
     edits: [{ in: "Segments.mayRelease", find: ".last < oldest", replace: ".last <= oldest" }],

@@ -51,7 +51,7 @@ const FAULT_SCENARIOS: readonly (readonly [what: string, alerts: readonly string
     {
       process: { diskBytes: 1e11, diskFreeBytes: 5e8 },
       certificateDays: 13,
-      world: { syncMs: [120, 200], memoryBytes: 900_000 },
+      world: { syncMs: [120, 200], memoryBytes: 600_000 },
       server: { quotaBackendBytes: 1_000_000 },
       cause: ({ world }) => {
         world.host("n2").drift.jumpWall(-3_000);
