@@ -1,3 +1,4 @@
+import { badConfig, type StoreError } from "../base/errors.ts";
 import { aboveZero, count, object, positive, type Schema, text, withMethods } from "../base/validate.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 
@@ -47,3 +48,10 @@ export const BACKUP_OPTIONS: Schema<BackupOptions> = {
 };
 
 export const BACKUP_DEFAULTS = { intervalMs: 5_000, keepLast: 10, keepHourly: 24, keepDaily: 30 } as const;
+
+/** Only the autopilot seals the data at a stop, and tells `recover` that the cluster is alive. */
+export function backupNeedsAutopilot(): StoreError {
+  return badConfig(
+    "backup (--backup-url) needs the autopilot: turn that on (autopilot: true, --autopilot), or back up with `quorate snapshot save` instead",
+  );
+}

@@ -7,8 +7,7 @@ export interface Claimant {
   readonly id: ClusterId;
   readonly peerId: ClusterId;
   readonly generation: number;
-  /** Undefined matches every token. */
-  readonly clusterToken: string | undefined;
+  readonly clusterToken: string;
   /** Whether the cluster has used this target before. */
   readonly hasUsedTarget: boolean;
 }
@@ -44,8 +43,8 @@ export function newestGeneration(contents: Contents): number {
   return Math.max(contents.marker?.generation ?? 0, newestUpload(contents)?.generation ?? 0);
 }
 
-export function hasOtherToken(clusterToken: string | undefined, { marker }: Contents): boolean {
-  return marker !== undefined && clusterToken !== undefined && marker.clusterToken !== clusterToken;
+export function hasOtherToken(clusterToken: string, { marker }: Contents): boolean {
+  return marker !== undefined && marker.clusterToken !== clusterToken;
 }
 
 export const OTHER_TOKEN = "belongs to another clusterToken";

@@ -122,8 +122,9 @@ function messageWithRecoverySteps(error: unknown, { node: { dir = "" }, launched
 }
 
 async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<void> {
-  const [{ Node }, { createLogger }, { formatId }] = await Promise.all([
+  const [{ Node }, { usesAutopilot }, { createLogger }, { formatId }] = await Promise.all([
     import("../embed/node.ts"),
+    import("../embed/options.ts"),
     import("./logging.ts"),
     import("../base/ids.ts"),
   ]);
@@ -155,7 +156,7 @@ async function openAndServe(run: MemberRun, stopped: Promise<Stop>): Promise<voi
     dir: run.node.dir ?? "",
   };
   if (run.launched) process.send?.({ event: "up", ...place } satisfies MemberUp);
-  else if (run.node.autopilot) {
+  else if (usesAutopilot(run.node)) {
     reportRoles(node, run, () => ({ ...place, id: formatId(node.id), clientUrl: node.clientUrl ?? "" }));
   } else {
     void reportProgress(node, (event) => {

@@ -62,7 +62,7 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
     dir,
     name = "default",
     peers,
-    clusterToken,
+    clusterToken: _token,
     skipWaitForPeers: _skip,
     join: _join,
     insecure,
@@ -83,7 +83,6 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
   const world = {
     ...base,
     readJwt,
-    clusterToken,
     backupUrl: givenBackup?.url,
     recoverCommand: dir === undefined ? undefined : `quorate recover --data-dir ${quoted(absolutePath(dir))}`,
     recoverTargetCommand: givenBackup?.url && `quorate recover ${quoted(absoluteUrl(givenBackup.url))}`,

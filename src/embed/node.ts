@@ -18,7 +18,7 @@ import { BACKUP_FAILED, GOING_BACK, type Logger, NOT_READY, SECOND_CLUSTER, sile
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { fixedReplica } from "./fixed-replica.ts";
-import { copyOptions, NODE_OPTIONS, type NodeOptions } from "./options.ts";
+import { copyOptions, NODE_OPTIONS, type NodeOptions, usesAutopilot } from "./options.ts";
 import { resolvedOptions } from "./resolved-options.ts";
 import { openRouter } from "./router.ts";
 
@@ -110,8 +110,8 @@ export class Node implements AsyncDisposable {
    *
    * With `autopilot`, it returns as soon as the replica listens, and opens its data afterwards. Errors from then on,
    * such as `WAL_CORRUPT`, resolve `closed`. If another process has the `dir`, this one is a spare, and takes over when
-   * the directory is free. A single member with `backup` has the autopilot by default. It returns when it serves, or when
-   * it must wait: for the target, or for `recover()`.
+   * the directory is free. `backup` needs the autopilot, and a single member without a peer address then has it by default.
+   * In that case, it returns when the member serves, or when it must wait: for the target, or for `recover()`.
    *
    * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.
@@ -119,11 +119,8 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
-      const isImplied =
-        options.autopilot === undefined &&
-        options.backup !== undefined &&
-        (options.peers ?? options.join ?? options.listenPeerUrl) === undefined;
-      const hasAutopilot = isImplied || Boolean(options.autopilot);
+      const hasAutopilot = usesAutopilot(options);
+      const isImplied = hasAutopilot && options.autopilot === undefined;
       const simulated = simulatedNodes.open?.({ ...options, hasAutopilot }, fixedReplica);
       if (simulated !== undefined) {
         const { replica, router } = await simulated;
@@ -299,8 +296,7 @@ export class Node implements AsyncDisposable {
 
   /**
    * Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. If all replicas
-   * stop while writes are in no backup, the leader's has `BACKUP_INCOMPLETE`. Without the autopilot, so has that of the last
-   * member.
+   * stop while writes are in no backup, the leader's has `BACKUP_INCOMPLETE`.
    */
   get closed(): Promise<StoreError | undefined> {
     return this.#replica.stopped;

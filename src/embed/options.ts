@@ -1,4 +1,5 @@
 import { AUTOPILOT_OPTIONS, type AutopilotOptions } from "../autopilot/options.ts";
+import { backupNeedsAutopilot } from "../backup/options.ts";
 import {
   flag,
   isObject,
@@ -34,7 +35,7 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    * The replicas manage the membership by themselves. Three of them vote, two are standbys with the data, and the others
    * are spares without data. A dead or departing voter is swapped for a standby, and a replica with an empty disk
    * replaces its old identity. `Node.open` then does not wait for other replicas: use `node.isReady` or `node.ready()`.
-   * Default false.
+   * Default false, but true for a single member with `backup` and without a peer address.
    */
   readonly autopilot?: boolean | AutopilotOptions | undefined;
   /**
@@ -129,6 +130,15 @@ export const NODE_OPTIONS: Schema<NodeOptions> = object<Omit<NodeOptions, TestOp
   log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
   signal: signalShape,
 });
+
+/** Whether the node runs with the autopilot. Throws `BAD_CONFIG` for `backup` without it. */
+export function usesAutopilot(options: NodeOptions): boolean {
+  const { autopilot, backup, peers, join, listenPeerUrl, advertisePeerUrl } = options;
+  if (backup === undefined || autopilot) return Boolean(autopilot);
+  const isSingle = (peers ?? join ?? listenPeerUrl ?? advertisePeerUrl) === undefined;
+  if (isSingle && autopilot === undefined) return true;
+  throw backupNeedsAutopilot();
+}
 
 /** A deep copy of valid options, with their inherited fields. A spread and a structured clone would both omit those. */
 export function copyOptions<T>(value: T): T {

@@ -6,8 +6,8 @@ import type { MemberStats } from "./stats.ts";
  * s3://bucket/app --to TIME`". Undefined if the cluster has none.
  */
 export function describeBackups(members: readonly MemberStats[]): string | undefined {
-  const all = members.flatMap(({ now, backupUrl, autopilot }) =>
-    now !== undefined && now.backupIntervalMs > 0 ? [{ ...now, backupUrl, autopilot }] : [],
+  const all = members.flatMap(({ now, backupUrl }) =>
+    now !== undefined && now.backupIntervalMs > 0 ? [{ ...now, backupUrl }] : [],
   );
   const [newest] = all.sort((a, b) => b.lastBackupAt - a.lastBackupAt);
   if (newest === undefined) return undefined;
@@ -20,8 +20,7 @@ export function describeBackups(members: readonly MemberStats[]): string | undef
   // Rounded down, so that it promises no more than there is.
   const age = (at: number): string => duration(leader.time - at, Math.floor);
   const daily = leader.oldestBackupAt < leader.backupsGaplessSince ? `${age(leader.oldestBackupAt)}, and ` : "";
-  // Only the autopilot answers `recover`.
-  const command = `quorate ${leader.autopilot === undefined ? "snapshot restore" : "recover"} ${backupUrl ?? "URL"} --to TIME`;
+  const command = `quorate recover ${backupUrl ?? "URL"} --to TIME`;
   return `${state}. You can go back ${daily}to any moment of the last ${age(leader.backupsGaplessSince)}, with \`${command}\``;
 }
 

@@ -20,7 +20,6 @@ import { randomId } from "../raft-host/bootstrap.ts";
 import { hasPort } from "../raft-host/membership.ts";
 import type { OwnedWorld } from "../raft-host/opening.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld, type StaticMember } from "../raft-host/options.ts";
-import { TARGET_WAIT_MS } from "../server/background/target-guard.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
@@ -73,6 +72,8 @@ export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
 const IDLE_TICK_MS = 5_000;
 /** One update makes only a few transitions. */
 const TRANSITIONS_MAX = 16;
+/** A member with data waits this long for a target that it has used, which may name a later generation. */
+const TARGET_WAIT_MS = 2_000;
 
 export class Lifecycle implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();

@@ -68,7 +68,7 @@ export async function recoverThroughTarget(
   if (isEmpty(contents)) throw refusal("the backup target is empty. Is this the URL that the replicas have?");
   const sender = new Sender(world, catalog, { generation: newestGeneration(contents), options }, signal);
   if (await sender.isTakenWithin(EXPIRY_MS)) return sender.result();
-  const message = `quorate: no replica has answered within ${EXPIRY_MS / 1_000} s, so nothing was changed. Start the application with this backup URL, and try again. Only replicas with the autopilot answer: for \`quorate server\` without \`--autopilot\`, stop it, and use \`quorate snapshot restore\` with this URL instead`;
+  const message = `quorate: no replica has answered within ${EXPIRY_MS / 1_000} s, so nothing was changed. Start the application with this backup URL, and try again`;
   throw new StoreError("TIMEOUT", { message });
 }
 

@@ -79,11 +79,7 @@ export async function openMember(
         const message = "quorate: the data directory belongs to a spare of a cluster: start it with the autopilot";
         throw new StoreError("DATA_DIR_MISMATCH", { message });
       }
-      // Ask first: once this member has responded to the others, they may bootstrap the cluster without it.
-      const objection = world.objectionToBootstrap && (await world.objectionToBootstrap());
-      const initial = await checkBootstrap(world, options, peerUrl, aborted);
-      if (objection !== undefined && initial.base.index > 0) throw objection;
-      await createMember(world, initial);
+      await createMember(world, await checkBootstrap(world, options, peerUrl, aborted));
     }
   } catch (error) {
     await lock.close();

@@ -123,11 +123,9 @@ export interface RaftHostWorld extends World {
   readonly network: Network;
   /** The address that a member has reported to the autopilot. It may be newer than the one in the log. */
   readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
-  /** Resolves with an error if a member without data must not bootstrap a cluster. It may still join one. */
-  readonly objectionToBootstrap?: (() => Promise<unknown>) | undefined;
   /** The URL of the backup target, if it has one. */
   readonly backupUrl?: string | undefined;
-  /** Undefined for a member without the autopilot that was started without one: it needs the token only to bootstrap. */
+  /** Set with the autopilot, for the markers in the backup target. */
   readonly clusterToken?: string | undefined;
   /** The command that recovers the data directory while no member runs. */
   readonly recoverCommand?: string | undefined;

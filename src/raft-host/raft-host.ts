@@ -370,12 +370,12 @@ export class RaftHost {
   }
 
   /** A point-in-time copy of the state, with everything that this member has applied by now. See `flush`. */
-  async snapshot({ whileDraining = false }: { readonly whileDraining?: boolean } = {}): Promise<StateSnapshot> {
+  async snapshot(): Promise<StateSnapshot> {
     // If an entry is half applied, callers may already have responses to its first requests. The snapshot must include
     // these requests, so wait for the end of the entry.
     await new Promise<void>((resolve) => this.atBoundary(resolve));
     const { index } = this.machine.applied;
-    await this.flush({ whileDraining });
+    await this.flush();
     if (this.#parts.state.appliedIndex < index) throw installingSnapshot();
     return this.#parts.state.snapshot();
   }
@@ -394,8 +394,8 @@ export class RaftHost {
     if (!this.isRunning) throw new StoreError("STOPPED");
   }
 
-  /** Writes the applied state to disk now. With `whileDraining`, it also works between `drain` and `close`. */
-  async flush({ whileDraining = false }: { readonly whileDraining?: boolean } = {}): Promise<void> {
+  /** Writes the applied state to disk now. */
+  async flush(): Promise<void> {
     try {
       await this.#parts.flusher.flush();
     } catch (error) {
@@ -403,7 +403,7 @@ export class RaftHost {
       this.fail(error);
       throw error;
     }
-    if (!this.isRunning && !(whileDraining && this.#phase === "draining")) throw new StoreError("STOPPED");
+    if (!this.isRunning) throw new StoreError("STOPPED");
   }
 
   /** `serve` handles the requests of other members. */
@@ -451,8 +451,8 @@ export class RaftHost {
     await this.#waitUntil(isIdle, this.#options.electionTimeoutMs);
   }
 
-  /** Rejects the callers that still wait, flushes, and closes. `stopped` then resolves with `result`. */
-  async close(result?: StoreError): Promise<void> {
+  /** Rejects the callers that still wait, flushes, and closes. */
+  async close(): Promise<void> {
     if (this.#phase === "draining") this.#phase = "closing";
     const stopped = new StoreError("STOPPED");
     this.#parts.proposals.failAll("STOPPED", stopped);
@@ -465,7 +465,7 @@ export class RaftHost {
     await this.#parts.close(() => this.#parts.checkpointer.writeLast());
     if (this.isStopped) return;
     this.#phase = "ended";
-    this.#resolveStopped(result);
+    this.#resolveStopped(undefined);
   }
 
   /** For the simulator: stops at once, like a killed process. */

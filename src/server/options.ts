@@ -87,8 +87,9 @@ export interface ServerOptions extends RaftHostOptions {
    */
   readonly quotaBackendBytes?: number | undefined;
   /**
-   * Automatic backups, such as `{ url: "s3://bucket/my-app" }`. A backup holds all data and the password hashes. If the
-   * target has the backups of a cluster, no empty cluster is bootstrapped. Default: none.
+   * Automatic backups, such as `{ url: "s3://bucket/my-app" }`. They need the autopilot, which a single member without a
+   * peer address then has by default. A backup holds all data and the password hashes. If the target has the backups of a
+   * cluster, no empty cluster is bootstrapped. Default: none.
    */
   readonly backup?: BackupOptions | undefined;
   /**

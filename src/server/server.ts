@@ -3,6 +3,7 @@
  * come from `RaftHostWorld`, so the same code runs in the simulator.
  */
 
+import { backupNeedsAutopilot } from "../backup/options.ts";
 import type { Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
@@ -30,7 +31,7 @@ import { RaftHost } from "../raft-host/raft-host.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
 import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
-import { Backups, objectionToEmptyCluster } from "./background/backups.ts";
+import { Backups } from "./background/backups.ts";
 import { AutoCompactor, parseRetention } from "./background/compactor.ts";
 import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
@@ -64,7 +65,7 @@ interface AutopilotHooks {
   isSuperseded(): boolean;
   /** The replica has just founded the generation of this member. */
   readonly isFounder: boolean;
-  onTargetRead(): void;
+  readonly onTargetRead: () => void;
   readonly observer: RaftHostObserver;
   status(): AutopilotStatus | undefined;
   /** Pending while a new cluster does not have its voters yet. Clients wait for it, as for the bootstrap. */
@@ -72,7 +73,6 @@ interface AutopilotHooks {
 }
 
 const SUPERSEDED = "quorate: the cluster has started again without this member";
-const REJOIN = "The backup target names it: start with the autopilot, which joins it";
 
 export class Server implements Service {
   readonly id: MemberId;
@@ -80,7 +80,7 @@ export class Server implements Service {
   readonly clock: Clock;
   readonly log: Logger;
   readonly requestTimeoutMs: number;
-  /** Resolves when the member has stopped: with the fatal error, or after `close` with `undefined` or `BACKUP_INCOMPLETE`. */
+  /** Resolves when the member has stopped: with the fatal error, or with `undefined` after `close`. */
   readonly stopped: Promise<StoreError | undefined>;
   readonly backups: Backups | undefined;
   readonly targetGuard: TargetGuard | undefined;
@@ -105,7 +105,6 @@ export class Server implements Service {
   readonly #memberListeners: (() => void)[] = [];
   /** The leader that was last announced to the listeners. */
   #sentLeader: LeaderChange | undefined;
-  #hasOpened = false;
   #closeCalled = false;
 
   /**
@@ -122,9 +121,9 @@ export class Server implements Service {
     aborted: Promise<void> = new Promise(() => {}),
   ): Promise<Server> {
     const options = checkedOptions(given);
+    if (options.backup !== undefined && world.autopilot === undefined) throw backupNeedsAutopilot();
     const clock = new OwnedClock(world.clock);
-    const { backup } = options;
-    const owned = { ...world, clock, objectionToBootstrap: backup && (() => objectionToEmptyCluster(world, backup)) };
+    const owned = { ...world, clock };
     const opened =
       world.autopilot?.opened ??
       (await openMember(owned, options, aborted).catch((error: unknown) => {
@@ -133,7 +132,7 @@ export class Server implements Service {
       }));
     const server = new Server(owned, options, metrics, new RaftHost(owned, options, metrics, opened), world.autopilot);
     try {
-      await server.#start(aborted);
+      await server.#start();
       return server;
     } catch (error) {
       await server.close({ transferLeadership: false });
@@ -177,17 +176,13 @@ export class Server implements Service {
     const quota = new QuotaEnforcer(deps);
     const snapshots = new SnapshotSessions(deps);
     const { backup } = options;
-    const onChange = (): void => {
-      if (autopilot !== undefined) autopilot.onTargetRead();
-      // Only the autopilot can join the other generation.
-      else if (this.isSuperseded)
-        raftHost.fail(new StoreError("CLUSTER_MISMATCH", { message: `${SUPERSEDED}. ${REJOIN}` }));
-    };
-    const guard = (this.targetGuard =
-      backup && new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget: autopilot?.isFounder === true }));
-    const backups = (this.backups =
-      guard && new Backups({ ...deps, backup: backup!, guard, origin: autopilot?.opened.origin }));
-    if (guard !== undefined || autopilot !== undefined) raftHost.fence = () => this.#fence();
+    if (autopilot !== undefined) raftHost.fence = () => this.#fence();
+    if (autopilot !== undefined && backup !== undefined) {
+      const { onTargetRead: onChange, isFounder: hasClaimedTarget, opened } = autopilot;
+      this.targetGuard = new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget });
+      this.backups = new Backups({ ...deps, backup, guard: this.targetGuard, origin: opened.origin });
+    }
+    const { targetGuard: guard, backups } = this;
     this.#listeners = new Listeners(this, deps);
     this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
     this.#locks = new LockService({
@@ -265,18 +260,13 @@ export class Server implements Service {
     return reason === undefined ? undefined : new StoreError("UNAVAILABLE", { message: `quorate: ${reason}` });
   }
 
-  async #start(aborted: Promise<void>): Promise<void> {
+  async #start(): Promise<void> {
     const observers = [...this.#observers, ...(this.#autopilot === undefined ? [] : [this.#autopilot.observer])];
     await this.#raftHost.start(observers, (...call) => this.#serve(...call));
     await this.#status.begin();
-    // With the autopilot, the status of the replica says what it waits for. A joining member does not know its cluster yet.
-    if (this.#autopilot === undefined && this.#raftHost.machine.applied.index > 0) {
-      await Promise.race([this.targetGuard?.checked(), aborted]);
-    }
     if (!this.#raftHost.isRunning) throw new StoreError("STOPPED");
     await this.#listeners.open();
     this.#publisher.publish();
-    this.#hasOpened = true;
   }
 
   /** Transfers leadership first, unless `transferLeadership` is false. Idempotent. */
@@ -299,12 +289,7 @@ export class Server implements Service {
     await raftHost.drain();
     this.#watches.shutDown();
     await this.#listeners.close();
-    // With the autopilot, the seal does this. A member that could not open must report that error.
-    const incomplete =
-      this.#autopilot === undefined && this.#hasOpened ? await this.backups?.uploadLastWrites() : undefined;
-    if (incomplete !== undefined)
-      this.log.error({ code: incomplete.code, error: incomplete.message }, "the member is stopping");
-    if (!raftHost.isStopped) await raftHost.close(incomplete);
+    if (!raftHost.isStopped) await raftHost.close();
   }
 
   /** Stops the member with a fatal error, and closes its databases without a flush. */

@@ -1,5 +1,5 @@
 /** Automatic backups of real members, to a directory. */
-import { cpSync, renameSync, writeFileSync } from "node:fs";
+import { cpSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
@@ -19,6 +19,7 @@ import { silent } from "../../src/platform/log.ts";
 import { fileTarget } from "../../src/platform/node/file-target.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 const POLL = { timeout: 60_000 };
 
@@ -47,10 +48,6 @@ test("a single member backs up by itself, and a URL restores the newest backup o
     expect(await restored.client().getText("key")).toBe(value);
   }
 
-  await expect(Node.open({ dir: join(root, "empty"), autopilot: false, backup: { url } })).rejects.toMatchObject({
-    code: "BAD_CONFIG",
-    message: expect.stringContaining("has the backups of a cluster"),
-  });
   await expect(snapshotStatus(`file:${root}/nothing`)).rejects.toThrow("there is no backup");
 
   for (const folder of ["backups", "generations"]) writeFileSync(join(root, "target", folder, ".DS_Store"), "");
@@ -150,10 +147,8 @@ test("a restored cluster does not start with the old URL, and starts with a new 
   await using first = await Node.open({ backup: { url, intervalMs: 50 } });
   await backedUp(first, url, "1");
   await restoreSnapshot({ file: url, dir });
-  for (const autopilot of [undefined, false]) {
-    const rejection = { code: "BAD_CONFIG", message: expect.stringContaining("a backup URL of its own") };
-    await expect(Node.open({ dir, autopilot, log: silent, backup: { url } })).rejects.toMatchObject(rejection);
-  }
+  const rejection = { code: "BAD_CONFIG", message: expect.stringContaining("a backup URL of its own") };
+  await expect(Node.open({ dir, log: silent, backup: { url } })).rejects.toMatchObject(rejection);
   await using restored = await Node.open({ dir, backup: { url: `file:${root}/new` } });
   expect(await restored.client().getText("key")).toBe("1");
 });
@@ -235,6 +230,52 @@ test("a second restore of one backup gives no fencing token again", async () => 
     for (let i = 0; i < 2; i++) tokens.push(await withLock(restored.client(), "lock", (lock) => lock.fencingToken));
   }
   expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
+});
+
+test.each<NodeOptions>([
+  { autopilot: false },
+  { listenPeerUrl: "ws://127.0.0.1:0" },
+  { advertisePeerUrl: "ws://127.0.0.1:1" },
+  { name: "a", peers: [{ name: "a", peerUrl: "ws://127.0.0.1:0" }], thread: true },
+  { join: { endpoints: "127.0.0.1:1" } },
+])("backup needs the autopilot, which %j does not have", async (options) => {
+  const root = temporaryDir();
+  const opening = openNode({ ...options, dir: join(root, "data"), backup: { url: `file:${root}/target` } });
+  const message = expect.stringMatching(/backup.*needs the autopilot.*snapshot save/);
+  await expect(opening).rejects.toMatchObject({ code: "BAD_CONFIG", message });
+  expect(readdirSync(root)).toEqual([]);
+});
+
+test.each(["one at a time", "all at once"])("fixed peers turn the autopilot and backup on, %s", async (how) => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  const port = await freeBlock(3);
+  const peers = ["a", "b", "c"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const open = (name: string, more?: NodeOptions) =>
+    openNode({ name, peers, clusterToken: "own", dir: join(root, name), log: silent, ...more });
+  const openAll = (more?: NodeOptions) => Promise.all(peers.map(({ name }) => open(name, more)));
+  const both = { autopilot: true, backup: { url, intervalMs: 50 } };
+  let nodes = await openAll();
+  await nodes[0]!.client().put("old", "kept", { timeoutMs: POLL.timeout });
+  const ids = nodes.map(({ id }) => id);
+
+  if (how === "all at once") {
+    await Promise.all(nodes.map((node) => node.close({ transferLeadership: false })));
+    nodes = await openAll(both);
+  } else {
+    for (const [i, { name }] of peers.entries()) {
+      await nodes[i]!.close();
+      nodes[i] = await open(name, both);
+      await nodes[i].ready();
+    }
+  }
+  await Promise.all(nodes.map((node) => node.ready()));
+  expect(nodes.map(({ id, role }) => [id, role])).toEqual(ids.map((id) => [id, "voter"]));
+  const revision = await backedUp(nodes[0]!, url, "1");
+  await Promise.all(nodes.map((node) => node.close()));
+  expect((await listBackups(url))[0]).toMatchObject({ revision, isSealed: true });
+  await restoreSnapshot({ file: url, dir: join(root, "restored") });
+  expect(await (await openNode({ dir: join(root, "restored") })).client().getText("old")).toBe("kept");
 });
 
 test("replicas with a peer address refuse a relative path, which would give each a target of its own", async () => {

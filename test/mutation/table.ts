@@ -3526,18 +3526,12 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "Backups.#check", find: "await this.#verification.scrubIfDue(isAfterSeal)", replace: "{}" },
     "corrupt, a clean stop",
   ),
-  backup(
-    "stop-relies-on-minority",
-    "a leader leaves its last upload to members that have no quorum",
-    { in: "Backups.uploadLastWrites", find: "voters.length / 2", replace: "0" },
-    "are no quorum",
-  ),
-  backup(
-    "lone-stop-uploads-nothing",
-    "a lone member without the autopilot stops without its last upload",
-    { in: "Backups.uploadLastWrites", find: "!this.hasLedLast", replace: "true" },
-    "uploads the last writes when it stops",
-  ),
+  {
+    id: "pilot-backup-without-autopilot",
+    what: "`backup` without the autopilot is not refused",
+    edits: [{ in: "usesAutopilot", find: "isSingle && autopilot === undefined", replace: "true" }],
+    probe: { kind: "rule", file: "test/integration/backup.test.ts", name: "backup needs the autopilot" },
+  },
   backup(
     "quiet-never-expires",
     "a quiet store takes no snapshot, so nothing expires",

@@ -169,7 +169,7 @@ export class Shipping {
   async #uploadSnapshot(marker: Marker): Promise<Backup> {
     const { clock, guard, raftHost, intervalMs, ownsSeal, onChange } = this.#context;
     const isAfterSeal = ownsSeal();
-    const state = await raftHost.snapshot({ whileDraining: true });
+    const state = await raftHost.snapshot();
     // Not earlier, because the state must have no write from after its time.
     const time = Math.ceil(clock.wallNow());
     try {

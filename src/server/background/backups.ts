@@ -9,18 +9,16 @@
  * This file decides when the tasks run, and seals. `Shipping` uploads, `Verification` knows what is good, and `Retention`
  * deletes. Each of them changes only its own fields.
  */
-import { Catalog, type Contents, isEmpty, uploadsOf } from "../../backup/catalog.ts";
+import { type Catalog, type Contents, uploadsOf } from "../../backup/catalog.ts";
 import { CHAIN_OBJECTS_MAX, gaplessSince, isTooLong, restorable, without } from "../../backup/chain.ts";
 import { type Marker, nameOf } from "../../backup/names.ts";
-import { BACKUP_DEFAULTS, type BackupOptions } from "../../backup/options.ts";
+import { BACKUP_DEFAULTS } from "../../backup/options.ts";
 import { isOutdated } from "../../backup/retention.ts";
 import { fail, InvariantError } from "../../base/assert.ts";
-import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
+import { messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
-import { sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
-import type { World } from "../../platform/world.ts";
 import type { Entry } from "../../raft/entry.ts";
 import type { SoftState } from "../../raft/ready.ts";
 import type { Origin } from "../../raft-host/founding.ts";
@@ -36,9 +34,6 @@ const SEAL_TIMEOUT_MS = 5_000;
 const BACKOFF_MIN_MS = 1_000;
 /** During a stop, there is no time for a longer backoff. */
 const STOP_BACKOFF_MS = 250;
-/** A member without the autopilot waits this long for its last upload. Docker kills a process after ten seconds. */
-const LAST_UPLOAD_MS = 8_000;
-const LAST_UPLOAD_POLL_MS = 10;
 /** A stop waits this long for retention, or as long as its own snapshot has taken. */
 const SEAL_RETENTION_MS = 2_000;
 /** The time between two checks, unless the interval is longer, or shorter than the default. */
@@ -71,8 +66,6 @@ export class Backups implements RaftHostObserver {
   #logged: string | undefined;
   /** A member owns the seal once it has led a sealed cluster. It then completes the upload, even without a quorum. */
   #seal: "none" | "owned" | "checked" = "none";
-  /** Set during `uploadLastWrites`. Only the autopilot seals, so `#seal` is then "none". */
-  #isStopping = false;
 
   constructor(options: BackupsOptions) {
     const { clock, origin } = options;
@@ -86,9 +79,7 @@ export class Backups implements RaftHostObserver {
         dueAt: () => (this.#isResponsible ? dueAt() : Infinity),
         run,
         backoffMs: (failures) =>
-          this.#seal !== "none" || this.#isStopping
-            ? STOP_BACKOFF_MS
-            : Math.min(backoffMaxMs, BACKOFF_MIN_MS * 2 ** (failures - 1)),
+          this.#seal !== "none" ? STOP_BACKOFF_MS : Math.min(backoffMaxMs, BACKOFF_MIN_MS * 2 ** (failures - 1)),
         onEnd: (failure) => this.#onEnd(failure),
       });
     this.#shipTask = task(
@@ -187,40 +178,12 @@ export class Backups implements RaftHostObserver {
     return false;
   }
 
-  /**
-   * For the stop of a member without the autopilot, after its last write. If it has led last, and the other voters have no quorum to go
-   * on, it uploads what the target lacks. Returns `BACKUP_INCOMPLETE` if that fails.
-   */
-  async uploadLastWrites(): Promise<StoreError | undefined> {
-    const { clock, guard, raftHost } = this.#options;
-    // It has not served yet.
-    if (guard.waitReason !== undefined) return undefined;
-    const { voters } = raftHost.conf;
-    const others = voters.filter((id) => id !== raftHost.id && raftHost.connectedSince(id) !== undefined);
-    if (!this.hasLedLast || others.length > voters.length / 2) return undefined;
-    this.#isStopping = true;
-    this.#shipTask.hurry();
-    this.#checkTask.hurry();
-    const deadline = clock.now() + LAST_UPLOAD_MS;
-    while (this.#isResponsible && this.hasTarget && !this.uploadUpTo(raftHost.machine.changedAt)) {
-      if (clock.now() >= deadline) break;
-      await sleep(clock, LAST_UPLOAD_POLL_MS);
-    }
-    const why = this.whyIncomplete;
-    this.#isStopping = false;
-    if (why === undefined) return undefined;
-    const message = `quorate: the last leader has stopped, and its last writes are in no backup that it knows of (${why}). They may be only in the data directory: keep it, and start again with it`;
-    return new StoreError("BACKUP_INCOMPLETE", { message });
-  }
-
   get #hasAllWrites(): boolean {
     return this.#verification.hasWritesUpTo(this.#options.raftHost.machine.changedAt);
   }
 
   get #isResponsible(): boolean {
-    const { soft, machine, isRunning, isStopped } = this.#options.raftHost;
-    // Applied entries are committed, so a member may upload them even without a quorum.
-    if (this.#isStopping) return !isStopped;
+    const { soft, machine, isRunning } = this.#options.raftHost;
     // Before its first entry, a leader's last applied entry does not show that its log is the newest.
     return isRunning && (this.#seal !== "none" || (soft.role === "leader" && machine.applied.term === soft.term));
   }
@@ -276,10 +239,10 @@ export class Backups implements RaftHostObserver {
   }
 
   #onEnd(failure: { readonly error: unknown } | undefined): void {
-    const isActive = this.#options.raftHost.isRunning || this.#isStopping;
+    const { raftHost } = this.#options;
     if (failure === undefined) this.currentAt();
-    else if (failure.error instanceof InvariantError) this.#options.raftHost.fail(failure.error);
-    else if (isActive && !StoreError.is(failure.error, "CANCELLED")) this.#warn(failure.error);
+    else if (failure.error instanceof InvariantError) raftHost.fail(failure.error);
+    else if (raftHost.isRunning && !StoreError.is(failure.error, "CANCELLED")) this.#warn(failure.error);
     if (this.failures === 0) this.#logged = undefined;
     this.#update();
   }
@@ -364,18 +327,4 @@ export class Backups implements RaftHostObserver {
       if (error instanceof InvariantError) throw error;
     }
   }
-}
-
-/** Why a new, empty cluster must not begin with this target: its retention would thin out the real backups. */
-export async function objectionToEmptyCluster(
-  world: Pick<World, "clock" | "random" | "checksum">,
-  { target }: BackupOptions,
-): Promise<unknown> {
-  const advice =
-    "To go on with them, run `quorate snapshot restore` with its URL, and start with a new backup URL. Or start with the autopilot, and run `quorate recover` if it waits. For an empty cluster, use a new target (docs/operations/backup-and-restore.md)";
-  return new Catalog(world, target!).contents().then(
-    (contents) =>
-      isEmpty(contents) ? undefined : badConfig(`the backup target has the backups of a cluster. ${advice}`),
-    (error) => error,
-  );
 }

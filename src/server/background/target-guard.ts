@@ -7,7 +7,6 @@ import type { Marker } from "../../backup/names.ts";
 import type { BackupOptions } from "../../backup/options.ts";
 import { OWN_TARGET, type Ownership, ownershipOf } from "../../backup/ownership.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
-import { deferred } from "../../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
 import { sleep } from "../../platform/clock.ts";
@@ -16,8 +15,6 @@ import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../../raft-host/options.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 
-/** A member with data waits this long for a target that it has used, which may name a later generation. */
-export const TARGET_WAIT_MS = 2_000;
 const RETRY_MS = 1_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
 
@@ -40,7 +37,6 @@ export class TargetGuard implements RaftHostObserver {
   contents: Contents | undefined;
   readonly #options: TargetGuardOptions;
   readonly #targetId: number;
-  readonly #responded = deferred<void>();
   /** During a rolling deploy to another URL, the state may name that one by now. */
   #hasUsedTarget: boolean;
   #failure: string | undefined;
@@ -67,13 +63,6 @@ export class TargetGuard implements RaftHostObserver {
 
   onMembersChanged(): void {
     this.#judge();
-  }
-
-  /** Resolves when the target has responded, or when the member need not wait for it any longer. */
-  async checked(): Promise<void> {
-    const { clock, raftHost } = this.#options;
-    do await Promise.race([this.#responded.promise, sleep(clock, TARGET_WAIT_MS), raftHost.stopped]);
-    while (this.waitReason !== undefined && raftHost.isRunning);
   }
 
   /**
@@ -121,12 +110,11 @@ export class TargetGuard implements RaftHostObserver {
   #accept(contents: Contents): Contents {
     this.contents = contents;
     this.#judge();
-    this.#responded.resolve();
     return contents;
   }
 
   #judge(): void {
-    const { raftHost, clusterToken, onChange } = this.#options;
+    const { raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN, onChange } = this.#options;
     const { clusterId: id, generation } = raftHost.machine;
     this.#hasUsedTarget ||= generation.targetId === this.#targetId;
     if (this.contents === undefined || id === NO_CLUSTER || this.ownership?.kind === "superseded") return;

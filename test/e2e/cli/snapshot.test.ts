@@ -18,24 +18,36 @@ const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").repla
 const COMMANDS = [...PAGE.matchAll(/^quorate (.+)$/gm)].map(([, line]) => line!.split(" "));
 
 test.each([
-  ["uploads its last write", 0],
+  ["seals its last write", 0],
   ["fails if the target does not take its last write", 1],
-])("at SIGTERM, a server without the autopilot %s", async (_, code) => {
+])("a single server with a backup URL has the autopilot, and at SIGTERM it %s", async (_, code) => {
   const cwd = temporaryDir();
   const url = `file:${cwd}/target`;
-  const ports = ["--listen-client-urls", "ws://127.0.0.1:0", "--listen-peer-urls", "ws://127.0.0.1:0"];
-  const server = start(["server", "--json", ...ports, "--backup-url", url, "--backup-interval", "1h"], { cwd });
+  const flags = ["--listen-client-urls", "ws://127.0.0.1:0", "--backup-url", url, "--backup-interval", "1h"];
+  const server = start(["server", "--json", ...flags], { cwd });
   onTestFinished(() => server.kill("SIGKILL"));
   await server.until(({ stdout }) => stdout.includes('"ready"'));
   await expect.poll(() => listBackups(url), { timeout: 60_000 }).toHaveLength(2);
-  const client = await openClient({ endpoints: JSON.parse(server.stdout.trim().split("\n").at(-1)!).clientUrl });
+  const ready = JSON.parse(server.stdout.trim().split("\n").at(-1)!);
+  expect(ready).toMatchObject({ name: "default", role: "voter", dir: expect.stringMatching(/quorate-data.default$/) });
+  const client = await openClient({ endpoints: ready.clientUrl });
   const { revision } = (await client.put("key", "last")).header;
+  // A later release has taken the target over, so the stop does not wait for it.
   const marker = join(cwd, "target/generations/1");
   if (code !== 0) writeFileSync(marker, readFileSync(marker, "utf8").replace('"version":1', '"version":2'));
   server.kill("SIGTERM");
   const { stderr, code: actual } = await server.ended;
   expect([actual, stderr.includes("BACKUP_INCOMPLETE")]).toEqual([code, code !== 0]);
-  expect((await listBackups(url))[0]!.revision).toBe(code === 0 ? revision : revision - 1);
+  const newest = code === 0 ? { revision, isSealed: true } : { revision: revision - 1, isSealed: false };
+  expect((await listBackups(url))[0]).toMatchObject(newest);
+});
+
+test("a server with a peer address and a backup URL needs --autopilot", async () => {
+  const cwd = temporaryDir();
+  const flags = ["--listen-peer-urls", "ws://127.0.0.1:0", "--backup-url", `file:${cwd}/target`];
+  const stderr = expect.stringMatching(/BAD_CONFIG.*--backup-url.*--autopilot.*snapshot save/);
+  expect(await quorate(["server", ...flags], { cwd })).toMatchObject({ code: 128, stderr });
+  expect(readdirSync(cwd)).toEqual([]);
 });
 
 test("automatic backups are listed, inspected and restored by their URL", async () => {

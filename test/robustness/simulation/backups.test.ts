@@ -12,7 +12,6 @@ import { describeBackups } from "../../../src/health/backup.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { nodeChecksum } from "../../../src/platform/node/checksum.ts";
-import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
@@ -529,61 +528,4 @@ test("the marker of a later release still ends the generation before it", async 
   const rig = await started(21, ["a"], withBackup());
   rig.world.backupTarget.objects.set(`${MARKERS}2`, newerMarker(rig));
   await rig.until(() => !rig.stateOf("a").isReady, 5_500);
-});
-
-describe("without the autopilot,", () => {
-  /** A write that waits for a long interval. */
-  async function written(nodes: number, waitMs: number) {
-    const world = new SimulatedWorld({ seed: 28 });
-    const backup = { target: world.backupTarget.through(world.clock), intervalMs: 3_600_000 };
-    const cluster = new SimulatedCluster(world, { nodes, server: { backup } });
-    for (const name of cluster.names) cluster.start(name);
-    await world.until(() => cluster.leader !== undefined, 10_000);
-    await world.runFor(waitMs);
-    const client = await world.settle(cluster.client("client"));
-    const { revision } = (await world.settle(client.put("key", "last"))).header;
-    const stop = (name: string) => {
-      const server = cluster.server(name)!;
-      return world.settle(
-        server.close().then(() => server.stopped),
-        10_000,
-      );
-    };
-    const isUploaded = () => restorable(backupsOf({ world }))[0]?.revision === revision;
-    return { world, cluster, stop, isUploaded };
-  }
-
-  test.each([
-    [1, 0],
-    [1, 1_000],
-    [3, 1_000],
-  ])("the last of %i members uploads the last writes when it stops (after %i ms)", async (nodes, waitMs) => {
-    const { world, cluster, stop, isUploaded } = await written(nodes, waitMs);
-    const last = cluster.leader!;
-    for (const name of cluster.names.filter((each) => each !== last)) await stop(name);
-    // By now, the leader of three has stepped down.
-    if (nodes > 1) await world.runFor(5_000);
-    expect(isUploaded()).toBe(false);
-    expect([await stop(last), isUploaded()]).toEqual([undefined, true]);
-  });
-
-  test("a leader uploads the last writes when it stops, if the members that still run are no quorum", async () => {
-    const { cluster, stop, isUploaded } = await written(5, 1_000);
-    const leader = cluster.leader!;
-    for (const name of cluster.names.filter((each) => each !== leader).slice(1)) await stop(name);
-    expect([await stop(leader), isUploaded()]).toEqual([undefined, true]);
-  });
-
-  test.each(["down", "hanging"] as const)("a lone member's stop fails if the target is %s", async (fault) => {
-    const { world, stop } = await written(1, 1_000);
-    world.backupTarget.fault = fault;
-    expect(await stop("n1")).toMatchObject({ code: "BACKUP_INCOMPLETE" });
-  });
-
-  test("a leader whose followers go on does not wait for the target", async () => {
-    const { world, cluster } = await written(3, 1_000);
-    world.backupTarget.fault = "hanging";
-    await world.settle(cluster.server(cluster.leader!)!.close({ transferLeadership: false }), 1_000);
-    expect(cluster.failures).toEqual([]);
-  });
 });

@@ -6,7 +6,6 @@ import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { recoverDirectory } from "../../../src/lifecycle/commands.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
-import { Server } from "../../../src/server/server.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
@@ -544,28 +543,6 @@ describe("a target", () => {
     expect([serving(rig), await rig.get("a")]).toEqual([["a"], "1"]);
     await expect(rig.put("x", "again")).rejects.toMatchObject({ outcome: "rejected" });
     expect(await filesOf(rig, "x")).toContain("wal");
-  });
-
-  test.each(["a later generation", "another cluster"])("with %s stops a member without the autopilot", async (what) => {
-    const rig = await started(
-      46,
-      ["a"],
-      what === "another cluster" ? () => ({ listenPeerUrl: undefined }) : withBackup(),
-    );
-    const { world } = rig;
-    await world.runFor(2_000);
-    killAll(rig);
-    if (what === "another cluster") await giveAway(rig);
-    else {
-      await rig.start(["x"]);
-      await world.settle(rig.replicas.get("x").autopilot.recover({}));
-    }
-    const process = world.host("a").boot();
-    const backup = { target: world.backupTarget.through(process.clock) };
-    const opening = Server.open(process, { name: "a", bootstrap: { kind: "alone" }, backup });
-    await expect(world.settle(opening)).rejects.toThrow(
-      what === "another cluster" ? "belongs to cluster" : "started again without",
-    );
   });
 });
 

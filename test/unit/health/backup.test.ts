@@ -17,9 +17,9 @@ test.each<[Partial<Stats>, string]>([
   ],
   [
     REACH,
-    "All writes are backed up. You can go back 12 days, and to any moment of the last 25 h, with `quorate snapshot restore s3://b --to TIME`",
+    "All writes are backed up. You can go back 12 days, and to any moment of the last 25 h, with `quorate recover s3://b --to TIME`",
   ],
-])("without the autopilot, %o reads: %s", (stats, text) => {
+])("%o reads: %s", (stats, text) => {
   const member = { backupUrl: "s3://b", now: { ...CURRENT, ...stats } } as MemberStats;
   expect(describeBackups([member])).toBe(`to s3://b, every 5 s. ${text}`);
 });
