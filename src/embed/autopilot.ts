@@ -30,15 +30,16 @@ export async function openReplica(
 async function startReplica(
   options: MemberOptions,
   { discovery, ...settings }: AutopilotOptions,
-  { log, signal }: MemberHooks,
+  hooks: MemberHooks,
 ): Promise<Lifecycle> {
+  const { signal } = hooks;
   const { peers, clusterToken, join, skipWaitForPeers } = options;
   if (join !== undefined) throw badConfig("the autopilot joins by itself: use autopilot.discovery instead of join");
   if (skipWaitForPeers === true)
     throw badConfig("with the autopilot, use node.bootstrap() instead of skipWaitForPeers");
   const cancelled = (): StoreError => new StoreError("CANCELLED", { cause: signal?.reason });
   if (signal?.aborted === true) throw cancelled();
-  const { world: base, serverOptions, newMetrics } = await assemble(options, log);
+  const { world: base, serverOptions, newMetrics } = await assemble(options, hooks);
   const hasPeerPort = (serverOptions.listenPeerUrl ?? peers) !== undefined;
   const file = options.dir === undefined ? undefined : new ReplicaFileWriter(options.dir, base, hasPeerPort);
   const world = { ...base, disk: file?.disk ?? base.disk };

@@ -11,6 +11,7 @@ import { warnOnLowFdLimit } from "../platform/node/fd-limit.ts";
 import { absolutePath } from "../platform/node/files.ts";
 import type { ExpectedClaims } from "../platform/node/jwt.ts";
 import { quoted } from "../platform/node/own-command.ts";
+import { volumeSize } from "../platform/node/resources.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -40,6 +41,8 @@ export interface MemberHooks {
   readonly signal?: AbortSignal | undefined;
   /** The member only saves a snapshot, so its data may be sealed. */
   readonly isForSnapshot?: boolean;
+  /** The memory limit of the process, as the application's thread sees it. Default: as this thread sees it. */
+  readonly memoryBytes?: number;
 }
 
 /** What `Node` needs of its member. The member may run in another thread, so only plain data crosses this interface. */
@@ -57,7 +60,7 @@ export interface Assembled {
 }
 
 /** Opens nothing that must be closed. Throws `BAD_CONFIG`. */
-export async function assemble(options: MemberOptions, log: Logger): Promise<Assembled> {
+export async function assemble(options: MemberOptions, { log, memoryBytes }: MemberHooks): Promise<Assembled> {
   const {
     dir,
     name = "default",
@@ -82,6 +85,9 @@ export async function assemble(options: MemberOptions, log: Logger): Promise<Ass
   const secured = tls === undefined ? undefined : await openMemberTls(tls, log);
   const world = {
     ...base,
+    memoryBytes: memoryBytes ?? base.memoryBytes,
+    volumeBytes: dir === undefined ? undefined : await volumeSize(dir),
+    isDiskInMemory: dir === undefined,
     readJwt,
     backupUrl: givenBackup?.url,
     recoverCommand: dir === undefined ? undefined : `quorate recover --data-dir ${quoted(absolutePath(dir))}`,
@@ -106,13 +112,14 @@ async function withTarget({ url, ...backup }: BackupOptions): Promise<BackupOpti
 }
 
 /** Opens a member in this thread. Throws the errors of `Node.open`. */
-export async function openMember(options: MemberOptions, { log, signal, isForSnapshot }: MemberHooks): Promise<Server> {
+export async function openMember(options: MemberOptions, hooks: MemberHooks): Promise<Server> {
+  const { signal, isForSnapshot } = hooks;
   const { peers, clusterToken, skipWaitForPeers, join } = options;
   const throwIfAborted = (): void => {
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
   };
   throwIfAborted();
-  const { world, serverOptions, newMetrics } = await assemble(options, log);
+  const { world, serverOptions, newMetrics } = await assemble(options, hooks);
   let bootstrap: Bootstrap;
   if (join !== undefined) {
     // If the directory already has a member's data, its identity comes from there.

@@ -106,9 +106,10 @@ class MemberWorker {
 
   async #open(plan: Plan): Promise<Running> {
     const log = forwardingLogger((message) => this.#outbox.send(message), this.#data.shared);
+    const { memoryBytes } = this.#data;
     if (plan.kind === "member") {
       const { openMember } = await import("./member.ts");
-      const server = await openMember(plan.options, { log, signal: this.#opening.signal });
+      const server = await openMember(plan.options, { log, memoryBytes, signal: this.#opening.signal });
       this.#sendState(undefined, server);
       return {
         stopped: server.stopped,
@@ -120,7 +121,7 @@ class MemberWorker {
     const { options, settings, hasDiscoveryFunction } = plan;
     const discovery = hasDiscoveryFunction ? () => this.#discover() : settings.discovery;
     const { openReplica } = await import("./autopilot.ts");
-    const replica = await openReplica(options, { ...settings, discovery }, { log });
+    const replica = await openReplica(options, { ...settings, discovery }, { log, memoryBytes });
     const send = (): void => this.#sendState(replica.state, replica.server);
     replica.onChange(send);
     send();

@@ -15,6 +15,7 @@ import type { Recovery, RecoveryRequest } from "../lifecycle/status.ts";
 import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
+import { memoryLimit } from "../platform/node/resources.ts";
 import { fromPlainError, PortChannels, type ToListener, toPlainError } from "../transport/port-channel.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
 import type { ResolvedOptions } from "./resolved-options.ts";
@@ -162,7 +163,14 @@ class MemberThread implements LocalReplica {
   constructor(file: string, plan: Plan, log: Logger, discover: Discover | undefined) {
     this.#log = log;
     this.#discover = discover;
-    const worker = startWorker(file, { version: VERSION, script: process.argv[1] ?? "", shared: this.shared, plan });
+    const script = process.argv[1] ?? "";
+    const worker = startWorker(file, {
+      version: VERSION,
+      script,
+      memoryBytes: memoryLimit(),
+      shared: this.shared,
+      plan,
+    });
     this.#outbox = new Outbox((messages) => {
       if (running.has(this)) worker.postMessage(messages);
     });

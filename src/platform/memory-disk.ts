@@ -160,6 +160,8 @@ const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIn
 export class MemoryDisk implements Disk {
   /** Called when a mutating call begins and when it completes, so that a test can inject a power loss there. */
   onStep: ((what: string, path: string) => void) | undefined;
+  /** A write fails with `DISK_FULL` if all files and databases would then take more than this. */
+  volumeBytes: number | undefined;
 
   readonly #clock: Clock;
   readonly #random: Random;
@@ -368,7 +370,14 @@ export class MemoryDisk implements Disk {
   }
 
   freeBytes(): Promise<number> {
-    return this.read(() => this.#spaceLeft);
+    return this.read(() => this.#freeBytes);
+  }
+
+  get #freeBytes(): number {
+    if (this.volumeBytes === undefined) return this.#spaceLeft;
+    let used = 0;
+    for (const item of this.#names.values()) used += item.kind === "database" ? item.bytes : sizeOf(item);
+    return Math.min(this.#spaceLeft, Math.max(0, this.volumeBytes - used));
   }
 
   list(path: string): Promise<readonly string[]> {
@@ -571,7 +580,7 @@ export class MemoryDisk implements Disk {
           fail(failing.code);
           return;
         }
-        if (bytes > this.#spaceLeft) {
+        if (bytes > this.#freeBytes) {
           fail("DISK_FULL");
           return;
         }

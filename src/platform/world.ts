@@ -15,7 +15,19 @@ export interface UiFile {
   readonly policy: string;
 }
 
-export interface World {
+/** What the machine gives a member, in bytes. An absent size is unknown, and sets no limit. */
+export interface Resources {
+  /** The memory that this process may use. */
+  readonly memoryBytes?: number | undefined;
+  /** V8's limit for the heap of the member's thread. */
+  readonly heapBytes?: number | undefined;
+  /** The size of the volume that has the data directory, not its free space. */
+  readonly volumeBytes?: number | undefined;
+  /** The member has no data directory, so its values are in memory too. */
+  readonly isDiskInMemory?: boolean | undefined;
+}
+
+export interface World extends Resources {
   /** Undefined if this build has no web UI. */
   readonly loadUi?: (() => Promise<UiFile | undefined>) | undefined;
   readonly clock: Clock;
@@ -40,6 +52,4 @@ export interface World {
   readonly log: Logger;
   /** What users run instead of `quorate` on this host, such as `cd /app && npx quorate`. Default: `quorate`. */
   readonly ownCommand?: string | undefined;
-  /** Memory that this process may use. Default: unknown. */
-  readonly memoryBytes?: number | undefined;
 }

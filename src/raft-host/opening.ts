@@ -21,6 +21,7 @@ import {
 import { checkBootstrap } from "./bootstrap-check.ts";
 import { type LoadedCheckpoint, loadWithCheckpoint } from "./checkpoint.ts";
 import { leaveSeal, type Origin } from "./founding.ts";
+import { segmentBytesOf } from "./limits.ts";
 import { CONF_KEY } from "./loading.ts";
 import type { RaftHostOptions, RaftHostWorld } from "./options.ts";
 import { readOwnUrls } from "./own-address.ts";
@@ -66,7 +67,7 @@ export async function openMember(
   options: RaftHostOptions,
   aborted: Promise<void>,
 ): Promise<OpenedMember> {
-  const { disk, checksum, log, clock, segmentBytes } = world;
+  const { disk, checksum, log, clock, segmentBytes = segmentBytesOf(world) } = world;
   const { name, bootstrap, advertisePeerUrl, listenPeerUrl } = options;
   const peerUrl = advertisePeerUrl ?? listenPeerUrl;
   const listed = bootstrap.kind === "alone" ? [] : initialStateOf(world, options, peerUrl).members;

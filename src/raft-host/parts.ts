@@ -21,6 +21,7 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import { Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
 import { decodeHello, encodeHello, isNewlySeen, requireSameLog } from "./hello.ts";
+import { logBytesOf } from "./limits.ts";
 import { Membership } from "./membership.ts";
 import type { RaftHostObserver, Timings } from "./observer.ts";
 import type { OpenedMember, OwnedWorld } from "./opening.ts";
@@ -319,14 +320,16 @@ export class Parts {
   }
 
   #makeFlusher(): Flusher {
+    const logBytes = logBytesOf(this.#world);
     return new Flusher(this.state, {
       ...this.#options,
+      trailingBytes: Math.min(this.#options.trailingBytes, logBytes / 16),
       raft: this.raft,
       wal: this.dir.wal,
       clock: this.#world.clock,
       applier: this.applier,
-      followerRetainBytes: 64 << 20,
-      snapshotRetainBytes: 256 << 20,
+      followerRetainBytes: logBytes / 4,
+      snapshotRetainBytes: logBytes,
       snapshotIndex: () => this.catchUp.lowestIndex,
       observe: this.#timings.stateFlush,
       flushed: () => {

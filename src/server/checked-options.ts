@@ -1,7 +1,7 @@
 import { badConfig } from "../base/errors.ts";
 import { check, object } from "../base/validate.ts";
+import { quotasOf } from "../raft-host/limits.ts";
 import { parseRetention } from "./background/compactor.ts";
-import { quotaOf } from "./background/quota.ts";
 import { DEFAULTS, SERVER_FIELDS, type ServerOptions } from "./options.ts";
 
 export type CheckedOptions = ServerOptions & typeof DEFAULTS;
@@ -20,7 +20,7 @@ export function checkedOptions(given: ServerOptions): CheckedOptions {
     throw badConfig(`the election timeout must be at least 5 heartbeats, and a heartbeat at least ${all.tickMs} ms`);
   }
   if (all.backup?.url !== undefined) throw badConfig("a simulated member needs backup.target instead of backup.url");
-  quotaOf(all.quotaBackendBytes);
+  quotasOf({}, all.quotaBackendBytes);
   parseRetention(all.autoCompactionMode, all.autoCompactionRetention);
   if (bootstrap.kind === "static" && bootstrap.members.length > 1 && all.listenPeerUrl === undefined) {
     throw badConfig("a member of a cluster needs a peer address to listen on");

@@ -75,6 +75,7 @@ export interface ProcessWorld {
   readonly passwords: Passwords;
   readonly log: Logger;
   readonly memoryBytes: number | undefined;
+  readonly volumeBytes: number | undefined;
 }
 
 /**
@@ -247,6 +248,10 @@ export class Host {
   readonly #pauseGate: Gate;
   /** @internal */
   readonly drift: ClockDrift;
+  /** The memory limit of the next process. Nothing enforces it. */
+  memoryBytes: number | undefined;
+  /** The size of the disk, from the next boot on. Writes beyond it fail with `DISK_FULL`. */
+  volumeBytes: number | undefined;
   #lifeGate: Gate | undefined;
   #boots = 0;
   #disk: MemoryDisk;
@@ -257,6 +262,7 @@ export class Host {
     this.name = name;
     this.#pauseGate = new Gate(world.clock);
     this.drift = new ClockDrift(world.clock);
+    this.memoryBytes = world.memoryBytes;
     this.#disk = this.#newDisk();
   }
 
@@ -302,6 +308,7 @@ export class Host {
     this.#lifeGate = life;
     const boot = ++this.#boots;
     const clock = new HostClock(this.#world.clock, [this.#pauseGate, life], this.drift);
+    this.#disk.volumeBytes = this.volumeBytes;
     return {
       clock,
       random: randomOf(this.#world.random(`${this.name} boot ${boot}`)),
@@ -312,7 +319,8 @@ export class Host {
       hmac: hmacStandIn,
       passwords: passwordsOf(clock, this.#world.random(`${this.name} passwords ${boot}`)),
       log,
-      memoryBytes: this.#world.memoryBytes,
+      memoryBytes: this.memoryBytes,
+      volumeBytes: this.volumeBytes,
     };
   }
 

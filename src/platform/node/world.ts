@@ -1,4 +1,4 @@
-import { totalmem } from "node:os";
+import { getHeapStatistics } from "node:v8";
 import { type Logger, silent } from "../log.ts";
 import type { World } from "../world.ts";
 import { useNodeBytes } from "./bytes.ts";
@@ -8,6 +8,7 @@ import { NodeDisk } from "./disk.ts";
 import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
 import { hmac, NodeRandom } from "./random.ts";
+import { memoryLimit } from "./resources.ts";
 import { loadUi } from "./ui-assets.ts";
 
 /** With fewer, a start reads all records in a tenth of a second. */
@@ -31,13 +32,8 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
     passwords: bcryptPasswords(),
     log: log ?? silent,
     ownCommand: runnableAnywhere("quorate"),
-    memoryBytes: memoryBytes(),
+    memoryBytes: memoryLimit(),
+    heapBytes: getHeapStatistics().heap_size_limit || undefined,
     loadUi,
   };
-}
-
-/** The host's memory, or the container's limit. Without a limit, Node.js returns 0 or a huge number. */
-function memoryBytes(): number {
-  const limit = process.constrainedMemory();
-  return limit > 0 ? Math.min(limit, totalmem()) : totalmem();
 }

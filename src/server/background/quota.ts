@@ -3,21 +3,21 @@
  * cluster-wide alarm. While the alarm is active, every member rejects writes that need space. This member clears the
  * alarm when it has space again.
  *
- * The key index (names and revisions of all keys) is in memory. If it takes half of the memory that the process may
- * use, that raises the alarm too.
+ * The key index (names and revisions of all keys) is in memory. If it reaches its own quota,
+ * that raises the alarm too.
  */
-import { badConfig, StoreError } from "../../base/errors.ts";
+import { StoreError } from "../../base/errors.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
+import type { Resources } from "../../platform/world.ts";
 import { addedBy, ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
+import { quotasOf } from "../../raft-host/limits.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { AlarmCommand } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 
-/** etcd's default. */
-const DEFAULT_BYTES = 2 * 1024 ** 3;
 /** etcd warns above this size, because opening a member and sending snapshots take long. */
 const LARGE_BYTES = 8 * 1024 ** 3;
 /** How often a member checks the memory of its key index, and whether it has space again after an alarm. */
@@ -28,27 +28,14 @@ const CHECK_INTERVAL_MS = 1_000;
  */
 const RELEASE_AT = 0.9;
 const PROPOSE_TIMEOUT_MS = 5_000;
-/** The share of the process's memory that the key index may use. */
-const KEYS_SHARE = 0.5;
 /** A warning is logged once, at this share of that limit. */
 const WARN_AT = 0.8;
 
-/** Returns `Infinity` if there is no quota. Throws `BAD_CONFIG`. */
-export function quotaOf(quotaBackendBytes: number): number {
-  if (!Number.isSafeInteger(quotaBackendBytes)) {
-    throw badConfig(`quotaBackendBytes must be an integer, not ${quotaBackendBytes}`);
-  }
-  if (quotaBackendBytes < 0) return Infinity;
-  return quotaBackendBytes === 0 ? DEFAULT_BYTES : quotaBackendBytes;
-}
-
-export interface QuotaEnforcerOptions {
+export interface QuotaEnforcerOptions extends Resources {
   readonly clock: Clock;
   readonly log: Logger;
   /** 0: etcd's default of 2 GiB. Below 0: no quota. */
   readonly quotaBackendBytes: number;
-  /** The memory that the process may use. Default: no limit for the key index. */
-  readonly memoryBytes?: number | undefined;
   readonly raftHost: Pick<RaftHost, "id" | "machine" | "usedBytes" | "propose">;
 }
 
@@ -64,10 +51,9 @@ export class QuotaEnforcer implements RaftHostObserver {
   #stopped = false;
 
   constructor(options: QuotaEnforcerOptions) {
-    const { quotaBackendBytes, memoryBytes = Infinity, log } = options;
+    const { quotaBackendBytes, log } = options;
     this.#options = options;
-    this.#quota = quotaOf(quotaBackendBytes);
-    this.#keyQuota = this.#quota === Infinity ? Infinity : Math.floor(memoryBytes * KEYS_SHARE);
+    ({ diskBytes: this.#quota, memoryBytes: this.#keyQuota } = quotasOf(options, quotaBackendBytes));
     if (this.#quota > LARGE_BYTES && this.#quota !== Infinity) {
       log.warn(
         { quotaBackendBytes, recommendedMax: LARGE_BYTES },

@@ -6,7 +6,7 @@ import { memberId, revision } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, ResultOf, StatusResult } from "../../../src/protocol/responses.ts";
-import { QuotaEnforcer, quotaOf } from "../../../src/server/background/quota.ts";
+import { QuotaEnforcer } from "../../../src/server/background/quota.ts";
 import { healthResponse } from "../../../src/server/etcd/http.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
@@ -190,11 +190,11 @@ describe("a member beyond its quota", () => {
     expect((await c.rejection(put("k", ""))).code).toBe("NO_SPACE");
   });
 
-  test("is full long before the quota when small keys take half of its memory, until they are compacted", async () => {
+  test("is full long before the quota when small keys reach its memory quota, until they are compacted", async () => {
     const c = await members(1, { quotaBackendBytes: 0 }, { memoryBytes: 512 << 10 });
     const { id } = c.cluster.server("n1")!;
     let rejected: unknown;
-    for (let i = 0; i < 100 && rejected === undefined; i++) {
+    for (let i = 0; i < 1_000 && rejected === undefined; i++) {
       const success = Array.from({ length: 100 }, (_, at) => put(`${i}/${at}`, ""));
       await c.ask({ kind: "txn", compare: [], success, failure: [] }).catch((error: unknown) => {
         rejected = error;
@@ -203,7 +203,7 @@ describe("a member beyond its quota", () => {
     }
     expect(rejected).toMatchObject({ code: "NO_SPACE", outcome: "rejected" });
     expect(await c.alarms()).toEqual(["n1 nospace"]);
-    expect((await c.status()).dbSizeInUse).toBeLessThan(1 << 20);
+    expect((await c.status()).dbSizeInUse).toBeLessThan(4 << 20);
     await c.free();
     await c.ask({ kind: "alarm", action: "deactivate", member: id, alarm: "nospace" });
     const { result } = await c.ask(put("one more"));
@@ -277,19 +277,6 @@ describe("health", () => {
 });
 
 describe("QuotaEnforcer", () => {
-  test.each<readonly [number, number]>([
-    [0, 2_147_483_648],
-    [-1, Infinity],
-    [1, 1],
-    [9 * 1024 ** 3, 9 * 1024 ** 3],
-  ])("quotaBackendBytes %d is %d", (given, quota) => {
-    expect(quotaOf(given)).toBe(quota);
-  });
-
-  test.each([0.5, Number.NaN, Infinity, 2 ** 60])("quotaBackendBytes %d is BAD_CONFIG", (given) => {
-    expect(() => quotaOf(given)).toThrow(expect.objectContaining({ code: "BAD_CONFIG" }));
-  });
-
   test("has one proposal in flight, and retries it if it is lost", async () => {
     const world = new SimulatedWorld({ seed: 1 });
     const member = new Member();
