@@ -4,7 +4,7 @@
  */
 import { statfs } from "node:fs/promises";
 import { EventLoopDelay } from "../platform/node/event-loop-delay.ts";
-import { descriptorLimit, openDescriptors } from "../platform/node/fd-limit.ts";
+import { descriptorLimit, ifReadable, openDescriptors } from "../platform/node/fd-limit.ts";
 import { startedAt } from "../platform/node/real-time.ts";
 import { MetricsSink, type ProcessStats } from "../server/metrics/histograms.ts";
 import type { ProcessMetrics } from "./process-metrics.ts";
@@ -23,7 +23,7 @@ export class NodeMetrics extends MetricsSink {
   /** Stats that are slow to read. They are refreshed after each sample, for the next one. */
   #system = { openFds: 0, diskFreeBytes: 0, diskBytes: 0 };
   #isRefreshing = false;
-  #processMetrics: Promise<ProcessMetrics> | undefined;
+  #processMetrics: Promise<ProcessMetrics | undefined> | undefined;
 
   constructor(options: NodeMetricsOptions = {}) {
     super();
@@ -39,7 +39,7 @@ export class NodeMetrics extends MetricsSink {
     const delays = this.#takeDelays();
     const stats = {
       cpuMs: (user + system) / 1_000,
-      memoryBytes: process.memoryUsage.rss(),
+      memoryBytes: ifReadable(process.memoryUsage.rss) ?? 0,
       ...this.#system,
       maxFds: limit === Infinity ? 0 : limit,
       eventLoopDelayP99Us: delays.percentile(99) * 1_000,
@@ -64,15 +64,17 @@ export class NodeMetrics extends MetricsSink {
   override async render(stats: () => string): Promise<string> {
     this.#processMetrics ??= import("./process-metrics.ts").then(
       ({ ProcessMetrics }) => new ProcessMetrics(this.#delay.reader()),
+      // Loading needs a file descriptor too. The next scrape tries again.
+      () => (this.#processMetrics = undefined),
     );
     const more = await this.#processMetrics;
-    return [more.text(), stats(), ...this.histograms.map((histogram) => histogram.text())].join("");
+    return [more?.text() ?? "", stats(), ...this.histograms.map((histogram) => histogram.text())].join("");
   }
 
   close(): void {
     this.#delay.close();
     this.#processMetrics?.then(
-      (more) => more.close(),
+      (more) => more?.close(),
       () => {}, // `render` has reported the error
     );
   }

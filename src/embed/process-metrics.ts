@@ -7,7 +7,7 @@ import { getHeapSpaceStatistics } from "node:v8";
 import { metric, type Sample } from "../base/exposition.ts";
 import { Histogram } from "../base/histogram.ts";
 import type { Delays } from "../platform/node/event-loop-delay.ts";
-import { fromProc } from "../platform/node/fd-limit.ts";
+import { fromProc, ifReadable } from "../platform/node/fd-limit.ts";
 
 const COLLECTIONS: Readonly<Record<number, string>> = {
   [constants.NODE_PERFORMANCE_GC_MAJOR]: "major",
@@ -50,7 +50,6 @@ export class ProcessMetrics {
   /** The event loop delays cover the time since the last call. */
   text(): string {
     const { user, system } = process.cpuUsage();
-    const { rss, heapTotal, heapUsed, external } = process.memoryUsage();
     const spaces = getHeapSpaceStatistics();
     const spaceSizes = (read: (space: (typeof spaces)[number]) => number): readonly Sample[] =>
       spaces.map((space) => [`space="${space.space_name.replace(/_space$/, "")}"`, read(space)]);
@@ -70,11 +69,8 @@ export class ProcessMetrics {
         "process start time, as Unix time in seconds",
         performance.timeOrigin / 1_000,
       ),
-      metric("gauge", "process_resident_memory_bytes", "resident memory", rss),
+      ...memoryUsage(),
       ...virtualMemory(),
-      metric("gauge", "nodejs_heap_size_total_bytes", "size of the heap", heapTotal),
-      metric("gauge", "nodejs_heap_size_used_bytes", "size of the heap in use", heapUsed),
-      metric("gauge", "nodejs_external_memory_bytes", "memory of buffers and native objects", external),
       metric(
         "gauge",
         "nodejs_heap_space_size_total_bytes",
@@ -102,6 +98,17 @@ export class ProcessMetrics {
   close(): void {
     this.#observer.disconnect();
   }
+}
+
+function memoryUsage(): readonly string[] {
+  const usage = ifReadable(process.memoryUsage);
+  if (usage === undefined) return [];
+  return [
+    metric("gauge", "process_resident_memory_bytes", "resident memory", usage.rss),
+    metric("gauge", "nodejs_heap_size_total_bytes", "size of the heap", usage.heapTotal),
+    metric("gauge", "nodejs_heap_size_used_bytes", "size of the heap in use", usage.heapUsed),
+    metric("gauge", "nodejs_external_memory_bytes", "memory of buffers and native objects", usage.external),
+  ];
 }
 
 function virtualMemory(): readonly string[] {

@@ -10,7 +10,7 @@ import { onceAborted, unlessAborted } from "../base/abort.ts";
 import { fail } from "../base/assert.ts";
 import { toHex } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
-import { badConfig, messageOf, type Outcome, StoreError } from "../base/errors.ts";
+import { badConfig, type Outcome, StoreError } from "../base/errors.ts";
 import { clusterId, formatId, memberId } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
 import { OwnedClock, sleep, type Timer } from "../platform/clock.ts";
@@ -20,6 +20,7 @@ import { randomId } from "../raft-host/bootstrap.ts";
 import { hasPort } from "../raft-host/membership.ts";
 import type { OwnedWorld } from "../raft-host/opening.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld, type StaticMember } from "../raft-host/options.ts";
+import { toStoreError } from "../raft-host/raft-host.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
@@ -142,6 +143,7 @@ export class Lifecycle implements Stage {
   private constructor(world: RaftHostWorld, options: LifecycleOptions, instance: string, isWanted: () => boolean) {
     const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
     this.#world = { ...world, clusterToken, clock: new OwnedClock(world.clock) };
+    this.#world.clock.onError = (cause) => this.#onTimerError(toStoreError(cause));
     this.#isWanted = isWanted;
     this.#links = new Links({
       ...this.#world,
@@ -276,6 +278,12 @@ export class Lifecycle implements Stage {
   stopNow(error?: StoreError): void {
     this.#exit = immediateExit(this.#exit?.error ?? error, this.#world.clock.now());
     this.#update();
+  }
+
+  #onTimerError(error: StoreError): void {
+    const kind = this.#state?.kind;
+    if (kind !== "stopping" && kind !== "stopped") this.stopNow(error);
+    else this.#world.log.error({ error: error.message }, "a timer of the stopped replica has failed");
   }
 
   /** For the simulator: stops like a killed process. */
@@ -646,11 +654,6 @@ function configOf(
     },
     drawId: () => memberId(randomId(random)),
   };
-}
-
-function toStoreError(cause: unknown): StoreError {
-  if (StoreError.is(cause)) return cause;
-  return new StoreError("INTERNAL", { outcome: "unknown", cause, message: `quorate: ${messageOf(cause)}` });
 }
 
 function textOf(state: ReplicaState): string {

@@ -67,8 +67,21 @@ export function pauseAwareTimeout(clock: Clock, ms: number, callback: () => void
   return timer;
 }
 
+/** For work that a timer starts, and nobody awaits. Its error counts as one of a timer, and is no unhandled rejection. */
+export function detach(clock: Clock, work: Promise<unknown>): void {
+  work.catch((error: unknown) =>
+    clock.defer(() => {
+      throw error;
+    }),
+  );
+}
+
 /** A clock whose timers are all cancelled when its owner closes. */
 export class OwnedClock implements Clock {
+  /** Gets what a callback throws. An owner stops itself here, because an uncaught exception would end the application. */
+  onError: (error: unknown) => void = (error) => {
+    throw error;
+  };
   readonly #clock: Clock;
   readonly #timers = new Set<Timer>();
   #ended = false;
@@ -90,24 +103,32 @@ export class OwnedClock implements Clock {
     const timer = this.#owned(
       this.#clock.after(ms, () => {
         this.#timers.delete(timer);
-        callback();
+        this.#call(callback);
       }),
     );
     return timer;
   }
 
   every(ms: number, callback: () => void): Timer {
-    return this.#ended ? NOOP_TIMER : this.#owned(this.#clock.every(ms, callback));
+    return this.#ended ? NOOP_TIMER : this.#owned(this.#clock.every(ms, () => this.#call(callback)));
   }
 
   defer(callback: () => void): void {
-    this.#clock.defer(callback);
+    this.#clock.defer(() => this.#call(callback));
   }
 
   /** Cancels all timers. Timers that are started later never fire. */
   end(): void {
     this.#ended = true;
     for (const timer of [...this.#timers]) timer.cancel();
+  }
+
+  #call(callback: () => void): void {
+    try {
+      callback();
+    } catch (error) {
+      this.onError(error);
+    }
   }
 
   #owned(inner: Timer): Timer {

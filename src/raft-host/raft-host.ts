@@ -101,6 +101,10 @@ export class RaftHost {
       this.#resolveStopped = resolve;
     });
     this.#world = world;
+    world.clock.onError = (error) => {
+      if (this.isStopped) world.log.error({ error: messageOf(error) }, "a timer of the stopped member has failed");
+      else this.fail(error);
+    };
     this.#options = options;
     this.#timings = timings;
     this.#lastAppliedTerm = opened.machine.applied.term;
@@ -642,7 +646,7 @@ class TimedWaiter implements Waiter<Applied> {
 }
 
 /** Converts a failure into the error that the member's owner sees. */
-function toStoreError(cause: unknown): StoreError {
+export function toStoreError(cause: unknown): StoreError {
   if (StoreError.is(cause)) return cause;
   const why = messageOf(cause);
   const message = `quorate: ${cause instanceof InvariantError ? "an invariant was violated: " : ""}${why}`;

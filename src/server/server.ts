@@ -4,7 +4,7 @@
  */
 
 import { backupNeedsAutopilot } from "../backup/options.ts";
-import type { Waiter } from "../base/deferred.ts";
+import { deferred, type Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
@@ -27,7 +27,7 @@ import type { SoftState } from "../raft/ready.ts";
 import type { RaftHostObserver } from "../raft-host/observer.ts";
 import { type OpenedMember, type OwnedWorld, openMember } from "../raft-host/opening.ts";
 import type { RaftHostWorld } from "../raft-host/options.ts";
-import { RaftHost } from "../raft-host/raft-host.ts";
+import { RaftHost, toStoreError } from "../raft-host/raft-host.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
 import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
@@ -124,14 +124,22 @@ export class Server implements Service {
     if (options.backup !== undefined && world.autopilot === undefined) throw backupNeedsAutopilot();
     const clock = new OwnedClock(world.clock);
     const owned = { ...world, clock };
+    // Until the Raft host exists, the error of a timer cancels the opening.
+    const failed = deferred<void>();
+    let failure: StoreError | undefined;
+    clock.onError = (error) => {
+      failure ??= toStoreError(error);
+      failed.resolve();
+    };
     const opened =
       world.autopilot?.opened ??
-      (await openMember(owned, options, aborted).catch((error: unknown) => {
+      (await openMember(owned, options, Promise.race([aborted, failed.promise])).catch((error: unknown) => {
         clock.end();
-        throw error;
+        throw failure ?? error;
       }));
     const server = new Server(owned, options, metrics, new RaftHost(owned, options, metrics, opened), world.autopilot);
     try {
+      if (failure !== undefined) throw failure;
       await server.#start();
       return server;
     } catch (error) {

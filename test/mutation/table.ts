@@ -2685,6 +2685,12 @@ export const MUTANTS: readonly Mutant[] = [
     "can still leave",
   ),
   {
+    id: "timer-error-uncaught",
+    what: "an error in a timer of a member ends the process",
+    edits: [{ in: "OwnedClock.#call", find: "this.onError(error)", replace: "throw error" }],
+    probe: { kind: "rule", file: "test/unit/server/timer-errors.test.ts", name: "an interval stops the member" },
+  },
+  {
     id: "pilot-forgets-handover",
     what: "a process forgets its handover when it gets the data directory",
     edits: [{ in: "throughStages", find: "handingOver !== undefined", replace: "false" }],

@@ -20,9 +20,14 @@ export function descriptorLimit(): number {
  * it (`node --permission`).
  */
 export function fromProc(file: "limits" | "status", pattern: RegExp): number | undefined {
+  const found = pattern.exec(ifReadable(() => readFileSync(`/proc/self/${file}`, "utf8")) ?? "");
+  return found === null ? undefined : Number(found[1]);
+}
+
+/** Undefined if `read` throws. To read a statistic, Node.js may open a file, and no descriptor may be free. */
+export function ifReadable<T>(read: () => T): T | undefined {
   try {
-    const found = pattern.exec(readFileSync(`/proc/self/${file}`, "utf8"));
-    return found === null ? undefined : Number(found[1]);
+    return read();
   } catch {
     return undefined;
   }

@@ -12,7 +12,7 @@ import { Expiry, type Renewal } from "../../lease/expiry.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
-import type { Clock, Timer } from "../../platform/clock.ts";
+import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { ANONYMOUS, unauthenticated } from "../../protocol/identity.ts";
 import type {
@@ -395,7 +395,8 @@ export class LeaseExpirer implements RaftHostObserver {
   #revokeDue(term: Term): void {
     const capacity = REVOKES_MAX - this.#expiry.pendingRevokes;
     if (capacity <= 0) return;
-    for (const lease of this.#expiry.due(this.#options.clock.now(), capacity)) void this.#revoke(lease, term);
+    const { clock } = this.#options;
+    for (const lease of this.#expiry.due(clock.now(), capacity)) detach(clock, this.#revoke(lease, term));
   }
 
   async #revoke(lease: Lease, term: Term): Promise<void> {

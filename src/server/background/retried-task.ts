@@ -1,5 +1,5 @@
 /** Background work that runs when it is due, one run at a time, and is retried after a failure. It has no timer while nothing is due. */
-import type { Clock, Timer } from "../../platform/clock.ts";
+import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 
 export interface RetriedTaskOptions {
   readonly clock: Clock;
@@ -38,7 +38,11 @@ export class RetriedTask {
       if (state.kind === "waiting") this.#state = { kind: "idle" };
       return;
     }
-    this.#state = { kind: "waiting", at, timer: clock.after(Math.max(0, at - clock.now()), () => void this.#run()) };
+    this.#state = {
+      kind: "waiting",
+      at,
+      timer: clock.after(Math.max(0, at - clock.now()), () => detach(clock, this.#run())),
+    };
   }
 
   /** Ends the backoff, from the next `update` on. */

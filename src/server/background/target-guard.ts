@@ -9,7 +9,7 @@ import { OWN_TARGET, type Ownership, ownershipOf } from "../../backup/ownership.
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
-import { sleep } from "../../platform/clock.ts";
+import { detach, sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../../raft-host/options.ts";
@@ -54,7 +54,7 @@ export class TargetGuard implements RaftHostObserver {
   }
 
   start(): void {
-    void this.#readFirst();
+    detach(this.#options.clock, this.#readFirst());
   }
 
   stop(): void {

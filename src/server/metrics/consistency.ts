@@ -6,7 +6,7 @@
 import { formatId, type MemberId } from "../../base/ids.ts";
 import { agreeingQuorum } from "../../health/checks.ts";
 import type { MemberStats } from "../../health/stats.ts";
-import type { Clock, Timer } from "../../platform/clock.ts";
+import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { HashKvResult } from "../../protocol/responses.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
@@ -93,7 +93,8 @@ export class ConsistencyCheck {
 
   /** As the leader, this member could spread its state to others in a snapshot. */
   #giveUpLeadership(): void {
-    if (this.hasMismatch) void this.#options.raftHost.transferLeadership(this.#mismatch!.quorum);
+    const { clock, raftHost } = this.#options;
+    if (this.hasMismatch) detach(clock, raftHost.transferLeadership(this.#mismatch!.quorum));
   }
 
   /** True only if a quorum of voters agrees on the hash of the keys, and this member has a different one. */
