@@ -403,6 +403,7 @@ export class Endpoints implements Route {
    */
   #monitorLeader(target: Target, channel: ClientChannel, change: LeaderChange | undefined): void {
     target.leaderless?.cancel();
+    target.leaderless = undefined;
     if (change?.member !== undefined) return;
     target.leaderless = this.#options.clock.after(LEADERLESS_MS * (1 + this.#jitter), () => {
       if (target.channel !== channel) return;

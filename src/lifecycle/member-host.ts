@@ -163,14 +163,16 @@ export class MemberHost {
   async start(isFounder: boolean): Promise<void> {
     const { processClock, config, metrics, wake, isSuperseded, status, formed } = this.#options;
     const { clock, log } = this.#options.world;
-    const opened = this.#loaded;
+    const loaded = this.#loaded;
+    const { origin } = loaded;
     const onApplied = (): void => {
       if (this.isIdleLeader) wake();
     };
     const observer = { onApplied, onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake, onFailure: wake };
-    const autopilot = { opened, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
+    const autopilot = { origin, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
     this.#hosted = { kind: "absent" };
-    const server = await Server.open({ ...this.#world, clock: processClock, autopilot }, this.#serverOptions, metrics);
+    const world = { ...this.#world, clock: processClock, autopilot, loaded };
+    const server = await Server.open(world, this.#serverOptions, metrics);
     const { raftHost, backups } = server;
     const { electionTimeoutMs } = checkedOptions(this.#serverOptions);
     const drainMs = UPLOAD_SHARE * config.closeTimeoutMs;
@@ -179,7 +181,7 @@ export class MemberHost {
       kind: "running",
       server,
       executor,
-      origin: opened.origin,
+      origin,
       currentAt: 0,
       wasCurrent: false,
       lastPlan: undefined,

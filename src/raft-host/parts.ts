@@ -58,7 +58,8 @@ interface Events extends Pick<ApplierHost, "onApplied" | "onIterationEnd"> {
 }
 
 export class Parts {
-  readonly dir: DataDir;
+  /** Without the log that the start has read, which would stay in memory. */
+  readonly dir: Omit<DataDir, "recovered">;
   readonly raft: Raft;
   readonly proposals: Proposals;
   readonly reads: Reads;
@@ -90,7 +91,7 @@ export class Parts {
     world: OwnedWorld,
     options: CheckedRaftHostOptions,
     timings: Timings,
-    { dir, machine, checkpoint, listed, publishedUrls }: OpenedMember,
+    { dir: { recovered, ...dir }, machine, checkpoint, listed, publishedUrls }: OpenedMember,
     owner: Owner,
     events: Events,
   ) {
@@ -101,7 +102,7 @@ export class Parts {
     this.#timings = timings;
     this.#owner = owner;
     this.#events = events;
-    this.#seenMembers = new Set(dir.recovered.seenMembers);
+    this.#seenMembers = new Set(recovered.seenMembers);
     this.dir = dir;
     this.state = dir.state;
     dir.wal.onFsync = timings.walFsync;
@@ -129,14 +130,14 @@ export class Parts {
       onPeersChanged: () => this.#notifyPeersChanged(),
       onRemoved: () => this.removal.removed(),
     });
-    this.raft = this.#makeRaft(electionTicks, machine.applied.index);
+    this.raft = this.#makeRaft(recovered, electionTicks, machine.applied.index);
     this.applier = new Applier(machine, world.clock, this.#applierHost(), world.applierPacing);
     this.mesh = listenPeerUrl === undefined ? undefined : new PeerMesh(this.#meshOptions(listenPeerUrl, publishedUrls));
     const core = { ...common, raft: this.raft, wal: dir.wal, applier: this.applier, mesh: this.mesh };
     this.driver = new Driver(
       {
         ...core,
-        hardState: dir.recovered.hardState,
+        hardState: recovered.hardState,
         proposals: this.proposals,
         reads: this.reads,
         electionTicks,
@@ -212,9 +213,8 @@ export class Parts {
     return { clusterId, memberId, revision: revision(0), raftTerm: this.applier.machine.applied.term };
   }
 
-  #makeRaft(electionTicks: number, applied: LogIndex): Raft {
+  #makeRaft({ hardState, base, entries }: DataDir["recovered"], electionTicks: number, applied: LogIndex): Raft {
     const { heartbeatIntervalMs, tickMs } = this.#options;
-    const { hardState, base, entries } = this.dir.recovered;
     const { random } = this.#world;
     return new Raft(
       {

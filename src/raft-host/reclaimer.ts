@@ -7,7 +7,7 @@ import { isWasteful } from "../storage/reclaim.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
 
 /** After this many dropped bytes, a run begins without a measurement of the database. */
-const RECLAIM_THRESHOLD_BYTES = 32 << 20;
+export const RECLAIM_THRESHOLD_BYTES: number = 32 << 20;
 /** Backoff: if a run did not help enough, the next measurements are ignored: at most this many, for some minutes. */
 const IGNORED_MAX = 64;
 

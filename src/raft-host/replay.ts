@@ -3,18 +3,27 @@ import type { ChainContent } from "../backup/catalog.ts";
 import type { LoggedEntry } from "../backup/log-object.ts";
 import { StoreError } from "../base/errors.ts";
 import { logIndex } from "../base/ids.ts";
+import type { Clock } from "../platform/clock.ts";
 import type { World } from "../platform/world.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import { readSnapshotFile, type SnapshotHead } from "../storage/snapshot-file.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "../storage/state-backend.ts";
 import { openRecord } from "../storage/state-record.ts";
 import { finishStateMachine, LOAD_STEPS_PER_SLICE, stateMachineLoader } from "./loading.ts";
+import { RECLAIM_THRESHOLD_BYTES } from "./reclaimer.ts";
 
 /** No member has a state with this number. */
 const STATE_NUMBER = 0;
 const FLUSH_BYTES = 8 << 20;
 /** What a request costs besides the steps that the state machine counts. */
 const STEPS_PER_REQUEST = 8;
+/**
+ * Removing compacted records visits every key, and a log may have thousands of compactions. So it waits until the state
+ * has grown by this factor, in memory or on the disk.
+ */
+const GROWTH_PER_COMPACTION = 9 / 8;
+/** The number of records or keys that a compaction visits in one iteration of the event loop. */
+const COMPACTION_STEPS = 1_000;
 
 export type ReplayWorld = Pick<World, "disk" | "checksum" | "clock" | "random" | "hashSeed">;
 
@@ -55,10 +64,7 @@ export async function replay(world: ReplayWorld, chain: ChainContent): Promise<R
   const state = await StateBackend.open({ disk, stateNumber: STATE_NUMBER, checksum, inventory });
   try {
     const machine = await finishStateMachine(loader, state, clock);
-    const flush = (): Promise<void> => {
-      machine.save();
-      return state.flush(machine.applied);
-    };
+    let compacted: Size = { memoryBytes: 0, diskBytes: 0 };
     let steps = 0;
     for await (const entries of chain.log) {
       for (const entry of entries) {
@@ -73,15 +79,50 @@ export async function replay(world: ReplayWorld, chain: ChainContent): Promise<R
         if (machine.stateHash !== entry.stateHash) {
           throw corrupt(`entry ${entry.index} of the backup gives another state than it gave in the cluster`);
         }
-        if (state.bufferedBytes >= FLUSH_BYTES) await flush();
+        if (state.bufferedBytes >= FLUSH_BYTES) await flush(state, machine);
+        if (machine.compactionPending && hasGrown(compacted, sizeOf(state, machine))) {
+          await compact(state, machine, clock);
+          compacted = sizeOf(state, machine);
+        }
       }
     }
-    await flush();
+    await flush(state, machine);
     return { state, machine, head: head! };
   } catch (error) {
     await state.close().catch(() => {});
     throw error;
   }
+}
+
+function flush(state: StateBackend, machine: StateMachine): Promise<void> {
+  machine.save();
+  return state.flush(machine.applied);
+}
+
+/** Removes compacted records, as the cluster has done. Otherwise a replay would need room for the whole history of its log. */
+async function compact(state: StateBackend, machine: StateMachine, clock: Clock): Promise<void> {
+  while (!machine.compactStep(COMPACTION_STEPS)) {
+    if (state.bufferedBytes >= FLUSH_BYTES) await flush(state, machine);
+    await new Promise<void>((resolve) => clock.defer(resolve));
+  }
+  await flush(state, machine);
+  if (state.droppedBytes >= RECLAIM_THRESHOLD_BYTES) await state.reclaim();
+}
+
+interface Size {
+  readonly memoryBytes: number;
+  readonly diskBytes: number;
+}
+
+function sizeOf({ recordBytes }: StateBackend, { store, lessor }: StateMachine): Size {
+  return { memoryBytes: store.indexBytes + lessor.memoryBytes, diskBytes: recordBytes };
+}
+
+function hasGrown(before: Size, now: Size): boolean {
+  return (
+    now.memoryBytes >= GROWTH_PER_COMPACTION * before.memoryBytes ||
+    now.diskBytes >= GROWTH_PER_COMPACTION * before.diskBytes
+  );
 }
 
 function begin(machine: StateMachine, { index, term, data }: LoggedEntry): void {

@@ -59,8 +59,7 @@ import { Watches } from "./watch/streams.ts";
 
 /** How a member is tied to the autopilot that has opened it. */
 interface AutopilotHooks {
-  /** The data directory. `Server.open` closes it if it fails. */
-  readonly opened: OpenedMember;
+  readonly origin: OpenedMember["origin"];
   /** Whether the replica knows of a later generation. The member then serves nobody. */
   isSuperseded(): boolean;
   /** The replica has just founded the generation of this member. */
@@ -70,6 +69,15 @@ interface AutopilotHooks {
   status(): AutopilotStatus | undefined;
   /** Pending while a new cluster does not have its voters yet. Clients wait for it, as for the bootstrap. */
   formed(): Promise<void> | undefined;
+}
+
+interface ServerWorld extends RaftHostWorld {
+  readonly autopilot?: AutopilotHooks;
+  /**
+   * The data directory, if it is open already. `Server.open` closes it if it fails. Nothing may keep this object: it
+   * would keep the key index after a snapshot has replaced it.
+   */
+  readonly loaded?: OpenedMember;
 }
 
 const SUPERSEDED = "quorate: the cluster has started again without this member";
@@ -115,7 +123,7 @@ export class Server implements Service {
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`.
    */
   static async open(
-    world: RaftHostWorld & { readonly autopilot?: AutopilotHooks },
+    { loaded, ...world }: ServerWorld,
     given: ServerOptions,
     metrics: MetricsSink = new MetricsSink(),
     aborted: Promise<void> = new Promise(() => {}),
@@ -132,7 +140,7 @@ export class Server implements Service {
       failed.resolve();
     };
     const opened =
-      world.autopilot?.opened ??
+      loaded ??
       (await openMember(owned, options, Promise.race([aborted, failed.promise])).catch((error: unknown) => {
         clock.end();
         throw failure ?? error;
@@ -186,9 +194,9 @@ export class Server implements Service {
     const { backup } = options;
     if (autopilot !== undefined) raftHost.fence = () => this.#fence();
     if (autopilot !== undefined && backup !== undefined) {
-      const { onTargetRead: onChange, isFounder: hasClaimedTarget, opened } = autopilot;
+      const { onTargetRead: onChange, isFounder: hasClaimedTarget, origin } = autopilot;
       this.targetGuard = new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget });
-      this.backups = new Backups({ ...deps, backup, guard: this.targetGuard, origin: opened.origin });
+      this.backups = new Backups({ ...deps, backup, guard: this.targetGuard, origin });
     }
     const { targetGuard: guard, backups } = this;
     this.#listeners = new Listeners(this, deps);

@@ -3514,6 +3514,13 @@ export const MUTANTS: readonly Mutant[] = [
     "had .seed [1-4].$",
     "backup-history",
   ),
+  pilot(
+    "replay-keeps-history",
+    "a restore keeps the history that the cluster has compacted",
+    { in: "replay", find: "await compact(state, machine, clock);", replace: "" },
+    "removes compacted history",
+    "loading-memory",
+  ),
   backup(
     "replays-overlap",
     "a restore applies the entries of overlapping objects twice",

@@ -19,3 +19,11 @@ export function retainedBy<T>(build: () => T): { readonly value: T; readonly byt
   const value = build();
   return { value, bytes: liveBytes() - before };
 }
+
+/** How many of the objects survive a garbage collection. */
+export async function survivorsOf(references: readonly WeakRef<object>[]): Promise<number> {
+  // A `WeakRef` keeps its object until the end of the task that has used it.
+  await new Promise(setImmediate);
+  gc();
+  return references.filter((reference) => reference.deref() !== undefined).length;
+}
