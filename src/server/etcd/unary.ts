@@ -54,8 +54,9 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
     handleNow: (request, { identity }) =>
       request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
     async handle(request, { timeoutMs, identity }, signal) {
-      // `callerOf` has checked this, but the request may have arrived later than its headers.
-      if (service.isUnavailable) throw neverProposed();
+      // `callerOf` has checked the first, but the request may have arrived later than its headers. And Go's client would not
+      // retry a write after `STOPPED`.
+      if (service.isUnavailable || !service.isRunning) throw neverProposed();
       const isHeld = service.isDelayed(request);
       try {
         return asEtcd(await service.handle(request, { timeoutMs, signal, asEtcd: true }, identity));

@@ -84,6 +84,9 @@ const START = settingsFrame([
 const FULL_WINDOW = frameOf(TYPE.window, 0, 0, WINDOW_BYTES - INITIAL_WINDOW_BYTES);
 const SETTINGS_ACK = frameOf(TYPE.settings, FLAG.ack, 0);
 const PING = frameOf(TYPE.ping, 0, 0, 0, 0);
+/** The payload of the ping that follows the first GOAWAY. Its ack proves that the client has read that frame. */
+const DRAIN_PING = 1;
+const STREAM_ID_MAX = 2 ** 31 - 1;
 
 /** The connection remembers how this many of the last streams were closed. Late frames of older streams are ignored. */
 const STREAM_HISTORY = 1_024;
@@ -102,6 +105,9 @@ interface HeaderBlock {
   readonly parts: Uint8Array[];
   bytes: number;
 }
+
+/** "draining" lies between the two GOAWAY frames, and still accepts the requests that were on their way. */
+type Phase = { readonly kind: "open" | "closing" } | { readonly kind: "draining"; readonly reason: string };
 
 export class Http2Connection implements StreamOwner {
   readonly account: MemoryAccount;
@@ -145,7 +151,7 @@ export class Http2Connection implements StreamOwner {
 
   #idleFrames = 0;
   #silentTicks = 0;
-  #isClosing = false;
+  #phase: Phase = { kind: "open" };
   /** Send what `output` still returns, then close the socket. */
   isOver: boolean = false;
 
@@ -260,7 +266,9 @@ export class Http2Connection implements StreamOwner {
       case TYPE.ping:
         if (id !== 0) this.fail(CODE.protocol, "a ping with a stream's id");
         else if (length !== 8) this.fail(CODE.frameSize, "a ping of the wrong length");
-        else if ((flags & FLAG.ack) === 0 && this.#tolerates(1)) {
+        else if ((flags & FLAG.ack) !== 0) {
+          if (get32(bytes, from + 4) === DRAIN_PING) this.endDrain();
+        } else if (this.#tolerates(1)) {
           this.#queueControlFrame(frameOf(TYPE.ping, FLAG.ack, 0, get32(bytes, from), get32(bytes, from + 4)));
         }
         return;
@@ -334,7 +342,7 @@ export class Http2Connection implements StreamOwner {
       else this.#onRequestComplete(stream);
     } else if (id <= this.#lastId) {
       this.#onLate(id);
-    } else if (!this.#isClosing) {
+    } else if (this.#phase.kind !== "closing") {
       this.#open(id);
       this.#onRequest(id, endStream, fields);
     }
@@ -515,7 +523,7 @@ export class Http2Connection implements StreamOwner {
   /** A frame of a closed stream is an error, unless it was in flight when this side reset the stream. */
   #onLate(id: number): void {
     if (id === 0 || id > this.#lastId) {
-      if (!this.#isClosing || id === 0) this.fail(CODE.protocol, "a frame on an idle stream");
+      if (this.#phase.kind !== "closing" || id === 0) this.fail(CODE.protocol, "a frame on an idle stream");
       return;
     }
     if (id <= this.#lastId - 2 * STREAM_HISTORY) return;
@@ -614,7 +622,7 @@ export class Http2Connection implements StreamOwner {
     this.#long.delete(stream);
     this.#releaseWindow(stream.heldBytes);
     stream.heldBytes = 0;
-    if (!this.#isClosing || this.isOver || this.#streams.size > 0) return;
+    if (this.#phase.kind !== "closing" || this.isOver || this.#streams.size > 0) return;
     this.isOver = true;
     this.#options.onOutput(true);
   }
@@ -701,13 +709,28 @@ export class Http2Connection implements StreamOwner {
   }
 
   /**
-   * Graceful shutdown: accepts no more requests. The connection is done once the accepted ones have their responses.
+   * Begins a graceful shutdown (RFC 9113, 6.8). The first GOAWAY refuses no request, because gRPC for Go retries a refused
+   * call only once. The second follows when the client has read the first, or at `endDrain`.
    */
   close(reason: string): void {
-    if (this.isOver || this.#isClosing) return;
-    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, reason));
-    this.#isClosing = true;
-    this.isOver = this.#streams.size === 0;
+    if (this.isOver || this.#phase.kind !== "open") return;
+    this.#phase = { kind: "draining", reason };
+    this.#queueControlFrame(goAwayFrame(STREAM_ID_MAX, CODE.none, reason));
+    this.#queueControlFrame(frameOf(TYPE.ping, 0, 0, 0, DRAIN_PING));
+  }
+
+  /** The shutdown waits for the client. The caller bounds that wait with `endDrain`. */
+  get isDraining(): boolean {
+    return this.#phase.kind === "draining" && !this.isOver;
+  }
+
+  /** Accepts no more requests. The connection is done once the accepted ones have their responses. */
+  endDrain(): void {
+    const phase = this.#phase;
+    if (this.isOver || phase.kind !== "draining") return;
+    this.#phase = { kind: "closing" };
+    this.#queueControlFrame(goAwayFrame(this.#lastId, CODE.none, phase.reason));
+    this.isOver ||= this.#streams.size === 0;
   }
 
   /** Fails the connection immediately, and sends the reason to the client. */

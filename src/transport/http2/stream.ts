@@ -18,7 +18,7 @@ export interface StreamOwner {
   reset(stream: Http2Stream, code: number): void;
   /** The handler has consumed bytes of the request's body. */
   consumed(stream: Http2Stream, bytes: number): void;
-  /** Accepts no more streams. */
+  /** Tells the client to open no more streams. */
   close(reason: string): void;
   /** If the next `write` has more bytes than this, the connection is closed, with all its streams. */
   readonly capacityBytes: number;

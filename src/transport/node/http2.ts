@@ -1,4 +1,6 @@
 import type { Socket } from "node:net";
+import type { Timer } from "../../platform/clock.ts";
+import { NodeClock } from "../../platform/node/clock.ts";
 import { nextTick, setImmediate } from "../../platform/node/real-time.ts";
 import type { HttpExchange } from "../http-exchange.ts";
 import { Http2Connection } from "../http2/connection.ts";
@@ -6,11 +8,16 @@ import { CODE, SLAB_BYTES } from "../http2/frames.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 import { certificateNameOf } from "./certificate-name.ts";
 
+const clock = new NodeClock();
+
 /** The maximum bytes in one write. That is enough for a fast link, and does not delay new events for long. */
 const SOCKET_BYTES = 256 << 10;
 
 /** TCP keep-alive: after this much silence, the operating system checks whether the client's machine is still there. */
 const KEEP_ALIVE_MS = 10_000;
+
+/** How long a shutdown waits for the client to read the first GOAWAY. A round trip takes less. */
+const DRAIN_MS = 200;
 
 const LINGER_TICKS = 10;
 /** How long a rejected client has to send its first request, in ticks (seconds). */
@@ -25,6 +32,7 @@ export class Http2Socket {
   #hasEnded = false;
   #lingerTicks = 0;
   #rejection: string | undefined;
+  #drainTimer: Timer | undefined;
   readonly #guarded: (work: () => void) => void;
   readonly #flushLater = (): void => this.#guarded(() => this.#flush());
 
@@ -54,7 +62,10 @@ export class Http2Socket {
     socket.on("data", (chunk: Buffer) => guarded(() => this.#receive(chunk)));
     socket.on("drain", this.#flushLater);
     socket.on("end", () => socket.destroy());
-    socket.on("close", () => this.#connection.fail(CODE.none, "connection lost"));
+    socket.on("close", () => {
+      this.#drainTimer?.cancel();
+      this.#connection.fail(CODE.none, "connection lost");
+    });
     this.#schedule(true);
   }
 
@@ -67,7 +78,7 @@ export class Http2Socket {
     else if (this.#socket.writableFinished || ++this.#lingerTicks > LINGER_TICKS) this.#socket.destroy();
   }
 
-  /** Graceful shutdown: completes the requests in flight, and accepts no new ones. */
+  /** Graceful shutdown: completes the requests in flight, and tells the client to send no new ones. */
   close(reason: string): void {
     this.#connection.close(reason);
     this.#schedule(true);
@@ -120,6 +131,7 @@ export class Http2Socket {
       // Each buffered write may retain a slab.
       this.#unsent.wrote(before, socket.writableLength, this.#account.isUnauthenticated ? SLAB_BYTES : undefined);
     }
+    if (this.#connection.isDraining) this.#drainTimer ??= clock.after(DRAIN_MS, () => this.#connection.endDrain());
     if (!this.#connection.isOver) return;
     this.#hasEnded = true;
     socket.end();

@@ -292,12 +292,15 @@ describe("streams of an HTTP/2 connection", () => {
     expect(peer.connection.isOver).toBe(false);
   });
 
-  test("closing completes pending requests and accepts no new ones", () => {
+  test("closing accepts requests until the client has read the first GOAWAY, and completes them", () => {
     const peer = new Peer();
-    peer.send(wholeRequest(1));
     peer.connection.close("the member is stopping");
-    peer.send(wholeRequest(3));
-    expect(peer.ends()).toEqual([`good-bye ${CODE.none}: the member is stopping`]);
+    const [first, ping] = peer.read();
+    expect([first!.type, get32(first!.payload, 0), ping!.type]).toEqual([TYPE.goAway, 2 ** 31 - 1, TYPE.ping]);
+    // The ack of an earlier keep-alive proves nothing.
+    peer.send(frame(TYPE.ping, FLAG.ack, 0, new Uint8Array(8)), wholeRequest(1));
+    peer.send(frame(TYPE.ping, FLAG.ack, 0, ping!.payload), wholeRequest(3));
+    expect(peer.read().map(({ type, payload }) => [type, get32(payload, 0)])).toEqual([[TYPE.goAway, 1]]);
     expect([peer.exchanges.length, peer.connection.isOver]).toEqual([1, false]);
     peer.exchanges[0]!.end();
     expect(peer.read()).toMatchObject([{ type: TYPE.headers, id: 1 }]);

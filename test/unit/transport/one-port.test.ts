@@ -8,6 +8,7 @@ import { runInNewContext } from "node:vm";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { WebSocketServer } from "ws";
 import { type HttpExchange, sendResponse, textResponse } from "../../../src/transport/http-exchange.ts";
+import { CODE, goAwayFrame, PREFACE, settingsFrame } from "../../../src/transport/http2/frames.ts";
 import { requestHead } from "../../../src/transport/http2/request.ts";
 import type { Listener, ListenOptions } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
@@ -216,6 +217,19 @@ describe("one port", () => {
     const closed = listener.close();
     sendResponse(exchange, textResponse(200, "in time"));
     expect(await response).toBe("200 in time");
+    await closed;
+  });
+
+  test("closing sends the last GOAWAY also to a client that does not react to the first", async () => {
+    const { listener, port } = await listen();
+    const socket = tcpConnect(port, "127.0.0.1");
+    onTestFinished(() => void socket.destroy());
+    socket.write(Buffer.concat([Buffer.from(PREFACE), settingsFrame([])]));
+    await once(socket, "readable");
+    const closed = listener.close();
+    // A connection that the listener has to destroy gets no such frame.
+    const last = Buffer.from(goAwayFrame(0, CODE.none, "the listener was closed"));
+    expect(Buffer.concat(await socket.toArray()).subarray(-last.length)).toEqual(last);
     await closed;
   });
 
