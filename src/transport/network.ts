@@ -81,6 +81,14 @@ export interface BrowserRequest {
   readonly secure: boolean;
 }
 
+/**
+ * What a new HTTP/2 connection gets while it has sent no request. A gRPC client sends none before the server's settings, and
+ * meanwhile its calls wait, or use another server. Other clients, such as browsers and probes, do not wait.
+ *
+ * "accept" sends the settings, "delay" sends them after a second, and "refuse" closes the connection without them.
+ */
+export type GrpcAdmission = "accept" | "delay" | "refuse";
+
 export interface ListenOptions {
   /** "ws://host:port", or "wss://host:port" for TLS. Port 0 takes a free one. */
   readonly url: string;
@@ -105,6 +113,8 @@ export interface ListenOptions {
   readonly maxUnauthenticated?: number | undefined;
   /** With false, no byte reaches the HTTP/2 code: such a connection is closed. Default true. */
   readonly http2?: boolean | undefined;
+  /** Is asked again while the connection waits. Default "accept". */
+  readonly grpcAdmission?: (() => GrpcAdmission) | undefined;
   /** Requests with any other `Origin` header are rejected. */
   readonly allowedOrigins: readonly string[];
   /** Whether a `Host` header names this member. Requests for other hosts are rejected. Default: every header does. */

@@ -3463,6 +3463,32 @@ export const MUTANTS: readonly Mutant[] = [
     "unit/server",
   ),
   standby(
+    "accepts-grpc",
+    "a replica without data uses up the retries of Go's client",
+    { in: "EtcdListener.grpcAdmission", find: "this.#service.bootstrapped === undefined", replace: "true" },
+    "accepts no gRPC connection",
+    "unit/server",
+  ),
+  standby(
+    "refuses-snapshot",
+    "a sealed member refuses the connection for a snapshot",
+    { in: "EtcdListener.grpcAdmission", find: "this.#service.bootstrapped === undefined", replace: "false" },
+    "otherwise delays",
+    "unit/server",
+  ),
+  {
+    id: "standby-retries-stopped",
+    what: "a client is told to retry a write that a stopping member may have applied",
+    edits: [{ in: "unaryHandler", find: 'error.outcome === "rejected"', replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "of a stopping member" },
+  },
+  {
+    id: "http2-one-goaway",
+    what: "a shutdown refuses the requests that are on their way",
+    edits: [{ in: "Http2Connection.close", find: "STREAM_ID_MAX", replace: "this.#lastId" }],
+    probe: { kind: "rule", file: "test/unit/transport/http2.test.ts", name: "the first GOAWAY" },
+  },
+  standby(
     "retries-proposed",
     "a client is told to retry a write that may have been applied",
     { in: "grpcErrorOf", find: "new GrpcError(GRPC.UNAVAILABLE, ERRORS.TIMEOUT.message)", replace: "neverProposed()" },

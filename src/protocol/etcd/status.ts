@@ -53,7 +53,7 @@ const NEVER_PROPOSED = "there is no connection available";
 
 /**
  * etcd's Go client takes this status with this exact text as proof that a write was never sent, and retries the write.
- * So use it for no request that may have been proposed.
+ * So use it for no request that may have been applied, or may still be.
  */
 export function neverProposed(): GrpcError {
   return new GrpcError(GRPC.UNAVAILABLE, NEVER_PROPOSED);

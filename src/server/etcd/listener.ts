@@ -5,6 +5,7 @@
 
 import type { Clock } from "../../platform/clock.ts";
 import type { HttpExchange } from "../../transport/http-exchange.ts";
+import type { GrpcAdmission } from "../../transport/network.ts";
 import type { Service } from "../service.ts";
 import { Gateway } from "./gateway.ts";
 import { GrpcListener } from "./grpc-server.ts";
@@ -24,6 +25,7 @@ export interface EtcdListenerOptions {
 
 export class EtcdListener {
   readonly meter: Meter;
+  readonly #service: Service;
   readonly #healthEndpoints: HealthEndpoints;
   readonly #isApiOn: boolean;
   readonly #grpc: GrpcListener;
@@ -32,12 +34,23 @@ export class EtcdListener {
   constructor(service: Service, { clock, maxMessageBytes, etcdApi = true }: EtcdListenerOptions) {
     const meter = new Meter(clock);
     this.meter = meter;
+    this.#service = service;
     this.#healthEndpoints = new HealthEndpoints(service, meter);
     this.#isApiOn = etcdApi;
     const all = [...unaryHandlers(service), ...streamHandlers(service), watchHandler(service)];
     const handlers = all.map((handler) => meter.instrument(handler));
     this.#grpc = new GrpcListener({ service, handlers, meter, maxMessageBytes });
     this.#gateway = new Gateway({ service, handlers, maxMessageBytes });
+  }
+
+  /**
+   * Go's client waits for a connection as long as its call allows, but retries a rejected call only 100 times. So a replica
+   * that cannot serve keeps it waiting (decision 17).
+   */
+  get grpcAdmission(): GrpcAdmission {
+    if (!this.#service.isUnavailable) return "accept";
+    // The state of a removed or sealed member may be the last copy, so `Snapshot` must get through.
+    return this.#service.bootstrapped === undefined ? "delay" : "refuse";
   }
 
   serve(exchange: HttpExchange): void {

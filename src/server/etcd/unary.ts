@@ -54,15 +54,15 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
     handleNow: (request, { identity }) =>
       request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
     async handle(request, { timeoutMs, identity }, signal) {
-      // `callerOf` has checked the first, but the request may have arrived later than its headers. And Go's client would not
-      // retry a write after `STOPPED`.
-      if (service.isUnavailable || !service.isRunning) throw neverProposed();
-      const isHeld = service.isDelayed(request);
+      // `callerOf` has checked this, but the request may have arrived later than its headers.
+      if (service.isUnavailable) throw neverProposed();
+      // A waiter that fails deletes its key from the queue, and that could hit the key of its retry.
+      const mayRetry = service.isDelayed(request) || !ruleOf(request, "waits");
       try {
         return asEtcd(await service.handle(request, { timeoutMs, signal, asEtcd: true }, identity));
       } catch (error) {
-        // Go's client then asks another member for the lock, instead of giving up.
-        throw isHeld && StoreError.is(error, "STOPPED") && error.outcome === "rejected" ? neverProposed() : error;
+        // The member is closing, or the write came after the seal. Go's client then asks another member, instead of giving up.
+        throw mayRetry && StoreError.is(error, "STOPPED") && error.outcome === "rejected" ? neverProposed() : error;
       }
     },
     inChunks,

@@ -51,6 +51,7 @@ export class Listeners {
       maxFrameBytes: maxMessageBytes,
       budget: this.#options.budget,
       http2: this.#options.etcdApi,
+      grpcAdmission: () => this.etcd.grpcAdmission,
       page,
       onRequest: (exchange) => {
         if (!page.serve(exchange)) this.etcd.serve(exchange);

@@ -49,7 +49,7 @@ import { decodeFrame } from "../../transport/frame.ts";
 import type { HttpExchange } from "../../transport/http-exchange.ts";
 import { type MemoryAccount, type MemoryBudget, unlimitedAccount } from "../../transport/memory-budget.ts";
 import { KEEP_ALIVE_BYTES, REQUEST_OVERHEAD, requestCost } from "../../transport/memory-costs.ts";
-import type { Connection, Listener, Network } from "../../transport/network.ts";
+import type { Connection, GrpcAdmission, Listener, Network } from "../../transport/network.ts";
 import { RejectionLog } from "../../transport/rejection-log.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
@@ -82,6 +82,7 @@ export interface ClientListenerOptions extends SessionOptions {
   readonly budget?: MemoryBudget | undefined;
   /** With false, HTTP/2 connections are closed. Default true. */
   readonly http2?: boolean | undefined;
+  readonly grpcAdmission?: (() => GrpcAdmission) | undefined;
   /** The member's web UI. Default: none. */
   readonly page?: UiEndpoint | undefined;
   /** Receives HTTP requests that are not WebSocket upgrades. Default: they get 404. */
@@ -252,12 +253,14 @@ export class ClientListener {
 
   /** Returns the address with the real port. Rejects with `ADDRESS_IN_USE` or `BAD_CONFIG`. */
   async listen(): Promise<string> {
-    const { network, url, allowedOrigins, maxFrameBytes, page, onRequest, budget, http2 } = this.#options;
+    const { network, url, allowedOrigins, maxFrameBytes, page, onRequest, budget, http2, grpcAdmission } =
+      this.#options;
     const listener = await network.listen({
       url,
       maxFrameBytes,
       budget,
       http2,
+      grpcAdmission,
       handshakeBytes: HELLO_BYTES_MAX,
       reservedFds: RESERVED_FDS,
       allowedOrigins,

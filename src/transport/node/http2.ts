@@ -6,6 +6,7 @@ import type { HttpExchange } from "../http-exchange.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { CODE, SLAB_BYTES } from "../http2/frames.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
+import type { GrpcAdmission } from "../network.ts";
 import { certificateNameOf } from "./certificate-name.ts";
 
 const clock = new NodeClock();
@@ -18,6 +19,10 @@ const KEEP_ALIVE_MS = 10_000;
 
 /** How long a shutdown waits for the client to read the first GOAWAY. A round trip takes less. */
 const DRAIN_MS = 200;
+/** How often the admission of a held connection is checked. A client that needs no settings has sent its request by then. */
+const HOLD_POLL_MS = 250;
+/** The length of a "delay". etcdctl gives up on a connection after two seconds. */
+const HOLD_MS = 1_000;
 
 const LINGER_TICKS = 10;
 /** How long a rejected client has to send its first request, in ticks (seconds). */
@@ -33,6 +38,8 @@ export class Http2Socket {
   #lingerTicks = 0;
   #rejection: string | undefined;
   #drainTimer: Timer | undefined;
+  /** Set while the settings are held back. */
+  #holdTimer: Timer | undefined;
   readonly #guarded: (work: () => void) => void;
   readonly #flushLater = (): void => this.#guarded(() => this.#flush());
 
@@ -54,7 +61,10 @@ export class Http2Socket {
       certificateName: certificateNameOf(socket),
       backlogBytes,
       account,
-      onRequest,
+      onRequest: (exchange) => {
+        this.#endHold();
+        onRequest(exchange);
+      },
       onOutput: (isAll) => this.#schedule(isAll),
     });
     socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
@@ -64,6 +74,7 @@ export class Http2Socket {
     socket.on("end", () => socket.destroy());
     socket.on("close", () => {
       this.#drainTimer?.cancel();
+      this.#holdTimer?.cancel();
       this.#connection.fail(CODE.none, "connection lost");
     });
     this.#schedule(true);
@@ -78,10 +89,30 @@ export class Http2Socket {
     else if (this.#socket.writableFinished || ++this.#lingerTicks > LINGER_TICKS) this.#socket.destroy();
   }
 
+  /** Sends nothing until the first request, or until `admission` allows it. Call this right after the constructor. */
+  holdSettings(admission: () => GrpcAdmission): void {
+    if (admission() === "accept") return;
+    let heldMs = 0;
+    const poll = (): void => {
+      heldMs += HOLD_POLL_MS;
+      const verdict = admission();
+      if (verdict === "refuse") this.#socket.destroy();
+      else if (verdict === "accept" || heldMs >= HOLD_MS) this.#endHold();
+    };
+    this.#holdTimer = clock.every(HOLD_POLL_MS, () => this.#guarded(poll));
+  }
+
+  #endHold(): void {
+    if (this.#holdTimer === undefined) return;
+    this.#holdTimer.cancel();
+    this.#holdTimer = undefined;
+    this.#schedule(true);
+  }
+
   /** Graceful shutdown: completes the requests in flight, and tells the client to send no new ones. */
   close(reason: string): void {
-    this.#connection.close(reason);
-    this.#schedule(true);
+    if (this.#holdTimer === undefined) this.#connection.close(reason);
+    else this.#socket.destroy();
   }
 
   /**
@@ -122,6 +153,7 @@ export class Http2Socket {
     this.#scheduled = "no";
     const socket = this.#socket;
     if (this.#hasEnded || socket.destroyed) return;
+    if (this.#holdTimer !== undefined && !this.#connection.isOver) return;
     if (!socket.writableNeedDrain || this.#connection.isOver) {
       const before = socket.writableLength;
       const chunks = this.#connection.output(SOCKET_BYTES);

@@ -179,6 +179,7 @@ export class SocketListener implements Listener {
     accepted.handler = handler;
     if (tlsRejection !== undefined) handler.rejectSoon(`TLS_FAILED: ${tlsRejection}`);
     else if (this.#admission.isSurplus(accepted)) handler.reject(AT_CAPACITY);
+    else if (this.#options.grpcAdmission !== undefined) handler.holdSettings(this.#options.grpcAdmission);
   }
 
   #serveRequest(accepted: AcceptedSocket, exchange: HttpExchange): void {

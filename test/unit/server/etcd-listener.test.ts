@@ -13,12 +13,14 @@ import {
   percentEncoded,
   timeoutOf,
 } from "../../../src/protocol/etcd/framing.ts";
+import { CALLS } from "../../../src/protocol/etcd/messages.ts";
 import { errorOf, grpcErrorOf, neverProposed } from "../../../src/protocol/etcd/status.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
 import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { Gateway } from "../../../src/server/etcd/gateway.ts";
 import { GrpcListener } from "../../../src/server/etcd/grpc-server.ts";
+import type { Caller, Unary } from "../../../src/server/etcd/handlers.ts";
 import { unaryHandlers } from "../../../src/server/etcd/unary.ts";
 import { watchHandler } from "../../../src/server/etcd/watch.ts";
 import type { Service } from "../../../src/server/service.ts";
@@ -48,6 +50,18 @@ describe("errors", () => {
   test("of a request that was never proposed have the outcome rejected", () => {
     const { code, message } = neverProposed();
     expect(errorOf(code, message)).toMatchObject({ code: "UNAVAILABLE", outcome: "rejected" });
+  });
+
+  test.each([
+    [put, "rejected", true],
+    [put, "unknown", false],
+    [{ kind: "lock", name: bytes("a") }, "rejected", false],
+  ] as const)("of a stopping member allow a retry only if that is safe (%#)", async (request, outcome, isRetried) => {
+    const handle = () => Promise.reject(new StoreError("STOPPED", { outcome }));
+    const handlers = unaryHandlers(serviceOf(new NodeClock(), { handle }));
+    const handler = handlers.find(({ method }) => method === CALLS[request.kind]) as Unary<unknown, unknown>;
+    const error = await handler.handle(request, {} as Caller, undefined).catch((error: unknown) => error);
+    expect(grpcErrorOf(error, request).message === neverProposed().message).toBe(isRetried);
   });
 
   test("of a read keep their own message", () => {

@@ -3,16 +3,25 @@
  *
  * @module-tag slow
  */
+import { once } from "node:events";
+import { connect } from "node:http2";
 import { Etcd3 } from "etcd3";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { hmac, NodeRandom } from "../../../src/platform/node/random.ts";
+import { FRAME_PREFIX_BYTES } from "../../../src/protocol/etcd/framing.ts";
+import { Listeners } from "../../../src/server/listeners/listeners.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
+import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
+import { dialHttp2 } from "../../../src/transport/node/http2-client.ts";
+import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { GrpcClient } from "../../support/grpc-client.ts";
 import { openClient, openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { serviceOf } from "../../support/service.ts";
 import { TcpProxy } from "../../support/tcp-proxy.ts";
 
 const PUT = ["/etcdserverpb.KV/Put", ["PutRequest", "PutResponse"], { key: btoa("k"), value: btoa("v") }] as const;
@@ -61,6 +70,60 @@ test("behind one address, a gRPC client leaves a sealed replica", async () => {
   await sealing.promise;
   await expect(grpc.call(...PUT)).rejects.toMatchObject({ code: 14, details: "there is no connection available" });
   await expect(grpc.call(...PUT)).resolves.toMatchObject({ header: { member_id: String(other.id) } });
+  // A new connection still gets the data.
+  const direct = await dialHttp2(`http://${hostOf(sealed)}`, { timeoutMs: 30_000 });
+  onTestFinished(() => direct.close());
+  const snapshot = direct.request("/etcdserverpb.Maintenance/Snapshot", { "content-type": "application/grpc" });
+  const ended = new Promise((resolve) => (snapshot.onEnd = (_, fields) => resolve(fields["grpc-status"])));
+  snapshot.end(new Uint8Array(FRAME_PREFIX_BYTES));
+  expect(await ended).toBe("0");
+});
+
+describe("a replica that cannot serve", () => {
+  const clock = new NodeClock();
+
+  /** `dial` resolves with the server's settings, as in every gRPC client. */
+  async function unavailable(isForming: boolean) {
+    const state = { isUnavailable: true, bootstrapped: isForming ? new Promise<void>(() => {}) : undefined };
+    const service = serviceOf(clock, state);
+    const listeners = new Listeners(service, {
+      clock,
+      random: new NodeRandom(),
+      hmac,
+      network: new WebSocketNetwork(),
+      budget: new MemoryBudget(Infinity),
+      maxMessageBytes: 1 << 20,
+      listenClientUrl: "ws://127.0.0.1:0",
+    });
+    await listeners.open();
+    onTestFinished(() => listeners.close());
+    const url = `http://${hostOf({ clientUrl: listeners.url })}`;
+    const dial = async (): Promise<void> => (await dialHttp2(url, { timeoutMs: 30_000 })).close();
+    return { url, dial, serve: () => Object.assign(service, { isUnavailable: false, bootstrapped: undefined }) };
+  }
+
+  test("accepts no gRPC connection while it has no data or its cluster forms", async () => {
+    const { dial, serve } = await unavailable(true);
+    await expect(dial()).rejects.toMatchObject({ code: "UNAVAILABLE" });
+    serve();
+    await dial();
+  });
+
+  test("otherwise delays each gRPC connection, so that a client's retries last", async () => {
+    const { dial } = await unavailable(false);
+    const since = clock.now();
+    await dial();
+    expect(clock.now() - since).toBeGreaterThan(900);
+  });
+
+  test("still serves its metrics, also over HTTP/2", async () => {
+    const { url } = await unavailable(true);
+    expect((await fetch(`${url}/metrics`)).status).toBe(200);
+    const session = connect(url);
+    onTestFinished(() => session.destroy());
+    const [head] = await once(session.request({ ":path": "/metrics" }), "response");
+    expect(head).toMatchObject({ ":status": 200 });
+  });
 });
 
 test("a learner that an operator has added rejects what etcd's learners reject", async () => {
