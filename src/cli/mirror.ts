@@ -3,7 +3,7 @@
  * change. It leaves out the keys of locks and elections, because their holders know only one cluster (decision 64).
  */
 import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
-import { equalBytes, toByteString } from "../base/bytes.ts";
+import { equalBytes } from "../base/bytes.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { NO_LEASE } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
@@ -42,6 +42,9 @@ export interface SyncCounts {
 const EXTEND_BATCH = 100;
 /** A new full sync gets past these errors. On etcd, the lease for a copy may expire before its put arrives. */
 const NEEDS_SYNC: readonly ErrorCode[] = ["COMPACTED", "SESSION_LOST", "LEASE_NOT_FOUND"];
+const SHORT_HISTORY =
+  "--from has again compacted changes before the mirror could read them, so the copy may take longer than the history lasts. " +
+  "Set a longer autoCompactionRetention (--auto-compaction-retention) on each member of --from";
 
 /** Runs until it is interrupted, or until an error that is not retryable. With the mode "once", ends after the copy. */
 export async function mirror(from: Client, to: Client, options: MirrorOptions): Promise<void> {
@@ -55,6 +58,7 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
     );
   }
   const expiries = new Expiries(from);
+  let compactions = 0;
   for (;;) {
     try {
       await using writer = await MirrorWriter.open(to, expiries, { ...options, skipsLeased: mode === "once" });
@@ -71,7 +75,8 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
       const isMissed = StoreError.is(error) && NEEDS_SYNC.includes(error.code);
       if (!isMissed && !isRetryable(error, to)) throw error;
       // The next full sync picks up the changes that were missed.
-      onRetry(textOf(error));
+      const isOutlastedAgain = StoreError.is(error, "COMPACTED") && ++compactions > 1;
+      onRetry(isOutlastedAgain ? SHORT_HISTORY : textOf(error));
       await delay(RETRY_DELAY_MS);
     }
   }
@@ -98,8 +103,6 @@ class Replication {
   readonly #writer: MirrorWriter;
   readonly #expiries: Expiries;
   readonly #options: MirrorOptions;
-  /** The keys of the destination's own locks and elections. */
-  readonly #queueKeys = new Set<string>();
 
   constructor(from: Client, writer: MirrorWriter, expiries: Expiries, options: MirrorOptions) {
     this.#from = from;
@@ -115,9 +118,8 @@ class Replication {
     for await (const { key, from, to } of pairs) {
       if (!isOnce) await this.#extendDue();
       if (isQueueKey(from) || isQueueKey(to)) counts.leftOut += 1;
-      if (isQueueKey(to)) {
-        this.#queueKeys.add(toByteString(key));
-      } else if (from === undefined || isQueueKey(from)) {
+      if (isQueueKey(to)) continue;
+      if (from === undefined || isQueueKey(from)) {
         if (to === undefined || isOnce) continue;
         counts.deleted += 1;
         await this.#writer.add([{ key, source: undefined }]);
@@ -169,7 +171,6 @@ class Replication {
 
   #changeOf({ type, kv, prevKv }: WatchEvent): Change | undefined {
     const { key } = kv;
-    if (this.#queueKeys.has(toByteString(key))) return undefined;
     if (type === "delete") return isQueueKey(prevKv) ? undefined : { key, source: undefined };
     if (!isQueueKey(kv)) return { key, source: kv };
     // If a key of data has joined a queue, no later event would delete its copy.

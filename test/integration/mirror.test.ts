@@ -7,6 +7,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { deferred } from "../../src/base/deferred.ts";
 import { leaseId } from "../../src/base/ids.ts";
+import { CommandError } from "../../src/cli/exit.ts";
 import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirror.ts";
 import { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
@@ -46,18 +47,23 @@ async function setUp(destination: NodeOptions = {}) {
   onTestFinished(() => source.close());
 
   /** Resolves after the first full sync. */
-  async function start(mode: MirrorOptions["mode"], onProgress = (): void => {}) {
+  async function start(mode: MirrorOptions["mode"], onProgress = (): void => {}, onRetry = (_why: string): void => {}) {
     const interrupt = new AbortController();
     const copied = deferred<SyncCounts>();
     const call = { signal: interrupt.signal, timeoutMs: 60_000 };
-    const options = { prefix: encodeUtf8(""), call, mode, onProgress, onRetry() {}, onCopied: copied.resolve };
+    const options = { prefix: encodeUtf8(""), call, mode, onProgress, onRetry, onCopied: copied.resolve };
     const running = mirror(source, to, options);
     const stop = (): Promise<void> => {
       interrupt.abort();
       return running;
     };
-    onTestFinished(stop);
-    return { stop, counts: await Promise.race([copied.promise, running]) };
+    // Only a held key may end the mirror, and the tests of that check the error.
+    const ended = running.catch((error: unknown) => (error instanceof CommandError ? error : Promise.reject(error)));
+    onTestFinished(async () => {
+      interrupt.abort();
+      await ended;
+    });
+    return { stop, ended, counts: await Promise.race([copied.promise, running]) };
   }
 
   /** Resolves when the destination has all earlier changes. */
@@ -70,7 +76,7 @@ async function setUp(destination: NodeOptions = {}) {
 
   const copyOf = async (key: string) => (await to.get(key)).kvs[0];
   const ttlOf = async (key: string) => (await to.lease.timeToLive((await copyOf(key))!.lease)).grantedTtl;
-  return { from, to, clock, start, caughtUp, copyOf, ttlOf };
+  return { from, to, source, clock, start, caughtUp, copyOf, ttlOf };
 }
 
 /** Puts the key of a lock, whose name ends with the id of its lease. */
@@ -186,6 +192,81 @@ describe("the key of a lock", () => {
     await caughtUp();
     expect(await copyOf("locks/a/1")).toBeUndefined();
   });
+});
+
+describe("a key that an application holds in the destination", () => {
+  const STOPS = { message: expect.stringContaining('the key "t/0/0" has a lease in --to') };
+
+  async function held(client: Client): Promise<object> {
+    const { id: lease } = await client.lease.grant(HOUR);
+    const { header } = await client.put("t/0/0", "held", { lease });
+    return { lease, modRevision: header.revision };
+  }
+
+  test.each([
+    ["deletes", async () => {}],
+    ["overwrites", (from: Client) => from.put("t/0/0", "1")],
+    ["overwrites with a TTL", (from: Client) => from.put("t/0/0", "1", { ttl: HOUR })],
+  ])("stops a sync that %s it", async (_, fill) => {
+    const { from, to, start, copyOf } = await setUp();
+    await fill(from);
+    const lock = await held(to);
+    await expect(start("replace")).rejects.toMatchObject(STOPS);
+    expect(await copyOf("t/0/0")).toMatchObject(lock);
+  });
+
+  test.each([
+    ["a put", (from: Client) => from.put("t/0/0", "2")],
+    ["a delete", (from: Client) => from.delete("t/0/0")],
+    ["a transaction with as many operations as the destination allows", (from: Client) => transfer(from, 0, 128)],
+    ["a value that fits into no transaction", (from: Client) => from.put("t/0/0", "x".repeat(19_950))],
+  ])("stops the mirror at %s, also if it appears during the run", async (_, change) => {
+    const { from, to, start, copyOf } = await setUp({ maxRequestBytes: 20_000 });
+    await from.put("t/0/0", "1");
+    const { ended } = await start("empty");
+    const lock = await held(to);
+    await change(from);
+    expect(await ended).toMatchObject(STOPS);
+    expect(await copyOf("t/0/0")).toMatchObject(lock);
+    expect(await copyOf("t/0/1")).toBeUndefined();
+  });
+
+  test("is left out if it has joined a queue during the run", async () => {
+    const { from, to, start, caughtUp, copyOf } = await setUp();
+    await start("empty");
+    const key = await hold(to, "locks/a", 1n);
+    await from.txn().then(op.put(key, "data"), op.put("other", "1")).commit();
+    await caughtUp();
+    expect(await copyOf(key)).toMatchObject({ lease: 1n, version: 1 });
+    expect(await copyOf("other")).toBeDefined();
+  });
+
+  test("does not include a copy with a TTL, which a full transaction replaces", async () => {
+    const { from, start, caughtUp, copyOf } = await setUp();
+    await from.put("t/0/0", "1", { ttl: HOUR });
+    await start("empty");
+    await transfer(from, 0, 128);
+    await caughtUp();
+    expect(await copyOf("t/0/0")).toMatchObject({ lease: 0n, modRevision: (await copyOf("t/0/127"))!.modRevision });
+  });
+});
+
+test("a copy that outlasts the history is repeated, and the second time the mirror names the option", async () => {
+  const { from, source, start, caughtUp } = await setUp();
+  const get = source.get.bind(source);
+  const reasons: string[] = [];
+  // Each copy begins with a read that notes the revision.
+  vi.spyOn(source, "get").mockImplementation(async (...args) => {
+    const response = await get(...args);
+    if (reasons.length >= 2) return response;
+    await from.put("a", "1");
+    await from.compact((await from.put("a", "2")).header.revision);
+    return response;
+  });
+  await start("empty", undefined, (why) => void reasons.push(why));
+  await vi.waitFor(() => expect(reasons).toHaveLength(2), 30_000);
+  await caughtUp();
+  expect(reasons.map((why) => why.includes("autoCompactionRetention"))).toEqual([false, true]);
 });
 
 describe("a copy of some keys", () => {

@@ -3338,18 +3338,48 @@ export const MUTANTS: readonly Mutant[] = [
   mirror(
     "replaces-lock",
     "a sync deletes the key of a held lock",
-    { in: "Replication.sync", find: "if (isQueueKey(to))", replace: "if (false)" },
+    { in: "Replication.sync", find: "if (isQueueKey(to)) continue;", replace: "" },
     "is neither copied nor deleted",
   ),
   mirror(
     "deletes-lock",
     "a delete event deletes the key of a held lock",
     {
-      in: "Replication.#changeOf",
-      find: 'if (type === "delete") return isQueueKey(prevKv)',
-      replace: 'if (type === "delete") return false',
+      in: "MirrorWriter.#withLeases",
+      find: "endsWithLease({ key, lease }) ? []",
+      replace: "true ? { ...write, lease }",
     },
-    "events of a lock's key",
+    "events of a plain key",
+  ),
+  mirror(
+    "frees-held-key",
+    "the mirror takes every key with a lease for a copy",
+    { in: "MirrorWriter.#withLeases", find: "isDedicated(lease, dedicatedPrefix(key))", replace: "true" },
+    "stops a sync",
+  ),
+  mirror(
+    "unguarded",
+    "the mirror changes a key that got its lease during the run",
+    { in: "MirrorWriter.#commit", find: ", ...this.#guardsOf(guarded)", replace: "" },
+    "stops the mirror at a put",
+  ),
+  mirror(
+    "unguarded-when-full",
+    "a full transaction changes a held key",
+    { in: "MirrorWriter.#sendAlone", find: "this.#send(guards, ops, call)", replace: "this.#send([], ops, call)" },
+    "stops the mirror at a transaction",
+  ),
+  mirror(
+    "unguarded-when-large",
+    "the largest value overwrites a held key",
+    { in: "MirrorWriter.#sendAlone", find: "await this.#withLeases(writes, call)", replace: "writes" },
+    "stops the mirror at a value",
+  ),
+  mirror(
+    "drops-guarded-write",
+    "a transaction whose condition has failed counts as written",
+    { in: "MirrorWriter.#commit", find: "marker === this.#markerRevision", replace: "false" },
+    "is copied with its remaining TTL",
   ),
   mirror(
     "once-deletes",
