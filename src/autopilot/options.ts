@@ -48,7 +48,8 @@ export interface AutopilotOptions {
   /**
    * Milliseconds for a whole shutdown, from the first call of `handover()` or `close()`. The replica tries to give its vote
    * away, or to upload the sealed data if all replicas close. With `backup`, the last quarter is reserved for that upload,
-   * and a late `close()` still gets a quarter for it. Before a seal, requests have a quarter to drain. Default 20,000.
+   * and a late `close()` still gets a quarter for it. Requests and functions under locks have the first quarter to finish.
+   * Default 20,000.
    */
   readonly closeTimeoutMs?: number | undefined;
 }
@@ -97,9 +98,12 @@ export const AUTOPILOT_DEFAULTS = {
   closeTimeoutMs: 20_000,
 } as const;
 
-/** How long after the first `handover()` or `close()` the wait for functions under locks ends. */
-export function jobWaitMsOf({ closeTimeoutMs = AUTOPILOT_DEFAULTS.closeTimeoutMs }: AutopilotOptions = {}): number {
-  return closeTimeoutMs / 2;
+/**
+ * How long after the first `handover()` or `close()` a replica's wait for functions under locks ends. The default leaves
+ * time for the seal within Docker's grace period of ten seconds.
+ */
+export function jobWaitMsOf({ closeTimeoutMs = AUTOPILOT_DEFAULTS.closeTimeoutMs }: AutopilotOptions): number {
+  return closeTimeoutMs / 4;
 }
 
 /** The options below the shell, which has turned DNS names into a function. */

@@ -123,7 +123,7 @@ const LIMITED_WRITES: ReadonlySet<Request["kind"]> = new Set<Request["kind"]>(["
  * deduplicates retried writes, so a write is applied only once. After `close`, every call rejects with `CANCELLED`.
  *
  * @example
- * await using client = await connect({ endpoints: ["127.0.0.1:7400"] });
+ * await using client = await connect({ endpoints: ["127.0.0.1:7400", "127.0.0.1:7402", "127.0.0.1:7404"] });
  * await client.put("greeting", "hello");
  * const { kvs } = await client.get("greeting");
  * console.log(kvs[0]?.text());
@@ -507,7 +507,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * "unknown". Safe to call twice.
    *
    * First, the signals of the client's sessions and locks abort. A function that runs in `withLock` or a call like it keeps
-   * its lock, and this waits up to 10 seconds for it, as `node.close()` does. The other leases expire after their TTL, but a
+   * its lock, and this waits up to 10 seconds for it, or as long as its node would. The other leases expire after their TTL, but a
    * client of an embedded member revokes them. If a cancelled lock call is still deleting its keys, this waits for that,
    * for at most 5 seconds.
    */

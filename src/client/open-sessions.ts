@@ -8,7 +8,7 @@ import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Clock } from "../platform/clock.ts";
 
-/** How long `close()` waits for jobs, unless the autopilot has another `closeTimeoutMs`. */
+/** How long `close()` waits for jobs without the autopilot. */
 export const JOB_WAIT_MS = 10_000;
 /** The shortest wait. A longer one is logged after this time. */
 export const JOB_WAIT_MS_MIN = 1_000;

@@ -47,7 +47,7 @@ const OPTIONS: Schema<ConnectOptions> = object({
  * when you are done, or use `await using`: a connected client keeps the process alive.
  *
  * @example
- * await using client = await connect({ endpoints: ["127.0.0.1:7400"] });
+ * await using client = await connect({ endpoints: ["127.0.0.1:7400", "127.0.0.1:7402", "127.0.0.1:7404"] });
  * console.log((await client.members.list()).members.length);
  */
 export async function connect(given: ConnectOptions = {}): Promise<Client> {

@@ -337,8 +337,9 @@ export class Node implements AsyncDisposable {
    * opened with a `lease`, and keys with a `ttl` are not revoked.
    *
    * A function that runs in `withLock`, `withLeadership`, `withSemaphore`, `withReadLock` or `initializeOnce` keeps its lock, and
-   * can still write. This waits for it until 10 seconds (half of `closeTimeoutMs`) after the first `handover()` or `close()`, but
-   * for at least one second. Then the lock expires after its TTL. A node in memory without a port waits only one second.
+   * can still write. This waits for it up to 10 seconds. With the autopilot, it waits until 5 seconds (a quarter of
+   * `closeTimeoutMs`) after the first `handover()` or `close()`, but for at least one second.
+   * Then the lock expires after its TTL. A node in memory without a port waits only one second.
    *
    * With the autopilot, it includes `handover()`. With `leave`, a voter gives up its vote even without a successor, if
    * the other voters have a quorum: use this to shrink a cluster with fixed `peers`. If all replicas close, and have

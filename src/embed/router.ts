@@ -38,7 +38,7 @@ export async function openRouter(
     outlivesMember: autopilot !== undefined,
     listener: embeddedDiagnostics(log),
     holder: processName(),
-    jobWaitMs: jobWaitMsOf(autopilot),
+    jobWaitMs: autopilot && jobWaitMsOf(autopilot),
     isPrivate: (dir ?? backup ?? listenClientUrl ?? listenPeerUrl ?? peers) === undefined,
   });
 }

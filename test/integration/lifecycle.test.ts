@@ -140,17 +140,17 @@ describe("node.close()", () => {
 
   test("a replica in a thread tells the leader that a function runs, so the seal waits", async () => {
     const backup = { url: `file:${temporaryDir()}` };
-    // Requests drain for a quarter of this time, and functions have half of it.
-    const closeTimeoutMs = 12_000;
+    // Requests drain for a quarter of this time. For a function, the seal waits a second longer.
+    const closeTimeoutMs = 8_000;
     const node = await openNode({ thread: true, backup, autopilot: { closeTimeoutMs }, log: silent });
     const client = node.client();
     const job = async () => {
+      const startedAt = performance.now();
       await node.handover();
-      for (const end = performance.now() + closeTimeoutMs / 4 + 500; performance.now() < end; )
-        await client.put("a", "1");
-      return "written";
+      await vi.waitFor(() => expect(node.isReady).toBe(false), 60_000);
+      return performance.now() - startedAt;
     };
-    expect(await withLock(client, "m", job, { ttl })).toBe("written");
+    expect(await withLock(client, "m", job, { ttl })).toBeGreaterThan(closeTimeoutMs / 4 + 900);
     await node.close();
     expect(await node.closed).toBeUndefined();
   });

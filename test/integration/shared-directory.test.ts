@@ -114,10 +114,10 @@ describe.each([false, true])("with backups, a node that drains its requests (thr
   });
 
   test("does not seal while a function runs in another node that drains", async () => {
-    // Requests drain for a quarter of this time, and functions have half of it.
+    // The owner waits a quarter of this time for requests. The other node has more time for its function.
     const closeTimeoutMs = 12_000;
     const options = optionsOf(closeTimeoutMs);
-    const [owner, other] = [await open(options), await open(options)];
+    const [owner, other] = [await open(options), await open({ ...options, autopilot: { closeTimeoutMs: 600_000 } })];
     const client = other.client();
     const job = async (): Promise<void> => {
       await Promise.all([other.handover(), owner.handover()]);

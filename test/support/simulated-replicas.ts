@@ -80,7 +80,7 @@ export class SimulatedReplicas {
       dial,
       outlivesMember: true,
       holder: host,
-      jobWaitMs: jobWaitMsOf(own.autopilot),
+      jobWaitMs: jobWaitMsOf(own.autopilot ?? {}),
     });
     followReplica(router, autopilot);
     const replica = { autopilot, router, client: router.client() };

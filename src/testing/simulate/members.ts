@@ -64,7 +64,7 @@ export function embeddedNode(
   process: Process,
   embedded: Embedded,
   fixed: FixedReplica,
-  jobWaitMs: number,
+  jobWaitMs: number | undefined,
 ): SimulatedNode {
   const { member } = embedded;
   const inner = member instanceof Lifecycle ? member : fixed(member);

@@ -411,7 +411,7 @@ export class Run implements ProcessOwner, HttpOwner {
     const embedded = this.#embedded.get(name);
     if (embedded !== undefined) {
       if (options.hasAutopilot === (this.declared.autopilot !== undefined))
-        return embeddedNode(process, embedded, fixed, jobWaitMsOf(settings));
+        return embeddedNode(process, embedded, fixed, options.hasAutopilot ? jobWaitMsOf(settings) : undefined);
       throw badConfig(`the option \`member\` of ${name} and its call of Node.open() must agree about the autopilot`);
     }
     const { voters, standbys, swapAfterMs, stabilizationMs } = settings;

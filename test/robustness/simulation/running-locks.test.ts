@@ -60,20 +60,20 @@ async function msUntil({ world }: Rig, promise: Promise<unknown>): Promise<numbe
 describe("close() of a replica", () => {
   test.each(CALLS)("keeps the lock of %s until the function has returned", async (_, call, expected) => {
     const rig = await started(1, THREE);
-    const job = await startJob(rig, clientOf(rig, "a"), 6_000, call);
+    const job = await startJob(rig, clientOf(rig, "a"), 4_500, call);
     const next = withLock(clientOf(rig, "b"), NAME, job.isRunning);
     const closing = rig.replicas.close("a");
     expect(job.held.signal.reason).toMatchObject({ code: "CANCELLED" });
-    expect(await rig.world.settle(next, 6_500)).toBe(false);
+    expect(await rig.world.settle(next, 5_000)).toBe(false);
     expect(await job.result).toBe(expected);
     await rig.world.settle(closing, 1_000);
   });
 
   test.each([
-    ["close()", undefined, undefined, 10_000],
-    ["an earlier handover()", undefined, 4_000, 6_000],
+    ["close()", undefined, undefined, 5_000],
+    ["an earlier handover()", undefined, 2_000, 3_000],
     ["a handover() long ago", undefined, 15_000, 1_000],
-    ["another closeTimeoutMs", 6_000, undefined, 3_000],
+    ["another closeTimeoutMs", 12_000, undefined, 3_000],
   ])("stops waiting in time after %s, and lets the lock expire", async (_, closeTimeoutMs, handoverMs, waitMs) => {
     const rig = await started(2, THREE, withSettings({ closeTimeoutMs }));
     const job = await startJob(rig, clientOf(rig, "a"), FOR_EVER, (client, work) => withLock(client, NAME, work));
@@ -147,11 +147,15 @@ test("close() of a remote client keeps the lock until the function has returned,
 });
 
 describe("when all replicas stop", () => {
-  test.each(["close", "handover"] as const)("the seal waits for a function on a follower after %s()", async (how) => {
+  test.each([
+    ["close", 4_800],
+    // A late `close()` would still wait for a second.
+    ["handover", 5_800],
+  ] as const)("the seal waits for a function on a follower after %s()", async (how, ms) => {
     const rig = await started(8, THREE, withBackup());
-    const job = await startJob(rig, clientOf(rig, followersOf(rig)[0]!), 9_000);
+    const job = await startJob(rig, clientOf(rig, followersOf(rig)[0]!), ms);
     for (const host of THREE) void rig.replicas[how](host);
-    expect(await rig.world.until(() => isSealed(rig), 8_500)).toBe(false);
+    expect(await rig.world.until(() => isSealed(rig), ms - 100)).toBe(false);
     expect(await rig.world.settle(job.result, 1_000)).toBe("written");
     await rig.until(() => isSealed(rig), 500);
     expect(rig.replicas.failures).toEqual([]);
@@ -163,7 +167,8 @@ describe("when all replicas stop", () => {
       const rig = await started(9, THREE, withBackup());
       await startJob(rig, clientOf(rig, "a"), FOR_EVER);
       for (const host of THREE) void rig.replicas[how](host);
-      await rig.until(() => isSealed(rig), 12_000);
+      // Docker kills a process after ten seconds.
+      await rig.until(() => isSealed(rig), 7_000);
     },
   );
 
@@ -177,21 +182,22 @@ describe("when all replicas stop", () => {
     const [first] = followersOf(rig);
     const { machine } = rig.replicas.get(first!).autopilot.member!.raftHost;
     void rig.replicas.close(first!);
-    await rig.world.runFor(9_000);
+    await rig.world.runFor(9_900);
     rig.replicas.kill("x");
-    const closing = closeAll(rig);
-    await rig.until(() => machine.generation.isSealed, 7_000);
-    await rig.world.settle(closing, 6_000);
+    for (const host of THREE) if (host !== first) void rig.replicas.handover(host);
+    // The follower's last quarter begins 0.9 s before the wait for the function ends.
+    await rig.until(() => machine.generation.isSealed, 5_600);
+    await rig.world.settle(closeAll(rig), 6_000);
     expect([isSealed(rig), rig.replicas.failures]).toEqual([true, []]);
   });
 
   test("without backups, the voters keep the quorum for a function", async () => {
     const rig = await started(11, THREE, listed(THREE));
-    const job = await startJob(rig, clientOf(rig, "a"), 6_000);
+    const job = await startJob(rig, clientOf(rig, "a"), 4_500);
     const closing = rig.replicas.close("a");
     await rig.world.runFor(100);
     const others = closeAll(rig);
-    expect(await rig.world.settle(job.result, 6_500)).toBe("written");
+    expect(await rig.world.settle(job.result, 5_000)).toBe("written");
     await rig.world.settle(Promise.all([closing, others]), 1_000);
   });
 });
