@@ -87,7 +87,9 @@ spec:
           envFrom:
             - secretRef: { name: web }
           resources:
-            requests: { cpu: 250m, memory: 256Mi }
+            requests: { cpu: 250m, memory: 512Mi }
+            # The store's default quota follows this limit.
+            limits: { memory: 512Mi }
           # A replica without a quorum is alive. Restarting it would not help.
           livenessProbe:
             httpGet: { path: /healthz, port: http }

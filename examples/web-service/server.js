@@ -34,7 +34,7 @@ async function openFlags() {
   }
 }
 
-// A cron job that runs on one replica at a time.
+// A cron job that runs on one replica at a time. `withLeadership` waits out an outage, and a full store.
 async function runCron() {
   const job = async ({ isOwner, signal, fencingToken }) => {
     log("cron started", { fencingToken });

@@ -81,7 +81,8 @@ export async function holdLock(
   }
   await withClient(globals, async (client, call) => {
     await requireReachable(client, call);
-    const holder = await acquireHolder(client, [name, ...and], { permits, waits }, { ttl, signal: call.signal });
+    const options = { ttl, signal: call.signal, timeoutMs: waits ? undefined : call.timeoutMs };
+    const holder = await acquireHolder(client, [name, ...and], { permits, waits }, options);
     // Print nothing, because cron would mail the line.
     if (holder === undefined) throw new SilentExit(EXIT.busy);
     const { session, queueKeys } = holder;

@@ -23,6 +23,7 @@ const MAX_BACKOFF_MS = 1_000;
 
 export class ClientCallContext extends CallContext {
   readonly #client: ClientView;
+  #noSpaceErrors = 0;
 
   /**
    * If an owner aborts, the call fails with its reason: for a session, that is `SESSION_LOST`. If the client closes, the
@@ -40,6 +41,29 @@ export class ClientCallContext extends CallContext {
     const { clock, closed } = this.#client.host;
     return closed.aborted ? rejectYielding(clock, closed.reason) : super.retryWithoutSignal(attempt);
   }
+
+  /** Backs off after a `NO_SPACE`, and warns of the first one. `who` names the caller. Throws if the context ends. */
+  async waitForSpace(who: string, error: StoreError): Promise<void> {
+    if (++this.#noSpaceErrors === 1) this.#client.host.warn(`${who} waits until the store has space: ${error.message}`);
+    await this.backoff(error, this.#noSpaceErrors);
+  }
+
+  /** Repeats `attempt` for as long as it fails with `NO_SPACE`. */
+  async retryWhileFull<T>(who: string, attempt: () => Promise<T>): Promise<T> {
+    for (;;) {
+      try {
+        return await attempt();
+      } catch (error) {
+        if (!StoreError.is(error, "NO_SPACE")) throw error;
+        await this.waitForSpace(who, error);
+      }
+    }
+  }
+}
+
+/** A caller that only tries has no holder to wait for. So it times out like a request, and does not wait out an outage. */
+export function timeoutOf(client: ClientView, { timeoutMs }: WaitOptions, waits: boolean): number | undefined {
+  return waits ? timeoutMs : (timeoutMs ?? client.host.timeoutMs);
 }
 
 /** Whether a retry of the same step may succeed, on this member or another. */

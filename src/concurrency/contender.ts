@@ -19,7 +19,7 @@ import type { WaitOptions } from "../lock-queue/retry.ts";
 import { SharedKeys, type SharedLease, SharedLeaseWaiter } from "../lock-queue/shared-lease.ts";
 import { CLEANUP_TIMEOUT_MS } from "../lock-queue/waiter.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
-import { ClientCallContext, queueText } from "./call-context.ts";
+import { ClientCallContext, queueText, timeoutOf } from "./call-context.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
 import type { Session } from "./session.ts";
 
@@ -133,7 +133,8 @@ export class Contender {
     const { session, queueKey } = this;
     session.assertHeld();
     const what = (): string => `the wait for ${this.#text}`;
-    using context = new ClientCallContext(session.client, { ...options, what }, session.ended);
+    const timeoutMs = timeoutOf(session.client, options, waits);
+    using context = new ClientCallContext(session.client, { ...options, timeoutMs, what }, session.ended);
     const waiter = this.#newWaiter(value, waits);
     const entering: Entering = { context, waiter, ended: deferred() };
     this.#entering = entering;

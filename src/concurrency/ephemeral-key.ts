@@ -2,7 +2,7 @@
 import { onceAborted } from "../base/abort.ts";
 import { decodeUtf8, unshared } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
-import type { LeaseId } from "../base/ids.ts";
+import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
@@ -37,8 +37,8 @@ export class EphemeralKey implements AsyncDisposable {
   }
 
   /**
-   * Aborts when the key cannot be registered again. The signal's reason is the error, such as `PERMISSION_DENIED` or
-   * `NO_SPACE`. It is `SESSION_LOST` if another process has registered the key.
+   * Aborts when the key cannot be registered again. The signal's reason is the error, such as `PERMISSION_DENIED`.
+   * It is `SESSION_LOST` if another process has registered the key.
    */
   get signal(): AbortSignal {
     return this.#lost.signal;
@@ -104,13 +104,17 @@ export class EphemeralKey implements AsyncDisposable {
   }
 
   async #register(context: ClientCallContext, before?: LeaseId): Promise<Session> {
+    // Only the first registration has a caller that can handle a full store.
+    const write = <T>(step: () => Promise<T>): Promise<T> =>
+      before === undefined ? step() : context.retryWhileFull(`the ephemeral key ${quoted(this.#key)}`, step);
+    const open = (call: WaitOptions) => Session.open(this.#client, { ttl: this.#ttl, ...call });
     for (;;) {
-      const session = await context.retry((call) => Session.open(this.#client, { ttl: this.#ttl, ...call }));
+      const session = await write(() => context.retry(open));
       this.#session = session;
       let revision: number;
       try {
         this.#closed.signal.throwIfAborted();
-        revision = await this.#put(session.lease, context, before);
+        revision = await write(() => this.#put(session.lease, context, before));
       } catch (error) {
         await awaitCleanup(session.client.host, session.close(), context.cancellation);
         if (StoreError.is(error, "LEASE_NOT_FOUND")) continue;
@@ -148,7 +152,8 @@ export class EphemeralKey implements AsyncDisposable {
       return (await context.retry((call) => client.put(key, value, { lease, ...call }))).revision;
     for (;;) {
       const [found] = (await context.retry((call) => client.get(key, call))).kvs;
-      if (found !== undefined && found.lease !== before && found.lease !== lease) {
+      const isForeign = found !== undefined && found.lease !== before && found.lease !== lease;
+      if (isForeign && (await this.#mayBeAlive(found.lease, context))) {
         throw new StoreError("SESSION_LOST", { message: "quorate: another process has registered the key" });
       }
       const isSame = compare.modRevision(key, "=", found?.modRevision ?? 0);
@@ -156,6 +161,22 @@ export class EphemeralKey implements AsyncDisposable {
       const { succeeded, revision } = await context.retry((call) => client.txn(call).if(isSame).then(put).commit());
       if (succeeded) return revision;
     }
+  }
+
+  /**
+   * A recovery can bring the key back on the lease of an earlier process. Nobody can renew such a lease, and only a
+   * keep-alive shows that. Any other lease is thereby renewed once.
+   */
+  async #mayBeAlive(lease: LeaseId, context: ClientCallContext): Promise<boolean> {
+    if (lease === NO_LEASE) return true;
+    try {
+      await context.retry((call) => this.#client.lease.keepAliveOnce(lease, call));
+    } catch (error) {
+      if (StoreError.is(error, "LEASE_NOT_FOUND")) return false;
+      // The lease may also have keys that this user cannot write.
+      if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
+    }
+    return true;
   }
 }
 
@@ -166,7 +187,8 @@ export class EphemeralKey implements AsyncDisposable {
  * `putEphemeral` opens its own session for the key. The session is lost if the process is paused or partitioned from the
  * cluster for longer than `ttl`. `putEphemeral` then opens a new session and puts the key again, unless another process has
  * registered the key in the meantime. It does the same if another client deletes the key. For these checks, which `set`
- * makes too, the user needs permission to read the key.
+ * makes too, the user needs permission to read the key. It does not yield to a key that a recovery has brought back on
+ * an old lease. If the store is full, it logs a warning, and retries with a backoff until `close()`.
  *
  * `signal` and `timeoutMs` apply to the first registration. Throws `INVALID_REQUEST`, `CANCELLED`, `DEADLINE_EXCEEDED`,
  * and the errors of a write.

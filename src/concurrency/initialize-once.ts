@@ -59,7 +59,7 @@ interface Marker {
  * If a process crashes midway, another one runs `fn` from the start. So `fn` must be idempotent, and its writes need
  * the condition `isOwner()`. If `fn` throws, this call throws the same error, and another process may try. Throws
  * `SESSION_LOST` with the outcome "unknown" if `fn` has run, but another process may have taken over before the key was
- * written.
+ * written, or if `timeoutMs` has passed and the write still gets no response when the session ends.
  *
  * `timeoutMs` and `signal` limit the wait for other processes. Once `fn` has returned, they do not prevent the write of
  * the key. So **returning means that the job is finished**: if `fn` stops early because its `signal` has aborted, it

@@ -10,7 +10,14 @@ import type { CallContext, ContextOptions } from "../lock-queue/retry.ts";
 import { queueValueOf } from "../lock-queue/sharing.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
 import type { Compare } from "../protocol/requests.ts";
-import { ClientCallContext, clientSchema, isRetryable, queueText, type WaitOptions } from "./call-context.ts";
+import {
+  ClientCallContext,
+  clientSchema,
+  isRetryable,
+  queueText,
+  timeoutOf,
+  type WaitOptions,
+} from "./call-context.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
 import { acquireOnOwnLease, type OwnLeaseHolder, type OwnLeaseRequest } from "./own-lease.ts";
 import { closing, type Session, ttlSchema } from "./session.ts";
@@ -39,14 +46,18 @@ const LEAD_OPTIONS: Schema<LeadershipOptions> = object({ ...LOCK_FIELDS, value: 
 export const TTL = 10;
 /** The backoff before `withLeadership` reruns a job that has failed. */
 const RERUN_BACKOFF_MS = 100;
+/** If a leader's function runs this long before a `NO_SPACE`, the store has had space in between. */
+const HAD_SPACE_MS = 60_000;
 
 function waitOf({ signal, timeoutMs }: LockOptions, kind: QueueKind, names: readonly Uint8Array[]): ContextOptions {
   return { signal, timeoutMs, what: () => `the wait for ${queueText(kind, names)}` };
 }
 
-/** The outcome "rejected" would tell the caller that its function has not run. */
+/** The outcome "rejected" would tell the caller that its function has not run. So would the code of a timed-out wait. */
 export function throwAfterJob(error: unknown): never {
-  throw forCaller(error, "unknown");
+  if (!StoreError.is(error, "DEADLINE_EXCEEDED")) throw forCaller(error, "unknown");
+  const message = `${error.message}. The function has run, and its session has ended`;
+  throw new StoreError("SESSION_LOST", { outcome: "unknown", message, cause: error });
 }
 
 /**
@@ -111,7 +122,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * @internal
    */
   get isLost(): boolean {
-    return !this.#holder.isHeld && this.#isLost;
+    return !this.#holder.isHeld && (this.#isLost || this.#holder.isDeleted);
   }
 
   /**
@@ -155,7 +166,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
       this.isReleased ||= hadKey;
       return hadKey;
     } catch (error) {
-      this.isReleased ||= wasHeld;
+      this.isReleased ||= wasHeld && !this.isLost;
       throw error;
     }
   }
@@ -229,7 +240,8 @@ export async function acquireHolder(
   check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
   const names = namesOf(name);
-  using context = new ClientCallContext(client, waitOf(options, "lock", names));
+  const timeoutMs = timeoutOf(client, options, waits);
+  using context = new ClientCallContext(client, waitOf({ signal: options.signal, timeoutMs }, "lock", names));
   const value = unshared(queueValueOf(client.host.holder, permits));
   const request = { kind: "lock", names, value, ttl: options.ttl ?? TTL, permits, waits } as const;
   try {
@@ -273,6 +285,9 @@ export async function acquireLock<N extends LockNames>(
  * Like `acquireLock`, but returns `undefined` instead of waiting if the lock is busy. With several names, it acquires
  * all of them or none.
  *
+ * `timeoutMs` defaults to that of the client. So if the cluster is unreachable, this throws `DEADLINE_EXCEEDED` after
+ * 5 seconds.
+ *
  * @example
  * await using lock = await tryAcquireLock(client, "locks/nightly");
  * if (lock !== undefined) await runNightlyJob(lock.signal);
@@ -290,12 +305,12 @@ export async function tryAcquireLock<N extends LockNames>(
  * Runs `fn` while this process holds a distributed lock, and returns the result of `fn`. If `fn` throws, this call
  * throws the same error. In both cases the lock is released.
  *
- * Throws the errors of `acquireLock` before `fn` runs. Errors after `fn` has run have the outcome "unknown":
- * `SESSION_LOST` if the lock was lost before `fn` finished, and the errors of `LockHandle.release`. Once `signal` has
- * aborted, the call waits only 200 ms for the release, which then goes on in the background.
+ * Throws the errors of `acquireLock` before `fn` runs. Throws `SESSION_LOST` with the outcome "unknown" if `fn` has
+ * returned, but the lock is known to be lost. If only the release gets no response, the call returns the result after 5
+ * seconds, or after 200 ms once `signal` has aborted. The release then goes on in the background.
  *
- * `close()` of the client or its node aborts the lock's `signal`, and waits up to 10 seconds for `fn`. It never releases
- * the lock while `fn` runs.
+ * `close()` of the client or its node aborts the lock's `signal`, and waits for `fn`: up to 10 seconds, or 5 with the
+ * autopilot. It never releases the lock while `fn` runs.
  *
  * @example
  * await withLock(client, "locks/nightly", async ({ isOwner, signal }) => {
@@ -322,7 +337,12 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
   if (!lock.startJob()) throw closing();
   const result = await fn(lock);
   // `fn` may have released the lock itself.
-  if (lock.isReleased || (await lock.releaseInTime().catch(throwAfterJob))) return result;
+  if (lock.isReleased) return result;
+  // A caller that gets an error may do the work again. So a failed release counts only if it shows a loss.
+  const wasHeld = await lock
+    .releaseInTime()
+    .catch((error) => lock.isReleased && !StoreError.is(error, "CLUSTER_MISMATCH"));
+  if (wasHeld) return result;
   throw new StoreError("SESSION_LOST", {
     outcome: "unknown",
     message: "quorate: the lock was lost before the callback returned: another process may have taken over",
@@ -335,8 +355,11 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
  *
  * If the leadership is lost, its `signal` aborts. Once `fn` has finished after such a loss, this process campaigns
  * again, and `fn` runs again. The same happens if a call to the cluster fails in `fn` because no quorum responded in
- * time. Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the errors of
- * `acquireLock`. Their outcome is "unknown" if `fn` has run before.
+ * time. If the campaign or `fn` fails with `NO_SPACE`, this logs a warning, and campaigns again with a backoff.
+ * `timeoutMs` limits each wait, for the leadership or for space.
+ *
+ * Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the other errors of
+ * `acquireLock`. If `fn` has run before, their outcome is "unknown", and a timeout has the code `SESSION_LOST`.
  *
  * `close()` waits for `fn`, as with `withLock`. If `fn` then throws, this call throws `CANCELLED`, with that error as its `cause`.
  *
@@ -354,33 +377,61 @@ export async function withLeadership<T>(
   check(clientSchema, client, "client");
   check(func(), fn, "the leadership callback");
   check(LEAD_OPTIONS, options);
-  const { signal } = options;
   const [own, value] = [
     unshared(bytesOf(name, "name of an election")),
     unshared(bytesOf(options.value ?? client.host.holder, "value")),
   ];
-  const campaign = async (): Promise<LockHandle> => {
-    using context = new ClientCallContext(client, waitOf(options, "election", [own]));
-    return await acquireWithin(client, context, { kind: "election", names: [own], value }, options);
+  const request = { kind: "election", names: [own], value } as const;
+  const who = `a candidate in ${queueText("election", [own])}`;
+  let last: Run<T> | undefined;
+  const campaign = async (context: ClientCallContext): Promise<LockHandle> => {
+    if (last?.kind === "noSpace") await context.waitForSpace(who, last.error);
+    return await context.retryWhileFull(who, () => acquireWithin(client, context, request, options));
   };
-  using outages = new ClientCallContext(client, { signal });
-  for (let hasRun = false; ; hasRun = true) {
-    await using leadership = await (hasRun ? campaign().catch(throwAfterJob) : campaign());
-    if (!leadership.startJob()) throw forCaller(closing(), hasRun ? "unknown" : "rejected");
-    try {
-      const result = await fn(leadership);
-      // If no member responds, the leadership expires with its lease.
-      const hadKey = await awaitCleanup(client.host, leadership.release(), signal);
-      // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
-      if ((leadership.isReleased || hadKey === undefined) && !leadership.isLost) return result;
-    } catch (error) {
-      if (signal?.aborted === true) throw error;
-      if (client.host.sessions.isClosing && !leadership.isReleased) throw interrupted(error);
-      const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
-      const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
-      if (!mayRunAgain) throw error;
-      // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
-      await outages.pause(RERUN_BACKOFF_MS);
-    }
+  while (last?.kind !== "finished") {
+    // Each wait has its own timeout and backoff. Runs that soon find the store full again are part of one wait.
+    using context = new ClientCallContext(client, waitOf(options, "election", [own]));
+    const waitsForSpace = last?.kind === "noSpace";
+    do {
+      const hasRun = last !== undefined;
+      await using leadership: LockHandle = await campaign(context).catch(hasRun ? throwAfterJob : throwForCaller);
+      if (!leadership.startJob()) throw forCaller(closing(), hasRun ? "unknown" : "rejected");
+      last = await runAsLeader(leadership, fn, options.signal);
+    } while (waitsForSpace && last.kind === "noSpace" && last.durationMs < HAD_SPACE_MS);
   }
+  return last.result;
+}
+
+/** How a run of a leader's function has ended. Unless it has finished, the function runs again. */
+type Run<T> =
+  | { readonly kind: "finished"; readonly result: T }
+  | { readonly kind: "interrupted" }
+  | { readonly kind: "noSpace"; readonly error: StoreError; readonly durationMs: number };
+
+async function runAsLeader<T>(
+  leadership: LockHandle,
+  fn: (leadership: LockHandle) => Promise<T> | T,
+  signal: AbortSignal | undefined,
+): Promise<Run<T>> {
+  const { client } = leadership.session;
+  const { clock, sessions } = client.host;
+  const startedAt = clock.now();
+  try {
+    const result = await fn(leadership);
+    // If no member responds, the leadership expires with its lease.
+    const hadKey = await awaitCleanup(client.host, leadership.release(), signal);
+    // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
+    if ((leadership.isReleased || hadKey === undefined) && !leadership.isLost) return { kind: "finished", result };
+  } catch (error) {
+    if (signal?.aborted === true) throw error;
+    if (sessions.isClosing && !leadership.isReleased) throw interrupted(error);
+    if (StoreError.is(error, "NO_SPACE")) return { kind: "noSpace", error, durationMs: clock.now() - startedAt };
+    const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
+    const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
+    if (!mayRunAgain) throw error;
+    // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
+    using context = new ClientCallContext(client, { signal });
+    await context.pause(RERUN_BACKOFF_MS);
+  }
+  return { kind: "interrupted" };
 }

@@ -94,7 +94,7 @@ export class Mutex extends Printable {
 
   /**
    * Acquires the lock only if it is free. Returns whether this session now holds the lock. Throws the same errors as
-   * `lock`.
+   * `lock`. `timeoutMs` defaults to that of the client.
    */
   async tryLock(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);

@@ -38,7 +38,10 @@ export async function acquireSemaphore<N extends LockNames>(
   return (await acquire(client, name, permits, true, options))!;
 }
 
-/** Like `acquireSemaphore`, but returns `undefined` if no permit is free, or if another caller already waits. */
+/**
+ * Like `acquireSemaphore`, but returns `undefined` if no permit is free, or if another caller already waits. It times
+ * out like `tryAcquireLock`.
+ */
 export async function tryAcquireSemaphore<N extends LockNames>(
   client: ClientView,
   name: N,
@@ -89,7 +92,10 @@ export async function acquireReadLock<N extends LockNames>(
   return (await acquire(client, name, READERS, true, options))!;
 }
 
-/** Like `acquireReadLock`, but returns `undefined` if a writer holds the lock, or waits for it. */
+/**
+ * Like `acquireReadLock`, but returns `undefined` if a writer holds the lock, or waits for it. It times out like
+ * `tryAcquireLock`.
+ */
 export async function tryAcquireReadLock<N extends LockNames>(
   client: ClientView,
   name: N,

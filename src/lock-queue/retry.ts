@@ -138,11 +138,14 @@ export class CallContext implements Disposable {
 
   /** Backs off before the retry of a step that failed with `error`. Throws the error if it is not retryable. */
   async backoffAfter(error: unknown, attempts: number = 1): Promise<void> {
-    const { isRetryable, backoffMs } = this.#policy;
     this.throwIfEnded();
-    if (!isRetryable(error)) throw error;
+    if (!this.#policy.isRetryable(error)) throw error;
+    await this.backoff(error, attempts);
+  }
+
+  protected async backoff(error: unknown, attempts: number): Promise<void> {
     this.#failure = error;
-    await this.pause(backoffMs(attempts));
+    await this.pause(this.#policy.backoffMs(attempts));
     this.throwIfEnded();
   }
 

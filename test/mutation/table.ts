@@ -62,6 +62,14 @@ const standby = (id: string, what: string, edit: Edit, name: string, folder = "r
   probe: { kind: "rule", file: `test/${folder}/standbys.test.ts`, name },
 });
 
+/** Breaks a rule of locks, elections or ephemeral keys. `file` names a unit test of these. */
+const concurrency = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
+  id: `app-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/unit/concurrency/${file}.test.ts`, name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -1778,6 +1786,54 @@ export const MUTANTS: readonly Mutant[] = [
     find: "lost: () => void session[Symbol.asyncDispose]()",
     replace: "lost: () => {}",
   }),
+  {
+    id: "app-present-old-lease",
+    what: "a live process leaves its key to a lease that nobody can renew",
+    edits: [{ in: "EphemeralKey.#mayBeAlive", find: "return false;", replace: "return true;" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/after-recovery.test.ts", name: "registering again" },
+  },
+  concurrency(
+    "present-no-lease",
+    "a later registration overwrites a key without a lease",
+    { in: "EphemeralKey.#mayBeAlive", find: "lease === NO_LEASE", replace: "false" },
+    "ephemeral-key",
+    "without a lease",
+  ),
+  concurrency(
+    "present-denied",
+    "a later registration takes a lease that it may not renew for a dead one",
+    { in: "EphemeralKey.#mayBeAlive", find: 'StoreError.is(error, "LEASE_NOT_FOUND")', replace: "true" },
+    "ephemeral-key",
+    "may not renew",
+  ),
+  concurrency(
+    "finished-work-fails",
+    "finished work is reported as an error if the release gets no response",
+    { in: "runHolding", find: '!StoreError.is(error, "CLUSTER_MISMATCH")', replace: "false" },
+    "timeouts",
+    "withLock returns the result of finished work",
+  ),
+  concurrency(
+    "lost-work-succeeds",
+    "a release without a response hides that the session was lost",
+    { in: "SharedLockHandle.release", find: "wasHeld && !this.isLost", replace: "true" },
+    "timeouts",
+    "withLock reports a lost session",
+  ),
+  concurrency(
+    "found-loss-forgotten",
+    "a revoke without a response hides that the key was deleted",
+    { in: "OwnLeaseHolder.#revoke", find: "!hadKeys", replace: "false" },
+    "timeouts",
+    "a loss that the release has found",
+  ),
+  concurrency(
+    "timeout-after-job",
+    "a timeout after the function has run looks like that of a wait",
+    { in: "throwAfterJob", find: '!StoreError.is(error, "DEADLINE_EXCEEDED")', replace: "true" },
+    "timeouts",
+    "initializeOnce reports a lost session",
+  ),
   property("iterators", "app-yield-list", "a loop over list() never yields", {
     in: "iterate",
     find: "slice.isOver()",
@@ -2730,6 +2786,12 @@ export const MUTANTS: readonly Mutant[] = [
     "job-holds-seal",
     "a function that never ends prevents the seal",
     { in: "nextExit", find: "Math.min(deadline, now + jobWaitMsOf(config) + JOB_WAIT_MS_MIN)", replace: "Infinity" },
+    "does not prevent the seal",
+  ),
+  job(
+    "job-takes-grace-period",
+    "a function that never ends delays the seal until Docker kills the process",
+    { in: "jobWaitMsOf", find: "closeTimeoutMs / 4", replace: "closeTimeoutMs / 2" },
     "does not prevent the seal",
   ),
   job(

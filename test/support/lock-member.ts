@@ -3,6 +3,7 @@
  */
 import { onTestFinished, vi } from "vitest";
 import type { StoreError } from "../../src/base/errors.ts";
+import { memberId } from "../../src/base/ids.ts";
 import type { Client } from "../../src/client/client.ts";
 import type { Node } from "../../src/embed/node.ts";
 import type { Request } from "../../src/protocol/requests.ts";
@@ -43,6 +44,12 @@ export class Stage extends ScriptedCluster {
     const client = await this.cluster.client(name);
     onTestFinished(() => client.close());
     return { client, host: this.world.host(name) };
+  }
+
+  /** Raises the alarm of a full store. It is that of no member, so it stays until the returned function is called. */
+  async fill(client: Client): Promise<() => Promise<unknown>> {
+    await this.settle(client.alarms.activate({ member: memberId(1n), alarm: "nospace" }));
+    return () => this.settle(client.alarms.disarm());
   }
 
   failure(promise: Promise<unknown>): Promise<StoreError> {

@@ -486,6 +486,13 @@ describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
       expect(await read()).toBe(first);
     });
 
+    it("an ephemeral key is left to a live rival", async () => {
+      await using old = await putEphemeral(client, `${at}rival`, "old");
+      await using _ = await putEphemeral(client, `${at}rival`, "new");
+      expect(await failure(old.set("older"))).toMatchObject({ code: "SESSION_LOST" });
+      expect(await client.getText(`${at}rival`)).toBe("new");
+    });
+
     it("a semaphore admits N holders, and rejects another N", async () => {
       const name = `${at}semaphore`;
       await using _first = await acquireSemaphore(client, name, 2);

@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { concatBytes, decodeUtf8, EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type LeaseId, revision } from "../../../src/base/ids.ts";
 import { Election } from "../../../src/concurrency/election.ts";
+import { type EphemeralKey, putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { acquireLock, tryAcquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
@@ -116,6 +117,18 @@ describe("a lease from before a recovery", () => {
     });
   });
 
+  test.each(["ws:", "http:"])("does not keep a live process from registering again, over %s", async (scheme) => {
+    const rig = await running(6);
+    const { world } = rig;
+    const client = await world.settle(simulatedClient(world, "remote", [URL.replace("http:", scheme)]));
+    await world.settle(client.put("services/7", "earlier process", { lease: await grant(rig) }));
+    let registration: EphemeralKey | undefined;
+    await goBack(rig, async () => (registration = await putEphemeral(client, "services/7", "live process")));
+    await world.runFor(10_000);
+    expect(await world.settle(client.getText("services/7"))).toBe("live process");
+    expect(registration!.signal.aborted).toBe(false);
+  });
+
   test("frees its id for a new lease when it is revoked", async () => {
     const rig = await running(3);
     const { lease } = rig.replicas.get("a").client;
@@ -151,7 +164,7 @@ describe("during the lock delay", () => {
     const calls: Record<string, () => Promise<unknown>> = {
       withLock: () => withLock(client, "a", () => {}),
       "several names": () => withLock(client, ["b", "c"], () => {}),
-      tryAcquireLock: async () => expect(await tryAcquireLock(client, "d")).toBeDefined(),
+      tryAcquireLock: async () => expect(await tryAcquireLock(client, "d", { timeoutMs: 2 * DELAY_MS })).toBeDefined(),
       withLeadership: () => withLeadership(client, "e", () => {}),
       withSemaphore: () => withSemaphore(client, "f", 2, () => {}),
       withReadLock: () => withReadLock(client, "g", () => {}),

@@ -1,4 +1,5 @@
 import { expect, test, vi } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
@@ -179,4 +180,58 @@ test("a new value is registered, also if somebody has deleted the key", async ()
   await client.delete("services/7");
   await here.set("a:2");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:2");
+});
+
+test("a key that somebody has put without a lease is not overwritten", async () => {
+  const { client } = await member();
+  await using here = await putEphemeral(client, "services/7", "old");
+  await client.put("services/7", "manual");
+  expect(await failure(here.set("older"))).toMatchObject({ code: "SESSION_LOST" });
+  expect(await client.getText("services/7")).toBe("manual");
+});
+
+test("the key is left to a rival whose lease this user may not renew", async () => {
+  const { node, client } = await member();
+  for (const name of ["root", "web"]) {
+    await client.request({ kind: "userAdd", name, password: "", options: { noPassword: true } });
+    await client.request({ kind: "roleAdd", name });
+    await client.request({ kind: "userGrantRole", name, role: name });
+  }
+  const permission = { type: "readwrite", key: encodeUtf8("services/7") } as const;
+  await client.request({ kind: "roleGrantPermission", name: "web", permission });
+  await client.request({ kind: "authEnable" });
+  await using here = await putEphemeral(node.client({ user: "web" }), "services/7", "old");
+  const { id: lease } = await client.lease.grant(60);
+  for (const key of ["private", "services/7"]) await client.put(key, "new", { lease });
+  expect(await failure(here.set("older"))).toMatchObject({ code: "SESSION_LOST" });
+  expect(await client.getText("services/7")).toBe("new");
+});
+
+test.each(["grant", "put"])("a full store at the %s delays a later registration, until close()", async (step) => {
+  const stage = await Stage.open(462);
+  const { client } = await stage.client();
+  const warn = vi.spyOn(client.host, "warn").mockImplementation(() => {});
+  const register = (key: string) => stage.settle(putEphemeral(client, key, "a:1"));
+  const [kept, closed] = [await register("services/7"), await register("services/8")];
+  const deleteKeys = () => stage.settle(client.delete("services/", { prefix: true }));
+  const isFull = deferred<void>();
+  if (step === "put") {
+    // The new leases are granted before the store fills.
+    const get = client.get.bind(client);
+    vi.spyOn(client, "get").mockImplementation((...call) => isFull.promise.then(() => get(...call)));
+    await deleteKeys();
+    await stage.world.runFor(1_000);
+  }
+  const free = await stage.fill(client);
+  isFull.resolve();
+  await deleteKeys();
+  await stage.world.runFor(30_000);
+  expect(await stage.failure(putEphemeral(client, "services/9", ""))).toMatchObject({ code: "NO_SPACE" });
+  await stage.settle(closed.close());
+  await free();
+  await stage.world.runFor(1_100);
+  const { kvs } = await stage.settle(client.get("services/", { prefix: true }));
+  expect([kvs.map((kv) => kv.keyText()), kept.signal.aborted]).toEqual([["services/7"], false]);
+  expect((await stage.settle(client.lease.list())).leases).toHaveLength(1);
+  expect(warn.mock.calls).toEqual([1, 2].map(() => [expect.stringContaining("waits until the store has space")]));
 });

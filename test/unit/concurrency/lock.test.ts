@@ -3,6 +3,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { op } from "../../../src/client/txn.ts";
 import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 
 describe("withLock", () => {
@@ -345,5 +346,69 @@ describe("withLeadership", () => {
     await expect(withLeadership(client, "scheduler", () => Promise.reject(oops))).rejects.toBe(oops);
     expect(await withLeadership(client, "scheduler", () => "done")).toBe("done");
     expect((await client.lease.list()).leases).toEqual([]);
+  });
+});
+
+describe("withLeadership in a full store", () => {
+  async function open() {
+    const stage = await Stage.open(480);
+    const { client } = await stage.client();
+    return { stage, client, warn: vi.spyOn(client.host, "warn").mockImplementation(() => {}) };
+  }
+
+  test("warns once, and campaigns with a backoff until there is space", async () => {
+    const { stage, client, warn } = await open();
+    const free = await stage.fill(client);
+    const send = vi.spyOn(client, "send");
+    const leading = withLeadership(client, "job", () => "done");
+    await stage.world.runFor(30_000);
+    expect(send.mock.calls.length).toBeLessThan(70);
+    await free();
+    expect(await stage.world.settle(leading, 1_100)).toBe("done");
+    expect(warn.mock.calls).toEqual([[expect.stringContaining('election "job" waits until the store has space')]]);
+  });
+
+  test("reruns a function that has found the store full, with a new timeout each time that it fills", async () => {
+    const { stage, client, warn } = await open();
+    let runs = 0;
+    let isDone = false;
+    const work = async () => {
+      for (runs += 1; !isDone; await sleep(client.host.clock, 1_000)) await client.put("work", "");
+    };
+    const leading = withLeadership(client, "job", work, { timeoutMs: 10_000 });
+    for (const _ of [1, 2]) {
+      await stage.world.runFor(65_000);
+      const free = await stage.fill(client);
+      await stage.world.runFor(5_000);
+      await free();
+    }
+    await stage.world.runFor(2_000);
+    isDone = true;
+    await stage.settle(leading);
+    expect([runs, warn.mock.calls.length]).toEqual([3, 2]);
+  });
+
+  test("stops waiting at its timeout, and at its signal", async () => {
+    const { stage, client } = await open();
+    await stage.fill(client);
+    const stop = new AbortController();
+    const cancelled = failure(withLeadership(client, "job", () => {}, { signal: stop.signal }));
+    const late = failure(withLeadership(client, "job", () => {}, { timeoutMs: 3_000 }));
+    expect(await stage.world.settle(late, 3_201)).toMatchObject({
+      code: "DEADLINE_EXCEEDED",
+      outcome: "rejected",
+      cause: { code: "NO_SPACE" },
+    });
+    stop.abort();
+    expect(await stage.world.settle(cancelled, 201)).toMatchObject({ code: "CANCELLED" });
+  });
+
+  test("times out if only the function keeps failing", async () => {
+    const { stage, client, warn } = await open();
+    const work = vi.fn(() => Promise.reject(new StoreError("NO_SPACE")));
+    const late = failure(withLeadership(client, "job", work, { timeoutMs: 5_000 }));
+    expect(await stage.world.settle(late, 5_500)).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
+    expect(work.mock.calls.length).toBeLessThan(15);
+    expect(warn).toHaveBeenCalledOnce();
   });
 });

@@ -157,7 +157,7 @@ describe("initializeOnce records a finished job", () => {
       for (const name of cluster.names) cluster.kill(name, "process");
     };
     const call = initializeOnce(client, "setup", job, { ttl: 5, timeoutMs: 1_000, expireAfter: 60 });
-    expect(await stage.failure(call)).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
+    expect(await stage.failure(call)).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
     for (const name of cluster.names) cluster.start(name);
     expect(await stage.settle(initializeOnce(client, "setup", () => expect.fail("it runs again")))).toBe(false);
   });
@@ -190,7 +190,7 @@ describe('after its function has run, no error says "rejected"', () => {
       return untilAborted(held);
     };
     const leading = withLeadership(client, "e", job, { ttl: 3, timeoutMs: 1_000 });
-    expect(await stage.failure(leading)).toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
+    expect(await stage.failure(leading)).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
   });
 
   test.each([withLock, initializeOnce])("%o", async (call) => {

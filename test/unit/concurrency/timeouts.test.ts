@@ -12,12 +12,15 @@ import {
   Session,
   stm,
   tryAcquireLock,
+  tryAcquireReadLock,
+  tryAcquireSemaphore,
   type WaitOptions,
   withLeadership,
   withLock,
   withReadLock,
   withSemaphore,
 } from "../../../src/index.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { Stage } from "../../support/lock-member.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
@@ -106,6 +109,73 @@ describe.each(["ws:", "http:"])("over %s", (scheme) => {
     setOutage(false);
     await stage.world.runFor(8_000);
     expect((await stage.settle(client.get("jobs/", { prefix: true }))).count).toBe(0);
+  });
+
+  test("a try has the client's timeout by default, and a wait has none", async () => {
+    const { stage, client, setOutage } = await open();
+    const session = await stage.settle(Session.open(client, { ttl: 600 }));
+    setOutage(true);
+    const ended = (call: Promise<unknown>) => call.catch(({ code }) => code);
+    const tries = [
+      tryAcquireLock(client, "a"),
+      tryAcquireSemaphore(client, "b", 2),
+      tryAcquireReadLock(client, "c"),
+      new Mutex(session, "d").tryLock(),
+    ].map(ended);
+    const patient = Promise.all([tryAcquireLock(client, "e", { timeoutMs: 60_000 }), acquireLock(client, "f")]);
+    const codes = await stage.world.settle(Promise.all(tries), client.host.timeoutMs + 201);
+    expect(codes).toEqual(tries.map(() => "DEADLINE_EXCEEDED"));
+    await stage.world.runFor(2_000);
+    setOutage(false);
+    expect(await stage.settle(patient)).not.toContain(undefined);
+  });
+
+  describe("in an outage that starts while the function runs", () => {
+    const HOLDERS: [string, typeof withLeadership][] = [
+      ["withLock", withLock],
+      ["withSemaphore", (client, name, fn, options) => withSemaphore(client, name, 2, fn as () => never, options)],
+      ["withReadLock", (client, name, fn, options) => withReadLock(client, name, fn as () => never, options)],
+      ["withLeadership", withLeadership],
+    ];
+
+    async function run(call: typeof withLeadership, ms: number) {
+      const { stage, client, setOutage } = await open();
+      const work = async (): Promise<string> => {
+        setOutage(true);
+        await sleep(client.host.clock, ms);
+        return "receipt";
+      };
+      vi.spyOn(client.host, "warn").mockImplementation(nothing);
+      return await stage.settle(call(client, "jobs", work, { ttl: 3, timeoutMs: 2_000 }).catch((error) => error));
+    }
+
+    test.each(HOLDERS)("%s returns the result of finished work", async (_, call) => {
+      expect(await run(call, 100)).toBe("receipt");
+    });
+
+    test.each(HOLDERS)("%s reports a lost session, and no timeout", async (_, call) => {
+      expect(await run(call, 4_000)).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
+    });
+
+    test("initializeOnce reports a lost session, and no timeout", async () => {
+      expect(await run(initializeOnce as typeof withLeadership, 100)).toMatchObject({
+        code: "SESSION_LOST",
+        outcome: "unknown",
+        cause: { code: "DEADLINE_EXCEEDED" },
+      });
+    });
+  });
+
+  test("a loss that the release has found is reported, even if its revoke gets no response", async () => {
+    const { stage, client, setOutage } = await open();
+    // Only on etcd's API does a release read the keys first.
+    const send = client.send.bind(client);
+    vi.spyOn(client, "send").mockImplementation((request, options) => {
+      if (request.kind === "leaseRevoke" && client.host.isFallingBack()) setOutage(true);
+      return send(request, options);
+    });
+    const work = () => client.delete("jobs/", { prefix: true });
+    expect(await stage.failure(withLock(client, "jobs", work))).toMatchObject({ code: "SESSION_LOST" });
   });
 
   test("a client that closes after a timeout first finishes the cleanup", async () => {
