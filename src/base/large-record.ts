@@ -40,8 +40,7 @@ const MAX_WASTE_FACTOR = 4;
  * Copies the large values if they would pin much more memory than their own size. For example, if a hundred callers try
  * to change the same key at once, their values share one log entry, but only one of them becomes a record.
  */
-export function releaseEntries(records: readonly RevisionRecord[]): void {
-  const large = records.filter((record) => record instanceof LargeRecord);
+export function releaseEntries(large: readonly LargeRecord[]): void {
   let used = 0;
   let kept = 0;
   for (const { length } of large) used += length;

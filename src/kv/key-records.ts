@@ -71,6 +71,8 @@ export class KeyRecords {
   readonly #freeSlabs: number[] = [];
   /** New entries go to this slab. */
   #open: number = this.#newSlab(new Uint32Array(SLAB), 0);
+  /** The memory of the last freed slab. Reusing it is quicker than the garbage collector when many entries move. */
+  #spare: Uint32Array | undefined;
   /** The number of words in all live entries. */
   #live = 0;
 
@@ -293,7 +295,10 @@ export class KeyRecords {
   #allocate(size: number): number {
     if (size > LARGE) return this.#newSlab(new Uint32Array(size), size) * SLAB;
     const full = this.#open;
-    if (this.#slabs[full]!.used + size > SLAB) this.#open = this.#newSlab(new Uint32Array(SLAB), 0);
+    if (this.#slabs[full]!.used + size > SLAB) {
+      this.#open = this.#newSlab(this.#spare ?? new Uint32Array(SLAB), 0);
+      this.#spare = undefined;
+    }
     const slab = this.#slabs[this.#open]!;
     const address = this.#open * SLAB + slab.used;
     slab.used += size;
@@ -343,6 +348,7 @@ export class KeyRecords {
     }
     this.#slabs[number] = undefined;
     this.#freeSlabs.push(number);
+    if (words.length === SLAB) this.#spare = words;
   }
 }
 

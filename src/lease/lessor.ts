@@ -176,7 +176,7 @@ export class Lessor {
   }
 
   /** The leases that have lost their last key since the last call. They may have got another one since. */
-  takeEmptied(): readonly EmptiedLease[] | undefined {
+  takeEmptied(): EmptiedLease[] | undefined {
     const emptied = this.#emptied;
     this.#emptied = undefined;
     return emptied;

@@ -85,8 +85,10 @@ export function revokeIfDedicated({ store, lessor, counts }: LeaseContext, { lea
 }
 
 export function* revokeDedicated(context: LeaseContext, budget: Budget): Slices<void> {
-  for (const emptied of context.lessor.takeEmptied() ?? []) {
-    revokeIfDedicated(context, emptied);
+  // The list shrinks as it goes, because it would keep each revoked lease in memory.
+  const pending = context.lessor.takeEmptied()?.reverse() ?? [];
+  while (pending.length > 0) {
+    revokeIfDedicated(context, pending.pop()!);
     if (--budget.left <= 0) yield;
   }
 }

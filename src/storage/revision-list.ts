@@ -1,19 +1,32 @@
 /**
- * A list of revisions and their records, in ascending order. A revision is written only once, so three arrays can hold
+ * A list of revisions and their records, in ascending order. A revision is written only once, so a few arrays can hold
  * the list. They are cheaper than a `Map`, because most records are never looked up here.
  */
 import { fail } from "../base/assert.ts";
 import { get32, put32, toByteString, writeCounter } from "../base/bytes.ts";
-import type { RevisionRecord } from "../base/large-record.ts";
+import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
+
+/**
+ * From this sub revision on, the list keeps a record's buffer and its place there, not the `Uint8Array`. That object takes
+ * more memory than a tombstone, and one write may delete all keys.
+ */
+const LARGE_WRITE = 1_024;
 
 export class RevisionList {
   readonly #mains: number[] = [];
   readonly #subs: number[] = [];
-  readonly records: RevisionRecord[] = [];
+  readonly #records: (RevisionRecord | ArrayBufferLike)[] = [];
+  /** Where a record is in its buffer. The length is 0 if `#records` has the record itself. */
+  readonly #offsets: number[] = [];
+  readonly #lengths: number[] = [];
 
   get length(): number {
-    return this.records.length;
+    return this.#records.length;
+  }
+
+  get largeRecords(): LargeRecord[] {
+    return this.#records.filter((record) => record instanceof LargeRecord);
   }
 
   /** Adds a revision, which must be higher than all others. */
@@ -24,12 +37,15 @@ export class RevisionList {
     }
     this.#mains.push(main);
     this.#subs.push(sub);
-    this.records.push(record);
+    const isPlace = sub >= LARGE_WRITE && record instanceof Uint8Array && record.length > 0;
+    this.#records.push(isPlace ? record.buffer : record);
+    this.#offsets.push(isPlace ? record.byteOffset : 0);
+    this.#lengths.push(isPlace ? record.length : 0);
   }
 
   /** Adds all revisions of `block`, which must be higher than those in this list. */
   append(block: RevisionList): void {
-    for (let i = 0; i < block.length; i++) this.push(block.#mains[i]!, block.#subs[i]!, block.records[i]!);
+    for (let i = 0; i < block.length; i++) this.push(block.#mains[i]!, block.#subs[i]!, block.recordAt(i));
   }
 
   /** The position of a revision in this list. -1 if it is not in the list. */
@@ -48,6 +64,18 @@ export class RevisionList {
       else high = middle;
     }
     return mains[low] === main && this.#subs[low] === sub ? low : -1;
+  }
+
+  recordAt(position: number): RevisionRecord {
+    const record = this.#records[position];
+    const length = this.#lengths[position]!;
+    if (length === 0) return record as RevisionRecord;
+    return new Uint8Array(record as ArrayBufferLike, this.#offsets[position], length);
+  }
+
+  replace(position: number, record: RevisionRecord): void {
+    this.#records[position] = record;
+    this.#lengths[position] = 0;
   }
 
   mainAt(position: number): number {

@@ -378,8 +378,8 @@ export class StateBackend {
     const slot = revisions.find(main, sub);
     this.rewrites += 1;
     if (slot >= 0) {
-      if (revisions.records[slot] !== ABSENT) this.#newBytes -= size;
-      revisions.records[slot] = ABSENT;
+      if (revisions.recordAt(slot) !== ABSENT) this.#newBytes -= size;
+      revisions.replace(slot, ABSENT);
       return;
     }
     this.#requireInventory(main, sub);
@@ -637,7 +637,7 @@ export class StateBackend {
     this.#flushingBufferBytes = 0;
     this.#flushing = undefined;
     // The log may be compacted from now on, but the cache and the history keep these records.
-    releaseEntries(revisions.records);
+    releaseEntries(revisions.largeRecords);
     // Update the cache only now: LevelDB must have the new records before the cache may evict them.
     // The caller of `replace` knows its records, so only those that are cached already need an update.
     const cached = new Map<string, Uint8Array>();
@@ -655,7 +655,7 @@ export class StateBackend {
 
 function bufferedRevision({ revisions }: BufferedWrites, main: number, sub: number): RevisionRecord | undefined {
   const slot = revisions.find(main, sub);
-  return slot < 0 ? undefined : revisions.records[slot];
+  return slot < 0 ? undefined : revisions.recordAt(slot);
 }
 
 /** The size of a record with its key. 0 for a delete. */

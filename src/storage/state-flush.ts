@@ -109,7 +109,7 @@ export class Flush {
 
   async #addRevisions(revisions: RevisionList): Promise<void> {
     for (let slot = 0; slot < revisions.length; slot++) {
-      const record = revisions.records[slot]!;
+      const record = revisions.recordAt(slot);
       if (record === ABSENT) continue;
       const main = revisions.mainAt(slot);
       const sub = revisions.subAt(slot);

@@ -55,7 +55,7 @@ export class ValueCache {
       let value = revisions.size > 0 ? revisions.get((name ??= revisionName(main, sub))) : undefined;
       if (value === undefined && block !== undefined) {
         const place = block.find(main, sub);
-        if (place >= 0) value = block.records[place];
+        if (place >= 0) value = block.recordAt(place);
       }
       if (value === undefined) continue;
       if (2 * i < newest) this.#setRevision(main, sub, ownCopy(value));
@@ -90,7 +90,7 @@ export class ValueCache {
   /** Adds the records of a flush, which replace older ones. May keep `block` itself, and append to it later. */
   addFlushed(values: ReadonlyMap<string, Uint8Array>, block: RevisionList): void {
     let bytes = 0;
-    for (const record of block.records) bytes += weightOf(record);
+    for (let place = 0; place < block.length; place++) bytes += weightOf(block.recordAt(place));
     this.#budget.written(bytes);
     if (block.length > 0) {
       let segment = this.#activeSegment();

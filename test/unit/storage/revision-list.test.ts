@@ -1,12 +1,28 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type RecordName, RevisionList, revisionKey, revisionName } from "../../../src/storage/revision-list.ts";
+import { ABSENT } from "../../../src/storage/value-cache.ts";
+import { retainedBy } from "../../support/memory.ts";
 import { testSeed } from "../../support/seed.ts";
 import { revisionKey as expectedKey } from "../../support/storage.ts";
 
 const seed = testSeed();
 
 describe("RevisionList", () => {
+  test("needs no object for each record of a large write", () => {
+    const COUNT = 100_000;
+    const memory = Uint8Array.from({ length: COUNT + 1 }, (_, at) => at);
+    const { value: list, bytes } = retainedBy(() => {
+      const list = new RevisionList();
+      for (let sub = 0; sub < COUNT; sub++) list.push(2, sub, memory.subarray(sub, sub + 2));
+      return list;
+    });
+    expect(bytes / COUNT).toBeLessThan(70);
+    expect([0, 5_000].map((sub) => list.recordAt(sub))).toEqual([memory.slice(0, 2), memory.slice(5_000, 5_002)]);
+    list.replace(5_000, ABSENT);
+    expect(list.recordAt(5_000)).toBe(ABSENT);
+  });
+
   test(`finds exactly the revisions that were pushed or merged from another list (seed ${seed})`, () => {
     const step = fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 3 }));
     fc.assert(
@@ -27,7 +43,7 @@ describe("RevisionList", () => {
         for (let at = 2 ** 32 - 51; at <= main + 1; at++) {
           for (let sub = 0; sub < 4; sub++) {
             const place = run.find(at, sub);
-            expect(place < 0 ? undefined : run.records[place]).toBe(pushed.get(revisionName(at, sub)));
+            expect(place < 0 ? undefined : run.recordAt(place)).toBe(pushed.get(revisionName(at, sub)));
             if (place < 0) continue;
             expect([run.mainAt(place), run.subAt(place)]).toEqual([at, sub]);
           }
