@@ -1,5 +1,5 @@
 /** Opens a snapshot file, or the state that a backup target has for some moment, for `snapshot status` and `snapshot restore`. */
-import { Catalog, type Contents, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import { type Moment, whyNotFound } from "../backup/moment.ts";
 import { type Backup, nameOf, newestFirst, positionOf } from "../backup/names.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
@@ -27,22 +27,24 @@ export interface OpenSnapshot {
   readonly time: number | undefined;
   /** The moment is after the newest backup. */
   readonly mayLackWrites?: boolean;
+  /** The names of the corrupt objects that it has gone around. */
+  readonly corrupt: readonly string[];
   /** Not `Symbol.asyncDispose`, which a `vm` context of Node.js 20 lacks. */
   readonly close: () => Promise<void>;
 }
 
 /**
- * Takes a file or a URL, as `snapshotStatus` does. A chain of backups is replayed in a temporary directory. Throws the
- * errors of `snapshotStatus`.
+ * Takes a file or a URL, as `snapshotStatus` does. A chain of backups is replayed in a temporary directory. If an object is
+ * corrupt, it tries another chain to the same state. Throws the errors of `snapshotStatus`.
  */
 export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnapshot> {
   const name = BACKUP_NAME.exec(file)?.[1];
   if (to !== undefined && (!isBackupUrl(file) || name !== undefined)) {
     throw badConfig("to go back to a moment, give the URL of a backup target");
   }
-  const nothingToClose = { close: async () => {} };
-  if (!isBackupUrl(file))
-    return { ...nothingToClose, read: () => readFileChunks(file), knownRevision: 0, time: undefined };
+  if (!isBackupUrl(file)) {
+    return { read: () => readFileChunks(file), close: closeNothing, knownRevision: 0, time: undefined, corrupt: [] };
+  }
   const catalog = await catalogAt(file.replace(BACKUP_NAME, ""));
   const contents = await catalog.contents();
   catalog.requireKnownFormat();
@@ -51,16 +53,50 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
     contents.marker?.revision ?? 0,
   );
   if (name === undefined && newestUpload(contents) === undefined) throw badConfig(`there is no backup at ${file}`);
-  const past = to && (await stateAt(catalog, to));
-  const backup = past ?? (name === undefined ? newestIn(contents) : positionOf(name));
-  if (backup === undefined) throw badConfig(`${file} is not the URL of an automatic backup`);
-  const known = {
-    knownRevision,
-    time: backup.time === 0 ? undefined : backup.time,
-    mayLackWrites: past?.mayLackWrites === true,
+  const named = name === undefined ? undefined : positionOf(name);
+  if (name !== undefined && named === undefined) throw badConfig(`${file} is not the URL of an automatic backup`);
+
+  const open = async (): Promise<OpenSnapshot> => {
+    const past = to && (await stateAt(catalog, to));
+    const backup = named ?? past ?? newestIn(contentsOf(contents.marker, uploadsOf(contents), catalog.corrupt));
+    const content = await openState(catalog, backup);
+    const time = backup.time === 0 ? undefined : backup.time;
+    const mayLackWrites = past?.mayLackWrites === true;
+    return { ...content, knownRevision, time, mayLackWrites, corrupt: [...catalog.corrupt] };
   };
+  return despiteCorruption(catalog, open);
+}
+
+async function closeNothing(): Promise<void> {}
+
+/** Calls `open` again while each call finds another corrupt object. The error then names these objects, and the first cause. */
+async function despiteCorruption<T>(catalog: Catalog, open: () => Promise<T>): Promise<T> {
+  let first: StoreError | undefined;
+  for (;;) {
+    const known = catalog.corrupt.size;
+    try {
+      return await open();
+    } catch (error) {
+      if (!StoreError.is(error, "SNAPSHOT_CORRUPT")) throw error;
+      if (catalog.corrupt.size > known) {
+        first ??= error;
+        continue;
+      }
+      if (first === undefined) throw error;
+      const last = error.message === first.message ? "" : `. Then: ${error.message.replace(/^quorate: /, "")}`;
+      const message = `${first.message}. Corrupt: ${[...catalog.corrupt].join(", ")}${last}`;
+      throw new StoreError("SNAPSHOT_CORRUPT", { message, cause: first });
+    }
+  }
+}
+
+/** Reads all objects that this state needs, and adds a corrupt one to `catalog.corrupt`. */
+async function openState(catalog: Catalog, backup: Backup): Promise<Pick<OpenSnapshot, "read" | "close">> {
   if (backup.log === undefined && backup.within === undefined) {
-    return { ...nothingToClose, ...known, read: () => catalog.read(backup) };
+    if (!catalog.corrupt.has(nameOf(backup)) && (await catalog.areIntact([backup]))) {
+      return { read: () => catalog.read(backup), close: closeNothing };
+    }
+    throw new StoreError("SNAPSHOT_CORRUPT", { message: "quorate: the snapshot cannot be used" });
   }
   const { dir, remove } = await temporaryDirectory("quorate-replay-");
   let close = remove;
@@ -73,7 +109,7 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
         .finally(() => state.close())
         .finally(remove);
     const own = await snapshotHeadOf(replayed, { id: head.memberId, peerClusterId: head.peerClusterId });
-    return { ...known, read: () => snapshotFile(own, replayed), close };
+    return { read: () => snapshotFile(own, replayed), close };
   } catch (error) {
     await close();
     throw error;
@@ -89,7 +125,7 @@ function newestIn(contents: Contents): Backup {
   if (lost === undefined) return newest!;
   const advice =
     newest === undefined ? "" : `. The state before it has revision ${newest.revision}: choose that with --to`;
-  const message = `quorate: an object before ${nameOf(lost)} is missing or corrupt${advice}`;
+  const message = `quorate: no intact chain of backups reaches ${nameOf(lost)}${advice}`;
   throw new StoreError("SNAPSHOT_CORRUPT", { message });
 }
 

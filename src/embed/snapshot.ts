@@ -1,7 +1,7 @@
 import { restorable } from "../backup/chain.ts";
 import { nameOf } from "../backup/names.ts";
 import { deferred } from "../base/deferred.ts";
-import { badConfig } from "../base/errors.ts";
+import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, count, firstArgument, flag, func, object, type Schema, text } from "../base/validate.ts";
@@ -112,7 +112,10 @@ export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
   check(text, file, "file");
   const { openSnapshot, statusOf } = await storage();
   const snapshot = await openSnapshot(file);
-  return statusOf(snapshot).finally(snapshot.close);
+  if (snapshot.corrupt.length === 0) return statusOf(snapshot).finally(snapshot.close);
+  await snapshot.close();
+  const message = `quorate: the backup is corrupt in ${snapshot.corrupt.join(", ")}. A restore can go around that`;
+  throw new StoreError("SNAPSHOT_CORRUPT", { message });
 }
 
 /** Options of `restoreSnapshot()`. */
@@ -155,6 +158,8 @@ export interface RestoredMember {
   readonly revision: number;
   /** A summary of the snapshot file. */
   readonly snapshot: SnapshotSummary;
+  /** The names of the corrupt objects in a backup target that the restore has gone around. */
+  readonly corrupt: readonly string[];
 }
 
 /**
@@ -183,7 +188,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
 
 /** `restoreSnapshot`, with options that are valid. */
 export async function restoreFrom(
-  { read, knownRevision }: OpenSnapshot,
+  { read, knownRevision, corrupt }: OpenSnapshot,
   options: Omit<RestoreSnapshotOptions, "file">,
 ): Promise<RestoredMember> {
   const { dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
@@ -199,7 +204,7 @@ export async function restoreFrom(
     markCompacted,
     withoutUsers,
   });
-  return printable({ ...restored, snapshot: printable(restored.snapshot) });
+  return printable({ ...restored, snapshot: printable(restored.snapshot), corrupt });
 }
 
 /** Throws if `restoreSnapshot` would reject this directory. Check all directories before restoring the first. */

@@ -1,5 +1,5 @@
 /** Automatic backups of real members, to a directory. */
-import { cpSync, readdirSync, renameSync, writeFileSync } from "node:fs";
+import { cpSync, readdirSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
@@ -56,6 +56,36 @@ test("a single member backs up by itself, and a URL restores the newest backup o
   for (const read of [listBackups, snapshotStatus]) {
     await expect(read(url)).rejects.toMatchObject({ code: "FORMAT_TOO_NEW" });
   }
+});
+
+test("a restore goes around a corrupt snapshot and names it, but never takes an older state instead", async () => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  const namesOf = async (kind: string) =>
+    (await listBackups(url)).map((each) => each.url.slice(url.length + 1)).filter((name) => name.endsWith(kind));
+  const restore = (dir: string, file = url) => restoreSnapshot({ file, dir: join(root, dir) });
+  const node = await openNode({ backup: { url, intervalMs: 50 } });
+  await backedUp(node, url, "old");
+  // This much log causes a second snapshot.
+  for (let i = 0; i < 5; i++) await node.client().put("large", new Uint8Array(1_000_000));
+  await expect.poll(() => namesOf(".snap"), POLL).toHaveLength(2);
+  const { revision } = (await node.client().put("key", "new")).header;
+  await node.close();
+  const [snapshot] = await namesOf(".snap");
+  const [seal] = await namesOf(".log");
+  truncateSync(join(root, "target", snapshot!), 100);
+
+  expect(await restore("newest")).toMatchObject({ snapshot: { revision }, corrupt: [snapshot] });
+  expect(await (await openNode({ dir: join(root, "newest") })).client().getText("key")).toBe("new");
+  expect(await restore("named", `${url}/${seal}`)).toMatchObject({ snapshot: { revision }, corrupt: [snapshot] });
+  const rejection = { code: "SNAPSHOT_CORRUPT", message: expect.stringContaining(snapshot!) };
+  await expect(snapshotStatus(url)).rejects.toMatchObject(rejection);
+
+  // Now only the corrupt snapshot leads to the newest state.
+  const large = (await namesOf(".log")).find((name) => statSync(join(root, "target", name)).size > 1_000_000);
+  rmSync(join(root, "target", large!));
+  await expect(restore("older")).rejects.toMatchObject(rejection);
+  await expect(restore("older")).rejects.toThrow("choose that with --to");
 });
 
 test.each([false, true])("one process on a disposable disk keeps its data (thread: %s)", async (thread) => {

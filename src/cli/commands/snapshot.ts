@@ -157,6 +157,7 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   for (const { dir } of targets) await requireNewDir(dir);
   const source = await openSnapshot(given, to);
   await using _ = { [Symbol.asyncDispose]: source.close };
+  for (const name of source.corrupt) process.stderr.write(`skipped: ${name} is corrupt\n`);
   const { isBackupUrl } = await import("../../platform/node/backup-url.ts");
   let { bumpRevision } = options;
   let warning = "";

@@ -54,6 +54,7 @@ test("automatic backups are listed, inspected and restored by their URL", async 
   const cwd = temporaryDir();
   const url = `file:${join(cwd, "backups")}`;
   const first = await openNode({ dir: join(cwd, "first"), backup: { url } });
+  await expect.poll(() => listBackups(url), { timeout: 60_000 }).toHaveLength(2);
   const { revision } = (await first.client().put("key", "kept")).header;
   await first.close();
   const list = COMMANDS[0]!.map((word) => word.replace(/^s3:.*/, url));
@@ -62,7 +63,14 @@ test("automatic backups are listed, inspected and restored by their URL", async 
   expect(newest).toMatchObject({ revision, sealed: true });
   const status = await quorate(["snapshot", "status", newest.url, "-w", "json"]);
   expect(JSON.parse(status.stdout)).toMatchObject({ revision });
-  expect(await quorate(["snapshot", "restore", url, "--data-dir", "restored"], { cwd })).toMatchObject({ code: 0 });
+  // A part of a snapshot of the newest state.
+  const part = newest.url
+    .slice(url.length + 1)
+    .replace(/-a\d+-b\d+/, "")
+    .replace(/\.log$/, ".snap");
+  writeFileSync(join(cwd, "backups", part), "a part");
+  const restore = await quorate(["snapshot", "restore", url, "--data-dir", "restored"], { cwd });
+  expect(restore).toMatchObject({ code: 0, stderr: expect.stringContaining(`skipped: ${part} is corrupt\n`) });
   const restored = await openNode({ dir: join(cwd, "restored") });
   expect((await restored.client().get("key")).kvs[0]?.text()).toBe("kept");
 });
