@@ -402,6 +402,8 @@ export class Catalog {
           progress();
           yield chunk;
         }
+        // After an abort, the caller closes its source. A target that still reads must not take that for the end of the object.
+        signal.throwIfAborted();
       }
       return this.#target.put(nameOf(backup), watched(), signal);
     });

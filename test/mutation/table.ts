@@ -3663,6 +3663,31 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "usesAutopilot", find: "isSingle && autopilot === undefined", replace: "true" }],
     probe: { kind: "rule", file: "test/integration/backup.test.ts", name: "backup needs the autopilot" },
   },
+  pilot(
+    "publishes-aborted-upload",
+    "the first part of an aborted upload gets the name of the whole object",
+    { in: "Catalog.upload", find: "yield chunk;", replace: "yield chunk; if (signal.aborted) return;" },
+    "after a replica closes",
+    "interrupted-backups",
+  ),
+  backup(
+    "seals-nearly-full-target",
+    "the leader seals while uploads of the log fail",
+    { in: "Backups.seal", find: "await this.#requireLogUploads();", replace: "" },
+    "a stop does not seal",
+  ),
+  backup(
+    "seal-waits-for-backoff",
+    "after one failed upload, the seal waits for the backoff",
+    { in: "Backups.#requireLogUploads", find: "this.#shipTask.hurry();", replace: "" },
+    "as soon as a retry succeeds",
+  ),
+  {
+    id: "pilot-restores-older-state",
+    what: "a restore takes the state before a corrupt snapshot, although later writes are lost",
+    edits: [{ in: "newestIn", find: "lost === undefined", replace: "newest !== undefined" }],
+    probe: { kind: "rule", file: "test/integration/backup.test.ts", name: "goes around a corrupt snapshot" },
+  },
   backup(
     "quiet-never-expires",
     "a quiet store takes no snapshot, so nothing expires",

@@ -18,6 +18,7 @@ import { fail, InvariantError } from "../../base/assert.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
+import { sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { Entry } from "../../raft/entry.ts";
 import type { SoftState } from "../../raft/ready.ts";
@@ -31,6 +32,7 @@ import { Verification } from "./backup-verification.ts";
 import { RetriedTask } from "./retried-task.ts";
 
 const SEAL_TIMEOUT_MS = 5_000;
+const RETRY_POLL_MS = 10;
 const BACKOFF_MIN_MS = 1_000;
 /** During a stop, there is no time for a longer backoff. */
 const STOP_BACKOFF_MS = 250;
@@ -202,11 +204,29 @@ export class Backups implements RaftHostObserver {
       this.#warn(error);
       throw error;
     }
+    await this.#requireLogUploads();
     signal?.throwIfAborted();
     const command = { kind: "clusterSeal", markerTime: marker.time } as const;
     await raftHost.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
     log.info({ generation: raftHost.machine.generation.number }, "the cluster is stopping, and accepts no more writes");
     this.uploadSeal();
+  }
+
+  /**
+   * A target that is nearly full takes the probe, but neither the log nor the next marker. So if the last upload of the log
+   * has failed, this retries it at once. Throws `UNAVAILABLE` if that fails too.
+   */
+  async #requireLogUploads(): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    const { failures } = this.#shipTask;
+    if (failures === 0) return;
+    this.#shipping.skipInterval();
+    this.#shipTask.hurry();
+    this.#update();
+    while (this.#shipTask.failures === failures && raftHost.isRunning) {
+      await Promise.race([sleep(clock, RETRY_POLL_MS), raftHost.stopped]);
+    }
+    if (this.#shipTask.failures > 0) throw new StoreError("UNAVAILABLE", { message: this.#logged ?? BACKUP_FAILED });
   }
 
   /** Call this after the seal, until it returns true: then a verified chain reaches the seal. */
@@ -242,12 +262,14 @@ export class Backups implements RaftHostObserver {
     const { raftHost } = this.#options;
     if (failure === undefined) this.currentAt();
     else if (failure.error instanceof InvariantError) raftHost.fail(failure.error);
-    else if (raftHost.isRunning && !StoreError.is(failure.error, "CANCELLED")) this.#warn(failure.error);
+    else if (raftHost.isRunning) this.#warn(failure.error);
     if (this.failures === 0) this.#logged = undefined;
     this.#update();
   }
 
   #warn(cause: unknown): void {
+    // A stop or a seal has ended the call. That must not hide why the target has failed.
+    if (StoreError.is(cause, "CANCELLED")) return;
     const error = messageOf(cause);
     if (error !== this.#logged) this.#options.log.warn({ error }, BACKUP_FAILED);
     this.#logged = error;

@@ -200,6 +200,43 @@ describe("with a shorter retention, and a target that takes no more backups,", (
   });
 });
 
+describe("with a target that takes the probe of a seal, but no log object,", () => {
+  /** The upload of the value "3" has failed, and so do the next `failures`. */
+  async function failing(seed: number, failures: number) {
+    let failuresLeft = 0;
+    const rig = await started(seed, ["a"], (replicas) => {
+      const inner = replicas.world.backupTarget.through(replicas.world.clock);
+      const put: typeof inner.put = (name, ...rest) =>
+        name.endsWith(".log") && failuresLeft-- > 0
+          ? Promise.reject(new Error("over the quota"))
+          : inner.put(name, ...rest);
+      return withBackup({ target: { ...inner, put } })(replicas);
+    });
+    await backedUp(rig, "2");
+    failuresLeft = 1 + failures;
+    await rig.put("a", "3");
+    await rig.until(() => rig.warnings.join().includes("over the quota"), 2 * INTERVAL_MS);
+    return rig;
+  }
+
+  test("a stop does not seal, so the disk starts without room for a marker", async () => {
+    const rig = await failing(28, Infinity);
+    await rig.world.settle(rig.replicas.close("a"), 21_000);
+    expect(rig.replicas.failures).toEqual([expect.stringMatching(/BACKUP_INCOMPLETE.*over the quota/)]);
+    rig.world.backupTarget.fault = "full";
+    await rig.start(["a"]);
+    await rig.ready();
+    expect(await rig.get("a")).toBe("3");
+  });
+
+  test.each([0, 3])("a stop seals as soon as a retry succeeds (after %i more failures)", async (failures) => {
+    const rig = await failing(29, failures);
+    void rig.replicas.close("a");
+    await rig.until(() => !rig.replicas.running.has("a"), 900);
+    expect([backupsOf(rig)[0], rig.replicas.failures]).toMatchObject([{ isSealed: true, revision: 4 }, []]);
+  });
+});
+
 describe("with a snapshot of another version,", () => {
   /** A cluster after a clean stop, as if an earlier release had run. */
   async function upgraded(seed: number, snapshotVersion = "0.0.0") {
