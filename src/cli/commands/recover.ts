@@ -17,6 +17,7 @@ interface RecoverFlags {
 type Recover = (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
 
 const USERS_GO_BACK = "Users, passwords and whether authentication is on go back too";
+const STOP_ETCD_CLIENTS = "Stop programs that use etcd's clients first, and start them afterwards";
 /** One Ctrl-C arrives twice if npm has started the command. */
 const SAME_INTERRUPT_MS = 1_000;
 
@@ -111,7 +112,7 @@ async function untilInterrupted(recover: Recover, request: RecoveryRequest): Pro
 /** Returns only if the user agrees. */
 async function confirm(plan: readonly string[]): Promise<void> {
   const { createInterface } = await import("node:readline");
-  process.stderr.write(`${plan.join("\n")}\n`);
+  process.stderr.write(`${[...plan, STOP_ETCD_CLIENTS].join("\n")}\n`);
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   const answer = await new Promise<string>((resolve) => {
     lines.once("close", () => resolve(""));

@@ -1,13 +1,15 @@
 /** `quorate recover`, on replicas with worker threads. */
-import { chownSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { spawn, spawnSync } from "node:child_process";
+import { chownSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { stripVTControlCharacters } from "node:util";
+import { expect, onTestFinished, test } from "vitest";
 import { encodeMarker, MARKERS } from "../../../src/backup/names.ts";
 import { clusterId } from "../../../src/base/ids.ts";
 import { listBackups, Node, withLock } from "../../../src/index.ts";
 import { REQUEST } from "../../../src/lifecycle/requests.ts";
 import { silent } from "../../../src/platform/log.ts";
-import { quorate, start } from "../../support/cli.ts";
+import { MAIN, quorate, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
@@ -60,6 +62,26 @@ test("goes back through the target of a process without a port, only with --yes,
   expect((await goTo(revision, "--yes")).stdout).toContain(`again with --to ${revision + 1}\n`);
   expect(await client.getText("key")).toBe("kept");
 });
+
+test.runIf(spawnSync("script", ["--version"]).stdout?.includes("util-linux"))(
+  "on a terminal, it says what to stop, and asks as the guide shows",
+  async () => {
+    const url = `file:${temporaryDir()}`;
+    const node = await openNode({ backup: { url } });
+    await expect.poll(() => listBackups(url), { timeout: 60_000 }).not.toEqual([]);
+    const { revision } = (await node.client().put("key", "1")).header;
+    const command = `exec '${process.execPath}' '${MAIN}' recover '${url}' --to ${revision}`;
+    const terminal = spawn("script", ["--quiet", "--flush", "--command", command, "/dev/null"]);
+    onTestFinished(() => void terminal.kill("SIGKILL"));
+    let output = "";
+    for await (const data of terminal.stdout) {
+      output += stripVTControlCharacters(String(data)).replaceAll("\r", "");
+      if (output.includes("[y/N]")) break;
+    }
+    const [shown] = /^Stop programs that use etcd's clients.*\n.*\[y\/N\]/m.exec(output) ?? [output];
+    expect(readFileSync("docs/operations/backup-and-restore.md", "utf8")).toContain(`go back too\n${shown} y\n`);
+  },
+);
 
 /** A target with one marker, and no replica that answers. */
 function abandonedTarget(): string {
