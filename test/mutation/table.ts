@@ -3673,13 +3673,19 @@ export const MUTANTS: readonly Mutant[] = [
   backup(
     "seals-nearly-full-target",
     "the leader seals while uploads of the log fail",
-    { in: "Backups.seal", find: "await this.#requireLogUploads();", replace: "" },
+    { in: "Backups.seal", find: "await this.#requireUploads();", replace: "" },
+    "a stop does not seal",
+  ),
+  backup(
+    "seals-without-snapshot",
+    "the leader seals while the snapshot fails that its chain needs",
+    { in: "Backups.#failingUpload", find: "this.#checkTask.failures > 0", replace: "false" },
     "a stop does not seal",
   ),
   backup(
     "seal-waits-for-backoff",
     "after one failed upload, the seal waits for the backoff",
-    { in: "Backups.#requireLogUploads", find: "this.#shipTask.hurry();", replace: "" },
+    { in: "Backups.#requireUploads", find: "task.hurry();", replace: "" },
     "as soon as a retry succeeds",
   ),
   {

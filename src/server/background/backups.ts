@@ -204,7 +204,7 @@ export class Backups implements RaftHostObserver {
       this.#warn(error);
       throw error;
     }
-    await this.#requireLogUploads();
+    await this.#requireUploads();
     signal?.throwIfAborted();
     const command = { kind: "clusterSeal", markerTime: marker.time } as const;
     await raftHost.propose(command, clock.now() + SEAL_TIMEOUT_MS, { onlyInTerm: term });
@@ -213,20 +213,28 @@ export class Backups implements RaftHostObserver {
   }
 
   /**
-   * A target that is nearly full takes the probe, but neither the log nor the next marker. So if the last upload of the log
-   * has failed, this retries it at once. Throws `UNAVAILABLE` if that fails too.
+   * A target that is nearly full takes the probe, but neither a backup nor the next marker. So if an upload has failed, this
+   * retries it at once. Throws `UNAVAILABLE` if that fails too.
    */
-  async #requireLogUploads(): Promise<void> {
+  async #requireUploads(): Promise<void> {
     const { clock, raftHost } = this.#options;
-    const { failures } = this.#shipTask;
-    if (failures === 0) return;
+    const task = this.#failingUpload;
+    if (task === undefined) return;
+    const { failures } = task;
     this.#shipping.skipInterval();
-    this.#shipTask.hurry();
+    task.hurry();
     this.#update();
-    while (this.#shipTask.failures === failures && raftHost.isRunning) {
+    while (this.#failingUpload === task && task.failures === failures && raftHost.isRunning) {
       await Promise.race([sleep(clock, RETRY_POLL_MS), raftHost.stopped]);
     }
-    if (this.#shipTask.failures > 0) throw new StoreError("UNAVAILABLE", { message: this.#logged ?? BACKUP_FAILED });
+    if (this.#failingUpload !== undefined)
+      throw new StoreError("UNAVAILABLE", { message: this.#logged ?? BACKUP_FAILED });
+  }
+
+  /** The task that a seal would need, if its last run has failed. A whole chain needs no snapshot. */
+  get #failingUpload(): RetriedTask | undefined {
+    if (this.#shipTask.failures > 0) return this.#shipTask;
+    return this.#checkTask.failures > 0 && !this.#shipping.isWhole ? this.#checkTask : undefined;
   }
 
   /** Call this after the seal, until it returns true: then a verified chain reaches the seal. */

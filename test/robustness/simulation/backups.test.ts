@@ -200,14 +200,14 @@ describe("with a shorter retention, and a target that takes no more backups,", (
   });
 });
 
-describe("with a target that takes the probe of a seal, but no log object,", () => {
+describe("with a target that takes the probe of a seal, but no backup,", () => {
   /** The upload of the value "3" has failed, and so do the next `failures`. */
   async function failing(seed: number, failures: number) {
     let failuresLeft = 0;
     const rig = await started(seed, ["a"], (replicas) => {
       const inner = replicas.world.backupTarget.through(replicas.world.clock);
       const put: typeof inner.put = (name, ...rest) =>
-        name.endsWith(".log") && failuresLeft-- > 0
+        name.startsWith(BACKUPS) && failuresLeft-- > 0
           ? Promise.reject(new Error("over the quota"))
           : inner.put(name, ...rest);
       return withBackup({ target: { ...inner, put } })(replicas);
@@ -221,12 +221,17 @@ describe("with a target that takes the probe of a seal, but no log object,", () 
 
   test("a stop does not seal, so the disk starts without room for a marker", async () => {
     const rig = await failing(28, Infinity);
-    await rig.world.settle(rig.replicas.close("a"), 21_000);
-    expect(rig.replicas.failures).toEqual([expect.stringMatching(/BACKUP_INCOMPLETE.*over the quota/)]);
-    rig.world.backupTarget.fault = "full";
-    await rig.start(["a"]);
-    await rig.ready();
-    expect(await rig.get("a")).toBe("3");
+    // After a restart, the member no longer has the entries for a log object. So it is a snapshot that fails.
+    for (const upload of ["log object", "snapshot"]) {
+      rig.world.backupTarget.fault = undefined;
+      await rig.world.runFor(1_000);
+      await rig.world.settle(rig.replicas.close("a"), 21_000);
+      expect(rig.replicas.failures.splice(0), upload).toEqual([expect.stringMatching(/INCOMPLETE.*over the quota/)]);
+      rig.world.backupTarget.fault = "full";
+      await rig.start(["a"]);
+      await rig.ready();
+      expect(await rig.get("a")).toBe("3");
+    }
   });
 
   test.each([0, 3])("a stop seals as soon as a retry succeeds (after %i more failures)", async (failures) => {
