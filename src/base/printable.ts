@@ -111,3 +111,8 @@ function base64Of(bytes: Uint8Array): string {
   for (const byte of bytes) text += String.fromCharCode(byte);
   return btoa(text);
 }
+
+/** A size for a message, in the units of memory limits: "640 KiB", "40.5 MiB". */
+export function formatBytes(bytes: number): string {
+  return bytes < 1024 ** 2 ? `${Math.round(bytes / 1024)} KiB` : `${Number((bytes / 1024 ** 2).toFixed(1))} MiB`;
+}

@@ -14,7 +14,16 @@ import {
   type Recovery,
   type Role,
 } from "../lifecycle/status.ts";
-import { BACKUP_FAILED, GOING_BACK, type Logger, NOT_READY, SECOND_CLUSTER, silent } from "../platform/log.ts";
+import {
+  BACKUP_FAILED,
+  GOING_BACK,
+  type Logger,
+  NOT_READY,
+  QUOTA_EXCEEDED,
+  QUOTA_NEAR,
+  SECOND_CLUSTER,
+  silent,
+} from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { fixedReplica } from "./fixed-replica.ts";
@@ -41,6 +50,8 @@ function withOwnCommand(error: unknown): unknown {
   return new StoreError(code, { outcome, message, cause, details: { ...details, command } });
 }
 
+const WITH_REASON: ReadonlySet<string> = new Set([NOT_READY, QUOTA_NEAR, QUOTA_EXCEEDED]);
+
 /**
  * The default logger. `Node.open` waits for its peers indefinitely, so it must not wait silently. A member must not
  * stop silently either: later calls fail with `STOPPED`, which does not say why.
@@ -50,7 +61,7 @@ function warningsOnly(name: string): Logger {
   return {
     ...silent,
     warn(fields, message) {
-      if (message === NOT_READY && "reason" in fields) process.emitWarning(`quorate: ${message}: ${fields.reason}`);
+      if (WITH_REASON.has(message) && "reason" in fields) process.emitWarning(`quorate: ${message}: ${fields.reason}`);
       if (message === BACKUP_FAILED && "error" in fields) process.emitWarning(`quorate: ${message}: ${fields.error}`);
       if (message === GOING_BACK) process.emitWarning(`quorate: ${message}: ${JSON.stringify(fields)}`);
       if (!("waitingFor" in fields) || !Array.isArray(fields.waitingFor)) return;

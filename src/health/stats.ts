@@ -27,7 +27,7 @@ export interface Sample {
   /** The size of the state on disk. */
   readonly dbSizeBytes: number;
   readonly dbSizeInUseBytes: number;
-  /** The memory used by the key index: the names and revisions of all keys. */
+  /** The memory that grows with the data: the key index, the leases, and the values of a store without a directory. */
   readonly indexBytes: number;
   /** The size of the WAL on disk. */
   readonly walSizeBytes: number;

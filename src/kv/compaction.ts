@@ -19,6 +19,7 @@ export class Compactor {
   #next: Uint8Array = EMPTY;
   /** How many records of the key `#next` have been removed so far. */
   #removedRecords = 0;
+  #keptTombstoneBytes = 0;
 
   /** `finished` is the revision of the last completed compaction; -1 if there was none. */
   constructor(store: Store, finished: number, onFinished: (revision: number) => void) {
@@ -45,8 +46,9 @@ export class Compactor {
       if (this.#target <= this.finished) return false;
       this.#next = EMPTY;
       this.#removedRecords = 0;
+      this.#keptTombstoneBytes = 0;
     }
-    const { keys } = this.#store;
+    const { keys, usage } = this.#store;
     let left = Math.max(1, budget);
     while (left > 0) {
       const max = Math.min(PAGE, left);
@@ -62,6 +64,7 @@ export class Compactor {
       }
       if (page.length < max) {
         this.finished = this.#target;
+        usage.keptTombstoneBytes = this.#keptTombstoneBytes;
         this.#onFinished(this.finished);
         return !this.pending;
       }
@@ -71,9 +74,7 @@ export class Compactor {
 
   /** If a step has stopped within a key, the index still lists the records that it has removed. This updates the index. */
   settle(): void {
-    const { keys } = this.#store;
-    if (this.#removedRecords > 0) keys.dropBefore(keys.find(this.#next), this.#removedRecords);
-    this.#removedRecords = 0;
+    if (this.#removedRecords > 0) this.#removeFromIndex(this.#store.keys.find(this.#next));
   }
 
   /**
@@ -81,19 +82,29 @@ export class Compactor {
    * to `PAGE` records. If even more are left, it stops midway, and `#removedRecords` stays above 0.
    */
   #compactKey(key: number, name: Uint8Array, left: number): number {
-    const { keys, records, dropped } = this.#store;
+    const { keys, records, dropped, usage } = this.#store;
     const end = keys.firstKept(key, this.#target);
     while (this.#removedRecords < end) {
       const record = this.#removedRecords;
       records.drop(keys.mainOf(key, record), keys.subOf(key, record), keys.bytesOf(key, record));
+      usage.dropped(key, record);
       this.#removedRecords += 1;
       left -= 1;
       if (left <= -PAGE && this.#removedRecords < end) return left;
     }
     if (end > 0 && keys.versionOf(key, end - 1) === 0) dropped.add(toByteString(name), keys.mainOf(key, end - 1));
-    if (end === keys.countOf(key)) keys.remove(key);
-    else keys.dropBefore(key, end);
-    this.#removedRecords = 0;
+    const isKept = end < keys.countOf(key);
+    this.#removeFromIndex(key);
+    if (isKept) this.#keptTombstoneBytes += usage.keptTombstoneBytesOf(key, this.#target);
     return left;
+  }
+
+  #removeFromIndex(key: number): void {
+    const { keys, usage } = this.#store;
+    const before = keys.memoryBytes;
+    if (this.#removedRecords === keys.countOf(key)) keys.remove(key);
+    else keys.dropBefore(key, this.#removedRecords);
+    usage.compacted.indexBytes += before - keys.memoryBytes;
+    this.#removedRecords = 0;
   }
 }

@@ -23,6 +23,9 @@ const COUNT_PAGE = 512;
 /** `save` copies this many keys in less than a tenth of a millisecond, which a put hardly notices. */
 const SAVE_PAGE = 64;
 
+/** The bytes of a key in the columns and in the B+ tree. */
+const KEY_OVERHEAD = 32;
+
 const hashRow = (key: number): number => 2 * key;
 /** For a key: the next key in its bucket. For a free number: the next free number. */
 const nextRow = (key: number): number => 2 * key + 1;
@@ -52,11 +55,16 @@ export class KeyIndex extends KeyRecords {
   }
 
   /**
-   * An estimate: the entries, plus 32 bytes per key for the columns and the B+ tree. It falls with each removed record.
+   * An estimate: the entries, the columns and the B+ tree. It falls with each removed record.
    * It leaves out the gaps in slabs, which are bounded, and the rows of free numbers, which the next keys reuse.
    */
   get memoryBytes(): number {
-    return this.entryBytes + 32 * this.size;
+    return this.entryBytes + KEY_OVERHEAD * this.size;
+  }
+
+  /** What the key would count in `memoryBytes` with only one record. */
+  leastBytesOf(key: number): number {
+    return 4 * this.sizeWith(key, 1) + KEY_OVERHEAD;
   }
 
   /** The number of keys whose newest record is not a tombstone. */

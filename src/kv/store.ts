@@ -17,6 +17,7 @@ import { type Change, ChangeHistory } from "./history.ts";
 import { type KeyIndex, NO_KEY } from "./key-index.ts";
 import { type ResultLimit, UNBOUNDED } from "./result-limit.ts";
 import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
+import { KeyUsage } from "./usage.ts";
 
 /** state-machine/records.ts implements this. */
 export interface RecordStore {
@@ -50,6 +51,8 @@ export interface KeyWalker {
 
 export interface StoreState {
   readonly keys: KeyIndex;
+  /** The counts of `keys`. Default: those of an empty index. */
+  readonly usage?: KeyUsage;
   /** The number of keys that currently exist. */
   readonly liveKeys: number;
   readonly revision: number;
@@ -86,6 +89,7 @@ export class Store {
    * and look it up again.
    */
   readonly keys: KeyIndex;
+  readonly usage: KeyUsage;
   readonly #pins = new Map<number, number>();
   revision: Revision;
   /** -1 until the first compaction. */
@@ -104,6 +108,7 @@ export class Store {
   ) {
     this.records = records;
     this.keys = state.keys;
+    this.usage = state.usage ?? new KeyUsage(state.keys);
     this.revision = revision(state.revision);
     this.compactRevision = state.compactRevision;
     this.liveKeys = state.liveKeys;
@@ -178,6 +183,7 @@ export class Store {
     const record = this.records.put(key, kv, sub);
     this.history.stage(record);
     keys.append(key, main, sub, kv.createRevision, kv.version, record.length, kv.lease !== NO_LEASE);
+    this.usage.appended(key);
     if (!live) this.#liveDelta += 1;
     return requested && previous !== undefined && resultLimit.take(sizeOf(previous)) ? previous : undefined;
   }
@@ -189,6 +195,7 @@ export class Store {
     const record = this.records.tombstone(key, this.keys.nameOf(key), main, sub, expired);
     this.history.stage(record);
     this.keys.append(key, main, sub, 0, 0, record.length);
+    this.usage.appended(key);
     this.#liveDelta -= 1;
   }
 

@@ -15,6 +15,8 @@ export const silent: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 // Without a logger, `Node` turns these messages into warnings of the process.
 export const NOT_READY = "this replica is not ready";
 export const BACKUP_FAILED = "the backup has failed";
+export const QUOTA_NEAR = "the store is near its quota, at which writes will be rejected";
+export const QUOTA_EXCEEDED = "quota exceeded: writes are rejected";
 export const GOING_BACK = "the cluster goes back in time";
 export const SECOND_CLUSTER =
   "found a second cluster: stop one of them (docs/operations/troubleshooting.md#split-brain)";

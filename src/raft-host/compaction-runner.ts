@@ -10,6 +10,8 @@ import type { Flusher } from "./flusher.ts";
 const BATCH_LIMIT = 1_000;
 /** The pause after each step, as in etcd. */
 const PAUSE_MS = 10;
+/** Not 0, because a run may have to wait for a read. */
+const HURRIED_PAUSE_MS = 1;
 
 export interface CompactionRunnerOptions {
   readonly applier: Applier;
@@ -23,6 +25,7 @@ export interface CompactionRunnerOptions {
 export class CompactionRunner {
   readonly #options: CompactionRunnerOptions;
   #run: Promise<boolean> | undefined;
+  #pauseMs = PAUSE_MS;
 
   constructor(options: CompactionRunnerOptions) {
     this.#options = options;
@@ -37,6 +40,11 @@ export class CompactionRunner {
     return this.#run;
   }
 
+  /** Shortens the pauses of the run in progress. */
+  hurry(): void {
+    if (this.#run !== undefined) this.#pauseMs = HURRIED_PAUSE_MS;
+  }
+
   async #compactAll(): Promise<boolean> {
     const { applier, flusher, clock, isRunning, onFailure } = this.#options;
     try {
@@ -49,7 +57,7 @@ export class CompactionRunner {
         // A paused flusher has flushed nothing, because a snapshot is about to replace the state. Continue with the new
         // state.
         if (isDone && !flusher.isPaused && !applier.machine.compactionPending) return true;
-        await sleep(clock, PAUSE_MS);
+        await sleep(clock, this.#pauseMs);
       }
     } catch (error) {
       onFailure(error);
@@ -58,6 +66,7 @@ export class CompactionRunner {
       // Clear the run synchronously with the last check of `compactionPending`. Otherwise the caller of a later
       // compaction could join a run that no longer checks for new ones.
       this.#run = undefined;
+      this.#pauseMs = PAUSE_MS;
     }
   }
 }

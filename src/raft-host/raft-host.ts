@@ -161,6 +161,11 @@ export class RaftHost {
     return this.#parts.state.recordBytes;
   }
 
+  /** Bytes of the records that are not revisions, such as leases and client sessions, as of the last flush. */
+  get otherRecordBytes(): number {
+    return this.#parts.state.namedBytes;
+  }
+
   status(): RaftStatus {
     return this.#parts.raft.status();
   }
@@ -366,6 +371,11 @@ export class RaftHost {
   /** Removes compacted revisions. Resolves with false if the member stops before all are gone. */
   compacted(): Promise<boolean> {
     return this.#parts.compaction.run();
+  }
+
+  /** Writes wait for the compaction in progress, so it no longer pauses. */
+  hurryCompaction(): void {
+    this.#parts.compaction.hurry();
   }
 
   /** Prefetches many revisions into memory, beginning with this one. Returns how many. */

@@ -5,6 +5,7 @@
 import type { Logger } from "../platform/log.ts";
 import { isWasteful } from "../storage/reclaim.ts";
 import type { StateBackend } from "../storage/state-backend.ts";
+import { SEGMENT_BYTES } from "../storage/wal-segments.ts";
 
 /** After this many dropped bytes, a run begins without a measurement of the database. */
 export const RECLAIM_THRESHOLD_BYTES: number = 32 << 20;
@@ -14,6 +15,7 @@ const IGNORED_MAX = 64;
 export class SpaceReclaimer {
   readonly #state: () => StateBackend;
   readonly #log: Logger;
+  readonly #thresholdBytes: number;
   #running: Promise<boolean> | undefined;
   #stopped = false;
   /** How many measurements will be ignored from now on. */
@@ -21,7 +23,9 @@ export class SpaceReclaimer {
   /** How many measurements will be ignored after the next run. */
   #ignoreNext = 0;
 
-  constructor(state: () => StateBackend, log: Logger) {
+  constructor(state: () => StateBackend, log: Logger, segmentBytes: number = SEGMENT_BYTES) {
+    // A small volume has small segments, and no room for as many dropped bytes.
+    this.#thresholdBytes = (RECLAIM_THRESHOLD_BYTES * segmentBytes) / SEGMENT_BYTES;
     this.#state = state;
     this.#log = log;
   }
@@ -31,7 +35,7 @@ export class SpaceReclaimer {
   }
 
   flushed(): void {
-    if (this.#state().droppedBytes >= RECLAIM_THRESHOLD_BYTES) void this.#reclaim();
+    if (this.#state().droppedBytes >= this.#thresholdBytes) void this.#reclaim();
   }
 
   measured(diskBytes: number): void {

@@ -53,6 +53,7 @@ import { LockDelay } from "./services/lock-delay.ts";
 import { LockService } from "./services/locks.ts";
 import { hashKv, maintenanceHandlers } from "./services/maintenance.ts";
 import { MemberService } from "./services/members.ts";
+import { QuotaDelay } from "./services/quota-delay.ts";
 import { SnapshotSessions } from "./services/snapshot-sessions.ts";
 import { MemberStatus, type ServerStatus } from "./services/status.ts";
 import { Watches } from "./watch/streams.ts";
@@ -103,6 +104,8 @@ export class Server implements Service {
   readonly #watches: Watches;
   readonly #locks: LockService;
   readonly #lockDelay: LockDelay;
+  readonly #quota: QuotaEnforcer;
+  readonly #quotaDelay: QuotaDelay;
   readonly #members: MemberService;
   readonly #status: MemberStatus;
   readonly #stats: StatsCollector;
@@ -189,7 +192,7 @@ export class Server implements Service {
     };
     const retention = parseRetention(options.autoCompactionMode, options.autoCompactionRetention);
     const leases = (this.#leases = new LeaseExpirer(deps));
-    const quota = new QuotaEnforcer(deps);
+    const quota = (this.#quota = new QuotaEnforcer({ ...deps, notifyWatchers: () => this.#watches.notifyAll() }));
     const snapshots = new SnapshotSessions(deps);
     const { backup } = options;
     if (autopilot !== undefined) raftHost.fence = () => this.#fence();
@@ -211,6 +214,7 @@ export class Server implements Service {
     this.#status = new MemberStatus({ ...deps, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
     const lockDelay = (this.#lockDelay = new LockDelay({ raftHost, clock, isLeaderless }));
+    const quotaDelay = (this.#quotaDelay = new QuotaDelay({ raftHost, clock, isLeaderless }, quota));
     this.#stats = new StatsCollector({
       ...deps,
       metrics,
@@ -241,6 +245,7 @@ export class Server implements Service {
       this.#watches,
       this.#locks,
       lockDelay,
+      quotaDelay,
       snapshots,
       ...(backups === undefined ? [] : [guard!, backups]),
       // Clients that are notified of a new leader may use it immediately.
@@ -249,13 +254,15 @@ export class Server implements Service {
       this.#publisher,
     ];
 
-    this.#responder = new Responder(raftHost, clock, deps.budget);
+    this.#responder = new Responder(raftHost, clock, deps.budget, () => quota.explainAlarm());
     const handlerDeps = { ...deps, metrics, responder: this.#responder, leases, snapshots };
     this.#members = new MemberService(handlerDeps);
     const validate = (request: Request): void => validateRequest(request, options.maxTxnOps);
     const authorizer = new Authorizer(raftHost, this.#authenticator, validate);
     const responder = this.#responder;
-    this.#dispatcher = new Dispatcher(raftHost, authorizer, quota, lockDelay, responder, clock, requestTimeoutMs, {
+    // As in etcd, the quota is checked first.
+    const delays = [quotaDelay, lockDelay];
+    this.#dispatcher = new Dispatcher(raftHost, authorizer, delays, responder, clock, requestTimeoutMs, {
       ...kvHandlers(handlerDeps),
       ...leaseHandlers(handlerDeps),
       ...maintenanceHandlers({ ...handlerDeps, memberStatus: this.#status, stats: this.#stats }),
@@ -302,6 +309,7 @@ export class Server implements Service {
     // Fail the lock waiters before the Raft host stops: each has a key in the queue, and must still delete it.
     this.#locks.end(new StoreError("STOPPED"));
     this.#lockDelay.stop();
+    this.#quotaDelay.stop();
     await raftHost.drain();
     this.#watches.shutDown();
     await this.#listeners.close();
@@ -328,6 +336,8 @@ export class Server implements Service {
       case "stats":
         if (isAnonymous && !this.isAuthenticated(ANONYMOUS)) return Promise.reject(unauthenticated(ANONYMOUS));
         return Promise.resolve(this.#stats.own(request));
+      case "compact":
+        return this.#quota.compactor.serve(request.revision, deadline);
       case "hashKv":
         return this.#hashKv(request.revision ?? 0, deadline);
       case "leaseKeepAlive":
@@ -368,7 +378,7 @@ export class Server implements Service {
   }
 
   isDelayed(request: Request): boolean {
-    return this.#lockDelay.delays(request);
+    return this.#lockDelay.delays(request) || this.#quotaDelay.mayDelay(request);
   }
 
   watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {

@@ -23,6 +23,7 @@ import { NO_RESULT, RESPONSE_BYTES_MAX, ResultLimit, UNBOUNDED } from "../kv/res
 import { Store } from "../kv/store.ts";
 import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
 import { runTxn } from "../kv/txn.ts";
+import { KeyUsage } from "../kv/usage.ts";
 import { KEYS_PER_SLICE, Lessor, LessorLoader, type LoadedLeases } from "../lease/lessor.ts";
 import { childrenSpan } from "../protocol/folders.ts";
 import { ANONYMOUS } from "../protocol/identity.ts";
@@ -148,8 +149,6 @@ export interface HashKvRead extends SlicedRead<HashKvResult> {
 export interface StateMachineMetrics extends Readonly<OperationCounts> {
   /** Keys that exist now. */
   readonly keys: number;
-  /** Memory of all keys, including deleted ones until a compaction removes them. */
-  readonly indexBytes: number;
   /** Leases that exist now. */
   readonly leases: number;
   readonly clientSessions: ClientSessionMetrics;
@@ -249,8 +248,11 @@ export class StateMachineLoader {
         message: `quorate: the state database is corrupt: it has revision ${this.#highestRevision}, but should end at ${this.#meta.revision}`,
       });
     }
+    const usage = new KeyUsage(this.#keys);
+    yield* usage.load(this.#compacted, budget);
     return new StateMachine(options, {
       keys: this.#keys,
+      usage,
       lastSubs: this.#isFromCheckpoint ? yield* lastSubsOf(this.#keys, this.#meta, budget) : new Uint32Array(0),
       leases,
       meta: this.#meta,
@@ -278,6 +280,7 @@ export class StateMachineLoader {
 /** The content of the state when it was opened. */
 interface LoadedState {
   readonly keys: KeyIndex;
+  readonly usage: KeyUsage;
   /** The highest sub revision of each revision since the last compaction, newest first. Empty if all records were verified. */
   readonly lastSubs: Uint32Array;
   readonly leases: LoadedLeases;
@@ -374,6 +377,7 @@ export class StateMachine {
       this.#records,
       {
         keys: loaded.keys,
+        usage: loaded.usage,
         liveKeys: loaded.keys.live,
         revision: meta.revision,
         compactRevision: meta.compactRevision,
@@ -445,8 +449,8 @@ export class StateMachine {
   hashCheckpoint: { readonly index: number; readonly hash: string } | undefined;
 
   get metrics(): StateMachineMetrics {
-    const { liveKeys: keys, indexBytes } = this.store;
-    return { keys, indexBytes, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
+    const { liveKeys: keys } = this.store;
+    return { keys, leases: this.lessor.size, clientSessions: this.clientSessions.metrics, ...this.#counts };
   }
 
   /** Sorted by id, ascending. */

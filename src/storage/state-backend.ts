@@ -209,6 +209,11 @@ export class StateBackend {
     return this.#inventory.revisionBytes + this.#inventory.namedBytes + this.#newBytes + this.#flushingBytes;
   }
 
+  /** Bytes of the flushed records that are not revisions. */
+  get namedBytes(): number {
+    return this.#inventory.namedBytes;
+  }
+
   /** `recordBytes` plus the dropped revisions that blocks and value log segments still hold. */
   get keptBytes(): number {
     const { bytes = 0, liveBytes = 0 } = this.#values ?? {};

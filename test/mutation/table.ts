@@ -70,6 +70,14 @@ const concurrency = (id: string, what: string, edit: Edit, file: string, name: s
   probe: { kind: "rule", file: `test/unit/concurrency/${file}.test.ts`, name },
 });
 
+/** Breaks a rule of the quotas, or of the early compaction. */
+const quota = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `quota-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/server/early-compaction.test.ts", name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -2514,6 +2522,66 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "requiresKey", find: "condition.createRevision > 0", replace: "true" },
     "all kinds of locks wait",
   ),
+  quota(
+    "young",
+    "history younger than ten seconds goes without need",
+    { in: "EarlyCompactor.check", find: "this.#isOld(half) &&", replace: "" },
+    "younger than ten seconds",
+  ),
+  quota(
+    "older-first",
+    "a waiting write takes young history although old history is enough",
+    { in: "EarlyCompactor.makeRoom", find: "isEnough && !this.#isOld(half)", replace: "false" },
+    "takes older history first",
+  ),
+  quota(
+    "loop",
+    "a nearly full store compacts each second",
+    { in: "EarlyCompactor.#hasTooMuchHistory", find: "WORTHWHILE * quota.bytes", replace: "0" },
+    "does not compact in a loop",
+  ),
+  quota(
+    "sixteenth",
+    "history grows without bound if there is no quota",
+    { in: "EarlyCompactor.#hasTooMuchHistory", find: "HISTORY_MEMORY_SHARE * memoryBytes", replace: "Infinity" },
+    "about a sixteenth",
+  ),
+  quota(
+    "leader-retention",
+    "a follower overrides the leader's retention",
+    { in: "EarlyCompactor.serve", find: "autoCompactionRetention !== undefined", replace: "false" },
+    "on the leader is a guarantee",
+  ),
+  quota(
+    "rejection",
+    "a follower waits for a compaction that the leader has rejected",
+    { in: "EarlyCompactor.#ask", find: "this.#rejectedIn = term", replace: "void term" },
+    "on the leader is a guarantee",
+  ),
+  quota(
+    "idle-watchers",
+    "idle watchers fall behind an early compaction",
+    { in: "EarlyCompactor.#notifyIfDue", find: "this.#options.notifyWatchers()", replace: "undefined" },
+    "keeps an idle watcher",
+  ),
+  quota(
+    "overtaken",
+    "a delete overtakes a write that waits for room",
+    { in: "QuotaDelay.delays", find: "this.#held.size > 0", replace: "false" },
+    "is not overtaken",
+  ),
+  quota(
+    "tombstones",
+    "tombstones at the compact revision fill the disk quota",
+    { in: "Quota.usedBytes", find: "- store.usage.keptTombstoneBytes", replace: "" },
+    "takes 1,000 writes",
+  ),
+  quota(
+    "tombstones-memory",
+    "tombstones at the compact revision keep the memory alarm on",
+    { in: "Quota.usedBytes", find: "isAllCompacted ? 0", replace: "false ? 0" },
+    "until a second compaction",
+  ),
   recovered(
     "etcd-lock-fails",
     "etcd's clients get an error during the lock delay",
@@ -2523,7 +2591,7 @@ export const MUTANTS: readonly Mutant[] = [
   recovered(
     "hold-uses-timeout",
     "the member's timeout runs while it holds a request",
-    { in: "Dispatcher.#runAfterLockDelay", find: "now + this.#requestTimeoutMs", replace: "call.deadline" },
+    { in: "Dispatcher.#runAfter", find: "now + this.#requestTimeoutMs", replace: "call.deadline" },
     "own timeout does not run",
   ),
   recovered(
@@ -2535,7 +2603,7 @@ export const MUTANTS: readonly Mutant[] = [
   recovered(
     "holds-after-seal",
     "a member that serves nobody still holds requests",
-    { in: "LockDelay.#poll", find: "raftHost.rejection ??", replace: "" },
+    { in: "HeldRequests.#poll", find: "raftHost.rejection ??", replace: "" },
     "fails at once when its member seals",
   ),
   generation(

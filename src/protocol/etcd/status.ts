@@ -84,7 +84,10 @@ export function grpcErrorOf(error: unknown, request?: Request): GrpcError {
   if (!StoreError.is(error)) return new GrpcError(GRPC.INTERNAL, ERRORS.INTERNAL.message);
   // etcd's clients match these errors by their exact message, so omit the details that members append.
   const hasAppendedDetails =
-    "missingMembers" in error.details || "lack" in error.details || error.code === "REQUEST_TOO_LARGE";
+    "missingMembers" in error.details ||
+    "lack" in error.details ||
+    error.code === "REQUEST_TOO_LARGE" ||
+    error.code === "NO_SPACE";
   const own = hasAppendedDetails ? ERRORS[error.code].message : error.message;
   const message = error.code === "DEADLINE_EXCEEDED" ? GO_DEADLINE : own;
   const isAuthError = error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED";

@@ -113,8 +113,8 @@ const SAMPLED: Table<keyof Sample> = {
   dbSizeInUseBytes: gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "size of the state in use", "dbSizeInUseBytes"),
   indexBytes: gauge(
     "quorate_index_memory_bytes",
-    "memory used by the key index: the names and revisions of all keys",
-    "indexBytes",
+    "memory that grows with the data: the key index, the leases, and the values of a store without a directory",
+    ({ quota }) => quota.memoryBytes,
   ),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the WAL on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),
@@ -177,7 +177,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   indexQuotaBytes: gauge(
     "quorate_index_memory_quota_bytes",
     "limit of quorate_index_memory_bytes, 0 if none",
-    ({ quota }) => quota.indexQuotaBytes,
+    ({ quota }) => quota.memoryQuotaBytes,
   ),
   stalledPeers: statOnly(({ counts }) => counts.peers.filter(({ stalls }) => stalls > 2).length),
   isLeaderless: statOnly(({ isLeaderless }) => Number(isLeaderless())),

@@ -10,9 +10,8 @@ import type { Response } from "../../protocol/responses.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { type Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
 import type { Authorizer } from "../auth/authorizer.ts";
-import type { QuotaEnforcer } from "../background/quota.ts";
 import type { Call, Handler, Handlers, Responder } from "./handlers.ts";
-import type { LockDelay } from "./lock-delay.ts";
+import type { Delay } from "./held-requests.ts";
 
 const propose: Handler = (request) => {
   if ("key" in request) checkKey(request.key);
@@ -22,8 +21,7 @@ const propose: Handler = (request) => {
 export class Dispatcher {
   readonly #raftHost: Pick<RaftHost, "machine">;
   readonly #authorizer: Authorizer;
-  readonly #quota: QuotaEnforcer;
-  readonly #lockDelay: LockDelay;
+  readonly #delays: readonly Delay[];
   readonly #responder: Responder;
   readonly #clock: Clock;
   readonly #requestTimeoutMs: number;
@@ -33,8 +31,7 @@ export class Dispatcher {
   constructor(
     raftHost: Pick<RaftHost, "machine">,
     authorizer: Authorizer,
-    quota: QuotaEnforcer,
-    lockDelay: LockDelay,
+    delays: readonly Delay[],
     responder: Responder,
     clock: Clock,
     requestTimeoutMs: number,
@@ -42,8 +39,7 @@ export class Dispatcher {
   ) {
     this.#raftHost = raftHost;
     this.#authorizer = authorizer;
-    this.#quota = quota;
-    this.#lockDelay = lockDelay;
+    this.#delays = delays;
     this.#responder = responder;
     this.#clock = clock;
     this.#requestTimeoutMs = requestTimeoutMs;
@@ -96,9 +92,9 @@ export class Dispatcher {
       // Each change of users or roles creates a new `permissions` object. If it has changed, `recheck` checks the
       // permissions again.
       const { permissions } = this.#raftHost.machine.users;
-      this.#quota.admit(request);
-      if (this.#lockDelay.delays(request)) {
-        this.#runAfterLockDelay(handler, request, call, caller);
+      for (const delay of this.#delays) {
+        if (!delay.delays(request)) continue;
+        this.#runAfter(delay, handler, request, call, caller);
         return;
       }
       const dispatch = handler(request, call);
@@ -121,8 +117,8 @@ export class Dispatcher {
     }
   }
 
-  #runAfterLockDelay(handler: Handler, request: Request, call: Call, caller: Waiter<Response>): void {
-    this.#lockDelay.hold(request, call, {
+  #runAfter(delay: Delay, handler: Handler, request: Request, call: Call, caller: Waiter<Response>): void {
+    delay.hold(request, call, {
       resolve: () => {
         // The member's own timeout begins only now. `encoded` is no longer valid.
         const now = this.#clock.now();

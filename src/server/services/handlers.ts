@@ -50,12 +50,15 @@ type AsSentKind = (typeof PASSTHROUGH_KINDS)[number];
 export type Handlers = HandlersOf<Exclude<Request["kind"], AsSentKind>> & Partial<HandlersOf<AsSentKind>>;
 
 export class Responder {
+  /** The error for a write that the state machine has rejected with `NO_SPACE`. */
+  readonly explainAlarm: () => StoreError;
   readonly #raftHost: RaftHost;
   readonly #reads: ReadScheduler;
   /** Between two writes, all responses share one header. */
   #header: ResponseHeader | undefined;
 
-  constructor(raftHost: RaftHost, clock: Clock, budget: MemoryBudget) {
+  constructor(raftHost: RaftHost, clock: Clock, budget: MemoryBudget, explainAlarm: () => StoreError) {
+    this.explainAlarm = explainAlarm;
     this.#raftHost = raftHost;
     this.#reads = new ReadScheduler(clock, budget);
   }
@@ -152,7 +155,7 @@ class WriteWaiter implements Waiter<Applied> {
 
   resolve({ outcome, term }: Applied): void {
     if (outcome.ok) this.#caller.resolve(this.#responder.respond(outcome.result, undefined, term));
-    else this.#caller.reject(outcome.error);
+    else this.#caller.reject(outcome.error.code === "NO_SPACE" ? this.#responder.explainAlarm() : outcome.error);
   }
 
   reject(error: unknown): void {

@@ -290,6 +290,11 @@ export class Watches implements RaftHostObserver {
     return new StoreError("TOO_MANY_REQUESTS");
   }
 
+  /** Sends the newest revision to the idle watchers, because an early compaction may remove the one that they have. */
+  notifyAll(): void {
+    this.#hub.notifyBelow(this.#options.raftHost.machine.revision);
+  }
+
   #notifyIdleWatchers(): void {
     const { clock, raftHost, retention } = this.#options;
     if (retention === undefined) return;

@@ -6,11 +6,8 @@ import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { RaftHost } from "../../../src/raft-host/raft-host.ts";
 import type { Authorizer } from "../../../src/server/auth/authorizer.ts";
-import type { QuotaEnforcer } from "../../../src/server/background/quota.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
 import type { Call, Handlers, Responder } from "../../../src/server/services/handlers.ts";
-import { LockDelay } from "../../../src/server/services/lock-delay.ts";
-import { FIRST_GENERATION } from "../../../src/state-machine/records.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { responseOf } from "../../support/client-rig.ts";
 
@@ -20,8 +17,6 @@ const RESPONSE = responseOf({ kind: "leaseList", leases: [] });
 
 /** Authentication is disabled. */
 const OPEN = { admit: () => SYSTEM_USER, recheck: () => undefined } as unknown as Authorizer;
-
-const NO_QUOTA = { admit: () => {} } as unknown as QuotaEnforcer;
 
 /** A dispatcher that records each call that reaches a handler. */
 function dispatcherOf(): { readonly dispatcher: Dispatcher; readonly calls: Call[] } {
@@ -35,18 +30,9 @@ function dispatcherOf(): { readonly dispatcher: Dispatcher; readonly calls: Call
       throw new StoreError("EMPTY_KEY");
     },
   };
-  const raftHost = { machine: { users: { permissions: {} }, generation: FIRST_GENERATION } } as RaftHost;
+  const raftHost = { machine: { users: { permissions: {} } } } as RaftHost;
   return {
-    dispatcher: new Dispatcher(
-      raftHost,
-      OPEN,
-      NO_QUOTA,
-      new LockDelay({ raftHost, clock, isLeaderless: () => false }),
-      {} as Responder,
-      clock,
-      7_000,
-      handlers as unknown as Handlers,
-    ),
+    dispatcher: new Dispatcher(raftHost, OPEN, [], {} as Responder, clock, 7_000, handlers as unknown as Handlers),
     calls,
   };
 }

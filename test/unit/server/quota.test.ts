@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
-import { memberId, revision } from "../../../src/base/ids.ts";
+import { memberId, revision, term } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, ResultOf, StatusResult } from "../../../src/protocol/responses.ts";
@@ -19,9 +19,9 @@ import { Member } from "../../support/state.ts";
 
 const QUOTA = 20_000;
 
-async function members(nodes: number, server: Partial<ServerOptions> = {}, memory: { memoryBytes?: number } = {}) {
+async function members(nodes: number, server: Partial<ServerOptions> = {}) {
   const options = { nodes, server: { quotaBackendBytes: QUOTA, flushIntervalMs: 100, ...server } };
-  const { cluster, world } = await new ScriptedCluster(testSeed(), options, memory).ready();
+  const { cluster, world } = await new ScriptedCluster(testSeed(), options).ready();
   await world.runFor(1_000);
   return {
     world,
@@ -67,7 +67,7 @@ const put = (key: string, value = "v"): Extract<Request, { kind: "put" }> => ({
 });
 
 describe("a member beyond its quota", () => {
-  test("rejects growing writes with etcd's message, and raises an alarm that makes every member reject", async () => {
+  test("rejects growing writes, and raises an alarm that makes every member reject", async () => {
     const c = await members(3);
     const name = c.cluster.leader!;
     const stored = await c.fill(name);
@@ -91,7 +91,7 @@ describe("a member beyond its quota", () => {
       for (const member of c.cluster.names) {
         expect(await c.rejection(request, member)).toMatchObject({
           code: "NO_SPACE",
-          message: "etcdserver: mvcc: database space exceeded",
+          message: expect.stringMatching(/^etcdserver: mvcc: database space exceeded: .*Delete keys/),
           outcome: "rejected",
         });
       }
@@ -190,27 +190,14 @@ describe("a member beyond its quota", () => {
     expect((await c.rejection(put("k", ""))).code).toBe("NO_SPACE");
   });
 
-  test("is full long before the quota when small keys reach its memory quota, until they are compacted", async () => {
-    const c = await members(1, { quotaBackendBytes: 0 }, { memoryBytes: 512 << 10 });
-    const { id } = c.cluster.server("n1")!;
-    let rejected: unknown;
-    for (let i = 0; i < 1_000 && rejected === undefined; i++) {
-      const success = Array.from({ length: 100 }, (_, at) => put(`${i}/${at}`, ""));
-      await c.ask({ kind: "txn", compare: [], success, failure: [] }).catch((error: unknown) => {
-        rejected = error;
-      });
-      await c.world.runFor(200);
-    }
-    expect(rejected).toMatchObject({ code: "NO_SPACE", outcome: "rejected" });
-    expect(await c.alarms()).toEqual(["n1 nospace"]);
-    expect((await c.status()).dbSizeInUse).toBeLessThan(4 << 20);
-    await c.free();
-    await c.ask({ kind: "alarm", action: "deactivate", member: id, alarm: "nospace" });
-    const { result } = await c.ask(put("one more"));
-    await c.ask({ kind: "compact", revision: result.revision, physical: true });
-    await c.world.runFor(3_000);
-    expect(await c.alarms()).toEqual([]);
-    await c.ask(put("a"));
+  test("counts the same bytes as the state database", async () => {
+    const c = await members(1);
+    await c.ask({ kind: "leaseGrant", ttl: 60 });
+    await c.fill();
+    await c.ask({ kind: "deleteRange", key: encodeUtf8("k1") });
+    await c.world.runFor(1_000);
+    const { machine, otherRecordBytes, usedBytes } = c.cluster.server("n1")!.raftHost;
+    expect(machine.store.usage.recordBytes + otherRecordBytes).toBe(usedBytes);
   });
 
   test("an alarm is removed with the member that raised it", async () => {
@@ -285,10 +272,15 @@ describe("QuotaEnforcer", () => {
       clock: world.clock,
       log: silent,
       quotaBackendBytes: 1_000,
+      notifyWatchers() {},
       raftHost: {
+        soft: { role: "follower", term: term(1), leader: undefined },
+        callPeer: () => expect.fail("no compaction can help"),
+        hurryCompaction() {},
+        atBoundary: (callback) => callback(),
         id: memberId(7),
         machine: member.machine,
-        usedBytes: 1_000,
+        otherRecordBytes: 1_000,
         propose: () => new Promise((_resolve, reject) => ends.push(() => reject(new Error("lost")))),
       },
     });

@@ -40,8 +40,9 @@ test("loading keys and leases in time slices gives the same state as loading at 
     expect(names(machine)).toEqual(names(member.machine));
     break;
   }
-  // Keys are indexed as their records arrive. All that remains is to look up the leases of the 3,001 keys.
-  expect(slices).toBe(7);
+  // Keys are indexed as their records arrive. All that remains is to look up the leases of the 3,001 keys, and to
+  // count their records for the quotas.
+  expect(slices).toBe(7 + 6);
 });
 
 test("client sessions are also loaded in slices, and written in parts rather than all at the flush", () => {

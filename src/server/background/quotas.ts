@@ -1,0 +1,80 @@
+/** The three quotas of a member, and what counts against each. They use only the store's own counts (decision 65). */
+import type { Size } from "../../kv/usage.ts";
+import type { Resources } from "../../platform/world.ts";
+import { quotasOf } from "../../raft-host/limits.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
+
+/** What one byte of each kind counts against a quota. */
+interface Weights {
+  readonly index: number;
+  readonly records: number;
+  readonly leases: number;
+}
+
+type Source = Pick<RaftHost, "machine" | "otherRecordBytes">;
+
+export class Quota {
+  readonly name: "disk" | "memory" | "heap";
+  /** `Infinity` if there is no quota. */
+  readonly bytes: number;
+  readonly #weights: Weights;
+  readonly #source: Source;
+
+  constructor(name: Quota["name"], bytes: number, weights: Weights, source: Source) {
+    this.name = name;
+    this.bytes = bytes;
+    this.#weights = weights;
+    this.#source = source;
+  }
+
+  /** What no compaction can free. */
+  get liveBytes(): number {
+    const { machine, otherRecordBytes } = this.#source;
+    const { records, leases } = this.#weights;
+    return this.#weigh(machine.store.usage.live) + records * otherRecordBytes + leases * machine.lessor.memoryBytes;
+  }
+
+  /** All old revisions and tombstones. */
+  get historyBytes(): number {
+    const { usage } = this.#source.machine.store;
+    return this.#weigh(usage) - this.#weigh(usage.live);
+  }
+
+  /** All history that this state machine has had, including what is compacted. It never falls. */
+  get totalHistoryBytes(): number {
+    return this.historyBytes + this.#weigh(this.#source.machine.store.usage.compacted);
+  }
+
+  /**
+   * The live data and the history. A compaction keeps the tombstones at its own revision, and only a later write lets
+   * the next one remove them. So they must not prevent this write.
+   */
+  get usedBytes(): number {
+    const { store, compactionPending } = this.#source.machine;
+    if (this.name === "disk") return this.liveBytes + this.historyBytes - store.usage.keptTombstoneBytes;
+    const isAllCompacted = store.compactRevision === store.revision && !compactionPending;
+    return this.liveBytes + (isAllCompacted ? 0 : this.historyBytes);
+  }
+
+  /** What a request counts that adds `recordBytes`. */
+  costOf(recordBytes: number): number {
+    return this.#weights.records * recordBytes;
+  }
+
+  #weigh({ indexBytes, recordBytes }: Size): number {
+    return this.#weights.index * indexBytes + this.#weights.records * recordBytes;
+  }
+}
+
+export type MemberQuotas = readonly [disk: Quota, memory: Quota, heap: Quota];
+
+export function memberQuotas(resources: Resources, quotaBackendBytes: number, source: Source): MemberQuotas {
+  const { diskBytes, memoryBytes, heapBytes } = quotasOf(resources, quotaBackendBytes);
+  // A disk in memory keeps up to one dead byte for each live one, and has an object for the record of each lease.
+  const [records, leases] = resources.isDiskInMemory === true ? [2, 2] : [0, 1];
+  return [
+    new Quota("disk", diskBytes, { index: 0, records: 1, leases: 0 }, source),
+    new Quota("memory", memoryBytes, { index: 1, records, leases }, source),
+    new Quota("heap", heapBytes, { index: 0, records: 0, leases }, source),
+  ];
+}

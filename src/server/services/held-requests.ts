@@ -1,0 +1,101 @@
+/** Requests that this member holds until it can run them. They have changed nothing yet. */
+import { onceAborted } from "../../base/abort.ts";
+import type { Waiter } from "../../base/deferred.ts";
+import { StoreError } from "../../base/errors.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Request } from "../../protocol/requests.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
+import type { Call } from "./handlers.ts";
+
+/** The maximum number of held requests. The memory budget of their connections bounds their bytes. */
+const HELD_MAX = 16_384;
+/** The interval at which a member that holds requests checks whether the delay is over, and whether it still serves. */
+const POLL_MS = 50;
+const RELEASES_PER_ITERATION = 64;
+
+/** A reason for which the dispatcher may have to hold a request. */
+export interface Delay {
+  /** Whether the request must not run yet. */
+  delays(request: Request): boolean;
+  /** See `HeldRequests.hold`. */
+  hold(request: Request, call: Call, waiter: Waiter<void>): void;
+}
+
+export interface HeldRequestsOptions {
+  readonly raftHost: Pick<RaftHost, "rejection">;
+  readonly clock: Clock;
+  readonly isLeaderless: () => boolean;
+}
+
+export class HeldRequests {
+  readonly #options: HeldRequestsOptions;
+  readonly #reason: string;
+  readonly #isOver: () => boolean;
+  /** Each function ends the hold of one request, and fails the request if it gets an error. Oldest first. */
+  readonly #held = new Set<(error?: StoreError) => void>();
+  #nextPoll: Timer | undefined;
+
+  /** `reason` is the message for a request that times out. */
+  constructor(options: HeldRequestsOptions, reason: string, isOver: () => boolean) {
+    this.#options = options;
+    this.#reason = reason;
+    this.#isOver = isOver;
+  }
+
+  get size(): number {
+    return this.#held.size;
+  }
+
+  /**
+   * Resolves `waiter` when the delay is over. Rejects it earlier if its caller gives up, or if this member stops serving
+   * or has no leader. Throws `CANCELLED` or `TOO_MANY_REQUESTS`.
+   */
+  hold({ signal, callerDeadline }: Call, waiter: Waiter<void>): void {
+    const { clock } = this.#options;
+    if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
+    if (this.#held.size >= HELD_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    const end = (error?: StoreError): void => {
+      this.#held.delete(end);
+      timer.cancel();
+      unsubscribe();
+      if (error === undefined) waiter.resolve();
+      else waiter.reject(error);
+    };
+    const timer = clock.after(Math.max(0, callerDeadline - clock.now()), () =>
+      end(new StoreError("DEADLINE_EXCEEDED", { message: this.#reason })),
+    );
+    const unsubscribe = onceAborted(signal, () => end(new StoreError("CANCELLED", { cause: signal?.reason })));
+    this.#held.add(end);
+    this.#nextPoll ??= clock.after(POLL_MS, () => this.#poll());
+  }
+
+  /** Fails all held requests. */
+  stop(): void {
+    this.#nextPoll?.cancel();
+    this.#nextPoll = undefined;
+    this.#failAll(new StoreError("STOPPED"));
+  }
+
+  #poll(): void {
+    const { raftHost, clock, isLeaderless } = this.#options;
+    // The delay cannot end on such a member, but it may on another one.
+    const error = raftHost.rejection ?? (isLeaderless() ? new StoreError("NO_LEADER") : undefined);
+    const isOver = this.#isOver();
+    if (error !== undefined) this.#failAll(error);
+    else if (isOver) this.#releaseSome();
+    this.#nextPoll = this.#held.size === 0 ? undefined : clock.after(isOver ? 0 : POLL_MS, () => this.#poll());
+  }
+
+  #releaseSome(): void {
+    // A released request may be held again.
+    let left = Math.min(RELEASES_PER_ITERATION, this.#held.size);
+    for (const end of this.#held) {
+      end();
+      if (--left === 0) return;
+    }
+  }
+
+  #failAll(error: StoreError): void {
+    for (const end of [...this.#held]) end(error);
+  }
+}

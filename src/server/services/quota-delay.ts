@@ -1,0 +1,54 @@
+/** Holds the writes that lack room only because of history, until a compaction has made room (decision 65). */
+import type { Waiter } from "../../base/deferred.ts";
+import { ruleOf } from "../../protocol/request-table.ts";
+import type { Request } from "../../protocol/requests.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
+import type { QuotaEnforcer } from "../background/quota.ts";
+import type { Call } from "./handlers.ts";
+import { type Delay, HeldRequests, type HeldRequestsOptions } from "./held-requests.ts";
+
+const DELAYED = "quorate: the store is full of history, and the compaction has not made room yet: retry";
+
+export class QuotaDelay implements Delay, RaftHostObserver {
+  readonly #quota: QuotaEnforcer;
+  readonly #held: HeldRequests;
+  /** The most bytes that a write adds, of those held since the last release. */
+  #wantedBytes = 0;
+  #isReleasing = false;
+
+  constructor(options: HeldRequestsOptions, quota: QuotaEnforcer) {
+    this.#quota = quota;
+    this.#held = new HeldRequests(options, DELAYED, () => quota.seekRoom(this.#wantedBytes) !== "soon");
+  }
+
+  /** Throws `NO_SPACE` if no compaction can make room. */
+  delays(request: Request): boolean {
+    if (!this.#quota.admit(request)) return true;
+    // A later put or delete must not overtake a held write of the same key.
+    return this.#held.size > 0 && !this.#isReleasing && ruleOf(request, "changes") === "store";
+  }
+
+  /** Like `delays`, but it may err on the safe side, and rejects nothing. */
+  mayDelay(request: Request): boolean {
+    if (ruleOf(request, "changes") === "nothing") return false;
+    const bytes = ruleOf(request, "adds");
+    return this.#held.size > 0 || (bytes > 0 && this.#quota.seekRoom(bytes) === "soon");
+  }
+
+  hold(request: Request, call: Call, waiter: Waiter<void>): void {
+    this.#wantedBytes = Math.max(this.#held.size > 0 ? this.#wantedBytes : 0, ruleOf(request, "adds"));
+    this.#held.hold(call, {
+      resolve: () => {
+        this.#wantedBytes = 0;
+        this.#isReleasing = true;
+        waiter.resolve();
+        this.#isReleasing = false;
+      },
+      reject: (error) => waiter.reject(error),
+    });
+  }
+
+  stop(): void {
+    this.#held.stop();
+  }
+}
