@@ -46,9 +46,11 @@ export interface ObservedMember extends ObservedReplica {
   readonly laggingMs: number;
   /** For how long it has made no progress, although it has not caught up. */
   readonly stalledMs: number;
+  /** It reports that a snapshot has not fit on its disk. */
+  readonly isDiskFull?: boolean | undefined;
 }
 
-/** A replica without data that is not closing. No member has ever had its id. */
+/** A replica without data that is not closing, and has room for the data. No member has ever had its id. */
 interface ObservedSpare extends ObservedReplica {
   readonly peerUrl: string;
   /** The replica is a spare with the sealed state from which the generation has begun. */
@@ -68,7 +70,7 @@ export interface Policy {
 export interface Observation {
   readonly members: readonly ObservedMember[];
   readonly spares: readonly ObservedSpare[];
-  /** Some linked replica is not closing. It may be neither a member nor a spare yet, while it moves old data aside. */
+  /** Some linked replica is not closing, and has room for the data. It may be neither a member nor a spare yet, while it moves old data aside. */
   readonly isAnyStaying: boolean;
   /** Names whose voter was replaced within the last minute. */
   readonly recentlyReplaced: readonly string[];
@@ -367,6 +369,7 @@ function whyUseless(policy: Policy, observation: Observation, learner: ObservedM
   const { name } = learner;
   const voters = observation.members.filter(({ isLearner }) => !isLearner);
   if (learner.shutdown !== "no") return `${name} is shutting down`;
+  if (learner.isDiskFull) return `the disk of ${name} is full`;
   if (!isEligible(policy, voters, learner)) return `${name} may not vote`;
   if (isClaimed(observation, learner)) return lostData(learner);
   return learner.stalledMs >= LEARNER_TIMEOUT_MS ? noProgress(learner, LEARNER_TIMEOUT_MS) : undefined;

@@ -27,7 +27,7 @@ import {
   releasesClosing,
   type Step,
 } from "./decide.ts";
-import { Observer, type Sight } from "./observer.ts";
+import { Observer, type Shortage, type Sight } from "./observer.ts";
 import type { Plan, Report } from "./report.ts";
 import { zoneTolerance } from "./zones.ts";
 
@@ -123,7 +123,7 @@ export class Executor {
     }
     const policy = { ...given, swapAfterMs: given.swapAfterMs * 2 ** this.#backoff.level };
     const observation = this.#observe(sight);
-    const { members } = observation;
+    const { members, shortages } = observation;
     const successors = members.filter((each) => !each.isLeader && !each.isLearner && isStaying(policy, each));
     const { isSealed } = raftHost.machine.generation;
     const isSealing = isSealed || (this.#options.backups?.hasTarget === true && areAllClosing(observation));
@@ -155,7 +155,14 @@ export class Executor {
       isSealing,
       backoff: this.#backoff.level,
       suspects: this.#suspects,
-      status: { ...plan.status, steps: this.#steps, otherClusters: [] },
+      lackVolume: idsOf(shortages.filter(({ lacksVolume }) => lacksVolume)),
+      lackMemory: idsOf(shortages.filter(({ lacksMemory }) => lacksMemory)),
+      status: {
+        ...plan.status,
+        pending: withShortages(decision.reason, shortages),
+        steps: this.#steps,
+        otherClusters: [],
+      },
     };
   }
 
@@ -239,7 +246,7 @@ export class Executor {
     this.#probe = { index, at: clock.now() };
   }
 
-  #observe(sight: Sight): Observation {
+  #observe(sight: Sight): Observation & { readonly shortages: readonly Shortage[] } {
     const { raftHost } = this.#options;
     const leading = this.#leading!;
     const { commit, progress } = raftHost.status();
@@ -251,11 +258,17 @@ export class Executor {
     leading.ids = sight.members.map(({ id }) => id);
     const { now } = sight;
     for (const [name, at] of this.#replacedAt) if (now - at >= REPLACEMENT_INTERVAL_MS) this.#replacedAt.delete(name);
+    const { store, lessor } = raftHost.machine;
     const observed = this.#observer.observe({
       ...sight,
       since: leading.since,
       commit,
       removed: raftHost.machine.removedMembers,
+      size: {
+        diskBytes: raftHost.usedBytes,
+        memoryBytes: store.indexBytes + lessor.memoryBytes,
+        heapBytes: lessor.memoryBytes,
+      },
       progressOf: (id) => ({ match: matchOf(id), snapshotChunks: raftHost.snapshotChunksOf(id) }),
     });
     return { ...observed, recentlyReplaced: [...this.#replacedAt.keys()] };
@@ -335,6 +348,17 @@ export function commandOf(
   };
 }
 
+function idsOf(shortages: readonly Shortage[]): readonly MemberId[] | undefined {
+  return shortages.length === 0 ? undefined : shortages.map(({ id }) => id);
+}
+
+function withShortages(reason: string | undefined, shortages: readonly Shortage[]): string | undefined {
+  if (shortages.length === 0) return reason;
+  const names = shortages.slice(0, SPARES_MAX).map(({ name }) => name);
+  const text = `${names.join(", ")} ${names.length === 1 ? "has" : "have"} no room for the data`;
+  return reason === undefined ? text : `${reason}; ${text}`;
+}
+
 function planOf(policy: Policy, { members, spares }: Observation, decision: Decision, hasZones: boolean) {
   const voters = members.filter(({ isLearner }) => !isLearner);
   const working = voters.filter((voter) => isStaying(policy, voter));
@@ -352,7 +376,6 @@ function planOf(policy: Policy, { members, spares }: Observation, decision: Deci
         .map(({ name, peerUrl }) => ({ name, peerUrl, mayVote: mayVote(policy, name) })),
       failureTolerance: Math.max(0, working.length - quorum),
       zoneFailureTolerance: hasZones ? zoneTolerance(working, quorum) : undefined,
-      pending: decision.reason,
     },
   };
 }

@@ -5,13 +5,14 @@
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { parseAddress } from "../transport/address.ts";
+import { isTooSmall, type StoreSize } from "./capacity.ts";
 import type { Observation, ObservedMember, Shutdown } from "./decide.ts";
 import type { Report } from "./report.ts";
 
 /** The log of a member, as its leader sees it. */
 export interface Progress {
   readonly match: number;
-  /** Changes while a snapshot is being sent to the member. */
+  /** Grows while a snapshot for the member makes progress. 0 otherwise. */
   readonly snapshotChunks: number;
 }
 
@@ -31,7 +32,16 @@ export interface LeaderSight extends Sight {
   readonly since: number;
   readonly commit: number;
   readonly removed: ReadonlySet<MemberId>;
+  readonly size: StoreSize;
   progressOf(id: MemberId): Progress;
+}
+
+/** A spare without room for the data. The decisions do not see it, so it gets no copy, and is not ready. */
+export interface Shortage {
+  readonly id: MemberId;
+  readonly name: string;
+  readonly lacksVolume: boolean;
+  readonly lacksMemory: boolean;
 }
 
 /** The last process that had a name and an address. */
@@ -124,7 +134,7 @@ export class Observer {
   }
 
   /** Call this after `record`, with the same sight. */
-  observe(sight: LeaderSight): Omit<Observation, "recentlyReplaced"> {
+  observe(sight: LeaderSight): Omit<Observation, "recentlyReplaced"> & { readonly shortages: readonly Shortage[] } {
     const { now, self, since, reports, removed } = sight;
     const members = sight.members.map((member): ObservedMember => {
       const { id, peerUrls } = member;
@@ -146,15 +156,32 @@ export class Observer {
         isCaughtUp: round?.isCaughtUp ?? true,
         laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince),
         stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt),
+        isDiskFull: process?.report.isDiskFull,
       };
     });
-    const spares = reports.flatMap((report) => {
-      const { id, name, peerUrl, hasData, shutdown, needsNoSnapshot } = report;
-      if (id === undefined || hasData || shutdown !== "no") return [];
+    const shortages = this.#shortagesOf(sight);
+    const staying = reports.filter(
+      ({ id, shutdown }) => shutdown === "no" && !shortages.some((each) => each.id === id),
+    );
+    const spares = staying.flatMap((report) => {
+      const { id, name, peerUrl, hasData, needsNoSnapshot } = report;
+      if (id === undefined || hasData) return [];
       if (removed.has(id) || members.some((member) => member.id === id)) return [];
       return [{ id, name, peerUrl, needsNoSnapshot, ...traitsOf(this.#processes.get(keyOf(report)), peerUrl, now) }];
     });
-    return { members, spares, isAnyStaying: reports.some(({ shutdown }) => shutdown === "no") };
+    return { members, spares, shortages, isAnyStaying: staying.length > 0 };
+  }
+
+  #shortagesOf({ self, size, reports, progressOf }: LeaderSight): readonly Shortage[] {
+    const holders = reports
+      .filter(({ id, hasData }) => hasData && id !== undefined && (id === self || progressOf(id).match > 0))
+      .map(({ capacity }) => capacity);
+    return reports.flatMap(({ id, name, hasData, needsNoSnapshot, capacity, isDiskFull }) => {
+      if (id === undefined || hasData || needsNoSnapshot) return [];
+      const lacks = (resource: keyof StoreSize): boolean => isTooSmall(resource, size, capacity, holders);
+      const [lacksVolume, lacksMemory] = [lacks("diskBytes"), lacks("memoryBytes") || lacks("heapBytes")];
+      return lacksVolume || lacksMemory || isDiskFull ? [{ id, name, lacksVolume, lacksMemory }] : [];
+    });
   }
 
   #follow(
@@ -174,7 +201,9 @@ export class Observer {
       Object.assign(round, { isCaughtUp: isQuick || match >= commit, goal: commit, startedAt: now });
     } else if (!isQuick) round.isCaughtUp = false;
     round.isCaughtUp &&= isConnected;
-    if (round.isCaughtUp || snapshotChunks !== round.progress.snapshotChunks) round.laggingSince = now;
+    // A snapshot that starts again counts from 0. The end of a failed one is no progress.
+    const isCopying = snapshotChunks > 0 && snapshotChunks !== round.progress.snapshotChunks;
+    if (round.isCaughtUp || isCopying) round.laggingSince = now;
     if (round.laggingSince === now || match > round.progress.match) Object.assign(round, { progress, progressAt: now });
     return round;
   }

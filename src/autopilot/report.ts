@@ -24,6 +24,7 @@ import type { EntryId } from "../raft/entry.ts";
 import type { Origin } from "../raft-host/founding.ts";
 import { FOUND_FIELDS, type FoundCommand } from "../state-machine/command.ts";
 import { parseAddress } from "../transport/address.ts";
+import type { Capacity } from "./capacity.ts";
 import type { Shutdown } from "./decide.ts";
 
 /** Two clusters are the same only if both ids are equal. */
@@ -74,6 +75,10 @@ export interface Plan {
   /** All replicas are closing, so the leader seals the data. */
   readonly isSealing: boolean;
   readonly status: AutopilotStatus;
+  /** Spares whose volume is too small for the data. Absent if there is none. */
+  readonly lackVolume?: readonly MemberId[] | undefined;
+  /** The same for the memory limit. */
+  readonly lackMemory?: readonly MemberId[] | undefined;
 }
 
 export interface Report {
@@ -111,6 +116,9 @@ export interface Report {
   readonly isGoingBack?: boolean | undefined;
   /** It is shutting down, but the cluster is still needed: by a function under a lock, or by another process with its directory. */
   readonly isInUse?: boolean | undefined;
+  readonly capacity?: Capacity | undefined;
+  /** Its last copy has not fit on its disk, and it wants no other one yet. */
+  readonly isDiskFull?: boolean | undefined;
 }
 
 const found = tuple<Omit<FoundCommand, "kind">>(FOUND_FIELDS);
@@ -153,6 +161,8 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
           isForming: boolean,
           isSealing: boolean,
           status: autopilotStatus,
+          lackVolume: optional(listOf(member)),
+          lackMemory: optional(listOf(member)),
         }),
       ),
       votersOutgoing: optional(listOf(member)),
@@ -181,6 +191,15 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
   isGoingBack: flag,
   isInUse: flag,
   isLate: flag,
+  capacity: optional(
+    extensibleTuple<Capacity>({
+      diskBytes: optional(count),
+      memoryBytes: optional(count),
+      heapBytes: optional(count),
+      isDiskInMemory: flag,
+    }),
+  ),
+  isDiskFull: flag,
 });
 
 export function encodeReport(report: Report): Uint8Array {

@@ -1,6 +1,6 @@
 /** What the autopilot keeps in a data directory (docs/internals/file-format.md). */
 
-import type { ClusterIdentity } from "../autopilot/report.ts";
+import { type ClusterIdentity, isSameCluster } from "../autopilot/report.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import { type Disk, withoutLock } from "../platform/disk.ts";
@@ -12,6 +12,8 @@ import { readTextFile, writeTextFile } from "../storage/text-file.ts";
 const REMOVED = "removed";
 /** The files move here first. While it exists, the data directory has no member. */
 const REMOVING = "removing";
+/** The same for a member that never got any data. Its files are deleted, so that they do not replace `REMOVED`. */
+const DISCARDING = "discarding";
 /** The first member of a generation is prepared here. A crash discards it. */
 const FOUNDING = "founding";
 /** The same directory, once the generation is won. A crash no longer undoes that. */
@@ -98,21 +100,52 @@ export async function finishFounding(disk: Disk): Promise<void> {
   await disk.remove(INSTALLING);
 }
 
-/** Moves the data of a removed member aside. Only the data of the previous removed member is deleted. */
-export async function retireData(disk: Disk, cluster: ClusterIdentity): Promise<void> {
+/**
+ * Moves the data of a removed member aside. Only the data of the previous removed member is deleted. `dataOf` is the cluster
+ * that the data belongs to, if that is known. It may be an earlier generation than `cluster`.
+ */
+export async function retireData(disk: Disk, cluster: ClusterIdentity, dataOf?: ClusterIdentity): Promise<void> {
   // An empty directory without the marker could bootstrap a second cluster.
   await writeCluster(disk, cluster);
   await disk.makeDirectory(REMOVING);
+  if (dataOf !== undefined) await writeCluster(withoutLock(disk, REMOVING), dataOf);
   await finishRetiring(disk);
 }
 
-/** Completes a `retireData` that a crash has interrupted, if there is one. */
+/** Instead of `retireData`, for a learner that has got neither a snapshot nor an entry. */
+export async function discardLearner(disk: Disk, cluster: ClusterIdentity): Promise<void> {
+  await writeCluster(disk, cluster);
+  await disk.makeDirectory(DISCARDING);
+  await finishRetiring(disk);
+}
+
+/** Completes a `retireData` or `discardLearner` that a crash has interrupted, if there is one. */
 export async function finishRetiring(disk: Disk): Promise<void> {
   const names = await disk.list("");
-  if (!names.includes(REMOVING)) return;
+  const aside = [REMOVING, DISCARDING].find((name) => names.includes(name));
+  if (aside === undefined) return;
   for (const name of names) {
-    if (isDataName(name) || MEMBER_FILES.has(name)) await disk.rename(name, `${REMOVING}/${name}`);
+    if (isDataName(name) || MEMBER_FILES.has(name)) await disk.rename(name, `${aside}/${name}`);
   }
+  if (aside === DISCARDING) return disk.remove(DISCARDING);
   await disk.remove(REMOVED);
   await disk.rename(REMOVING, REMOVED);
+}
+
+/**
+ * Makes room on a full disk: deletes the data of the last removed member, if this running cluster has all of it. The data of
+ * another generation may have writes that a recovery has lost, so it is kept, like data of an unknown cluster.
+ */
+export async function deleteRemoved(
+  disk: Disk,
+  cluster: ClusterIdentity | undefined,
+): Promise<"none" | "deleted" | "kept"> {
+  const names = await disk.list(REMOVED);
+  if (names.length === 0) return "none";
+  const dataOf = await readCluster(withoutLock(disk, REMOVED)).catch(() => undefined);
+  if (!isSameCluster(dataOf, cluster)) return "kept";
+  // The marker goes last, so that the next call completes this one after a crash.
+  for (const name of names) if (name !== CLUSTER_MARKER) await disk.remove(`${REMOVED}/${name}`);
+  await disk.remove(REMOVED);
+  return "deleted";
 }

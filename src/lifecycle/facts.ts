@@ -1,4 +1,5 @@
 /** What a replica knows at one moment. The shell collects the `Input`, and all decisions are pure functions of the result. */
+import type { Capacity } from "../autopilot/capacity.ts";
 import type { Policy } from "../autopilot/decide.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
 import type { Contents } from "../backup/catalog.ts";
@@ -30,6 +31,8 @@ export interface Config {
   readonly seeds: readonly string[];
   readonly authority: Authority;
   readonly policy: Policy;
+  /** Undefined if the replica never gets the data. */
+  readonly capacity?: Capacity | undefined;
   readonly closeTimeoutMs: number;
   readonly hasBackup: boolean;
   readonly backupIntervalMs: number;
@@ -90,6 +93,13 @@ export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "me
   hasPersistedRemovalOf(id: MemberId): boolean;
 }
 
+/** The last copy of the data has not fit on the disk. */
+export interface FailedCopy {
+  readonly retryAt: number;
+  /** The directory has old data that the replica must not delete. */
+  readonly hasRemovedData: boolean;
+}
+
 /** What the replica itself is. */
 export interface Self {
   readonly config: Config;
@@ -99,6 +109,9 @@ export interface Self {
   readonly isInUse?: boolean | undefined;
   /** The replica has called `close()`, and the rest of its time is reserved for the seal and the upload. */
   readonly isLate?: boolean | undefined;
+  readonly failedCopy?: FailedCopy | undefined;
+  /** The backoff after `failedCopy` is not over. */
+  readonly isDiskFull?: boolean | undefined;
 }
 
 export interface Input extends Self {
@@ -252,7 +265,7 @@ export function quorumLoss(configuration: Configuration, { member, peers }: Repl
 }
 
 /** The part of this replica's report that depends on no other replica. */
-export function ownReport({ config, state, exit, isInUse, isLate }: Self): Report {
+export function ownReport({ config, state, exit, isInUse, isLate, isDiskFull }: Self): Report {
   const { instance, name, peerUrl = "", authority, clusterToken, zone, startedAt } = config;
   const directory = directoryOf(state);
   const knowsId = directory.kind !== "opening" || ["join", "in place"].includes(directory.source.kind);
@@ -273,6 +286,8 @@ export function ownReport({ config, state, exit, isInUse, isLate }: Self): Repor
     isDrained: exit?.kind === "close",
     isInUse,
     isLate,
+    capacity: config.capacity,
+    isDiskFull,
     isFounding: state.kind === "claiming" || ("isFounder" in state && state.isFounder),
     needsNoSnapshot: directory.kind === "rejoining",
     isGoingBack: state.kind === "claiming" && state.founding.kind === "going back",

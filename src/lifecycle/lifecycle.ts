@@ -3,6 +3,8 @@
  * `#update` runs after every change, and asks the pure functions of this folder what follows. `#work` does the slow work
  * of a state.
  */
+import { capacityOf } from "../autopilot/capacity.ts";
+import { mayVote } from "../autopilot/decide.ts";
 import { TICK_MS } from "../autopilot/executor.ts";
 import { AUTOPILOT_DEFAULTS, AUTOPILOT_OPTIONS, type AutopilotSettings, requireAlone } from "../autopilot/options.ts";
 import { BACKUP_DEFAULTS } from "../backup/options.ts";
@@ -42,6 +44,7 @@ import {
   discoveryIntervalMs,
   hasPlan,
   isLeader,
+  liveClusterOf,
   NO_SEARCH,
   nextSearch,
   reportOf,
@@ -173,7 +176,9 @@ export class Lifecycle implements Stage {
     const [exit, now] = [this.#exit, this.#world.clock.now()];
     const isInUse = exit?.kind === "handover" && (this.#isWanted() || (this.#hasJobs && now < exit.jobDeadline));
     const isLate = exit?.kind === "close" && now >= exit.deadline;
-    return { config: this.#config, state: this.#state!, exit, isInUse, isLate };
+    const { failedCopy } = this.#host.fullDisk;
+    const isDiskFull = failedCopy !== undefined && now < failedCopy.retryAt;
+    return { config: this.#config, state: this.#state!, exit, isInUse, isLate, failedCopy, isDiskFull };
   }
 
   // --- calls of the application and the operator ---
@@ -433,13 +438,14 @@ export class Lifecycle implements Stage {
     }
   }
 
-  async #start({ id, cluster, isFounder }: Starting): Promise<State> {
+  async #start(state: Starting): Promise<State> {
+    const { id, cluster, isFounder } = state;
     const { clock } = this.#world;
     // Old disks may return after a recovery, with a quorum. They should not serve again, not even for a moment.
     const deadline = clock.now() + TARGET_WAIT_MS;
     while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
     this.#look();
-    await this.#host.start(isFounder);
+    await this.#host.start(state);
     const forming = isFounder ? { since: clock.now(), holdsClients: isGathering(this.#look()) } : undefined;
     return { kind: "running", id, cluster, isRemoved: false, forming };
   }
@@ -455,6 +461,8 @@ export class Lifecycle implements Stage {
     if (error !== undefined && (!hasMember || error.code === "BACKUP_INCOMPLETE")) {
       log.error({ code: error.code, error: error.message }, "the member is stopping");
     }
+    // Otherwise each start would find the disk as full as this one.
+    if (error?.code === "DISK_FULL") await this.#host.fullDisk.makeRoom(this.#facts && liveClusterOf(this.#facts));
     await this.#release();
     const stopped: State = { kind: "stopped", from: state };
     this.#enter(stopped);
@@ -608,10 +616,11 @@ function checkOptions({ peers, clusterToken, autopilot, ...options }: LifecycleO
 }
 
 function configOf(
-  { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand }: RaftHostWorld,
+  world: RaftHostWorld,
   options: LifecycleOptions,
   known: Pick<Config, "instance" | "peerUrl" | "seeds">,
 ): Config {
+  const { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand } = world;
   const { name, peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot, secret, backup } = options;
   const { peerUrl } = known;
   const listed = autopilot.bootstrap === undefined ? peers?.map((peer) => peer.name).sort() : undefined;
@@ -643,6 +652,7 @@ function configOf(
       swapAfterMs: autopilot.swapAfterMs ?? AUTOPILOT_DEFAULTS.swapAfterMs,
       stabilizationMs: autopilot.stabilizationMs ?? AUTOPILOT_DEFAULTS.stabilizationMs,
     },
+    capacity: mayVote({ listed }, name) ? capacityOf(world, options.quotaBackendBytes ?? 0) : undefined,
     closeTimeoutMs: autopilot.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs,
     hasBackup: backup !== undefined,
     backupIntervalMs: backup?.intervalMs ?? BACKUP_DEFAULTS.intervalMs,

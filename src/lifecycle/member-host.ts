@@ -18,9 +18,10 @@ import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import type { Network } from "../transport/network.ts";
-import { finishFounding, forgetMember, removeClaim, retireData, writeCluster } from "./directory.ts";
+import { discardLearner, finishFounding, forgetMember, removeClaim, retireData, writeCluster } from "./directory.ts";
 import { type Config, isForming, ownReport, type RunningMember, type Self } from "./facts.ts";
 import { type OwnData, sealedPosition } from "./founder.ts";
+import { FullDisk } from "./full-disk.ts";
 import { backupIncomplete, UPLOAD_SHARE } from "./shutdown.ts";
 import type { Opening, Retiring, Sealed, Starting, Stopping } from "./state.ts";
 
@@ -60,6 +61,7 @@ interface Started {
 type Hosted = { readonly kind: "absent" } | { readonly kind: "loaded"; readonly opened: OpenedMember } | Started;
 
 export class MemberHost {
+  readonly fullDisk: FullDisk;
   readonly #options: MemberHostOptions;
   readonly #world: OwnedWorld;
   readonly #serverOptions: ServerOptions;
@@ -69,6 +71,7 @@ export class MemberHost {
     const { world, network, config, addressOf } = options;
     this.#options = options;
     this.#world = { ...world, network, addressOf, log: withoutRemovalError(world.log), disk: withoutLock(world.disk) };
+    this.fullDisk = new FullDisk(this.#world, options.wake);
     // The directory exists, so this option bootstraps nothing. Only a listed name is tied to its directory.
     const bootstrap = { kind: "alone", hasJoined: config.policy.listed !== undefined } as const;
     this.#serverOptions = { ...options.server, advertisePeerUrl: config.peerUrl, bootstrap };
@@ -160,7 +163,7 @@ export class MemberHost {
   }
 
   /** Starts the loaded member. */
-  async start(isFounder: boolean): Promise<void> {
+  async start({ cluster, isFounder }: Starting): Promise<void> {
     const { processClock, config, metrics, wake, isSuperseded, status, formed } = this.#options;
     const { clock, log } = this.#options.world;
     const loaded = this.#loaded;
@@ -168,7 +171,15 @@ export class MemberHost {
     const onApplied = (): void => {
       if (this.isIdleLeader) wake();
     };
-    const observer = { onApplied, onRoleChange: wake, onMembersChanged: wake, onPeersChanged: wake, onFailure: wake };
+    const observer = {
+      onApplied,
+      onRoleChange: wake,
+      onMembersChanged: wake,
+      onPeersChanged: wake,
+      onFailure: wake,
+      onSnapshotDiskFull: () => this.fullDisk.onCopyFailed(cluster),
+      onSnapshotInstalled: () => this.fullDisk.onCopyInstalled(),
+    };
     const autopilot = { origin, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
     this.#hosted = { kind: "absent" };
     const world = { ...this.#world, clock: processClock, autopilot, loaded };
@@ -258,9 +269,19 @@ export class MemberHost {
 
   /** The work of the state "retiring". */
   async retire({ id, cluster, why }: Retiring): Promise<void> {
+    const { disk, log } = this.#world;
+    const { server } = this;
+    const { machine, peerClusterId } = server?.raftHost ?? {
+      machine: this.#loaded.machine,
+      peerClusterId: this.#loaded.dir.identity.clusterId,
+    };
     await this.#discard();
-    this.#world.log.info({ id: formatId(id) }, `${why}: moving its data aside`);
-    await retireData(this.#world.disk, cluster);
+    if (server?.raftHost.lastEntry.index === 0) {
+      log.info({ id: formatId(id) }, `${why}: it had no data yet`);
+      return discardLearner(disk, cluster);
+    }
+    log.info({ id: formatId(id) }, `${why}: moving its data aside`);
+    await retireData(disk, cluster, identityOf(machine, peerClusterId));
   }
 
   /** Closes the member for the state "stopping". Returns the member's own error, or else `BACKUP_INCOMPLETE`. */
@@ -280,6 +301,7 @@ export class MemberHost {
     const hosted = this.#hosted;
     if (hosted.kind === "loaded") await hosted.opened.dir.close();
     if (hosted.kind === "running") await hosted.server.close({ transferLeadership });
+    await this.fullDisk.working;
     // A running member stays visible: the state "stopping" still reports it.
     if (hosted.kind === "loaded") this.#hosted = { kind: "absent" };
     return hosted.kind === "running" ? hosted.server.stopped : undefined;

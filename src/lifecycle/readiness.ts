@@ -4,7 +4,7 @@ import type { MemberId } from "../base/ids.ts";
 import { isVoter } from "../raft/membership.ts";
 import { isGathering, quorumLoss, type ReplicaFacts, type RunningMember } from "./facts.ts";
 import type { ReplicaState } from "./local-replica.ts";
-import { endedReason, foundingReason, leaderlessReason } from "./reasons.ts";
+import { endedReason, foundingReason, leaderlessReason, shortageReason } from "./reasons.ts";
 import { type Search, urlsOf } from "./search.ts";
 import { isHandedOver } from "./shutdown.ts";
 import { directoryOf } from "./state.ts";
@@ -52,7 +52,9 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const member = directory.kind === "running" && !directory.isRemoved ? facts.member : undefined;
   const running = member?.phase === "running" ? member : undefined;
   const votes = member !== undefined && isVoter(member.conf, id);
-  const hasSettled = last?.hasSettled === true || votes || plan?.settled.includes(id) === true;
+  // If a replica whose copy has failed were ready as a spare, a deploy could replace all members by such spares.
+  const maySettle = facts.failedCopy === undefined || member !== undefined;
+  const hasSettled = last?.hasSettled === true || votes || (maySettle && plan?.settled.includes(id) === true);
   // Between two plans of a leader, the last one counts.
   const isHeld = plan === undefined ? view?.leader !== undefined && last?.holdsClients === true : plan.isForming;
   const holdsClients = isHeld || isGathering(facts);
@@ -68,7 +70,7 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const mayServe = running?.cluster !== undefined && !holdsClients && !facts.isOver;
 
   const voter = votes ? member : undefined;
-  const problem = problemOf(facts, search, voter);
+  const problem = problemOf(facts, search, voter) ?? (hasSettled ? undefined : shortageReason(facts));
   const reason = problem ?? copyingReason(hasSettled, holdsClients, voter);
   return {
     cluster,
@@ -123,7 +125,8 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   if (isOver) return claimFailure ?? endedReason(facts, search);
   if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(facts, search);
-  if (plan?.stalled.includes(id)) return "this voter does not keep up with the log: its disk may hang";
+  if (plan?.stalled.includes(id))
+    return shortageReason(facts) ?? "this voter does not keep up with the log: its disk may hang";
   return undefined;
 }
 

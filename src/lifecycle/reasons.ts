@@ -19,6 +19,7 @@ import { areArriving, mayHaveLeader } from "./uploads.ts";
 /** A status names at most this many addresses that do not respond. */
 const DIAL_ERRORS_MAX = 3;
 const STOPPED = "the cluster has stopped cleanly";
+const NO_ROOM = "(docs/operations/troubleshooting.md#a-replica-has-no-room)";
 export const WAITING_FOR_FOUNDER = "waiting for a replica to start the cluster";
 
 /** For a replica that is founding a generation. */
@@ -50,6 +51,23 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
     return `${STOPPED} with another backup target. Give all replicas that one, or ${recoveryAdvice(facts)}`;
   }
   return afterNetworkCause(facts, search, waiting + adviceOf(facts, search));
+}
+
+/** For a replica that needs a copy of the data. Undefined unless it has no room for one. */
+export function shortageReason({ id, plan, failedCopy }: ReplicaFacts): string | undefined {
+  const limits = [
+    ...(plan?.lackVolume?.includes(id) ? ["volume"] : []),
+    ...(plan?.lackMemory?.includes(id) ? ["memory limit"] : []),
+  ];
+  if (limits.length > 0) {
+    const subject = `the ${limits.join(" and the ")} of this replica ${limits.length === 1 ? "is" : "are"}`;
+    return `${subject} too small for the cluster's data: give it as much as the other replicas have, or make the store smaller ${NO_ROOM}`;
+  }
+  if (failedCopy === undefined) return undefined;
+  const old = failedCopy.hasRemovedData
+    ? ". Its directory has old data in removed/, which is kept because it may have writes that the cluster does not have"
+    : "";
+  return `the disk is full, so this replica has no room for a copy of the data${old}. Free some space, and restart it ${NO_ROOM}`;
 }
 
 /** For a replica that knows no leader. */

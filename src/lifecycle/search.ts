@@ -100,6 +100,10 @@ export const hasPlan = ({ plan, isOver }: ReplicaFacts): boolean => plan !== und
 export const isLeader = ({ member, view, isOver }: ReplicaFacts): boolean =>
   member !== undefined && view?.leader === member.id && !isOver;
 
+/** The replica's cluster, if its data is known to exist: in the replica's own member, or with a leader. */
+export const liveClusterOf = (facts: ReplicaFacts): ClusterIdentity | undefined =>
+  facts.member?.cluster ?? (hasPlan(facts) ? facts.cluster : undefined);
+
 /** Undefined if the replica needs no discovery now. */
 export function discoveryIntervalMs(facts: ReplicaFacts): number | undefined {
   if (isLeader(facts)) return RECHECK_INTERVAL_MS;

@@ -34,6 +34,7 @@ export interface CatchUpOptions {
   readonly applied: () => LogIndex;
   readonly isRunning: () => boolean;
   readonly isOver: () => boolean;
+  readonly onDiskFull: () => void;
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -61,6 +62,7 @@ export class CatchUp {
         driver.advanceTicks();
         raft.leaderContact(from);
       },
+      onDiskFull: options.onDiskFull,
       onReceived: (from, message, received, loader) => this.#onReceived(from, message, received, loader),
     });
     if (mesh === undefined) return;

@@ -23,6 +23,8 @@ export interface RaftHostObserver {
   onPeerClient?(connection: Connection): void;
   /** A snapshot has replaced the whole state. */
   onSnapshotInstalled?(machine: StateMachine): void;
+  /** A snapshot has not fit on the disk. The member goes on with its old state, and the leader tries again. */
+  onSnapshotDiskFull?(): void;
   /** The member was removed, and gets no more entries. It may keep running for long, but rejects all callers. */
   onRemoved?(): void;
   /** The member stops because of `error`. `stop` follows at once. */

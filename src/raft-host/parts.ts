@@ -156,6 +156,9 @@ export class Parts {
       checkpoint: () => this.checkpointer.stream(),
       applied: () => this.applier.machine.applied.index,
       isOver: () => this.#owner.isStopped,
+      onDiskFull: () => {
+        for (const observer of this.#events.observers()) observer.onSnapshotDiskFull?.();
+      },
     });
     this.calls = this.#makeCalls();
     this.compaction = new CompactionRunner({ ...core, flusher: this.flusher });

@@ -345,7 +345,7 @@ export class RaftHost {
     return this.#parts.mesh?.receivedBytes(member) ?? 0;
   }
 
-  /** Grows while a snapshot for that member makes progress. 0 if there is none. */
+  /** Grows while a snapshot for that member makes progress. 0 otherwise. */
   snapshotChunksOf(member: MemberId): number {
     return this.#parts.catchUp.chunksOf(member);
   }

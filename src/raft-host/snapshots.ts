@@ -30,6 +30,13 @@ const WORKING = Uint8Array.of(1);
  * A busy receiver sends `WORKING` this many times in `stallTimeoutMs`. The sender times out after `stallTimeoutMs` without a frame.
  */
 const KEEPALIVES_PER_TIMEOUT = 4;
+/** After this many failures in a row, a snapshot counts as progress only where it gets further than those before it. */
+const FAILURES_TOLERATED = 3;
+/** The longest backoff after a failed snapshot, and the first one, as multiples of `stallTimeoutMs`. */
+const BACKOFF_MAX = 1.6;
+const BACKOFF_MIN = 0.1;
+/** Failures are forgotten after this multiple of `stallTimeoutMs` without a snapshot. */
+const FAILURE_MEMORY = 6;
 
 function framed(kind: number, bytes: Uint8Array): Uint8Array {
   const frame = new Uint8Array(1 + bytes.length);
@@ -70,6 +77,14 @@ class OutgoingSnapshot {
   }
 }
 
+/** The failures in a row of the snapshots that a member had accepted. Each may have cost the whole state. */
+interface Setback {
+  readonly failures: number;
+  readonly at: number;
+  /** The most `chunks` that one of them has reached. */
+  readonly chunks: number;
+}
+
 export class SnapshotSender {
   readonly #mesh: Pick<PeerMesh, "openStream">;
   readonly #clock: Clock;
@@ -79,6 +94,7 @@ export class SnapshotSender {
   readonly #sessions = new Map<MemberId, OutgoingSnapshot>();
   /** The last error of each member. The leader retries ten times a second, which must not flood the log output. */
   readonly #failures = new Map<MemberId, string>();
+  readonly #setbacks = new Map<MemberId, Setback>();
   sent = 0;
 
   constructor(mesh: Pick<PeerMesh, "openStream">, clock: Clock, log: Logger, stallTimeoutMs: number, host: SenderHost) {
@@ -97,23 +113,31 @@ export class SnapshotSender {
     return lowest;
   }
 
+  /** Grows while a snapshot makes progress. 0 if there is none, or if it only repeats what has failed several times. */
   chunksOf(to: MemberId): number {
-    return this.#sessions.get(to)?.chunks ?? 0;
+    const chunks = this.#sessions.get(to)?.chunks ?? 0;
+    const setback = this.#setbacks.get(to);
+    const isRepeated = setback !== undefined && setback.failures >= FAILURES_TOLERATED && chunks <= setback.chunks;
+    return isRepeated ? 0 : chunks;
   }
 
   start(to: MemberId, session: number): void {
     this.#sessions.get(to)?.abort();
+    const forgetBefore = this.#clock.now() - FAILURE_MEMORY * this.#stallTimeoutMs;
+    for (const [id, { at }] of this.#setbacks) {
+      if (at < forgetBefore && !this.#sessions.has(id)) this.#setbacks.delete(id);
+    }
     const state = this.#host.snapshot();
     const sending = new OutgoingSnapshot(session, state);
     this.#sessions.set(to, sending);
     this.#stream(to, sending)
-      .then((status) => this.#end(to, session, status))
+      .then((status) => this.#end(to, sending, status))
       .catch((error) => {
         const reason = String(error);
         const level = this.#failures.get(to) === reason ? "debug" : "warn";
         this.#failures.set(to, reason);
         this.#log[level]({ to: formatId(to), session, error: reason }, "a snapshot was not delivered");
-        this.#end(to, session, sending.isAborted ? "aborted" : "failed");
+        this.#end(to, sending, sending.isAborted ? "aborted" : "failed");
       })
       .finally(() => state.close().catch(() => {}));
   }
@@ -127,11 +151,27 @@ export class SnapshotSender {
     for (const sending of this.#sessions.values()) sending.abort();
   }
 
-  #end(to: MemberId, session: number, status: "ok" | "failed" | "aborted"): void {
+  #end(to: MemberId, { session, chunks }: OutgoingSnapshot, status: "ok" | "failed" | "aborted"): void {
     if (this.#sessions.get(to)?.session === session) this.#sessions.delete(to);
     if (status === "ok") this.sent += 1;
     if (status === "ok") this.#failures.delete(to);
-    this.#host.done(to, session, status);
+    if (status === "ok") this.#setbacks.delete(to);
+    const backoffMs = status === "failed" && chunks > 0 ? this.#recordSetback(to, chunks) : 0;
+    // The Raft core starts the next snapshot as soon as it knows that this one has failed.
+    if (backoffMs === 0) this.#host.done(to, session, status);
+    else this.#clock.after(backoffMs, () => this.#host.done(to, session, status));
+  }
+
+  /** Returns the backoff. There is none after the first failure, which is usually a lost connection. */
+  #recordSetback(to: MemberId, chunks: number): number {
+    const last = this.#setbacks.get(to) ?? { failures: 0, chunks: 0 };
+    this.#setbacks.set(to, {
+      failures: last.failures + 1,
+      at: this.#clock.now(),
+      chunks: Math.max(chunks, last.chunks),
+    });
+    if (last.failures === 0) return 0;
+    return this.#stallTimeoutMs * Math.min(BACKOFF_MAX, BACKOFF_MIN * 2 ** (last.failures - 1));
   }
 
   async *#framesOf({ session, state }: OutgoingSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
@@ -203,6 +243,8 @@ export interface ReceiverHost {
   readonly installing: () => boolean;
   readonly applied: () => LogIndex;
   readonly onContact: (from: MemberId) => void;
+  /** A snapshot has not fit on the disk. */
+  readonly onDiskFull: () => void;
   /**
    * The whole snapshot is on disk, beside the old state, and `loader` has seen every record. Build the state machine,
    * then notify the Raft core.
@@ -303,6 +345,7 @@ class IncomingSnapshot {
       .then(() => this.#handle(kind, bytes))
       .catch((error) => {
         this.#world.log.warn({ from: this.#from, error: String(error) }, "rejected a snapshot");
+        if (StoreError.is(error, "DISK_FULL")) this.#host.onDiskFull();
         return this.#finish(isError(error) ? error.message.slice(0, 100) : "failed");
       })
       .finally(() => {

@@ -98,6 +98,10 @@ const pilot = (id: string, what: string, edit: Edit, name: string, file = "autop
 const platform = (id: string, what: string, edit: Edit, name: string): Mutant =>
   pilot(id, what, edit, name, "autopilot-platform");
 
+/** The same, for a test of a replica without room for the data. */
+const room = (id: string, what: string, edit: Edit, name: string): Mutant =>
+  pilot(`room-${id}`, what, edit, name, "shortage");
+
 /** The same, for a test of seals and recoveries, and for one of backups. */
 const generation = (id: string, what: string, edit: Edit, name: string): Mutant =>
   pilot(id, what, edit, name, "generations");
@@ -2201,7 +2205,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "closing-spare",
     "a closing spare becomes the learner",
-    { in: "Observer.observe", find: 'hasData || shutdown !== "no"', replace: "hasData" },
+    { in: "Observer.observe", find: "staying.flatMap(", replace: "reports.flatMap(" },
     "a closing spare",
   ),
   pilot(
@@ -2807,6 +2811,58 @@ export const MUTANTS: readonly Mutant[] = [
     "a voter that wants to leave uses the release of its handover",
     { in: "isFree", find: "plan.leaving.includes(id)", replace: "true" },
     "can still leave",
+  ),
+  room(
+    "ignored",
+    "a replica that is too small gets a copy",
+    { in: "isTooSmall", find: "load > 1", replace: "false" },
+    "small memory limit a replica gets no copy",
+  ),
+  room(
+    "equal-refused",
+    "a full store takes no replica that is as large as its members",
+    { in: "isTooSmall", find: "loadOf(holder) < SMALLER_AT * load", replace: "true" },
+    "small volume a replica that is as small",
+  ),
+  room(
+    "no-seal",
+    "the members do not seal while a replica without room stays",
+    {
+      in: "Observer.observe",
+      find: "staying.length > 0",
+      replace: 'reports.some(({ shutdown }) => shutdown === "no")',
+    },
+    "small volume the members seal",
+  ),
+  room(
+    "no-backoff",
+    "a replica with a full disk gets the next copy at once",
+    { in: "Observer.#shortagesOf", find: "|| isDiskFull", replace: "" },
+    "a replica backs off",
+  ),
+  room(
+    "ready-spare",
+    "a replica whose copy has failed is ready as a spare",
+    { in: "nextReadiness", find: "facts.failedCopy === undefined", replace: "true" },
+    "not ready as a spare",
+  ),
+  room(
+    "failure-is-progress",
+    "the end of a failed copy counts as progress",
+    { in: "Observer.#follow", find: "snapshotChunks > 0 &&", replace: "" },
+    "a large copy",
+  ),
+  room(
+    "deletes-other-generation",
+    "a full disk deletes the removed data of another generation",
+    { in: "deleteRemoved", find: "!isSameCluster(dataOf, cluster)", replace: "false" },
+    "of another generation",
+  ),
+  room(
+    "empty-learner-retired",
+    "an empty learner replaces the removed data",
+    { in: "MemberHost.retire", find: "server?.raftHost.lastEntry.index === 0", replace: "false" },
+    "of another generation",
   ),
   {
     id: "timer-error-uncaught",

@@ -4,6 +4,8 @@ import { clusterId, memberId } from "../../../src/base/ids.ts";
 import {
   beginFounding,
   commitFounding,
+  deleteRemoved,
+  discardLearner,
   finishFounding,
   finishRetiring,
   prepareFounding,
@@ -45,6 +47,46 @@ test("after a power loss at any step, the member is whole, or is aside and its c
     expect(await world.settle(readCluster(disk))).toEqual(cluster);
   }
   expect(outcomes).toEqual(new Set(["present", "empty"]));
+});
+
+test("a crash at any step of discarding an empty learner keeps the data of the last removed member", async () => {
+  const cluster = { id: clusterId(1), peerId: clusterId(2), generation: 2, recoveryRevision: 7 };
+  for (let steps = 0, isDone = false; !isDone; steps++) {
+    const world = new SimulatedWorld({ seed: steps });
+    const host = world.host("a");
+    const process = host.boot();
+    const initial = initialStateOf(process, { name: "a", bootstrap: { kind: "alone" } }, undefined);
+    await world.settle(process.disk.makeDirectory("removed/old"));
+    await world.settle(createMember(process, initial));
+    const files = await world.settle(process.disk.list(""));
+    void discardLearner(process.disk, cluster).then(() => {
+      isDone = true;
+    });
+    for (let i = 0; i < steps; i++) await world.step();
+    host.kill("power loss");
+
+    const { disk } = host.boot();
+    await world.settle(finishRetiring(disk));
+    const names = await world.settle(disk.list(""));
+    if (names.includes("wal")) expect(names).toEqual(expect.arrayContaining([...files]));
+    else expect(names).toEqual(["cluster", "removed"]);
+    expect(await world.settle(disk.list("removed"))).toEqual(["old"]);
+  }
+});
+
+test("removed data is deleted only if it is known to belong to the same cluster", async () => {
+  const cluster = { id: clusterId(1), peerId: clusterId(2), generation: 2, recoveryRevision: 7 };
+  const outcomeFor = async (dataOf: typeof cluster | undefined) => {
+    const world = new SimulatedWorld({ seed: 1 });
+    const { disk } = world.host("a").boot();
+    expect(await world.settle(deleteRemoved(disk, cluster))).toBe("none");
+    await world.settle(disk.makeDirectory("wal"));
+    await world.settle(retireData(disk, cluster, dataOf));
+    return [await world.settle(deleteRemoved(disk, cluster)), await world.settle(disk.exists("removed/wal"))];
+  };
+  expect(await outcomeFor(cluster)).toEqual(["deleted", false]);
+  expect(await outcomeFor({ ...cluster, peerId: clusterId(3) })).toEqual(["kept", true]);
+  expect(await outcomeFor(undefined)).toEqual(["kept", true]);
 });
 
 test("a crash at any step of a founding leaves the old member, or the new one with the old data beside it", async () => {

@@ -17,8 +17,9 @@ const LEAST: Report = {
   memberUrls: [],
 };
 const member = { id: memberId(2), name: "b", peerUrls: ["ws://b:1"], clientUrls: ["ws://b:2"], isLearner: true };
+const ROOM = { capacity: { diskBytes: 33, memoryBytes: 34, heapBytes: 37, isDiskInMemory: true }, isDiskFull: true };
 /** The type makes a new field fail to compile until it is here. Neighbours differ, so that a swap changes the bytes. */
-const FULL: Required<Report> & { readonly view: Required<NonNullable<Report["view"]>> } = {
+const FULL: Required<Omit<Report, keyof typeof ROOM>> & { readonly view: Required<NonNullable<Report["view"]>> } = {
   ...LEAST,
   zone: "z",
   id: memberId(3),
@@ -88,6 +89,12 @@ const REPORTS: Readonly<Record<string, Report>> = {
   founding: { ...LEAST, isFounding: true },
   "going back": { ...LEAST, isGoingBack: true },
   "in use": { ...LEAST, isInUse: true },
+  room: {
+    ...FULL,
+    ...ROOM,
+    view: { ...FULL.view, plan: { ...FULL.view.plan!, lackVolume: [memberId(35)], lackMemory: [memberId(36)] } },
+  },
+  "only a memory limit": { ...LEAST, capacity: { memoryBytes: 34 } },
 };
 
 test("golden bytes of a report", () => {
@@ -105,7 +112,7 @@ function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8
     const all = index === undefined ? [...elements, ...fields] : elements.with(index, extend(elements[index]!, rest));
     return concatBytes([Uint8Array.of(0xdc, 0, all.length), ...all]);
   };
-  return extend(encodeReport(FULL), path);
+  return extend(encodeReport(REPORTS.room!), path);
 }
 
 function endOfValue(bytes: Uint8Array, start: number): number {
@@ -125,11 +132,12 @@ const VIEW = 13;
 test.each([
   ["the report", []],
   ["its cluster", [9]],
+  ["its capacity", [20]],
   ["its view", [VIEW]],
   ["its plan", [VIEW, 4]],
   ["its position", [VIEW, 6]],
 ])("a later release may append fields to %s", (_, path) => {
-  expect(decodeReport(extended(path, MORE), 0)).toEqual(FULL);
+  expect(decodeReport(extended(path, MORE), 0)).toEqual(REPORTS.room);
 });
 
 test("a command with an unknown field is rejected, because a replica would write it without that field", () => {
@@ -138,6 +146,6 @@ test("a command with an unknown field is rejected, because a replica would write
 
 test("an unknown field may be nested deeply, but not truncated", () => {
   const bytes = extended([], [concatBytes([new Uint8Array(50_000).fill(0x91), Uint8Array.of(1)])]);
-  expect(decodeReport(bytes, 0)).toEqual(FULL);
+  expect(decodeReport(bytes, 0)).toEqual(REPORTS.room);
   expect(() => decodeReport(bytes.subarray(0, -1), 0)).toThrow("truncated");
 });

@@ -62,6 +62,7 @@ async function rig(
     installing: () => false,
     applied: () => at(1, 1).index,
     onContact: () => {},
+    onDiskFull: () => {},
     onReceived,
   });
   let stream = new Stream(world);
@@ -134,6 +135,36 @@ test("a receiver that cannot be reached does not fill the log", async () => {
     expect(await world.until(() => ends.length === session, 5_000)).toBe(true);
   }
   expect(warnings).toEqual(["a snapshot was not delivered"]);
+});
+
+test("snapshots that keep failing get a backoff, and only the first ones count as progress", async () => {
+  let isBroken = true;
+  const { world, sender, ends } = await rig(async (_from, _message, state) => {
+    if (isBroken) throw new Error("a defect");
+    await state.close();
+  });
+  const attempt = async (session: number) => {
+    // The receiver is busy until it has seen the end of the last stream.
+    await world.runFor(10);
+    const startedAt = world.clock.now();
+    let hasProgress = false;
+    sender.start(B, session);
+    await world.until(() => {
+      hasProgress ||= sender.chunksOf(B) > 0;
+      return ends.length === session;
+    }, 5_000);
+    return { hasProgress, ms: world.clock.now() - startedAt };
+  };
+  const attempts: Awaited<ReturnType<typeof attempt>>[] = [];
+  for (let session = 1; session <= 7; session++) attempts.push(await attempt(session));
+  expect(attempts.map(({ hasProgress }) => hasProgress)).toEqual([true, true, true, false, false, false, false]);
+  const backoffs = attempts.map(({ ms }) => Math.round((ms - attempts[0]!.ms) / 100) * 100 || 0);
+  expect(backoffs).toEqual([0, 100, 200, 400, 800, 1_600, 1_600]);
+  // A success ends the backoff.
+  isBroken = false;
+  await attempt(8);
+  isBroken = true;
+  expect(await attempt(9)).toEqual({ hasProgress: true, ms: expect.closeTo(attempts[0]!.ms, -2) });
 });
 
 test("waits for a receiver that is slow to install the snapshot", async () => {

@@ -1,0 +1,54 @@
+/** What a replica does when a copy of the data does not fit on its disk: it makes room, or else it backs off. */
+import type { ClusterIdentity } from "../autopilot/report.ts";
+import { messageOf } from "../base/errors.ts";
+import type { World } from "../platform/world.ts";
+import { deleteRemoved } from "./directory.ts";
+import type { FailedCopy } from "./facts.ts";
+
+/** The backoff doubles with each failure. Each attempt fills a disk that the application may need too. */
+const BACKOFF_MIN_MS = 10_000;
+const BACKOFF_MAX_MS = 300_000;
+
+export class FullDisk {
+  /** Set until a copy succeeds. */
+  failedCopy: FailedCopy | undefined;
+  /** Pending while files are deleted. Nothing else may move them meanwhile. Never rejects. */
+  working: Promise<void> | undefined;
+  readonly #world: Pick<World, "clock" | "disk" | "log">;
+  readonly #wake: () => void;
+  #failures = 0;
+
+  constructor(world: Pick<World, "clock" | "disk" | "log">, wake: () => void) {
+    this.#world = world;
+    this.#wake = wake;
+  }
+
+  /** The leader of `cluster` has sent the copy. */
+  onCopyFailed(cluster: ClusterIdentity | undefined): void {
+    this.working ??= this.makeRoom(cluster).then((removed) => {
+      this.working = undefined;
+      if (removed === "deleted") return;
+      const backoffMs = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** this.#failures++);
+      this.failedCopy = { retryAt: this.#world.clock.now() + backoffMs, hasRemovedData: removed === "kept" };
+      this.#wake();
+    });
+  }
+
+  onCopyInstalled(): void {
+    this.failedCopy = undefined;
+    this.#failures = 0;
+  }
+
+  /** `cluster` must have a leader, or a member in this directory with its data. Never rejects. */
+  async makeRoom(cluster: ClusterIdentity | undefined): ReturnType<typeof deleteRemoved> {
+    const { disk, log } = this.#world;
+    try {
+      const removed = await deleteRemoved(disk, cluster);
+      if (removed === "deleted") log.warn({}, "the disk is full: deleted the old copy of the data in removed/");
+      return removed;
+    } catch (error) {
+      log.warn({ error: messageOf(error) }, "could not delete the old copy of the data in removed/");
+      return "kept";
+    }
+  }
+}
