@@ -118,7 +118,7 @@ groups:
         expr: quorate_index_memory_bytes / (quorate_index_memory_quota_bytes > 0) > 0.8
         labels: { severity: critical }
         annotations:
-          summary: "the key index uses more than 80 % of its memory quota on {{ $labels.instance }}"
+          summary: "the data uses more than 80 % of its memory quota on {{ $labels.instance }}"
           action: Delete keys and compact, or give the member more memory. At the limit it rejects writes.
 
       - alert: QuorateEventLoopLag

@@ -133,7 +133,7 @@ export const ClusterConfigSchema: v.GenericSchema<unknown, ClusterConfig> = v.pi
       v.pipe(
         v.union([v.string(), v.number()], "must be a number or a string"),
         v.description(
-          'How much history to keep: hours, or a period such as "10m". In mode "revision": a number of revisions. 0: compact on request only. Default: 1 hour.',
+          'How much history to keep: hours, or a period such as "10m". In mode "revision": a number of revisions. 0: compact on request only. Default: 1 hour, or less if room is short.',
         ),
       ),
     ),

@@ -77,7 +77,7 @@ const HINTS: Partial<Record<string, string>> = {
   ADDRESS_IN_USE:
     "stop the process that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-urls URL`; 0 picks free ports)",
   NO_SPACE:
-    "delete keys, then compact their history: `quorate compaction REVISION`; writes are allowed again once a tenth of the quota is free",
+    "delete keys; if you have set a retention, then compact their history: `quorate compaction REVISION`; writes are allowed again once a tenth of the quota is free",
   PEER_URL_EXISTS:
     "`quorate member list` shows which member has this address; if it is unstarted, it only has to be started, with `quorate server --join`",
   UNHEALTHY:

@@ -25,7 +25,7 @@ export const NUMERIC_SETTINGS = {
   authTokenTtlMs: "milliseconds for which a user's login is valid (until the password changes)",
   watchProgressIntervalMs: "milliseconds between two progress notifications of a watch without events (600000)",
   quotaBackendBytes:
-    "backend quota: DB size in bytes above which writes are rejected with NO_SPACE (0: 2 GiB; -1: no quota)",
+    "backend quota: DB size in bytes above which writes are rejected with NO_SPACE (0: 2 GiB, or less on a small volume; -1: no quota)",
 } as const;
 /** The minimum of each setting, if it is not 1. */
 export const MINIMUMS: Readonly<Record<string, number>> = { quotaBackendBytes: -1, watchProgressIntervalMs: 100 };
@@ -147,7 +147,7 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
     .setting(
       "auto-compaction-retention",
       "<n>",
-      'history to keep: hours, "10m", or in mode revision a number of revisions; 0: compact on request only (1)',
+      'history to keep: hours, "10m", or in mode revision a number of revisions; 0: compact on request only (1, or less if room is short)',
     );
 }
 

@@ -188,7 +188,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   IndexMemoryHigh: {
     severity: "critical",
     limit: 0.8,
-    text: "the key index uses more than 80 % of its memory quota on {member}",
+    text: "the data uses more than 80 % of its memory quota on {member}",
     action: "Delete keys and compact, or give the member more memory. At the limit it rejects writes.",
     find: each(
       (now, limit) => isAbove(now.indexBytes, now.indexQuotaBytes, limit),

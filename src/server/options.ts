@@ -75,15 +75,17 @@ export interface ServerOptions extends RaftHostOptions {
   /** Whether `autoCompactionRetention` is a time ("periodic", the default) or a number of revisions ("revision"). */
   readonly autoCompactionMode?: "periodic" | "revision" | undefined;
   /**
-   * How much history to keep. "periodic": hours, or a period such as "10m"; default 1 hour. "revision": the number of
-   * revisions. 0 turns automatic compaction off.
+   * How much history to keep. "periodic": hours, or a period such as "10m". "revision": the number of revisions. 0
+   * turns automatic compaction off. Give all members the same value. Default: 1 hour if there is room, and otherwise
+   * as little as ten seconds, or less if a write lacks room.
    */
   readonly autoCompactionRetention?: string | number | undefined;
   /** @internal For tests. With "revision": milliseconds between two checks of the revision. Default 300,000. */
   readonly autoCompactionIntervalMs?: number | undefined;
   /**
    * The space quota: the maximum bytes that the records of the state may take. Above it, writes that need space are
-   * rejected with `NO_SPACE`. Default 2 GiB, as in etcd. A negative number means no limit.
+   * rejected with `NO_SPACE`. Default 2 GiB, as in etcd, or less on a volume below 6.3 GiB. A negative number turns
+   * this quota off, and also the one for memory.
    */
   readonly quotaBackendBytes?: number | undefined;
   /**

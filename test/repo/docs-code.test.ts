@@ -26,6 +26,7 @@ const GUIDES = readdirSync("docs/guide").filter(
 const PAGES = [
   "README.md",
   ...GUIDES.map((name) => `docs/guide/${name}`),
+  "docs/operations/configuration.md",
   "docs/operations/manual-membership.md",
   "docs/internals/raft.md",
   "docs/internals/tour.md",

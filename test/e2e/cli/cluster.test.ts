@@ -339,7 +339,7 @@ test("a member over its quota rejects writes, reports the alarm, and recovers", 
   const refused = await quorate(["put", "b", "x".repeat(3_000), ...to]);
   expect(refused).toMatchObject({ code: 1, stdout: "" });
   expect(refused.stderr).toMatch(
-    /^Error: etcdserver: mvcc: database space exceeded \(.*`quorate compaction REVISION`.*\)\n$/,
+    /^Error: etcdserver: mvcc: database space exceeded: .* disk quota .* \(.*`quorate compaction REVISION`.*\)\n$/,
   );
   const line = `memberID:${decimal} alarm:NOSPACE \n`;
   expect(await quorate(["alarm", "list", ...to])).toMatchObject({ code: 0, stdout: line });

@@ -116,6 +116,6 @@ test("commands give advice for a full store and for a missing member", async () 
   const put = ["put", "a", "x".repeat(30_000), "--endpoints", full.clientUrl!];
   const add = ["member", "add", "n4", "--peer-urls", "ws://127.0.0.1:1", "--endpoints", one.clientUrl!];
   const [refused, unhealthy] = await Promise.all([quorate(put), quorate(add)]);
-  expect(refused.stderr).toMatch(/space exceeded .*`quorate compaction REVISION`/);
+  expect(refused.stderr).toMatch(/space exceeded: .*`quorate compaction REVISION`/);
   expect(unhealthy.stderr).toMatch(/unhealthy cluster .*`quorate endpoint health --cluster`/);
 });

@@ -147,7 +147,7 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
   ],
   IndexMemoryHigh: [
     with3({ indexBytes: 9e8 }),
-    "the key index uses more than 80 % of its memory quota on n3",
+    "the data uses more than 80 % of its memory quota on n3",
     "quorate compaction 90000",
   ],
   DiskFull: [

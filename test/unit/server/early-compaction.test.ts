@@ -4,14 +4,17 @@
  */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import { prng } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { op, withLock } from "../../../src/index.ts";
 import { QUOTA_EXCEEDED, QUOTA_NEAR, silent } from "../../../src/platform/log.ts";
+import { memberQuotas } from "../../../src/server/background/quotas.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
+import { Member, put } from "../../support/state.ts";
 
 const MIB = 1024 ** 2;
 const QUOTA = 200_000;
@@ -162,22 +165,22 @@ describe("history yields to data", () => {
     expect((await failure(c.put("hot", 10_000))).code).toBe("NO_SPACE");
     await c.world.runFor(2_000);
     await c.restart("n1", { autoCompactionRetention: undefined, quotaBackendBytes: QUOTA / 2 });
-    const put = { kind: "put", key: encodeUtf8("first"), value: new Uint8Array(10_000) } as const;
-    await c.world.settle(c.cluster.server("n1")!.handle(put, { timeoutMs: 5_000 }));
+    const request = put("first", "v".repeat(10_000));
+    await c.world.settle(c.cluster.server("n1")!.handle(request, { timeoutMs: 5_000 }));
   });
 
   test("a write that waits is not overtaken, and has changed nothing if it times out", async () => {
     const c = await start();
     for (let i = 0; i < 19; i++) await c.put("hot", 10_000);
     const unpin = c.machine().store.pin(0);
-    const put = { kind: "put", key: encodeUtf8("late"), value: new Uint8Array(10_000) } as const;
+    const request = put("late", "v".repeat(10_000));
     const server = c.cluster.server("n1")!;
-    expect(await failure(c.world.settle(server.handle(put, { timeoutMs: 500 })))).toMatchObject({
+    expect(await failure(c.world.settle(server.handle(request, { timeoutMs: 500 })))).toMatchObject({
       code: "DEADLINE_EXCEEDED",
       outcome: "rejected",
     });
-    const waiting = server.handle(put, { timeoutMs: 5_000 });
-    const deleting = server.handle({ kind: "deleteRange", key: put.key }, { timeoutMs: 5_000 });
+    const waiting = server.handle(request, { timeoutMs: 5_000 });
+    const deleting = server.handle({ kind: "deleteRange", key: request.key }, { timeoutMs: 5_000 });
     await c.world.runFor(500);
     unpin();
     const [, { result }] = await c.world.settle(Promise.all([waiting, deleting]));
@@ -204,9 +207,9 @@ describe("a retention that the user has set", () => {
     expect((await failure(c.churn(60, 1_000))).code).toBe("NO_SPACE");
     await c.world.runFor(30_000);
     expect(c.machine().compactRevision).toBe(-1);
-    const put = { kind: "put", key: encodeUtf8("k"), value: new Uint8Array(1) } as const;
+    const request = put("k", "v");
     const rejection = (name: string) =>
-      failure(c.world.settle(c.cluster.server(name)!.handle(put, { timeoutMs: 5_000 })));
+      failure(c.world.settle(c.cluster.server(name)!.handle(request, { timeoutMs: 5_000 })));
     expect((await rejection(small)).message).toMatch(KEPT);
     expect((await rejection(c.cluster.leader!)).message).toContain(`the member ${small} has reached a quota`);
   });
@@ -310,6 +313,20 @@ describe("a full store", () => {
       expect((await c.fill(`${prefix}again/`, options)).count).toBeGreaterThan(0.6 * gone.length);
     },
   );
+
+  test("leases reach the heap quota", () => {
+    const member = new Member();
+    const [, memory, heap] = memberQuotas({ memoryBytes: 8_192 * MIB, heapBytes: 12 * MIB }, 0, {
+      machine: member.machine,
+      otherRecordBytes: 0,
+    });
+    member.ask(put("plain"));
+    expect(heap.usedBytes).toBe(0);
+    for (let id = 1; id <= 20_000; id++) member.apply({ kind: "leaseGrant", id: leaseId(id), ttl: 60 });
+    expect(heap.liveBytes).toBeGreaterThan(heap.bytes);
+    expect(memory.liveBytes).toBeGreaterThan(heap.liveBytes);
+    expect(memory.liveBytes).toBeLessThan(memory.bytes);
+  });
 
   test("heals at once when one call deletes all keys", async () => {
     const c = await start(SMALL_POD);
