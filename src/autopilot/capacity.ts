@@ -1,19 +1,12 @@
 /** Whether a replica has room for the cluster's data (decision 65). It is pure. */
 import type { Resources } from "../platform/world.ts";
-import { quotasOf } from "../raft-host/limits.ts";
+import { type Quotas, quotasOf } from "../raft-host/limits.ts";
 
-/** What a store takes, by its own counts. */
-export interface StoreSize {
-  /** The records. */
-  readonly diskBytes: number;
-  /** The key index and the leases. */
-  readonly memoryBytes: number;
-  /** The leases. */
-  readonly heapBytes: number;
-}
+/** What the store would count against the quotas of a replica, including its history. */
+export type SizeOn = (replica: Pick<Resources, "isDiskInMemory">) => Quotas;
 
 /** The largest store that a replica's volume and memory allow. An absent size sets no limit. */
-export type Capacity = { readonly [K in keyof StoreSize]?: number | undefined } & Pick<Resources, "isDiskInMemory">;
+export type Capacity = { readonly [K in keyof Quotas]?: number | undefined } & Pick<Resources, "isDiskInMemory">;
 
 /** Equal volumes and machines report slightly different sizes. A capacity counts as smaller below this share of another. */
 const SMALLER_AT = 0.9;
@@ -24,7 +17,7 @@ const SMALLER_AT = 0.9;
  */
 export function capacityOf(resources: Resources, quotaBackendBytes: number): Capacity {
   const [own, unlimited] = [quotasOf(resources, quotaBackendBytes), quotasOf({}, quotaBackendBytes)];
-  const limitOf = (resource: keyof StoreSize, whole: number | undefined): number | undefined => {
+  const limitOf = (resource: keyof Quotas, whole: number | undefined): number | undefined => {
     const bytes = own[resource] < unlimited[resource] ? own[resource] : whole;
     // Some network disks report 8 EiB, which is too large for a number on the wire.
     return Number.isSafeInteger(bytes) ? bytes : undefined;
@@ -42,15 +35,12 @@ export function capacityOf(resources: Resources, quotaBackendBytes: number): Cap
  * above their capacity too, so a replica that is as large as one of them always gets it.
  */
 export function isTooSmall(
-  resource: keyof StoreSize,
-  size: StoreSize,
+  resource: keyof Quotas,
+  sizeOn: SizeOn,
   capacity: Capacity | undefined,
   holders: readonly (Capacity | undefined)[],
 ): boolean {
-  const loadOf = (each: Capacity | undefined): number => {
-    const records = resource === "memoryBytes" && each?.isDiskInMemory === true ? size.diskBytes : 0;
-    return (size[resource] + records) / (each?.[resource] ?? Infinity);
-  };
+  const loadOf = (each: Capacity = {}): number => sizeOn(each)[resource] / (each[resource] ?? Infinity);
   const load = loadOf(capacity);
   return load > 1 && holders.every((holder) => loadOf(holder) < SMALLER_AT * load);
 }

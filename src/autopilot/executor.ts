@@ -10,6 +10,7 @@ import type { ConfChangeStep } from "../raft/membership-types.ts";
 import { majority } from "../raft/quorum.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
 import type { Backups } from "../server/background/backups.ts";
+import { memberQuotas, type Quota } from "../server/background/quotas.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";
 import {
   areAllClosing,
@@ -57,6 +58,8 @@ const STEPS_MAX = 16;
 const SPARES_MAX = 64;
 
 const processOf = ({ name, startedAt }: Pick<Report, "name" | "startedAt">): string => `${name} ${startedAt}`;
+/** A copy has the history too. */
+const totalOf = ({ liveBytes, historyBytes }: Quota): number => liveBytes + historyBytes;
 
 export interface ExecutorOptions {
   readonly raftHost: RaftHost;
@@ -258,16 +261,14 @@ export class Executor {
     leading.ids = sight.members.map(({ id }) => id);
     const { now } = sight;
     for (const [name, at] of this.#replacedAt) if (now - at >= REPLACEMENT_INTERVAL_MS) this.#replacedAt.delete(name);
-    const { store, lessor } = raftHost.machine;
     const observed = this.#observer.observe({
       ...sight,
       since: leading.since,
       commit,
       removed: raftHost.machine.removedMembers,
-      size: {
-        diskBytes: raftHost.usedBytes,
-        memoryBytes: store.indexBytes + lessor.memoryBytes,
-        heapBytes: lessor.memoryBytes,
+      sizeOn: ({ isDiskInMemory }) => {
+        const [disk, memory, heap] = memberQuotas({ isDiskInMemory }, 0, raftHost);
+        return { diskBytes: totalOf(disk), memoryBytes: totalOf(memory), heapBytes: totalOf(heap) };
       },
       progressOf: (id) => ({ match: matchOf(id), snapshotChunks: raftHost.snapshotChunksOf(id) }),
     });

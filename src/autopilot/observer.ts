@@ -4,8 +4,9 @@
  */
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
+import type { Quotas } from "../raft-host/limits.ts";
 import { parseAddress } from "../transport/address.ts";
-import { isTooSmall, type StoreSize } from "./capacity.ts";
+import { isTooSmall, type SizeOn } from "./capacity.ts";
 import type { Observation, ObservedMember, Shutdown } from "./decide.ts";
 import type { Report } from "./report.ts";
 
@@ -32,7 +33,7 @@ export interface LeaderSight extends Sight {
   readonly since: number;
   readonly commit: number;
   readonly removed: ReadonlySet<MemberId>;
-  readonly size: StoreSize;
+  readonly sizeOn: SizeOn;
   progressOf(id: MemberId): Progress;
 }
 
@@ -172,13 +173,13 @@ export class Observer {
     return { members, spares, shortages, isAnyStaying: staying.length > 0 };
   }
 
-  #shortagesOf({ self, size, reports, progressOf }: LeaderSight): readonly Shortage[] {
+  #shortagesOf({ self, sizeOn, reports, progressOf }: LeaderSight): readonly Shortage[] {
     const holders = reports
       .filter(({ id, hasData }) => hasData && id !== undefined && (id === self || progressOf(id).match > 0))
       .map(({ capacity }) => capacity);
     return reports.flatMap(({ id, name, hasData, needsNoSnapshot, capacity, isDiskFull }) => {
       if (id === undefined || hasData || needsNoSnapshot) return [];
-      const lacks = (resource: keyof StoreSize): boolean => isTooSmall(resource, size, capacity, holders);
+      const lacks = (resource: keyof Quotas): boolean => isTooSmall(resource, sizeOn, capacity, holders);
       const [lacksVolume, lacksMemory] = [lacks("diskBytes"), lacks("memoryBytes") || lacks("heapBytes")];
       return lacksVolume || lacksMemory || isDiskFull ? [{ id, name, lacksVolume, lacksMemory }] : [];
     });

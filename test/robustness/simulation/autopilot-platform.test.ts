@@ -316,7 +316,7 @@ describe("repairs", () => {
       since: 0,
       commit: 0,
       removed: new Set<MemberId>(),
-      size: { diskBytes: 0, memoryBytes: 0, heapBytes: 0 },
+      sizeOn: () => ({ diskBytes: 0, memoryBytes: 0, heapBytes: 0 }),
       progressOf: () => ({ match: 0, snapshotChunks: 0 }),
     };
     expect(observer.observe({ ...sight, ...leading, reports: [report(2)] }).spares[0]?.crashes).toBe(1);

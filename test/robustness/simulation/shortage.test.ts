@@ -108,7 +108,9 @@ describe("with a full disk", () => {
     await rig.until(() => failedCopies(rig, "full") > 0, 2_000);
     await rig.start(["d"]);
     await rig.until(() => stateOf("d").role === "standby" && stateOf("d").isReady, 2_000);
-    expect(await world.until(() => stateOf("full").isReady || failedCopies(rig, "full") > 8, 120_000)).toBe(false);
+    const { removedMembers } = rig.replicas.get("d").autopilot.member!.raftHost.machine;
+    const isFlapping = (): boolean => failedCopies(rig, "full") > 8 || removedMembers.size > 8;
+    expect(await world.until(() => stateOf("full").isReady || isFlapping(), 120_000)).toBe(false);
     expect(stateOf("full").reason).toMatch(
       /^the disk is full, so this replica has no room for a copy of the data\. Free/,
     );
@@ -152,12 +154,12 @@ describe("with a full disk", () => {
 test("a large copy that starts again is not stalled, but the end of a failed one is no progress", () => {
   const observer = new Observer(1_000);
   const members = [{ id: memberId(2), name: "b", peerUrls: [], clientUrls: [], isLearner: true }];
-  const size = { diskBytes: 0, memoryBytes: 0, heapBytes: 0 };
+  const sizeOn = () => ({ diskBytes: 0, memoryBytes: 0, heapBytes: 0 });
   const stalledMs = [100, 200, 0, 0, 1, 2, 2].map((snapshotChunks, second) => {
     const sight = { now: 1_000 * second, self: memberId(1), members, reports: [], isConnectedTo: () => true };
     observer.record(sight);
     const progressOf = () => ({ match: 0, snapshotChunks });
-    return observer.observe({ ...sight, since: 0, commit: 9, removed: new Set(), size, progressOf }).members[0]!
+    return observer.observe({ ...sight, since: 0, commit: 9, removed: new Set(), sizeOn, progressOf }).members[0]!
       .stalledMs;
   });
   expect(stalledMs).toEqual([0, 0, 1_000, 2_000, 0, 0, 1_000]);

@@ -1,9 +1,13 @@
 import { expect, test } from "vitest";
-import { capacityOf, isTooSmall } from "../../../src/autopilot/capacity.ts";
+import { capacityOf, isTooSmall, type SizeOn } from "../../../src/autopilot/capacity.ts";
 import type { Resources } from "../../../src/platform/world.ts";
 
 const MIB = 1 << 20;
-const SIZE = { diskBytes: 200 * MIB, memoryBytes: 110 * MIB, heapBytes: 90 * MIB };
+const sizeOn: SizeOn = ({ isDiskInMemory }) => ({
+  diskBytes: 200 * MIB,
+  memoryBytes: (isDiskInMemory ? 510 : 110) * MIB,
+  heapBytes: 90 * MIB,
+});
 const volume = (mebibytes: number): Resources => ({ volumeBytes: mebibytes * MIB });
 const memory = (mebibytes: number): Resources => ({ memoryBytes: mebibytes * MIB });
 
@@ -21,7 +25,7 @@ test.each<[string, own: Resources, holders: Resources[], quota: number, lacks: s
 ])("a replica with %s", (_, own, holders, quota, lacks) => {
   const capacities = holders.map((each) => capacityOf(each, quota));
   const resources = ["diskBytes", "memoryBytes", "heapBytes"] as const;
-  expect(resources.filter((each) => isTooSmall(each, SIZE, capacityOf(own, quota), capacities))).toEqual(lacks);
+  expect(resources.filter((each) => isTooSmall(each, sizeOn, capacityOf(own, quota), capacities))).toEqual(lacks);
 });
 
 test("a size that does not fit on the wire sets no limit", () => {
