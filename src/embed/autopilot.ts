@@ -10,6 +10,11 @@ import { ReplicaFileWriter } from "./replica-file.ts";
 import type { ResolvedOptions } from "./resolved-options.ts";
 import { openOrWait } from "./shared-directory.ts";
 
+interface ReplicaHooks extends MemberHooks {
+  /** Gets a fatal error before the replica begins to stop. May be called more than once. */
+  readonly onFailure?: ((error: StoreError) => void) | undefined;
+}
+
 /**
  * Opens a replica in this thread. Throws the errors of `Node.open`. If another process has the directory, this one waits
  * for it as a spare.
@@ -17,10 +22,11 @@ import { openOrWait } from "./shared-directory.ts";
 export async function openReplica(
   options: ResolvedOptions,
   autopilot: AutopilotOptions,
-  { log, signal }: MemberHooks,
+  hooks: ReplicaHooks,
 ): Promise<Stage> {
+  const { log, signal } = hooks;
   const { dir, name } = options;
-  const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { log, signal });
+  const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { ...hooks, signal });
   const jobWaitMs = jobWaitMsOf(autopilot);
   return throughStages(
     await (dir === undefined ? open(signal) : openOrWait({ dir, name, log, signal, jobWaitMs, open })),
@@ -30,7 +36,7 @@ export async function openReplica(
 async function startReplica(
   options: MemberOptions,
   { discovery, ...settings }: AutopilotOptions,
-  hooks: MemberHooks,
+  hooks: ReplicaHooks,
 ): Promise<Lifecycle> {
   const { signal } = hooks;
   const { peers, clusterToken, join, skipWaitForPeers } = options;
@@ -55,6 +61,7 @@ async function startReplica(
       { ...serverOptions, peers, clusterToken, autopilot, localSecret },
       metrics,
       file?.isWanted,
+      hooks.onFailure,
     );
     file?.follow(replica);
     void replica.stopped.then(() => metrics.close());

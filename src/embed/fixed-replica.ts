@@ -6,21 +6,22 @@ import type { LocalMember } from "./member.ts";
 
 export function fixedReplica(member: LocalMember): LocalReplica {
   const listeners = new Listeners();
-  let isClosing = false;
+  let stopReason: string | undefined;
   const notify = (): void => listeners.notify();
-  const stop = (): void => {
-    isClosing = true;
+  const stop = (reason = "closing"): void => {
+    stopReason ??= reason;
     notify();
   };
   member.onLeader(notify);
   member.onMembers(notify);
-  void member.stopped.then(stop);
+  member.onFailure(({ message }) => stop(message));
+  void member.stopped.then(() => stop());
   return {
     get state(): ReplicaState {
       const { id, name, peerUrl, clientUrl, clusterId } = member;
       const members = member.members();
       const leader = member.leader().member;
-      const reason = isClosing ? "closing" : leader === undefined ? "there is no leader" : undefined;
+      const reason = stopReason ?? (leader === undefined ? "there is no leader" : undefined);
       const role = members.some((each) => each.id === id && each.isLearner) ? "joining" : "voter";
       const status = { role, isReady: reason === undefined, reason, autopilot: undefined } as const;
       return { ...status, id, name, peerUrl, clientUrl, clusterId, members, leader, voterUrls: [] };

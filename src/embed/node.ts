@@ -307,7 +307,8 @@ export class Node implements AsyncDisposable {
 
   /**
    * Resolves when the member has stopped: with the error that stopped it, or with `undefined` after `close()`. If all replicas
-   * stop while writes are in no backup, the leader's has `BACKUP_INCOMPLETE`.
+   * stop while writes are in no backup, the leader's has `BACKUP_INCOMPLETE`. With `thread`, it resolves five seconds after a
+   * fatal error at the latest, even if the thread hangs.
    */
   get closed(): Promise<StoreError | undefined> {
     return this.#replica.stopped;

@@ -69,6 +69,8 @@ export type FromWorker =
   | readonly ["discover", call: number]
   | readonly ["result", call: number, Recovery | undefined, PlainError | undefined]
   | readonly ["log", keyof Logger, fields: object, message: string]
+  /** A fatal error. The worker begins its stop only after it has sent this. */
+  | readonly ["failed", PlainError]
   /** The last message: the databases are closed. The error stopped the worker, or prevented its opening. */
   | readonly ["stopped", PlainError | undefined];
 

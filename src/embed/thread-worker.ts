@@ -5,7 +5,7 @@ import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import type { ReplicaState, Stage } from "../lifecycle/local-replica.ts";
 import type { Recovery } from "../lifecycle/status.ts";
-import { setImmediate } from "../platform/node/real-time.ts";
+import { setImmediate, setTimeout } from "../platform/node/real-time.ts";
 import type { Server } from "../server/server.ts";
 import { fromPlainError, type PlainError, PortListener, toPlainError } from "../transport/port-channel.ts";
 import {
@@ -52,7 +52,8 @@ class MemberWorker {
   readonly #calls = new Map<number, Deferred<unknown>>();
   #last = 0;
   #running: Running | undefined;
-  #crash: StoreError | undefined;
+  /** The first fatal error. */
+  #error: StoreError | undefined;
 
   constructor(port: MessagePort, data: ThreadData) {
     this.#port = port;
@@ -75,12 +76,7 @@ class MemberWorker {
     process.argv[1] = script;
     // The member closes its databases before its thread ends, also after a bug.
     process.on("uncaughtException", (cause) => {
-      this.#crash ??= new StoreError("INTERNAL", {
-        outcome: "unknown",
-        cause,
-        message: `quorate: ${messageOf(cause)}`,
-      });
-      this.#stopNow();
+      this.#fail(new StoreError("INTERNAL", { outcome: "unknown", cause, message: `quorate: ${messageOf(cause)}` }));
     });
     this.#port.on("message", (messages: readonly ToWorker[]) => {
       for (const message of messages) this.#receive(message);
@@ -98,7 +94,7 @@ class MemberWorker {
     }
     done();
     await lastMessages();
-    this.#outbox.send(["stopped", plain(this.#crash ?? failure)]);
+    this.#outbox.send(["stopped", plain(this.#error ?? failure)]);
     this.#outbox.flush();
     // Nothing terminates this thread. It ends when its event loop is empty.
     this.#port.close();
@@ -110,6 +106,7 @@ class MemberWorker {
     if (plan.kind === "member") {
       const { openMember } = await import("./member.ts");
       const server = await openMember(plan.options, { log, memoryBytes, signal: this.#opening.signal });
+      server.onFailure(this.#fail);
       this.#sendState(undefined, server);
       return {
         stopped: server.stopped,
@@ -121,7 +118,7 @@ class MemberWorker {
     const { options, settings, hasDiscoveryFunction } = plan;
     const discovery = hasDiscoveryFunction ? () => this.#discover() : settings.discovery;
     const { openReplica } = await import("./autopilot.ts");
-    const replica = await openReplica(options, { ...settings, discovery }, { log, memoryBytes });
+    const replica = await openReplica(options, { ...settings, discovery }, { log, memoryBytes, onFailure: this.#fail });
     const send = (): void => this.#sendState(replica.state, replica.server);
     replica.onChange(send);
     send();
@@ -211,9 +208,19 @@ class MemberWorker {
     }
   }
 
+  /** This thread may hang in its stop, so the application's thread hears of the error first. */
+  readonly #fail = (error: StoreError): void => {
+    if (this.#error !== undefined) return;
+    this.#error = error;
+    this.#outbox.send(["failed", toPlainError(error)]);
+    this.#outbox.flush();
+    // After an uncaught exception, Node.js may still be in the middle of the call that has thrown.
+    setTimeout(() => this.#stopNow(), 0);
+  };
+
   #stopNow(): void {
     this.#opening.abort();
-    this.#running?.stopNow(this.#crash);
+    this.#running?.stopNow(this.#error);
   }
 }
 

@@ -12,6 +12,7 @@ import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import { type CloseOptions, Listeners, type LocalReplica, type ReplicaState } from "../lifecycle/local-replica.ts";
 import type { Recovery, RecoveryRequest } from "../lifecycle/status.ts";
+import type { Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
@@ -34,6 +35,8 @@ import {
 
 /** How long an exiting process waits for its members to close their databases. Only a hanging disk takes this long. */
 const EXIT_WAIT_MS = 10_000;
+/** How long the application waits for a failed member to stop. Its thread may hang. */
+const STOP_WAIT_MS = 5_000;
 
 /**
  * Under any steady load, V8 grows the young generation to its limit, which is 192 MiB on Node.js 24. This one is that of
@@ -139,6 +142,7 @@ interface MemberProxy {
   readonly channels: PortChannels;
   readonly stopped: Deferred<StoreError | undefined>;
   readonly listeners: Set<() => void>;
+  readonly failureListeners: Set<(error: StoreError) => void>;
   view: MemberView;
 }
 
@@ -157,6 +161,8 @@ class MemberThread implements LocalReplica {
   readonly #members = new Map<number, MemberProxy>();
   readonly #commands = new Map<number, Deferred<Recovery | undefined>>();
   #lastCall = 0;
+  /** The worker's fatal error, and the end of the wait for its stop. */
+  #failure: { readonly error: StoreError; readonly timer: Timer } | undefined;
   readonly #listeners = new Listeners();
   readonly onChange = this.#listeners.add;
 
@@ -252,7 +258,7 @@ class MemberThread implements LocalReplica {
         this.state = message[1]!;
         this.server = message[2] === undefined ? undefined : this.#members.get(message[2])?.member;
         this.#opened.resolve();
-        this.#listeners.notify();
+        this.#notify();
         break;
       case "discover":
         void this.#callDiscovery(message[1]);
@@ -269,6 +275,9 @@ class MemberThread implements LocalReplica {
         // If the logger throws, the other messages of this batch must still be handled.
         void Promise.resolve().then(() => this.#log[message[1]](message[2], message[3]));
         break;
+      case "failed":
+        this.#fail(fromPlainError(message[1]) as StoreError);
+        break;
       case "stopped":
         this.#stop(message[1] && fromPlainError(message[1]));
         break;
@@ -280,6 +289,7 @@ class MemberThread implements LocalReplica {
     const channels = new PortChannels({ clock: new NodeClock(), send });
     const stopped = deferred<StoreError | undefined>();
     const listeners = new Set<() => void>();
+    const failureListeners = new Set<(error: StoreError) => void>();
     const member: LocalMember = {
       ...facts,
       get clusterId() {
@@ -290,10 +300,11 @@ class MemberThread implements LocalReplica {
       members: () => proxy.view.members,
       onLeader: (changed) => void listeners.add(changed),
       onMembers: (changed) => void listeners.add(changed),
+      onFailure: (failed) => void failureListeners.add(failed),
       channel: (identity) => channels.open(identity),
       close: (options) => this.close(options),
     };
-    const proxy: MemberProxy = { member, channels, stopped, listeners, view };
+    const proxy: MemberProxy = { member, channels, stopped, listeners, failureListeners, view };
     this.#members.set(number, proxy);
   }
 
@@ -315,7 +326,29 @@ class MemberThread implements LocalReplica {
     }
   }
 
+  /** Does not depend on any further message of the worker. */
+  #fail(error: StoreError): void {
+    const timer = new NodeClock().after(STOP_WAIT_MS, () => {
+      this.#stop(error);
+      const why = `${error.message}. Its thread has not stopped within ${STOP_WAIT_MS / 1_000} s, and may still hold the directory and the ports`;
+      this.#log.error({ code: error.code, error: why }, "the member is stopping");
+    });
+    this.#failure = { error, timer };
+    for (const { failureListeners } of this.#members.values()) for (const failed of failureListeners) failed(error);
+    this.#notify();
+  }
+
+  /** A failed replica is never ready again, whatever its last state says, and its clients use the voters. */
+  #notify(): void {
+    if (this.#failure !== undefined && this.state !== undefined) {
+      this.state = { ...this.state, isReady: false, reason: this.#failure.error.message };
+      this.server = undefined;
+    }
+    this.#listeners.notify();
+  }
+
   #stop(error: Error | undefined): void {
+    this.#failure?.timer.cancel();
     running.delete(this);
     if (running.size === 0) process.off("exit", closeBeforeExit);
     for (const number of [...this.#members.keys()]) this.#removeMember(number, error);

@@ -92,6 +92,7 @@ export class Lifecycle implements Stage {
   readonly #world: OwnedWorld;
   readonly #links: Links;
   readonly #isWanted: () => boolean;
+  readonly #onFailure: (error: StoreError) => void;
   // These are set by `#open`, before any other method runs.
   #lock!: DiskLock;
   #config!: Config;
@@ -120,17 +121,18 @@ export class Lifecycle implements Stage {
   /**
    * Resolves as soon as the replica listens. Throws `BAD_CONFIG`, `DATA_DIR_IN_USE` or `ADDRESS_IN_USE`, and then
    * leaves nothing open. Later errors resolve `stopped`. `isWanted` says whether another process with the same directory
-   * still needs the cluster.
+   * still needs the cluster. `onFailure` gets a fatal error before the stop begins.
    */
   static async start(
     world: RaftHostWorld,
     options: LifecycleOptions,
     metrics?: Metrics,
     isWanted: () => boolean = () => false,
+    onFailure: (error: StoreError) => void = () => {},
   ): Promise<Lifecycle> {
     checkOptions(options);
     const instance = toHex(world.random.bytes(8));
-    const lifecycle = new Lifecycle(world, options, instance, isWanted);
+    const lifecycle = new Lifecycle(world, options, instance, isWanted, onFailure);
     let first: State;
     try {
       first = await lifecycle.#open(world, options, instance, metrics);
@@ -143,11 +145,18 @@ export class Lifecycle implements Stage {
     return lifecycle;
   }
 
-  private constructor(world: RaftHostWorld, options: LifecycleOptions, instance: string, isWanted: () => boolean) {
+  private constructor(
+    world: RaftHostWorld,
+    options: LifecycleOptions,
+    instance: string,
+    isWanted: () => boolean,
+    onFailure: (error: StoreError) => void,
+  ) {
     const { secret, clusterToken = DEFAULT_CLUSTER_TOKEN } = options;
     this.#world = { ...world, clusterToken, clock: new OwnedClock(world.clock) };
     this.#world.clock.onError = (cause) => this.#onTimerError(toStoreError(cause));
     this.#isWanted = isWanted;
+    this.#onFailure = onFailure;
     this.#links = new Links({
       ...this.#world,
       secret,
@@ -454,6 +463,7 @@ export class Lifecycle implements Stage {
     const { log } = this.#world;
     const pending = this.#facts?.plan?.status.pending;
     if (state.isOverdue) log.warn({ pending }, "closing before another replica has taken over");
+    if (state.error !== undefined) this.#onFailure(state.error);
     const hasMember = this.member !== undefined;
     const closeError = await this.#host.stop(state).catch(toStoreError);
     const error = state.error ?? closeError;
@@ -581,6 +591,7 @@ export class Lifecycle implements Stage {
       server,
       metrics,
       wake: this.#wake,
+      onFailure: this.#onFailure,
       addressOf: (id) => this.#search.addresses.get(id),
       isSuperseded: () => this.#facts?.isSuperseded === true,
       status: () => this.state.autopilot,

@@ -37,6 +37,8 @@ export interface MemberHostOptions {
   readonly server: Omit<ServerOptions, "bootstrap">;
   readonly metrics: Metrics;
   readonly wake: () => void;
+  /** The member has failed with an error that also stops the replica. */
+  readonly onFailure: (error: StoreError) => void;
   readonly addressOf: (id: MemberId) => string | undefined;
   /** Whether the replica knows of a later generation. The member then serves nobody. */
   readonly isSuperseded: () => boolean;
@@ -171,12 +173,17 @@ export class MemberHost {
     const onApplied = (): void => {
       if (this.isIdleLeader) wake();
     };
+    const onFailure = (error: StoreError): void => {
+      // A removed replica goes on as a spare.
+      if (error.code !== "MEMBER_REMOVED") this.#options.onFailure(error);
+      wake();
+    };
     const observer = {
       onApplied,
       onRoleChange: wake,
       onMembersChanged: wake,
       onPeersChanged: wake,
-      onFailure: wake,
+      onFailure,
       onSnapshotDiskFull: () => this.fullDisk.onCopyFailed(cluster),
       onSnapshotInstalled: () => this.fullDisk.onCopyInstalled(),
     };

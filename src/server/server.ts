@@ -114,6 +114,7 @@ export class Server implements Service {
   readonly #observers: readonly RaftHostObserver[];
   readonly #leaderListeners: (() => void)[] = [];
   readonly #memberListeners: (() => void)[] = [];
+  readonly #failureListeners: ((error: StoreError) => void)[] = [];
   /** The leader that was last announced to the listeners. */
   #sentLeader: LeaderChange | undefined;
   #closeCalled = false;
@@ -459,6 +460,11 @@ export class Server implements Service {
     this.#memberListeners.push(changed);
   }
 
+  /** Calls `failed` with a fatal error, before the member begins to stop. */
+  onFailure(failed: (error: StoreError) => void): void {
+    this.#failureListeners.push(failed);
+  }
+
   #listenersObserver(): RaftHostObserver {
     const { peerClients } = this.#listeners;
     return {
@@ -466,6 +472,9 @@ export class Server implements Service {
       onMembersChanged: () => {
         peerClients.onMembersChanged();
         for (const changed of this.#memberListeners) changed();
+      },
+      onFailure: (error) => {
+        for (const failed of this.#failureListeners) failed(error);
       },
       onPeerClient: (connection) => peerClients.accept(connection),
       close: () => this.#listeners.close(),

@@ -130,6 +130,8 @@ test("with the autopilot, a spare runs in its thread from the start, and keeps i
 
   const before = discoveries;
   await first.close();
+  // Its removal is no fatal error.
+  expect(await first.closed).toBeUndefined();
   await expect.poll(() => [spare.role, spare.isReady], { timeout: 60_000 }).toEqual(["voter", true]);
   expect([spare.name, spare.peerUrl, threads()]).toEqual([name, peerUrl, 2]);
   expect((await spare.client().txn().if(lock.isOwner()).commit()).succeeded).toBe(true);
@@ -186,6 +188,22 @@ test("drops log records while the application's thread does not read them, and s
     ["log", "error", { uncloneable: "Symbol(s)" }, "fatal"],
   ]);
 });
+
+test.for([
+  ["a bug", "INTERNAL"],
+  ["a disk error", "DISK_FAILED"],
+  ["a disk error with the autopilot", "DISK_FAILED"],
+])(
+  "if the thread blocks in its stop after %s, the node is not ready at once, and closes later",
+  async ([why, code]) => {
+    const root = temporaryDir();
+    const preload = `--require "${resolve("test/support/observe-threads.cjs")}"`;
+    const setUp = `export EVENTS='${join(root, "events")}' NODE_OPTIONS='${preload}'`;
+    const end = await run("thread-exits.ts", [join(root, "data"), `blocked after ${why}`], { setUp }).ended;
+    expect(end).toMatchObject({ code: 3, stderr: expect.stringContaining("has not stopped within 5 s") });
+    expect(JSON.parse(end.stdout)).toEqual({ wasClosed: false, isReady: false, code });
+  },
+);
 
 describe("the databases close before the thread ends", () => {
   async function ended(how: string, ...more: string[]) {

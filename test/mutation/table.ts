@@ -3699,6 +3699,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "of a stopping member" },
   },
   {
+    id: "thread-ready-after-failure",
+    what: "a node stays ready while the thread of its failed member hangs",
+    edits: [{ in: "fixedReplica", find: "member.onFailure(({ message }) => stop(message));", replace: "" }],
+    probe: { kind: "rule", file: "test/integration/thread.test.ts", name: "blocks in its stop after a bug" },
+  },
+  {
     id: "http2-one-goaway",
     what: "a shutdown refuses the requests that are on their way",
     edits: [{ in: "Http2Connection.close", find: "STREAM_ID_MAX", replace: "this.#lastId" }],

@@ -1,8 +1,9 @@
 /**
  * Preloaded into every thread of a process, with NODE_OPTIONS. Appends to the file `$EVENTS` when a worker thread opens
  * or closes a database, and when the process has run its last exit handler. It also lets the main thread crash a worker.
+ * Once the file `$EVENTS.block` exists, a worker thread blocks for ever when it closes a database.
  */
-const { appendFileSync } = require("node:fs");
+const { appendFileSync, existsSync } = require("node:fs");
 const { BroadcastChannel, isMainThread, workerData } = require("node:worker_threads");
 
 const record = (event) => appendFileSync(process.env.EVENTS, `${event}\n`);
@@ -21,6 +22,8 @@ if (isMainThread && process.argv[1].endsWith(".ts")) {
   for (const name of ["open", "close"]) {
     const original = prototype[`_${name}`];
     prototype[`_${name}`] = async function (...args) {
+      if (name === "close" && existsSync(`${process.env.EVENTS}.block`))
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0);
       await original.apply(this, args);
       record(name);
     };

@@ -1,5 +1,5 @@
 /** `thread-exits.ts DIR HOW`: writes to a member in a worker thread, prints what was acknowledged, and ends in this way. */
-import { writeSync } from "node:fs";
+import { renameSync, writeFileSync, writeSync } from "node:fs";
 import { BroadcastChannel } from "node:worker_threads";
 import { Node } from "../../src/index.ts";
 
@@ -17,7 +17,25 @@ const node = await Node.open({ dir, thread: true, autopilot: how?.endsWith("auto
 const client = node.client();
 const { header } = await client.put("key", "acknowledged");
 
-if (how?.startsWith("worker")) {
+if (how?.startsWith("blocked")) {
+  writeFileSync(`${process.env.EVENTS}.block`, "");
+  let isClosed = false;
+  void node.closed.then(() => (isClosed = true));
+  const notReady = new Promise<void>((resolve) => node.onChange(({ isReady }) => isReady || resolve()));
+  if (how.includes("a bug")) new BroadcastChannel("crash").postMessage("throw");
+  else {
+    renameSync(dir!, `${dir}.moved`);
+    client.put("key", "late").catch(() => {});
+  }
+  await notReady;
+  // Other events of the same message come first.
+  await new Promise(setImmediate);
+  const wasClosed = isClosed;
+  const error = await node.closed;
+  await node.close();
+  print({ wasClosed, isReady: node.isReady, code: error?.code });
+  process.exit(3);
+} else if (how?.startsWith("worker")) {
   const crashes = new BroadcastChannel("crash");
   crashes.postMessage(how === "worker exits" ? "exit" : "throw");
   const error = await node.closed;
