@@ -219,14 +219,14 @@ describe("a key that an application holds in the destination", () => {
     ["a put", (from: Client) => from.put("t/0/0", "2")],
     ["a delete", (from: Client) => from.delete("t/0/0")],
     ["a transaction with as many operations as the destination allows", (from: Client) => transfer(from, 0, 128)],
-    ["a value that fits into no transaction", (from: Client) => from.put("t/0/0", "x".repeat(19_950))],
+    ["a value that fits into no transaction", (from: Client) => from.put("t/0/0", "x".repeat(19_925))],
   ])("stops the mirror at %s, also if it appears during the run", async (_, change) => {
-    const { from, to, start, copyOf } = await setUp({ maxRequestBytes: 20_000 });
+    const { from, to, start, caughtUp, copyOf } = await setUp({ maxRequestBytes: 20_000 });
     await from.put("t/0/0", "1");
     const { ended } = await start("empty");
     const lock = await held(to);
     await change(from);
-    expect(await ended).toMatchObject(STOPS);
+    expect(await Promise.race([ended, caughtUp().then(() => ({}))])).toMatchObject(STOPS);
     expect(await copyOf("t/0/0")).toMatchObject(lock);
     expect(await copyOf("t/0/1")).toBeUndefined();
   });

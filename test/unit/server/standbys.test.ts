@@ -18,6 +18,7 @@ import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import { dialHttp2 } from "../../../src/transport/node/http2-client.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
+import { outcome } from "../../support/failure.ts";
 import { GrpcClient } from "../../support/grpc-client.ts";
 import { openClient, openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
@@ -112,7 +113,7 @@ describe("a replica that cannot serve", () => {
   test("otherwise delays each gRPC connection, so that a client's retries last", async () => {
     const { dial } = await unavailable(false);
     const since = clock.now();
-    await dial();
+    expect(await outcome(dial())).toBe("done");
     expect(clock.now() - since).toBeGreaterThan(900);
   });
 
