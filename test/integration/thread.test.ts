@@ -7,6 +7,8 @@ import { spawnSync } from "node:child_process";
 import { readFileSync, renameSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { fixedReplica } from "../../src/embed/fixed-replica.ts";
+import { openMember } from "../../src/embed/member.ts";
 import { type FromWorker, forwardingLogger } from "../../src/embed/thread-messages.ts";
 import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
@@ -204,6 +206,15 @@ test.for([
     expect(JSON.parse(end.stdout)).toEqual({ wasClosed: false, isReady: false, code });
   },
 );
+
+test("without a thread too, a failed member is not ready while it stops", async () => {
+  const member = await openMember({}, { log: silent });
+  const replica = fixedReplica(member);
+  expect(replica.state.isReady).toBe(true);
+  member.fail(new Error("a bug"));
+  expect(replica.state).toMatchObject({ isReady: false, reason: "quorate: a bug" });
+  await member.stopped;
+});
 
 describe("the databases close before the thread ends", () => {
   async function ended(how: string, ...more: string[]) {

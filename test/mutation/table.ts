@@ -3699,10 +3699,10 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "of a stopping member" },
   },
   {
-    id: "thread-ready-after-failure",
-    what: "a node stays ready while the thread of its failed member hangs",
+    id: "ready-after-failure",
+    what: "a node stays ready while its failed member stops",
     edits: [{ in: "fixedReplica", find: "member.onFailure(({ message }) => stop(message));", replace: "" }],
-    probe: { kind: "rule", file: "test/integration/thread.test.ts", name: "blocks in its stop after a bug" },
+    probe: { kind: "rule", file: "test/integration/thread.test.ts", name: "a failed member is not ready" },
   },
   {
     id: "http2-one-goaway",
