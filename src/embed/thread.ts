@@ -194,7 +194,9 @@ class MemberThread implements LocalReplica {
       if (!running.has(this)) return;
       const why = cause === undefined ? `it exited with code ${code}` : messageOf(cause);
       const message = `quorate: the member's thread has crashed: ${why}`;
-      this.#stop(new StoreError("INTERNAL", { outcome: "unknown", message, cause }));
+      const error = new StoreError("INTERNAL", { outcome: "unknown", message, cause });
+      if (this.#failure === undefined) this.#fail(error);
+      this.#stop(error);
       log.error({ code: "INTERNAL", error: message }, "the member is stopping");
     });
   }

@@ -256,10 +256,13 @@ describe("the databases close before the thread ends", () => {
     },
   );
 
-  test("unless the worker ends abruptly, which `closed` reports too", async () => {
-    const end = await ended("worker exits");
-    expect(end.code).toBe(0);
-    const message = expect.stringContaining("crashed: it exited with code 7");
-    expect(JSON.parse(end.stdout)).toMatchObject({ code: "INTERNAL", message, later: "STOPPED" });
-  });
+  test.each(["worker exits", "worker exits with the autopilot"])(
+    "unless the worker ends abruptly, which `closed` reports too: %s",
+    async (how) => {
+      const end = await ended(how);
+      expect(end.code).toBe(0);
+      const message = expect.stringContaining("crashed: it exited with code 7");
+      expect(JSON.parse(end.stdout)).toMatchObject({ code: "INTERNAL", message, later: "STOPPED" });
+    },
+  );
 });

@@ -37,9 +37,10 @@ if (how?.startsWith("blocked")) {
   process.exit(3);
 } else if (how?.startsWith("worker")) {
   const crashes = new BroadcastChannel("crash");
-  crashes.postMessage(how === "worker exits" ? "exit" : "throw");
+  crashes.postMessage(how.startsWith("worker exits") ? "exit" : "throw");
   const error = await node.closed;
   crashes.close();
+  if (node.isReady) throw new Error("the node is still ready");
   const later = await client.put("key", "late", { timeoutMs: 100 }).catch((failure: { code: string }) => failure.code);
   print({ code: error?.code, message: error?.message, isRangeError: error?.cause instanceof RangeError, later });
   await node.close();
