@@ -2864,6 +2864,13 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "MemberHost.retire", find: "server?.raftHost.lastEntry.index === 0", replace: "false" },
     "of another generation",
   ),
+  pilot(
+    "history-fills-small-machine",
+    "history fills the store of a small machine",
+    { in: "QuotaEnforcer.seekRoom", find: "!this.compactor.canMakeRoom(quota, recordBytes)", replace: "true" },
+    "never takes a small machine down",
+    "small-machines",
+  ),
   {
     id: "timer-error-uncaught",
     what: "an error in a timer of a member ends the process",
