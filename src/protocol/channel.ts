@@ -47,8 +47,8 @@ export interface WatchStreamOptions {
    */
   readonly requireLeader?: boolean | undefined;
   /**
-   * Set if an etcd client reads the watch. Progress is then reported only when etcd would report it, and the sender
-   * splits each batch by revision.
+   * Set if an etcd client reads the watch. Progress is then reported only when etcd would report it, and a watcher
+   * that keeps up gets each revision in a response of its own.
    */
   readonly asEtcd?: boolean | undefined;
   /**

@@ -689,9 +689,21 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "k-watch-header-ahead",
-    what: "each response of a split batch has the batch's header, so that npm's etcd3 would resume after the whole batch",
-    edits: [{ in: "watchHandler", find: "withLastEventRevision(each)", replace: "each" }],
+    what: "a replayed batch has the store's revision in its header, so that npm's etcd3 would resume after later events",
+    edits: [{ in: "watchHandler", find: "withLastEventRevision(response)", replace: "response" }],
+    probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "replayed events are stamped" },
+  },
+  {
+    id: "k-watch-merges-revisions",
+    what: "an etcd client that keeps up gets several revisions in one response, and may read only the first",
+    edits: [{ in: "partsFor", find: "stream.separatesRevisions && !catchingUp", replace: "false" }],
     probe: { kind: "rule", file: "test/unit/server/etcd-watch.test.ts", name: "if several are applied together" },
+  },
+  {
+    id: "k-watch-batches-for-ever",
+    what: "an etcd client that has caught up still gets several revisions in one response",
+    edits: [{ in: "WatchHub.#markSynced", find: "cursor.catchingUp = false;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/server/watch-hub.test.ts", name: "until it has caught up" },
   },
   {
     id: "k-range-ends-early",

@@ -355,19 +355,23 @@ const STATE_FIELDS: ProtobufFieldsOf<Omit<WireWatchResponse, "header" | "events"
 };
 const WATCH_STATE = new MessageLayout(STATE_FIELDS);
 
-/** Thousands of watchers of one key get the same events, so their encoding is cached. */
-let lastEvents = { events: EVENTS.absent, bytes: EMPTY };
+/**
+ * Thousands of watchers of one key get the same arrays of events, so each array is encoded once. The last array would
+ * not be enough: one watcher gets all revisions of a batch before the next watcher gets the first.
+ */
+const encodedEvents = new WeakMap<readonly WireEvent[], Uint8Array>();
 
 function writeWatchResponse(to: ProtobufWriter, response: WireWatchResponse): void {
   const { events, header } = response;
   headerField.write(to, 1, header);
   WATCH_STATE.write(to, response);
   if (events.length === 0) return;
-  if (events === lastEvents.events) to.raw(lastEvents.bytes);
+  const encoded = encodedEvents.get(events);
+  if (encoded !== undefined) to.raw(encoded);
   else {
     const start = to.pos;
     EVENTS.write(to, 11, events);
-    lastEvents = { events, bytes: to.since(start) };
+    encodedEvents.set(events, to.since(start));
   }
 }
 

@@ -8,24 +8,6 @@ import type { Service } from "../service.ts";
 import type { Caller, Streaming } from "./handlers.ts";
 
 /**
- * etcd sends each revision by itself to a watcher that has caught up, and applications rely on it: casbin's watcher
- * reads only the first event of a response. Only the last revision of a batch can continue in a further fragment.
- */
-function splitByRevision(batch: WireWatchResponse): WireWatchResponse[] {
-  const { events } = batch;
-  const responses: WireWatchResponse[] = [];
-  let from = 0;
-  for (let i = 1; i < events.length; i++) {
-    if (events[i]!.kv.modRevision === events[from]!.kv.modRevision) continue;
-    responses.push({ ...batch, fragment: false, events: events.slice(from, i) });
-    from = i;
-  }
-  // Watchers of one key share the array of a batch, and its encoding is cached. So do not copy it without need.
-  responses.push(from === 0 ? batch : { ...batch, events: events.slice(from) });
-  return responses;
-}
-
-/**
  * After a lost connection, some clients resume from the revision in the last header. So the header must have the
  * revision of the last event, or the client would miss later ones.
  */
@@ -73,7 +55,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
             return service.watch(sender, options, call.identity);
           },
           deliver(response) {
-            for (const each of splitByRevision(response)) call.send(withLastEventRevision(each));
+            call.send(withLastEventRevision(response));
             if (response.canceled && !compacted.delete(response.watchId)) {
               if (response.compactRevision > 0) compacted.add(response.watchId);
               activeWatchers -= 1;

@@ -24,7 +24,15 @@ import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { type Span, spanOf } from "../../protocol/range.ts";
 import { type WatchCreate, type WatchUpdate, type WireEvent, weightOf } from "../../protocol/watch.ts";
-import { type Batch, BatchReader, pinFor, revisionMissing, type WatchSelection, type WatchSource } from "./reader.ts";
+import {
+  type Batch,
+  BatchReader,
+  pinFor,
+  revisionMissing,
+  splitByRevision,
+  type WatchSelection,
+  type WatchSource,
+} from "./reader.ts";
 import { WatchIndex } from "./watcher-index.ts";
 
 export type { WatchCreate };
@@ -41,8 +49,11 @@ export interface WatchMessage extends WatchUpdate {
  */
 export interface WatchSink {
   readonly writable: boolean;
-  /** The sink sends each revision of a batch by itself, so a batch costs it more time. */
-  readonly splitsBatches?: boolean | undefined;
+  /**
+   * A watcher that keeps up gets each revision in a message of its own, as in etcd. Applications rely on it: casbin's
+   * watcher reads only the first event of a response.
+   */
+  readonly separatesRevisions?: boolean | undefined;
   send(message: WatchMessage): void;
 }
 
@@ -102,6 +113,11 @@ class Cursor {
   headerRevision: number | undefined;
   /** Everything is delivered. The next change wakes the watcher. */
   synced = false;
+  /**
+   * The watcher replays history, or its stream had no capacity, and it has not been synced since. It gets whole batches
+   * from every sink, as etcd's unsynced watchers do.
+   */
+  catchingUp = false;
   /** The watcher was canceled because of a compaction. Its id stays taken until the client cancels it. */
   compacted = false;
   hadEvents = false;
@@ -265,6 +281,7 @@ export class WatchHub {
       for (const cursor of stream.cursors()) {
         cursor.synced = false;
         cursor.resumed = true;
+        cursor.catchingUp = true;
         this.#enqueue(cursor);
       }
     }
@@ -315,8 +332,9 @@ export class WatchHub {
     const start = request.startRevision ?? 0;
     const cursor = new Cursor(stream, id, span, request, start > 0 ? start : store.revision + 1, mayRead);
     this.#index.add(span, cursor);
-    if (cursor.next > store.revision) cursor.synced = true;
-    else this.#enqueue(cursor);
+    cursor.catchingUp = cursor.next <= store.revision;
+    if (cursor.catchingUp) this.#enqueue(cursor);
+    else cursor.synced = true;
     return cursor;
   }
 
@@ -496,15 +514,14 @@ export class WatchHub {
     } else if (cursor.next < store.compactRevision && !this.#mayResume(cursor)) {
       this.#cancelCompacted(cursor);
     } else if (cursor.next > store.revision) {
-      cursor.synced = true;
-      this.#notifyProgress(cursor);
+      this.#markSynced(cursor);
     } else if (this.#isLive(cursor) !== (lane === this.#live)) {
       // While the watcher waited, the history evicted its next revision.
       this.#enqueue(cursor);
     } else if (lane === this.#live && this.#isShared(cursor)) {
       const { batch } = this.#shared!;
       // Nothing is read here, but sending the batch costs time.
-      lane.budget.left -= cursor.stream.stepsToSend(batch);
+      lane.budget.left -= stepsToSend(cursor, batch);
       this.#deliver(cursor, batch);
     } else if (cursor.next < store.compactRevision) {
       const at = store.compactRevision;
@@ -551,8 +568,9 @@ export class WatchHub {
     );
   }
 
-  #deliver(cursor: Cursor, { events, bytes, next, sub, isLive }: Batch): void {
-    const last = events[events.length - 1];
+  #deliver(cursor: Cursor, batch: Batch): void {
+    const { bytes, next, sub, isLive } = batch;
+    const last = batch.events.at(-1);
     // All fragments of a revision have the same revision in their headers.
     const lastRevision = sub > 0 ? next : last?.kv.modRevision;
     const headerRevision =
@@ -565,17 +583,26 @@ export class WatchHub {
     if (last !== undefined || hasStarted) {
       cursor.hadEvents = true;
       if (sub === 0 && last !== undefined) cursor.sentRevision = last.kv.modRevision;
+      const parts = partsFor(cursor, batch);
+      for (let i = 0; i < parts.length - 1; i++) {
+        const whole = parts[i]!;
+        cursor.stream.send(cursor.id, whole.at(-1)!.kv.modRevision, { events: whole });
+      }
+      // Only the last revision of a batch can continue in a further fragment.
+      const events = parts.at(-1)!;
       if (sub > 0) cursor.stream.send(cursor.id, headerRevision, { events, fragment: true });
       else if (cursor.fragment && bytes >= this.#fragmentBytes) this.#sendFragments(cursor, headerRevision, events);
       else cursor.stream.send(cursor.id, headerRevision, { events });
     }
     // The sink may have canceled the watcher.
     if (!cursor.stream.has(cursor)) return;
-    if (next <= this.#source.store.revision) {
-      this.#enqueue(cursor);
-      return;
-    }
+    if (next <= this.#source.store.revision) this.#enqueue(cursor);
+    else this.#markSynced(cursor);
+  }
+
+  #markSynced(cursor: Cursor): void {
     cursor.synced = true;
+    cursor.catchingUp = false;
     this.#notifyProgress(cursor);
   }
 
@@ -598,6 +625,16 @@ export class WatchHub {
   #progressRevision(): number | undefined {
     return this.#seen === this.#source.store.revision ? this.#seen : undefined;
   }
+}
+
+/** The events of each message in which the watcher gets this batch. */
+function partsFor({ stream, catchingUp }: Cursor, batch: Batch): readonly (readonly WireEvent[])[] {
+  return stream.separatesRevisions && !catchingUp ? splitByRevision(batch) : [batch.events];
+}
+
+function stepsToSend(cursor: Cursor, batch: Batch): number {
+  const furtherMessages = partsFor(cursor, batch).length - 1;
+  return furtherMessages + (batch.events.length >>> 2) + (batch.bytes >>> 14);
 }
 
 function isSame(a: WatchSelection, b: WatchSelection): boolean {
@@ -740,9 +777,8 @@ export class ServerWatchStream {
   }
 
   /** @internal */
-  stepsToSend({ events, bytes }: Batch): number {
-    const furtherMessages = this.#sink.splitsBatches === true ? Math.max(0, events.length - 1) : 0;
-    return furtherMessages + (events.length >>> 2) + (bytes >>> 14);
+  get separatesRevisions(): boolean {
+    return this.#sink.separatesRevisions === true;
   }
 
   /** @internal */
@@ -757,6 +793,7 @@ export class ServerWatchStream {
 
   /** @internal */
   wait(cursor: Cursor): void {
+    cursor.catchingUp = true;
     this.#waiting.add(cursor);
   }
 

@@ -41,6 +41,24 @@ export interface Batch {
   sub: number;
   /** The batch started in the history, so the watcher keeps up. */
   readonly isLive: boolean;
+  /** The cached result of `splitByRevision`. */
+  byRevision?: readonly (readonly WireEvent[])[];
+}
+
+/** Returns at least one array. All watchers of the batch get the same arrays, so that each is encoded once. */
+export function splitByRevision(batch: Batch): readonly (readonly WireEvent[])[] {
+  if (batch.byRevision !== undefined) return batch.byRevision;
+  const { events } = batch;
+  const parts: WireEvent[][] = [];
+  let from = 0;
+  for (let i = 1; i < events.length; i++) {
+    if (events[i]!.kv.modRevision === events[from]!.kv.modRevision) continue;
+    parts.push(events.slice(from, i));
+    from = i;
+  }
+  parts.push(from === 0 ? events : events.slice(from));
+  batch.byRevision = parts;
+  return parts;
 }
 
 /** A batch ends after the revision in which it reaches one of these limits. */

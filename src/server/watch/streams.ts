@@ -149,7 +149,7 @@ export class Watches implements RaftHostObserver {
       get writable() {
         return sender.writable;
       },
-      splitsBatches: asEtcd,
+      separatesRevisions: asEtcd,
       // Copy field by field: a spread costs more than everything else here, and one change may go to thousands of
       // watchers.
       send: (update) =>

@@ -215,7 +215,7 @@ describe("incomplete messages", () => {
   });
 });
 
-test("replayed events are stamped with their own revision: clients go on from the stamp", () => {
+test("replayed events are stamped with their last revision: clients go on from the stamp", () => {
   const kv = (at: number): KeyValue => ({
     key: bytes("a"),
     value: bytes("b"),
@@ -246,7 +246,7 @@ test("replayed events are stamped with their own revision: clients go on from th
   const call = { ...caller, remote: "", account: unlimitedAccount(), writable: true, end() {} };
   const serving = watchHandler(service).open({ ...call, send: (response) => sent.push(response) });
   serving.receive({ kind: "create", key: bytes("a") });
-  expect(sent.map(({ header: { revision: at } }) => at)).toEqual([5, 7]);
+  expect(sent.map(({ header: { revision: at } }) => at)).toEqual([7]);
 });
 
 test("only etcd's clients get Go's words for a timeout", () => {

@@ -1,14 +1,17 @@
 /**
  * etcd's clients resume a watch after the last revision that they have received. Automatic compaction must not pass
- * that revision while the watch is open, or the watch would end as compacted at the next reconnection. They also get
- * each revision in a response of its own.
+ * that revision while the watch is open, or the watch would end as compacted at the next reconnection. While they keep
+ * up, they also get each revision in a response of its own.
  */
 
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { clusterId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
+import { WATCH } from "../../../src/protocol/etcd/messages.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
+import { Header } from "../../../src/protocol/key-value.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { WatchCreate, WireWatchResponse } from "../../../src/protocol/watch.ts";
+import type { WatchCreate, WireEvent, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { watchHandler } from "../../../src/server/etcd/watch.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { unlimitedAccount } from "../../../src/transport/memory-budget.ts";
@@ -115,19 +118,19 @@ const BY_REVISION = {
   autoCompactionIntervalMs: 1_000,
 } as const;
 
-describe("a watch of an etcd client gets each revision by itself", () => {
-  const putAll = (keys: readonly string[], bytes = 1): Request => ({
-    kind: "txn",
-    compare: [],
-    success: keys.map((key) => ({ kind: "put", key: encodeUtf8(key), value: new Uint8Array(bytes) })),
-    failure: [],
-  });
-  const shapeOf = ({ header, fragment, events }: WireWatchResponse) => ({
-    header: header.revision,
-    fragment,
-    events: events.map(({ kv }) => kv.modRevision),
-  });
+const putAll = (keys: readonly string[], bytes = 1): Request => ({
+  kind: "txn",
+  compare: [],
+  success: keys.map((key) => ({ kind: "put", key: encodeUtf8(key), value: new Uint8Array(bytes) })),
+  failure: [],
+});
+const shapeOf = ({ header, fragment, events }: WireWatchResponse) => ({
+  header: header.revision,
+  fragment,
+  events: events.map(({ kv }) => kv.modRevision),
+});
 
+describe("a watch of an etcd client that keeps up gets each revision by itself", () => {
   test("if several are applied together, and each header has the revision to resume after", async () => {
     const cluster = await Cluster.open(1);
     const name = cluster.cluster.leader!;
@@ -151,15 +154,64 @@ describe("a watch of an etcd client gets each revision by itself", () => {
   ])("if it accepts fragments, and a batch is full %s", async (_, keys, bytes, fragments) => {
     const cluster = await Cluster.open(1);
     const watch = await new EtcdWatch(cluster, { fragment: true }).connect(cluster.cluster.leader!);
-    watch.isReading = false;
-    await cluster.send(putAll(["services/a"], 100_000));
-    await cluster.send(putAll(keys, bytes));
-    watch.resumeReading();
+    const leader = cluster.cluster.server(cluster.cluster.leader!)!;
+    const writes = [putAll(["services/a"], 100_000), putAll(keys, bytes)];
+    await cluster.settle(Promise.all(writes.map((write) => leader.handle(write, { timeoutMs: 5_000 }))));
     await cluster.world.runFor(10);
     expect(watch.received.map(shapeOf)).toEqual(
       fragments.map((fragment, i) => ({ header: i === 0 ? 2 : 3, fragment, events: [i === 0 ? 2 : 3] })),
     );
   });
+});
+
+describe("a watch of an etcd client that catches up", () => {
+  test("gets batches, and each header has the revision to resume after", async () => {
+    const cluster = await Cluster.open(1);
+    const name = cluster.cluster.leader!;
+    const slow = await new EtcdWatch(cluster).connect(name);
+    slow.isReading = false;
+    for (const key of ["services/a", "services/b", "other"]) await cluster.put(key);
+    slow.resumeReading();
+    const replaying = await new EtcdWatch(cluster, { startRevision: 1 }).connect(name);
+    for (const { received } of [slow, replaying]) {
+      expect(received.map(shapeOf)).toEqual([{ header: 3, fragment: false, events: [2, 3] }]);
+    }
+  });
+
+  test("gets no fragment if a batch is full before the first event of the next revision", async () => {
+    const cluster = await Cluster.open(1);
+    await cluster.send(putAll(["services/a"], 100_000));
+    await cluster.send(putAll(["other", "services/b"], 450_000));
+    const watch = await new EtcdWatch(cluster, { fragment: true, startRevision: 2 }).connect(cluster.cluster.leader!);
+    expect(watch.received.map(shapeOf)).toEqual([
+      { header: 2, fragment: false, events: [2] },
+      { header: 3, fragment: false, events: [3] },
+    ]);
+  });
+});
+
+test("events that several watchers share are encoded once", () => {
+  let reads = 0;
+  const eventsAt = (at: number): WireEvent[] => {
+    const [key, modRevision] = [encodeUtf8("a"), revision(at)];
+    const kv = { key, value: key, createRevision: modRevision, modRevision, version: 1, lease: NO_LEASE };
+    return [
+      {
+        type: "put",
+        get kv() {
+          reads += 1;
+          return kv;
+        },
+      },
+    ];
+  };
+  const header = new Header(clusterId(1n), memberId(1n), revision(3), term(1));
+  const state = { header, created: false, canceled: false, compactRevision: 0, cancelReason: "", fragment: false };
+  const shared = [eventsAt(2), eventsAt(3)];
+  const responses = [1, 2].flatMap((watchId) => shared.map((events) => ({ ...state, watchId, events })));
+  const encoded = responses.map((response) => WATCH.response.encode(response));
+  expect(reads).toBe(shared.length);
+  expect(encoded.map((bytes) => WATCH.response.decode(bytes))).toEqual(responses);
 });
 
 describe("a quiet watch of an etcd client", () => {

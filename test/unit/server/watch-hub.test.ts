@@ -263,6 +263,89 @@ describe("events", () => {
   });
 });
 
+describe("a sink that separates revisions", () => {
+  function separating(source = new MemorySource(ENOUGH)) {
+    const at = world({ source });
+    const sink = Object.assign(new Sink(), { separatesRevisions: true });
+    const stream = at.hub.open(sink);
+    return {
+      ...at,
+      sink,
+      stream,
+      watch: (startRevision = 0): void => stream.create({ key: encodeUtf8("a"), startRevision }),
+      /** The hub does not run in between. */
+      writeTwice: (): void => {
+        at.write({ put: "a" });
+        at.write({ put: "a" });
+      },
+      /** The events of each message since the last call. */
+      delivered: (): (readonly WireEvent[])[] => {
+        at.settle();
+        return sink.messages.splice(0).flatMap(({ events }) => (events.length > 0 ? [events] : []));
+      },
+    };
+  }
+  const revisionsOf = (messages: readonly (readonly WireEvent[])[]): string[] =>
+    messages.map((events) => events.map(({ kv }) => kv.modRevision).join());
+
+  test("gets each revision by itself for a watcher that keeps up, also if the history has evicted it", () => {
+    for (const historyBytes of [ENOUGH, 0]) {
+      const at = separating(new MemorySource(historyBytes));
+      at.watch();
+      at.watch(2);
+      at.writeTwice();
+      expect(revisionsOf(at.delivered())).toEqual(["2", "3", "2", "3"]);
+    }
+  });
+
+  test("gets batches for a watcher that replays history, until it has caught up", () => {
+    const at = separating();
+    for (let i = 0; i < 100; i++) at.writeTwice();
+    at.watch(2);
+    expect(at.delivered().map(({ length }) => length)).toEqual([128, 72]);
+    at.writeTwice();
+    expect(revisionsOf(at.delivered())).toEqual(["202", "203"]);
+  });
+
+  test("gets a batch after it had no capacity, and then each revision by itself again", () => {
+    const at = separating();
+    at.watch();
+    at.sink.writable = false;
+    at.writeTwice();
+    expect(at.delivered()).toEqual([]);
+    at.sink.writable = true;
+    at.stream.resume();
+    expect(revisionsOf(at.delivered())).toEqual(["2,3"]);
+    at.writeTwice();
+    expect(revisionsOf(at.delivered())).toEqual(["4", "5"]);
+  });
+
+  test("gets a batch of what a snapshot has brought, and then each revision by itself again", () => {
+    const at = separating();
+    at.watch();
+    at.source.write({ put: "a" });
+    at.source.write({ put: "a" });
+    at.hub.replace(at.source);
+    expect(revisionsOf(at.delivered())).toEqual(["2,3"]);
+    // This snapshot brings nothing.
+    at.hub.replace(at.source);
+    at.settle();
+    at.writeTwice();
+    expect(revisionsOf(at.delivered())).toEqual(["4", "5"]);
+  });
+
+  test("gets the same arrays for all watchers that keep up, although another one replays these revisions", () => {
+    const at = separating();
+    at.watch();
+    at.watch();
+    at.writeTwice();
+    at.watch(2);
+    const delivered = at.delivered();
+    expect(revisionsOf(delivered)).toEqual(["2", "3", "2", "3", "2,3"]);
+    expect(new Set(delivered).size).toBe(3);
+  });
+});
+
 describe("many watchers of one key", () => {
   test("share the same events, read once, unless their options differ", () => {
     const at = world();
@@ -280,9 +363,9 @@ describe("many watchers of one key", () => {
     expect(new Set(events).size).toBe(4);
   });
 
-  test("get a bounded number of messages in each iteration, also if their sink splits the batches", () => {
+  test("get a bounded number of messages in each iteration, also if their sink separates revisions", () => {
     const { clock, hub, write } = world();
-    const sink = Object.assign(new Sink(), { splitsBatches: true });
+    const sink = Object.assign(new Sink(), { separatesRevisions: true });
     const stream = hub.open(sink);
     for (let i = 0; i < 100; i++) stream.create({ key: encodeUtf8("a") });
     for (let i = 0; i < 100; i++) write({ put: "a" });
