@@ -7,7 +7,7 @@ import { keysCase } from "./growth.ts";
 import { IDLE_CASES } from "./idle.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
-import { LAST_WATCHER } from "./loads.ts";
+import { LAST_WATCHER, PREFIX_CASES } from "./loads.ts";
 import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, waitersCase } from "./locks.ts";
 import { MEMORY_CASE } from "./memory.ts";
 
@@ -96,6 +96,12 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   ] as const) {
     const what = metric === "p50Ms" ? "p50" : "ops/s";
     add(`clientv3: ${name}: ${what}`, ratio("clientv3", name, metric), "x etcd", sign, bound);
+  }
+  for (const [name, bound] of [
+    [PREFIX_CASES.live, 0.9],
+    [PREFIX_CASES.replay, 2],
+  ] as const) {
+    add(`clientv3: ${name}: events/s`, ratio("watch-prefix", name, "opsPerSecond"), "x etcd", ">=", bound);
   }
   add("many watchers: ops/s", ratio("watch-many", "100 clients", "opsPerSecond"), "x etcd", ">=", 2.5);
   const crowd = ratio("kubernetes", SERVING, "membersSeconds");

@@ -27,6 +27,10 @@ export type LoadKind =
   | "watch-one"
   /** One key per watcher. Completes when that watcher has the event. */
   | "watch-many"
+  /** The clients make `keys` puts below a prefix that all `watchers` watch. Each event at a watcher counts. Only in Go. */
+  | "watch-prefix"
+  /** The same, but the watchers start after the puts, at the first one. */
+  | "watch-replay"
   /** A renewal of one of `leases`. */
   | "lease"
   /** Locks and unlocks. Client `i` uses the lock `i % keys`. Every pair that completes in the measured time counts. */

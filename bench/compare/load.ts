@@ -11,6 +11,8 @@ import { TimeShare } from "./time-slices.ts";
 export interface Load {
   readonly kind: LoadKind;
   readonly clients: number;
+  /** The connections that the clients and watchers share. Default 3. */
+  readonly connections?: number;
   readonly valueBytes?: number;
   readonly keys?: number;
   readonly watchers?: number;
@@ -44,6 +46,8 @@ export interface LoadResult {
   readonly membersCpuUsPerOp: number;
   /** Write amplification: bytes that each member wrote to its disk per byte of values. Only for put-only loads. */
   readonly writtenPerByte?: number;
+  /** Only for `watch-prefix` and `watch-replay`. */
+  readonly eventsPerResponse?: number;
   /** The generator's JavaScript threads. Absent: one per core. */
   readonly threads?: number;
 }
@@ -58,6 +62,7 @@ export function loadFlags(cluster: Cluster, load: Load, members: Cluster["member
     pids: cluster.members.map(({ pid }) => pid).join(","),
     load: load.kind,
     clients: load.clients,
+    connections: load.connections,
     "value-bytes": load.valueBytes,
     keys: load.keys,
     watchers: load.watchers,

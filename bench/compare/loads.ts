@@ -35,6 +35,8 @@ interface LoadBenchmark {
   readonly name: string;
   readonly title: string;
   readonly cases: readonly Case[];
+  /** Default: `LOAD_COLUMNS`. */
+  readonly columns?: readonly Column[];
   /** Run once on each cluster before the rounds. */
   readonly fill?: "fill" | "fill-directories";
   /** The contenders that take part. Default: all. */
@@ -56,6 +58,13 @@ function calledByGo({ contenders, notes }: Comparison): readonly Contender[] {
 
 /** A case of the watch benchmark. */
 export const LAST_WATCHER = "put until the last watcher gets the event";
+/** The cases of the benchmark `watch-prefix`. */
+export const PREFIX_CASES = {
+  live: "100 watchers, 16 writers",
+  replay: "10 watchers replay 10,000 revisions",
+} as const;
+/** One connection for the writers, and ten for the watchers. */
+const PREFIX_LOAD = { clients: 16, connections: 11, valueBytes: 256, atLeader: true } as const;
 const named = (of: string, load: (sizes: Sizes) => Load): Case => ({ of, load });
 
 const LOADS: readonly LoadBenchmark[] = [
@@ -129,14 +138,30 @@ const LOADS: readonly LoadBenchmark[] = [
       named("put 256 B, 1,000 clients", () => ({ kind: "put", clients: 1_000, valueBytes: 256 })),
     ],
   },
+  {
+    name: "watch-prefix",
+    title: "etcd's Go client (clientv3): busy watchers of one prefix",
+    among: calledByGo,
+    columns: [
+      { metric: "opsPerSecond", title: "events/s" },
+      { metric: "eventsPerResponse", title: "events/response" },
+      { metric: "membersCpuUsPerOp", title: "members µs/event" },
+      { metric: "cpuUsPerOp", title: "load µs/event" },
+      { metric: "mbPerNode", title: "MB/node" },
+    ],
+    cases: [
+      named(PREFIX_CASES.live, () => ({ ...PREFIX_LOAD, kind: "watch-prefix", watchers: 100, keys: 2_000 })),
+      named(PREFIX_CASES.replay, () => ({ ...PREFIX_LOAD, kind: "watch-replay", watchers: 10, keys: 10_000 })),
+    ],
+  },
 ];
 
 const everybody = ({ contenders }: Comparison): readonly Contender[] => contenders;
 
-export const loadBenchmark = ({ name, title, cases, fill, among = everybody }: LoadBenchmark): Benchmark => ({
+export const loadBenchmark = ({ name, title, cases, columns, fill, among = everybody }: LoadBenchmark): Benchmark => ({
   name,
   title,
-  columns: LOAD_COLUMNS,
+  columns: columns ?? LOAD_COLUMNS,
   seconds: (comparison) => {
     const { sizes } = comparison;
     const able = among(comparison).filter(({ unsupported: cannot }) =>

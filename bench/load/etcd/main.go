@@ -32,6 +32,7 @@ type result struct {
 	CPUShare          float64 `json:"cpuShare"`
 	CPUUsPerOp        float64 `json:"cpuUsPerOp"`
 	MembersCPUUsPerOp float64 `json:"membersCpuUsPerOp"`
+	EventsPerResponse float64 `json:"eventsPerResponse,omitempty"`
 }
 
 const (
@@ -52,7 +53,7 @@ var (
 	warmup      = flag.Float64("warmup", 1, "seconds before measuring")
 	valueBytes  = flag.Int("value-bytes", 256, "length of a value")
 	keys        = flag.Int("keys", 10000, "keys that are filled, or were")
-	watchers    = flag.Int("watchers", 1000, "for watch-one and watch-many")
+	watchers    = flag.Int("watchers", 1000, "for the watch loads")
 	leases      = flag.Int("leases", 10000, "for lease")
 	ttl         = flag.Int64("ttl", 0, "each put grants a lease of this many seconds first")
 	everyMs     = flag.Float64("every-ms", 0, "a loop begins an operation at most this often")
@@ -86,6 +87,8 @@ func main() {
 		say(fill(of, keyOf))
 	case "fill-directories":
 		say(fill(of, directoryKeyOf))
+	case "watch-prefix", "watch-replay":
+		say(watchPrefix(of, *kind == "watch-replay"))
 	default:
 		operationOf, err := prepare(*kind, of)
 		check(err)
@@ -227,9 +230,13 @@ func (r *result) of(latencies [][]float64) {
 		}
 		return merged[max(0, int(float64(len(merged))*share+0.5)-1)]
 	}
-	r.Ops, r.OpsPerSecond = len(merged), float64(len(merged))/r.Seconds
 	r.P50Ms, r.P99Ms, r.P999Ms, r.MaxMs = quantile(0.5), quantile(0.99), quantile(0.999), quantile(1)
-	each := float64(max(1, len(merged)))
+	r.count(len(merged))
+}
+
+func (r *result) count(ops int) {
+	r.Ops, r.OpsPerSecond = ops, float64(ops)/r.Seconds
+	each := float64(max(1, ops))
 	r.CPUUsPerOp, r.MembersCPUUsPerOp = r.CPUUsPerOp/each, r.MembersCPUUsPerOp/each
 }
 
