@@ -23,8 +23,18 @@ import type { Bootstrap } from "../raft-host/options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import { connectChannel } from "../transport/client-channel.ts";
-import type { LinkFaults } from "./nemesis.ts";
 import { type CrashMode, type Host, type ProcessWorld, SimulatedWorld } from "./world.ts";
+
+/**
+ * The probabilities that a message is lost, duplicated or reordered, and its delay.
+ * @beta
+ */
+export interface LinkFaults {
+  readonly loss: number;
+  readonly duplicate: number;
+  readonly reorder: number;
+  readonly delayMs: number;
+}
 
 /**
  * Options of `SimulatedCluster`.

@@ -28,8 +28,7 @@ export {
 
 // --- Simulated clusters (unstable): docs/guide/testing.md ---
 
-export { type ClusterOptions, SimulatedCluster } from "./cluster.ts";
-export type { LinkFaults } from "./nemesis.ts";
+export { type ClusterOptions, type LinkFaults, SimulatedCluster } from "./cluster.ts";
 export { type CrashMode, SimulatedWorld, type WorldOptions } from "./world.ts";
 
 // --- Histories (unstable): docs/reference/history-format.md ---

@@ -3,7 +3,7 @@
  * causes the bug, so files may move and functions may be reordered. An edit that no longer matches is an error. `npm
  * run test:mutation` runs them all. Append new rows, and keep the ids.
  */
-import type { FaultKind } from "../../src/testing/nemesis.ts";
+import type { FaultKind } from "../robustness/framework/nemesis.ts";
 import type { ChurnOptions } from "../robustness/simulation/churn/run.ts";
 import type { SimOptions } from "../robustness/simulation/simulate.ts";
 import type { Edit, Mutation } from "../support/mutate.ts";

@@ -23,12 +23,13 @@ import type { Client } from "../../../src/client/client.ts";
 import { connect } from "../../../src/embed/connect.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
-import type { FaultControls, LinkFaults } from "../../../src/testing/nemesis.ts";
+import type { LinkFaults } from "../../../src/testing/cluster.ts";
 import type { CrashMode } from "../../../src/testing/world.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { HashAgreement } from "../framework/checkers/hash-agreement.ts";
 import type { Role } from "../framework/checkers/run-record.ts";
 import { Counters } from "../framework/counters.ts";
+import type { FaultControls } from "../framework/nemesis.ts";
 import { FaultProxy } from "./proxy.ts";
 
 export interface ProcessClusterOptions {

@@ -5,9 +5,9 @@
 
 import { execFileSync } from "node:child_process";
 import { describe, expect, test } from "vitest";
-import { FAULT_KINDS } from "../../../src/testing/nemesis.ts";
 import { budget, IS_NIGHTLY } from "../../support/budget.ts";
 import { Counters, RARE_AT_LEAST, RARE_EVENTS } from "../framework/counters.ts";
+import { FAULT_KINDS } from "../framework/nemesis.ts";
 import { REGRESSIONS } from "./regressions.ts";
 import { type SimOptions, type SimReport, simulate } from "./simulate.ts";
 

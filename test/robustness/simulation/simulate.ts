@@ -15,7 +15,6 @@ import { checkLinearizability } from "../../../src/testing/checkers/linearizabil
 import { OK, type Verdict, violation } from "../../../src/testing/checkers/verdict.ts";
 import { SimulatedCluster } from "../../../src/testing/cluster.ts";
 import { History, type Operation } from "../../../src/testing/history.ts";
-import { type FaultKind, Nemesis } from "../../../src/testing/nemesis.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { cutting } from "../../support/breaking-connection.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
@@ -26,6 +25,7 @@ import { Collector } from "../framework/collector.ts";
 import { checkStore, checkWatchers } from "../framework/final-checks.ts";
 import { withFragment } from "../framework/fragment.ts";
 import { errorsAsViolations, LOADS, NEEDS_FULL_HISTORY } from "../framework/loads.ts";
+import { type FaultKind, Nemesis } from "../framework/nemesis.ts";
 import type { RunSummary } from "../framework/report.ts";
 import { KvWorkload, toKeyValue } from "../framework/workloads/kv.ts";
 import { TURN_WORKLOADS } from "../framework/workloads/turns.ts";

@@ -4,9 +4,9 @@ import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import { foundingReason } from "../../../../src/lifecycle/reasons.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
-import type { CustomFault, FaultKind } from "../../../../src/testing/nemesis.ts";
 import type { CrashMode } from "../../../../src/testing/world.ts";
 import { peerUrlOf } from "../../../support/simulated-replicas.ts";
+import type { CustomFault, FaultKind } from "../../framework/nemesis.ts";
 import type { Fleet, Pod } from "./fleet.ts";
 
 /**

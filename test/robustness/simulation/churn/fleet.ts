@@ -17,11 +17,12 @@ import type { ConfState } from "../../../../src/raft/membership-types.ts";
 import type { ServerOptions } from "../../../../src/server/options.ts";
 import type { Server } from "../../../../src/server/server.ts";
 import { FIRST_GENERATION, type Generation } from "../../../../src/state-machine/records.ts";
+import type { LinkFaults } from "../../../../src/testing/cluster.ts";
 import type { MemoryTarget } from "../../../../src/testing/memory-target.ts";
-import type { FaultControls, LinkFaults } from "../../../../src/testing/nemesis.ts";
 import type { CrashMode, SimulatedWorld } from "../../../../src/testing/world.ts";
 import { listOf, peerUrlOf, type SimulatedReplica, SimulatedReplicas } from "../../../support/simulated-replicas.ts";
 import { HashAgreement } from "../../framework/checkers/hash-agreement.ts";
+import type { FaultControls } from "../../framework/nemesis.ts";
 
 /**
  * With a list, names and addresses are fixed, as in a StatefulSet. With discovery, the backup target bootstraps the

@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 import { prng } from "../../../src/base/prng.ts";
-import { FAULT_KINDS, type FaultControls, Nemesis } from "../../../src/testing/nemesis.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import { runFor } from "../../support/clock.ts";
+import { FAULT_KINDS, type FaultControls, Nemesis } from "./nemesis.ts";
 
 describe("Nemesis", () => {
   function controls(log: string[]): FaultControls {

@@ -2,8 +2,8 @@
  * The nemesis: fault injection driven by the seed. Each run has only some kinds of faults (swarm testing), because some
  * bugs appear only when certain faults are absent.
  */
-import { badConfig } from "../base/errors.ts";
-import { type RandomSource, randomInt } from "../base/prng.ts";
+import { badConfig } from "../../../src/base/errors.ts";
+import { type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import {
   aboveZero,
   check,
@@ -16,10 +16,11 @@ import {
   schema,
   text,
   withMethods,
-} from "../base/validate.ts";
-import { type Clock, sleep } from "../platform/clock.ts";
-import type { FaultEvent } from "./history.ts";
-import type { CrashMode } from "./world.ts";
+} from "../../../src/base/validate.ts";
+import { type Clock, sleep } from "../../../src/platform/clock.ts";
+import type { LinkFaults } from "../../../src/testing/cluster.ts";
+import type { FaultEvent } from "../../../src/testing/history.ts";
+import type { CrashMode } from "../../../src/testing/world.ts";
 
 export const FAULT_KINDS = [
   "partition",
@@ -55,17 +56,6 @@ export const FAULT_KINDS = [
  * existing seeds.
  */
 export type FaultKind = (typeof FAULT_KINDS)[number] | "leader pause";
-
-/**
- * The probabilities that a message is lost, duplicated or reordered, and its delay.
- * @beta
- */
-export interface LinkFaults {
-  readonly loss: number;
-  readonly duplicate: number;
-  readonly reorder: number;
-  readonly delayMs: number;
-}
 
 /** The system that a `Nemesis` injects faults into: a `SimulatedCluster`, or your own. */
 export interface FaultControls {
