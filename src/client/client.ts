@@ -74,7 +74,10 @@ export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "d
 export interface StatusResponse extends StatusResult {
   readonly header: ResponseHeader;
 }
-/** The response of `client.stats()`. */
+/**
+ * The response of `client.stats()`.
+ * @beta
+ */
 export interface StatsResponse {
   readonly header: ResponseHeader;
   /** Sorted by id. */
@@ -303,8 +306,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   /**
    * Returns the stats of all members: replication progress, resource usage and disk latency. One member collects them
    * from the others. A member that does not respond has an `error`. With `pastMs`, the response also includes each
-   * member's samples from that period, up to an hour.
+   * member's samples from that period, up to an hour. Any release may change or remove the fields of the response.
    *
+   * @beta
    * @example
    * const { members } = await client.stats();
    * for (const { member, now, error } of members) console.log(member.name, now?.revision ?? error);

@@ -8,6 +8,7 @@ import type { AutopilotStatus, PeerStats, StartCommand, StatsResult } from "../p
 
 /**
  * The stats that a member samples every ten seconds and keeps for an hour. Counters start at 0 when the member starts.
+ * @beta
  */
 export interface Sample {
   /** Unix time in milliseconds, by the clock of the member's machine. */
@@ -58,6 +59,7 @@ export interface Sample {
 /**
  * Stats that a member derives from several samples, so that a single slow write or a short election is not reported as
  * a problem.
+ * @beta
  */
 export interface Trends {
   /** The number of leader changes in the last hour. */
@@ -82,7 +84,10 @@ export interface Trends {
   readonly leaseRenewalFailures5m: number;
 }
 
-/** The current stats of a member. */
+/**
+ * The current stats of a member.
+ * @beta
+ */
 export interface Stats extends Sample, Trends {
   readonly term: number;
   /** The index of the last entry in the member's log. */
@@ -139,7 +144,10 @@ export interface Stats extends Sample, Trends {
   readonly backupFailures: number;
 }
 
-/** One member, as `client.stats()` reports it. */
+/**
+ * One member, as `client.stats()` reports it.
+ * @beta
+ */
 export interface MemberStats {
   readonly member: Member;
   /** Why the member did not respond. If set, all fields below are empty. */

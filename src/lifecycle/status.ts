@@ -24,7 +24,10 @@ export interface NodeStatus {
   readonly isReady: boolean;
   /** Why the replica is not ready, and what to do if that lasts. */
   readonly reason: string | undefined;
-  /** What the autopilot knows, and what it did. Undefined without the autopilot, and until a leader has reported. */
+  /**
+   * What the autopilot knows, and what it did. Undefined without the autopilot, and until a leader has reported.
+   * @beta
+   */
   readonly autopilot: AutopilotStatus | undefined;
 }
 

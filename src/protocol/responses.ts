@@ -219,7 +219,10 @@ export interface LeaseDetails {
   /** One of these keys. */
   readonly key?: Uint8Array | undefined;
 }
-/** One member's view of a peer. */
+/**
+ * One member's view of a peer.
+ * @beta
+ */
 export interface PeerStats {
   readonly id: MemberId;
   readonly isConnected: boolean;
@@ -248,7 +251,10 @@ export interface WireStats {
   readonly autopilot?: AutopilotStatus | undefined;
   readonly backupUrl?: string | undefined;
 }
-/** What the autopilot knows and what it did, as the leader last reported it. */
+/**
+ * What the autopilot knows and what it did, as the leader last reported it.
+ * @beta
+ */
 export interface AutopilotStatus {
   /** The target number of voters. */
   readonly voters: number;
@@ -267,7 +273,10 @@ export interface AutopilotStatus {
   /** What the autopilot is doing or waiting for. Absent if the cluster is as it should be. */
   readonly pending?: string | undefined;
 }
-/** A membership change that the autopilot has made. */
+/**
+ * A membership change that the autopilot has made.
+ * @beta
+ */
 export interface AutopilotStep {
   /** Unix time in milliseconds, by the leader's clock. */
   readonly time: number;
