@@ -5,9 +5,12 @@
 import { writeFileSync } from "node:fs";
 import { toJsonSchema } from "@valibot/to-json-schema";
 import { ClusterConfigSchema } from "../src/cli/config.ts";
+import { INTERNAL_SETTINGS } from "../src/cli/settings.ts";
 
 export function clusterConfigJsonSchema(): object {
-  return { $schema: "http://json-schema.org/draft-07/schema#", ...toJsonSchema(ClusterConfigSchema) };
+  const schema = toJsonSchema(ClusterConfigSchema);
+  for (const name of INTERNAL_SETTINGS) delete schema.properties![name];
+  return { $schema: "http://json-schema.org/draft-07/schema#", ...schema };
 }
 
 export const SCHEMA_FILE: URL = new URL("../schema/cluster.config.schema.json", import.meta.url);

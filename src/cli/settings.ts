@@ -27,6 +27,8 @@ export const NUMERIC_SETTINGS = {
   quotaBackendBytes:
     "backend quota: DB size in bytes above which writes are rejected with NO_SPACE (0: 2 GiB, or less on a small volume; -1: no quota)",
 } as const;
+/** Only our tests set these. They are left out of the help and of the published schema. */
+export const INTERNAL_SETTINGS: readonly string[] = ["flushIntervalMs", "trailingEntries"];
 /** The minimum of each setting, if it is not 1. */
 export const MINIMUMS: Readonly<Record<string, number>> = { quotaBackendBytes: -1, watchProgressIntervalMs: 100 };
 /** PEM files, under etcd's names. */
@@ -136,6 +138,7 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
   for (const [name, what] of Object.entries(NUMERIC_SETTINGS)) {
     const { flag = kebab(name), value = "<n>", description = what, parse } = ETCD_FLAGS[name] ?? {};
     command.setting(flag, value, description, parse ?? wholeNumber(MINIMUMS[name] ?? 1));
+    if (INTERNAL_SETTINGS.includes(name)) command.options.at(-1)!.hideHelp();
   }
   return command
     .choice(

@@ -23,6 +23,14 @@ test("the published JSON schema is the one in the code (npx tsx scripts/generate
   expect(JSON.parse(readFileSync(SCHEMA_FILE, "utf8"))).toEqual(JSON.parse(JSON.stringify(clusterConfigJsonSchema())));
 });
 
+test("internal settings work, but are neither in the help nor in the published schema", () => {
+  const command = addSettings(new QuorateCommand("server"));
+  expect(command.helpInformation() + readFileSync(SCHEMA_FILE, "utf8")).not.toMatch(/flush-?interval|trailing/i);
+  command.parse(["--flush-interval-ms", "50", "--trailing-entries", "3"], { from: "user" });
+  const written = toClusterConfig(resolveCluster(settingsOf(command.opts()), undefined));
+  expect(parseClusterConfig(written, "run.json")).toMatchObject({ flushIntervalMs: 50, trailingEntries: 3 });
+});
+
 test("the shipped cluster.config.json is valid and matches the defaults", () => {
   const file = new URL("../../../cluster.config.json", import.meta.url).pathname;
   const shipped = resolveCluster({ config: file }, readClusterConfig(file));
