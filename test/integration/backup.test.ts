@@ -185,10 +185,12 @@ test("a restored cluster does not start with the old URL, and starts with a new 
 
 test.each([false, true])("a stop says so if its writes are in no backup (thread: %s)", async (thread) => {
   const root = temporaryDir();
-  const options = { dir: join(root, "data"), thread, log: silent, backup: { url: `file:${root}/volume/target` } };
-  const node = await Node.open({ ...options, autopilot: { closeTimeoutMs: 500 } });
+  const backup = { url: `file:${root}/volume/target` };
+  // Both stops try to upload until their time is up.
+  const options = { dir: join(root, "data"), thread, log: silent, backup, autopilot: { closeTimeoutMs: 500 } };
+  const node = await Node.open(options);
   await node.ready();
-  await expect.poll(() => listBackups(options.backup.url), POLL).not.toEqual([]);
+  await expect.poll(() => listBackups(backup.url), POLL).not.toEqual([]);
   renameSync(`${root}/volume`, `${root}/unmounted`);
   writeFileSync(`${root}/volume`, "");
   await node.client().put("key", "1");
