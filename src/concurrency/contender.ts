@@ -13,6 +13,7 @@ import {
   type QueueKind,
   queueKeyOf,
   sessionLost,
+  violated,
   withRetries,
 } from "../lock-queue/queue.ts";
 import type { WaitOptions } from "../lock-queue/retry.ts";
@@ -217,6 +218,8 @@ export class Contender {
 
   /** Without a context from the caller, retries the deletion for as long as the session is alive. */
   async #leave(waiter: SharedLeaseWaiter, context?: ClientCallContext): Promise<boolean> {
+    // The holder's signal has aborted before the next process can take over.
+    if (this.#holder?.ended.aborted === false) throw violated("lock-signal");
     const { client, signal } = this.session;
     using sessionContext = new ClientCallContext(client, {}, signal);
     const sendWithRetries = withRetries(context ?? sessionContext, (request, call) => client.request(request, call));

@@ -178,6 +178,17 @@ export function sessionLost(kind: QueueKind, leaseId: LeaseId, cause?: unknown):
   });
 }
 
+/**
+ * The error for a violated invariant of mutual exclusion (docs/internals/decisions/0052). It must fail only the call, so
+ * never let it escape from a timer or a callback.
+ */
+export function violated(invariant: string): StoreError {
+  return new StoreError("INTERNAL", {
+    outcome: "unknown",
+    message: `quorate: an invariant was violated: ${invariant}`,
+  });
+}
+
 export function notHeld(kind: QueueKind): StoreError {
   return new StoreError(kind === "lock" ? "LOCK_RELEASED" : "ELECTION_NOT_LEADER");
 }

@@ -15,7 +15,7 @@ import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import type { AwaitTurnResult, RangeResult } from "../protocol/responses.ts";
 import type { WireEvent } from "../protocol/watch.ts";
-import { first, type IsForeign, type QueueKey } from "./queue.ts";
+import { first, type IsForeign, type QueueKey, violated } from "./queue.ts";
 import { mayHold, type Permits, permitsOf } from "./sharing.ts";
 
 /** The memory for all views of a member or a client. Beyond it, a view has only the oldest keys of its queue. */
@@ -161,7 +161,14 @@ class QueueView {
       for (const waiter of this.#allWaiters) waiter.startTimer();
       if (maxAgeMs !== undefined) this.#maxAge = clock.after(maxAgeMs, () => this.close());
       const receiver: QueueReceiver = {
-        changed: (events) => this.#update(events),
+        changed: (events) => {
+          try {
+            this.#update(events);
+          } catch (error) {
+            // In a member, an error in a watch's callback would stop the member.
+            this.close(error);
+          }
+        },
         ended: (error) => this.close(error),
       };
       this.#closeWatch = watch(prefix, revision + 1, user, receiver);
@@ -303,6 +310,8 @@ class QueueView {
     const kept = permits === undefined ? EMPTY : unshared(value);
     const bytes = ENTRY_BYTES + key.length + kept.length;
     const older = this.#newest;
+    // No key is older than one ahead of it. A deletion has no create revision, so this also finds one of an unknown key.
+    if (token < (older?.token ?? 1)) throw violated("lock-order");
     if (older !== undefined && bytes > this.#memory.free) {
       this.#missingFrom = token;
       return;
@@ -335,6 +344,8 @@ class QueueView {
     if (newer === undefined) this.#newest = older;
     else newer.older = older;
     this.#entries.delete(key);
+    // The holders are the oldest keys. If they were not counted, the next waiter would join them.
+    if (this.#oldest?.holds === true && this.#holders < 1) throw violated("lock-holders");
   }
 
   #take(bytes: number): void {

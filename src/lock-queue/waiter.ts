@@ -29,6 +29,7 @@ import {
   type QueueKey,
   type Send,
   throwKeyLost,
+  violated,
   withRetries,
 } from "./queue.ts";
 import type { CallContext } from "./retry.ts";
@@ -188,6 +189,8 @@ export abstract class Waiter {
     const { queueKeys, permits, waits } = this.request;
     const reads = results.slice(-queueKeys.length) as readonly RangeResult[];
     if (succeeded) {
+      // Each count includes the new key. Otherwise a second key would pass for the only one.
+      if (!reads.every(({ count }) => count > 0)) throw violated("lock-count");
       // Only the conditions of a caller that tries have checked the marks of the other keys.
       const holds = reads.map(({ count }) => count <= (waits ? 1 : (permits ?? 1)));
       return { header, sentAt, token: header.revision, holds, grantedTtl: (results[0] as PutResult).ttl };
@@ -221,6 +224,8 @@ export abstract class Waiter {
       const firstTurn = entry.holds.includes(true) ? Promise.resolve() : Promise.race(turns);
       const yielded = firstTurn.then(() => this.#yieldIfBlocking(pending, all));
       await Promise.race([Promise.all(turns), yielded]).finally(() => all.end(new StoreError("CANCELLED")));
+      // Each key has had its turn. The read below shows only that the keys exist.
+      if (pending.size > 0) throw violated("lock-names");
     }
     if (confirmation === undefined) {
       // If a key has been deleted since its turn came, the next waiter may already hold the lock.

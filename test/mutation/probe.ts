@@ -114,9 +114,9 @@ interface Tested {
   }[];
 }
 
-/** The second form is a property's, the last two those of `expect(promise).resolves` and `.rejects`. */
+/** The second form is the lock engine's, the third a property's, the last two those of `expect(promise).resolves` and `.rejects`. */
 const BROKEN =
-  /^(Assertion|Invariant)Error|^Error: Property failed[\s\S]*\bGot (Assertion|Invariant)Error|^Error: promise (resolved|rejected) [\s\S]* instead of |^Error: expected \[Function\] to throw /;
+  /^(Assertion|Invariant)Error|^StoreError: quorate: an invariant was violated: lock-|^Error: Property failed[\s\S]*\bGot (Assertion|Invariant)Error|^Error: promise (resolved|rejected) [\s\S]* instead of |^Error: expected \[Function\] to throw /;
 
 /** A failed expectation or a violated invariant is a verdict. Any other test failure is not. */
 function ruleProbe(file: string, name: string): ProbeResult {

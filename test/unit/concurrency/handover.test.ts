@@ -24,7 +24,7 @@ import {
 import { KeyIndex } from "../../../src/kv/key-index.ts";
 import { Store } from "../../../src/kv/store.ts";
 import { hasNoLease, queueKeyOf } from "../../../src/lock-queue/queue.ts";
-import { QueueViews } from "../../../src/lock-queue/views.ts";
+import { type QueueReceiver, QueueViews } from "../../../src/lock-queue/views.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { Server } from "../../../src/server/server.ts";
@@ -245,6 +245,33 @@ describe("a long queue", () => {
     expect(served).toHaveLength(15);
     expect(Math.max(...reads)).toBe(3);
     expect(reads.length).toBeLessThan(10);
+  });
+
+  test("a view that misses a key fails its waiters, and throws nothing at its watch", async () => {
+    const { client } = await member();
+    const opened = deferred<QueueReceiver>();
+    const closeWatch = vi.fn();
+    const views = new QueueViews({
+      clock: client.host.clock,
+      read: async (request) => (await client.request(request)).result,
+      watch: (_prefix, _startRevision, _user, receiver) => {
+        opened.resolve(receiver);
+        return closeWatch;
+      },
+    });
+    await using _holder = await acquireLock(client, "jobs");
+    await using session = await Session.open(client);
+    const queueKey = queueKeyOf(encodeUtf8("jobs"), "lock", session.lease);
+    const { revision: token } = await client.put(queueKey.key, "", { lease: session.lease });
+    const waiting = failure(views.wait({ queueKey, token, user: 0, isForeign: hasNoLease, signal: undefined }));
+    const receiver = await opened.promise;
+    await client.put("jobs/missed", "");
+    const { revision: startRevision } = await client.delete("jobs/missed");
+    await using watch = client.watch("jobs/", { prefix: true, startRevision });
+    const { events } = (await watch.next()).value!;
+    expect(() => receiver.changed(events)).not.toThrow();
+    expect(await waiting).toMatchObject({ code: "INTERNAL", message: expect.stringContaining("lock-order") });
+    expect(closeWatch).toHaveBeenCalledOnce();
   });
 });
 

@@ -115,19 +115,20 @@ describe.each(["ws:", "http:"])("over %s", (scheme) => {
     const { stage, client, setOutage } = await open();
     const session = await stage.settle(Session.open(client, { ttl: 600 }));
     setOutage(true);
-    const ended = (call: Promise<unknown>) => call.catch(({ code }) => code);
+    const codes: string[] = [];
     const tries = [
       tryAcquireLock(client, "a"),
       tryAcquireSemaphore(client, "b", 2),
       tryAcquireReadLock(client, "c"),
       new Mutex(session, "d").tryLock(),
-    ].map(ended);
-    const patient = Promise.all([tryAcquireLock(client, "e", { timeoutMs: 60_000 }), acquireLock(client, "f")]);
-    const codes = await stage.world.settle(Promise.all(tries), client.host.timeoutMs + 201);
+    ].map((call) => call.catch(({ code }) => codes.push(code)));
+    const patient = Promise.allSettled([tryAcquireLock(client, "e", { timeoutMs: 60_000 }), acquireLock(client, "f")]);
+    await stage.world.runFor(client.host.timeoutMs + 201);
     expect(codes).toEqual(tries.map(() => "DEADLINE_EXCEEDED"));
     await stage.world.runFor(2_000);
     setOutage(false);
-    expect(await stage.settle(patient)).not.toContain(undefined);
+    const acquired = { status: "fulfilled", value: expect.anything() };
+    expect(await stage.settle(patient)).toEqual([acquired, acquired]);
   });
 
   describe("in an outage that starts while the function runs", () => {
