@@ -1,11 +1,23 @@
 import { statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, resolve } from "node:path";
+import { getHeapStatistics } from "node:v8";
 
 /** The host's memory, or the container's limit. Without a limit, Node.js returns 0 or a huge number. */
 export function memoryLimit(): number {
   const limit = process.constrainedMemory();
   return limit > 0 ? Math.min(limit, totalmem()) : totalmem();
+}
+
+/**
+ * V8's limit for the heap of this thread. It includes the young generation, which holds nothing for long, and can be three
+ * times as large as a small `--max-old-space-size`. So that flag counts if it is set.
+ */
+export function heapLimit(execArgv: readonly string[], nodeOptions: string): number | undefined {
+  // The last one counts, and 0 means the default.
+  const flag = [...[nodeOptions, ...execArgv].join(" ").matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1);
+  const oldBytes = Number(flag?.[1]) * 1024 ** 2 || Infinity;
+  return Math.min(oldBytes, getHeapStatistics().heap_size_limit) || undefined;
 }
 
 /** The size of the volume on which `dir` is, or will be created. Undefined if the file system does not report one. */

@@ -1,4 +1,3 @@
-import { getHeapStatistics } from "node:v8";
 import { type Logger, silent } from "../log.ts";
 import type { World } from "../world.ts";
 import { useNodeBytes } from "./bytes.ts";
@@ -8,7 +7,7 @@ import { NodeDisk } from "./disk.ts";
 import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
 import { hmac, NodeRandom } from "./random.ts";
-import { memoryLimit } from "./resources.ts";
+import { heapLimit, memoryLimit } from "./resources.ts";
 import { loadUi } from "./ui-assets.ts";
 
 /** With fewer, a start reads all records in a tenth of a second. */
@@ -33,7 +32,7 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
     log: log ?? silent,
     ownCommand: runnableAnywhere("quorate"),
     memoryBytes: memoryLimit(),
-    heapBytes: getHeapStatistics().heap_size_limit || undefined,
+    heapBytes: heapLimit(process.execArgv, process.env.NODE_OPTIONS ?? ""),
     loadUi,
   };
 }
