@@ -51,7 +51,10 @@ export interface Service {
    * iteration.
    */
   handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined;
-  /** Whether the request would now wait for the end of a recovery's lock delay. Its caller then needs a signal. */
+  /**
+   * Whether the request would now be held: for the lock delay of a recovery, or for room. Its caller then needs a signal. It
+   * may err towards true, but not for a request that waits in a queue.
+   */
   isDelayed(request: Request): boolean;
   /** Never throws: if the stream is rejected, `sender.ended` is called in a later event loop iteration. */
   watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity): ServedWatch;

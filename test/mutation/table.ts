@@ -2671,6 +2671,21 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "QuotaDelay.delays", find: "this.#held.size > 0", replace: "false" },
     "is not overtaken",
   ),
+  {
+    id: "quota-released-early",
+    what: "a held write is released before an older one",
+    edits: [
+      { in: "HeldRequests.#releaseSome", find: "!isOver()) return false", replace: "!isOver()) continue" },
+      { in: "HeldRequests.#releaseSome", find: "return true", replace: "return false" },
+    ],
+    probe: { kind: "rule", file: "test/unit/server/early-compaction.test.ts", name: "keeps its place" },
+  },
+  {
+    id: "quota-absent-alarm",
+    what: "the leader clears the alarm of a member that is down, although the store is still full",
+    edits: [{ in: "QuotaEnforcer.#clearAlarmsOfAbsent", find: "&& this.#hasRoom", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/server/quota.test.ts", name: "a member that is down" },
+  },
   quota(
     "tombstones",
     "tombstones at the compact revision fill the disk quota",
@@ -2698,7 +2713,11 @@ export const MUTANTS: readonly Mutant[] = [
   recovered(
     "holds-cancelled",
     "a request enters a queue after its caller has cancelled",
-    { in: "unaryHandler", find: "|| service.isDelayed(request)", replace: "" },
+    {
+      in: "unaryHandler",
+      find: "isLongRunning(request) || service.isDelayed(request)",
+      replace: "isLongRunning(request)",
+    },
     "dropped when its caller cancels",
   ),
   recovered(
@@ -3801,6 +3820,12 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a client is told to retry a write that a stopping member may have applied",
     edits: [{ in: "unaryHandler", find: 'error.outcome === "rejected"', replace: "true" }],
     probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "of a stopping member" },
+  },
+  {
+    id: "standby-retries-waiter",
+    what: "a client is told to retry a lock whose key a stopping member may still delete",
+    edits: [{ in: "unaryHandler", find: '"waits") || service.isDelayed(request)', replace: '"waits") || true' }],
+    probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "only while it is held" },
   },
   {
     id: "ready-after-failure",

@@ -4,7 +4,7 @@
  * rejects writes that need space. This member clears the alarm when it has space again.
  */
 import { ERRORS, StoreError } from "../../base/errors.ts";
-import { formatId } from "../../base/ids.ts";
+import { formatId, type MemberId } from "../../base/ids.ts";
 import { formatBytes } from "../../base/printable.ts";
 import type { Timer } from "../../platform/clock.ts";
 import { QUOTA_EXCEEDED, QUOTA_NEAR } from "../../platform/log.ts";
@@ -31,11 +31,14 @@ const RELEASE_AT = 0.9;
 const WARN_AT = 0.8;
 const WARN_AGAIN_BELOW = 0.7;
 const PROPOSE_TIMEOUT_MS = 5_000;
+/** A member that is only restarting keeps its alarm. */
+const ABSENT_MS = 30_000;
 
 export interface QuotaEnforcerOptions extends Resources, Omit<EarlyCompactorOptions, "quotas" | "raftHost"> {
   /** 0: the defaults. Below 0: no quotas. */
   readonly quotaBackendBytes: number;
-  readonly raftHost: EarlyCompactorOptions["raftHost"] & Pick<RaftHost, "otherRecordBytes" | "atBoundary">;
+  readonly raftHost: EarlyCompactorOptions["raftHost"] &
+    Pick<RaftHost, "otherRecordBytes" | "atBoundary" | "connectedSince">;
 }
 
 export class QuotaEnforcer implements RaftHostObserver {
@@ -43,6 +46,8 @@ export class QuotaEnforcer implements RaftHostObserver {
   readonly #options: QuotaEnforcerOptions;
   readonly #quotas: MemberQuotas;
   readonly #warned = new Set<Quota>();
+  /** On the leader: since when it has had no connection to a member that has an alarm. */
+  #absentSince = new Map<MemberId, number>();
   #timer: Timer | undefined;
   /** An alarm proposal is in flight. */
   #proposing = false;
@@ -182,15 +187,36 @@ export class QuotaEnforcer implements RaftHostObserver {
 
   /** Returns false if the alarm must stay. */
   #clearAlarmIfRoom(): boolean {
-    const hasRoom = this.#quotas.every((quota) => this.#shareOf(quota) <= RELEASE_AT);
+    const hasRoom = this.#hasRoom;
     if (hasRoom) this.#propose("deactivate");
     return hasRoom;
+  }
+
+  get #hasRoom(): boolean {
+    return this.#quotas.every((quota) => this.#shareOf(quota) <= RELEASE_AT);
+  }
+
+  /** A member that is down cannot see that keys have gone. If it returns and is still full, it raises its alarm again. */
+  #clearAlarmsOfAbsent(): void {
+    const { clock, raftHost } = this.#options;
+    const { machine, soft } = raftHost;
+    const before = this.#absentSince;
+    this.#absentSince = new Map();
+    if (soft.role !== "leader" || !machine.alarms.noSpace) return;
+    for (const { id } of machine.members()) {
+      const isPresent = id === raftHost.id || raftHost.connectedSince(id) !== undefined;
+      if (isPresent || !machine.alarms.isActive(id, "nospace")) continue;
+      const since = before.get(id) ?? clock.now();
+      this.#absentSince.set(id, since);
+      if (clock.now() - since >= ABSENT_MS && this.#hasRoom) this.#propose("deactivate", id);
+    }
   }
 
   #check(): void {
     if (this.#stopped) return;
     this.compactor.check();
     if (this.isFull) this.#clearAlarmIfRoom();
+    this.#clearAlarmsOfAbsent();
     for (const quota of this.#quotas) {
       const share = this.#shareOf(quota);
       if (share < WARN_AGAIN_BELOW) this.#warned.delete(quota);
@@ -206,11 +232,10 @@ export class QuotaEnforcer implements RaftHostObserver {
     this.#options.log.warn({ quota: name, quotaBytes, usedBytes, liveBytes, reason }, message);
   }
 
-  #propose(action: AlarmCommand["action"]): void {
+  #propose(action: AlarmCommand["action"], member: MemberId = this.#options.raftHost.id): void {
     if (this.#proposing || this.#stopped) return;
     this.#proposing = true;
     const { clock, raftHost } = this.#options;
-    const { id: member } = raftHost;
     const done = (): void => {
       this.#proposing = false;
     };

@@ -56,11 +56,11 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
     async handle(request, { timeoutMs, identity }, signal) {
       // `callerOf` has checked this, but the request may have arrived later than its headers.
       if (service.isUnavailable) throw neverProposed();
-      // A waiter that fails deletes its key from the queue, and that could hit the key of its retry.
-      const mayRetry = service.isDelayed(request) || !ruleOf(request, "waits");
       try {
         return asEtcd(await service.handle(request, { timeoutMs, signal, asEtcd: true }, identity));
       } catch (error) {
+        // A waiter that fails deletes its key from the queue, and that could hit the key of its retry. A held one has no key.
+        const mayRetry = !ruleOf(request, "waits") || service.isDelayed(request);
         // The member is closing, or the write came after the seal. Go's client then asks another member, instead of giving up.
         throw mayRetry && StoreError.is(error, "STOPPED") && error.outcome === "rejected" ? neverProposed() : error;
       }

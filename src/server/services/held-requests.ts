@@ -30,16 +30,14 @@ export interface HeldRequestsOptions {
 export class HeldRequests {
   readonly #options: HeldRequestsOptions;
   readonly #reason: string;
-  readonly #isOver: () => boolean;
-  /** Each function ends the hold of one request, and fails the request if it gets an error. Oldest first. */
-  readonly #held = new Set<(error?: StoreError) => void>();
+  /** Each key ends the hold of one request, and fails the request if it gets an error. The value is `isOver`. Oldest first. */
+  readonly #held = new Map<(error?: StoreError) => void, () => boolean>();
   #nextPoll: Timer | undefined;
 
   /** `reason` is the message for a request that times out. */
-  constructor(options: HeldRequestsOptions, reason: string, isOver: () => boolean) {
+  constructor(options: HeldRequestsOptions, reason: string) {
     this.#options = options;
     this.#reason = reason;
-    this.#isOver = isOver;
   }
 
   get size(): number {
@@ -47,10 +45,10 @@ export class HeldRequests {
   }
 
   /**
-   * Resolves `waiter` when the delay is over. Rejects it earlier if its caller gives up, or if this member stops serving
-   * or has no leader. Throws `CANCELLED` or `TOO_MANY_REQUESTS`.
+   * Resolves `waiter` when its delay is over, but not before the older ones. Rejects it earlier if its caller gives up, or if
+   * this member stops serving or has no leader. Throws `CANCELLED` or `TOO_MANY_REQUESTS`.
    */
-  hold({ signal, callerDeadline }: Call, waiter: Waiter<void>): void {
+  hold({ signal, callerDeadline }: Call, isOver: () => boolean, waiter: Waiter<void>): void {
     const { clock } = this.#options;
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
     if (this.#held.size >= HELD_MAX) throw new StoreError("TOO_MANY_REQUESTS");
@@ -65,7 +63,7 @@ export class HeldRequests {
       end(new StoreError("DEADLINE_EXCEEDED", { message: this.#reason })),
     );
     const unsubscribe = onceAborted(signal, () => end(new StoreError("CANCELLED", { cause: signal?.reason })));
-    this.#held.add(end);
+    this.#held.set(end, isOver);
     this.#nextPoll ??= clock.after(POLL_MS, () => this.#poll());
   }
 
@@ -80,22 +78,23 @@ export class HeldRequests {
     const { raftHost, clock, isLeaderless } = this.#options;
     // The delay cannot end on such a member, but it may on another one.
     const error = raftHost.rejection ?? (isLeaderless() ? new StoreError("NO_LEADER") : undefined);
-    const isOver = this.#isOver();
     if (error !== undefined) this.#failAll(error);
-    else if (isOver) this.#releaseSome();
-    this.#nextPoll = this.#held.size === 0 ? undefined : clock.after(isOver ? 0 : POLL_MS, () => this.#poll());
+    const pauseMs = this.#releaseSome() ? 0 : POLL_MS;
+    this.#nextPoll = this.#held.size === 0 ? undefined : clock.after(pauseMs, () => this.#poll());
   }
 
-  #releaseSome(): void {
-    // A released request may be held again.
-    let left = Math.min(RELEASES_PER_ITERATION, this.#held.size);
-    for (const end of this.#held) {
+  /** Returns false if the oldest request must still wait. */
+  #releaseSome(): boolean {
+    let left = RELEASES_PER_ITERATION;
+    for (const [end, isOver] of this.#held) {
+      if (!isOver()) return false;
       end();
-      if (--left === 0) return;
+      if (--left === 0) break;
     }
+    return true;
   }
 
   #failAll(error: StoreError): void {
-    for (const end of [...this.#held]) end(error);
+    for (const end of [...this.#held.keys()]) end(error);
   }
 }

@@ -23,7 +23,7 @@ export class LockDelay implements Delay, RaftHostObserver {
 
   constructor(options: LockDelayOptions) {
     this.#raftHost = options.raftHost;
-    this.#held = new HeldRequests(options, DELAYED, () => !isInLockDelay(this.#raftHost.machine));
+    this.#held = new HeldRequests(options, DELAYED);
   }
 
   delays(request: Request): boolean {
@@ -34,7 +34,7 @@ export class LockDelay implements Delay, RaftHostObserver {
   hold(request: Request, call: Call, waiter: Waiter<void>): void {
     // Our own locks retry after this code. They count their TTL from the request, so a hold would use it up.
     if (call.asEtcd !== true && !ruleOf(request, "waits")) throw new StoreError("LEADER_CHANGED", { message: DELAYED });
-    this.#held.hold(call, waiter);
+    this.#held.hold(call, () => !isInLockDelay(this.#raftHost.machine), waiter);
   }
 
   stop(): void {

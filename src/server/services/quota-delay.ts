@@ -12,13 +12,11 @@ const DELAYED = "quorate: the store is full of history, and the compaction has n
 export class QuotaDelay implements Delay, RaftHostObserver {
   readonly #quota: QuotaEnforcer;
   readonly #held: HeldRequests;
-  /** The most bytes that a write adds, of those held since the last release. */
-  #wantedBytes = 0;
   #isReleasing = false;
 
   constructor(options: HeldRequestsOptions, quota: QuotaEnforcer) {
     this.#quota = quota;
-    this.#held = new HeldRequests(options, DELAYED, () => quota.seekRoom(this.#wantedBytes) !== "soon");
+    this.#held = new HeldRequests(options, DELAYED);
   }
 
   /** Throws `NO_SPACE` if no compaction can make room. */
@@ -30,16 +28,18 @@ export class QuotaDelay implements Delay, RaftHostObserver {
 
   /** Like `delays`, but it may err on the safe side, and rejects nothing. */
   mayDelay(request: Request): boolean {
-    if (ruleOf(request, "changes") === "nothing") return false;
+    if (ruleOf(request, "changes") !== "store") return false;
+    return this.#held.size > 0 || this.#awaitsRoom(request);
+  }
+
+  #awaitsRoom(request: Request): boolean {
     const bytes = ruleOf(request, "adds");
-    return this.#held.size > 0 || (bytes > 0 && this.#quota.seekRoom(bytes) === "soon");
+    return bytes > 0 && this.#quota.seekRoom(bytes) === "soon";
   }
 
   hold(request: Request, call: Call, waiter: Waiter<void>): void {
-    this.#wantedBytes = Math.max(this.#held.size > 0 ? this.#wantedBytes : 0, ruleOf(request, "adds"));
-    this.#held.hold(call, {
+    this.#held.hold(call, () => !this.#awaitsRoom(request), {
       resolve: () => {
-        this.#wantedBytes = 0;
         this.#isReleasing = true;
         waiter.resolve();
         this.#isReleasing = false;

@@ -186,6 +186,25 @@ describe("history yields to data", () => {
     const [, { result }] = await c.world.settle(Promise.all([waiting, deleting]));
     expect(result).toMatchObject({ deleted: 1 });
   });
+
+  test("a write that waits keeps its place if a larger one behind it is rejected", async () => {
+    const c = await start();
+    for (let i = 0; i < 19; i++) await c.put("hot", 10_000);
+    const unpin = c.machine().store.pin(0);
+    const server = c.cluster.server("n1")!;
+    const request = put("late", "v".repeat(10_000));
+    const waiting = server.handle(request, { timeoutMs: 5_000 });
+    const large = failure(server.handle(put("large", "v".repeat(177_000)), { timeoutMs: 5_000 }));
+    const deleting = server.handle({ kind: "deleteRange", key: request.key }, { timeoutMs: 5_000 });
+    expect(server.isDelayed({ kind: "lock", name: request.key }), "a lock request itself is not held").toBe(false);
+    // As if it came through another member.
+    await c.world.settle(server.raftHost.propose(put("live", "v".repeat(15_000)), c.world.clock.now() + 5_000));
+    await c.world.runFor(500);
+    unpin();
+    expect((await c.world.settle(large)).code).toBe("NO_SPACE");
+    const [, { result }] = await c.world.settle(Promise.all([waiting, deleting]));
+    expect(result).toMatchObject({ deleted: 1 });
+  });
 });
 
 describe("a retention that the user has set", () => {

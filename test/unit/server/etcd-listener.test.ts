@@ -64,6 +64,22 @@ describe("errors", () => {
     expect(grpcErrorOf(error, request).message === neverProposed().message).toBe(isRetried);
   });
 
+  test.each([true, false])(
+    "of a stopping member allow the retry of a lock only while it is held: %s",
+    async (isHeld) => {
+      let isDelayed = true;
+      const handle = () => {
+        isDelayed = isHeld;
+        return Promise.reject(new StoreError("STOPPED", { outcome: "rejected" }));
+      };
+      const handlers = unaryHandlers(serviceOf(new NodeClock(), { handle, isDelayed: () => isDelayed }));
+      const handler = handlers.find(({ method }) => method === CALLS.lock) as Unary<unknown, unknown>;
+      const request = { kind: "lock", name: bytes("a") } as const;
+      const error = await handler.handle(request, {} as Caller, undefined).catch((error: unknown) => error);
+      expect(grpcErrorOf(error, request).message === neverProposed().message).toBe(isHeld);
+    },
+  );
+
   test("of a read keep their own message", () => {
     expect(grpcErrorOf(new StoreError("LEADER_CHANGED", { outcome: "unknown" }), range)).toMatchObject({
       code: 14,

@@ -200,6 +200,20 @@ describe("a member beyond its quota", () => {
     expect(machine.store.usage.recordBytes + otherRecordBytes).toBe(usedBytes);
   });
 
+  test("the leader clears the alarm of a member that is down, once it has room itself", async () => {
+    const c = await members(3);
+    const away = c.cluster.names.find((name) => name !== c.cluster.leader)!;
+    const { id } = c.cluster.server(away)!;
+    await c.fill(away);
+    await c.world.runFor(1_000);
+    c.cluster.kill(away, "process");
+    await c.world.runFor(40_000);
+    expect(c.cluster.server(c.cluster.leader!)!.raftHost.machine.alarms.isActive(id, "nospace")).toBe(true);
+    await c.free();
+    await c.world.runFor(3_000);
+    await c.ask(put("a"));
+  });
+
   test("an alarm is removed with the member that raised it", async () => {
     const c = await members(3, { quotaBackendBytes: 0 });
     await c.world.runFor(6_000);
@@ -277,6 +291,7 @@ describe("QuotaEnforcer", () => {
         soft: { role: "follower", term: term(1), leader: undefined },
         callPeer: () => expect.fail("no compaction can help"),
         hurryCompaction() {},
+        connectedSince: () => undefined,
         atBoundary: (callback) => callback(),
         id: memberId(7),
         machine: member.machine,
