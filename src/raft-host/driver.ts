@@ -12,6 +12,8 @@
  * - B and C arrive during a write. They wait until it completes, and share one entry and one fsync (thesis 10.2.2).
  * - The commit index 4 is piggybacked on entry 5. That saves a message.
  *
+ * adaptive-delay.ts decides how long a batch or a commit index waits for more.
+ *
  * While a caller waits or a write is in flight, a timer fires at every tick. Otherwise the driver sleeps until the core
  * has something to do (decision 59).
  */
@@ -29,7 +31,7 @@ import type { HardState, Hold, PersistBatch, Ready, SoftState } from "../raft/re
 import { canBatch, encodeEntry, GROUP_REQUESTS_MAX } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
-import { AdaptiveDelay } from "./adaptive-delay.ts";
+import { BatchDelay, CommitUpdateDelay } from "./adaptive-delay.ts";
 import type { Applier } from "./applier.ts";
 import type { Proposal, Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
@@ -41,18 +43,6 @@ import type { Reads } from "./reads.ts";
 const EARLY_CAMPAIGN_ATTEMPTS = 5;
 /** How often deadlines are checked. */
 const DEADLINE_CHECK_MS = 100;
-/** How long the leader delays a new commit index, so that it can be piggybacked on the next entries. */
-const COMMIT_UPDATE_DELAY_MS = 1;
-/** Group commit: after a commit, the leader delays the next batch by this long for each caller. */
-const BATCH_DELAY_MS = 0.2;
-/** The maximum batch delay. */
-const BATCH_DELAY_MS_MAX = 10;
-/** The batch delay is also at most this many times as long as the last WAL write. */
-const BATCH_DELAY_WRITES_MAX = 3;
-/** The batch delay ends once this fraction of the callers has sent a command. */
-const BATCH_CALLER_FRACTION = 0.9;
-/** The batch delay also ends once there are this many commands. */
-const BATCH_COMMANDS_ENOUGH = 256;
 
 export interface DriverOptions {
   readonly raft: Raft;
@@ -110,22 +100,12 @@ export class Driver {
   #pumping = false;
   #writing = false;
   #writeStartedAt = 0;
-  /** How long the last write took. */
-  #writeMs = 0;
   #slowWriteReported = false;
   /** When this member last tried to transfer its leadership because of a slow disk. */
   #transferredAt = -Infinity;
   #stopped = false;
-  /** Sends the new commit index to the followers, unless it is piggybacked on entries before then. */
-  #commitUpdateTimer: Timer | undefined;
-  readonly #commitUpdateDelay = new AdaptiveDelay();
-  /** Ends the batch delay. */
-  #batchTimer: Timer | undefined;
-  readonly #batchDelay = new AdaptiveDelay();
-  /** How many commands the last batch delay collected. 0 if it timed out. */
-  #lastBatchSize = 0;
-  /** How many callers were waiting when entries were last committed. */
-  #callers = 0;
+  readonly #commitUpdateDelay: CommitUpdateDelay;
+  readonly #batchDelay: BatchDelay;
   /**
    * Entries were committed since the last proposal, so the event loop has had an iteration. Without this check, a
    * caller that retries a rejected command at once would starve the event loop, and the member would never read its
@@ -150,6 +130,8 @@ export class Driver {
     const { role, term, leader } = options.raft.status();
     this.soft = { role, term, leader };
     this.#lastTickAt = options.clock.now();
+    this.#commitUpdateDelay = new CommitUpdateDelay(options.clock, () => this.pump("nothing"));
+    this.#batchDelay = new BatchDelay(options.clock, () => this.pump());
   }
 
   start(): void {
@@ -163,8 +145,8 @@ export class Driver {
     this.#stopped = true;
     this.#ticker?.cancel();
     this.#campaignTimer?.cancel();
-    this.#commitUpdateTimer?.cancel();
-    this.#batchTimer?.cancel();
+    this.#commitUpdateDelay.stop();
+    this.#batchDelay.stop();
     for (const waiter of this.#writeWaiters) waiter.failed(new StoreError("STOPPED"));
     this.#writeWaiters = [];
   }
@@ -202,7 +184,7 @@ export class Driver {
 
   propose(proposal: Proposal): void {
     this.#outbox.push(proposal);
-    this.wake(this.#callers <= 1 && this.#hasCommitted);
+    this.wake(this.#batchDelay.isAlone && this.#hasCommitted);
     this.#hasCommitted = false;
   }
 
@@ -221,7 +203,7 @@ export class Driver {
       this.#options.raft.step(from, message);
       const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1;
       const isAppend = message.kind === "append" || message.kind === "appendResponse";
-      this.wake(isIdleHeartbeat || (this.#callers <= 1 && isAppend));
+      this.wake(isIdleHeartbeat || (this.#batchDelay.isAlone && isAppend));
     } catch (error) {
       this.#host.onFailure(error);
     }
@@ -309,8 +291,7 @@ export class Driver {
         this.#handleReady(ready);
         if (this.#stopped) return;
       }
-      if (hold === "updates" && raft.holdsAppends !== (this.#commitUpdateTimer !== undefined))
-        this.#scheduleCommitUpdate();
+      if (hold === "updates") this.#commitUpdateDelay.update(raft.holdsAppends);
       // A later deadline leaves the ticker alone. To set it again after each heartbeat would cost more than its call.
       if (this.#sleepTicks > 1 && this.#ticksUntilDue < this.#sleepTicks) this.#sleep(this.#ticksUntilDue);
     } catch (error) {
@@ -320,60 +301,9 @@ export class Driver {
     }
   }
 
-  /**
-   * The leader delays a new commit index briefly, so that it can be piggybacked on the next entries. That saves a third
-   * of the frames while one caller writes sequentially. But if the caller first waits for a watcher on a follower, no
-   * next entry comes, and the delay only adds latency. So after a useless delay, the leader sends the next commit
-   * indexes without one.
-   */
-  #scheduleCommitUpdate(): void {
-    if (this.#commitUpdateTimer !== undefined) {
-      this.#commitUpdateTimer.cancel();
-      this.#commitUpdateTimer = undefined;
-      this.#commitUpdateDelay.report(true);
-      return;
-    }
-    const waits = this.#commitUpdateDelay.isWorthIt();
-    // Even without a delay, the index is sent after the responses to the callers.
-    this.#commitUpdateTimer = this.#options.clock.after(waits ? COMMIT_UPDATE_DELAY_MS : 0, () => {
-      this.#commitUpdateTimer = undefined;
-      if (waits) this.#commitUpdateDelay.report(false);
-      this.pump("nothing");
-    });
-  }
-
-  /**
-   * Group commit: whether to propose the queued commands now. Callers that just got a response will soon send their
-   * next command. So delay the batch briefly, and pay one fsync for all of them. Without the delay, the callers split
-   * into two halves that alternate.
-   */
   #isBatchReady(): boolean {
-    const { clock, groupBytes, proposals } = this.#options;
-    const waiting = this.#outbox.length;
-    if (waiting === 0) return true;
-    const isEnough =
-      waiting >= Math.min(BATCH_CALLER_FRACTION * this.#callers, BATCH_COMMANDS_ENOUGH) ||
-      proposals.bytes >= groupBytes;
-    if (this.#batchTimer !== undefined) {
-      if (!isEnough) return false;
-      this.#batchTimer.cancel();
-      this.#batchTimer = undefined;
-      // If each delay collects more commands than the one before, commands arrive at a steady rate, and a delay gains
-      // nothing. So such a delay does not count as useful.
-      if (waiting <= this.#lastBatchSize) this.#batchDelay.report(true);
-      this.#lastBatchSize = waiting;
-      return true;
-    }
-    if (isEnough || !this.#batchDelay.isWorthIt()) return true;
-    const ms = Math.min(BATCH_DELAY_MS * this.#callers, BATCH_DELAY_MS_MAX, BATCH_DELAY_WRITES_MAX * this.#writeMs);
-    this.#batchTimer = clock.after(ms, () => {
-      this.#batchTimer = undefined;
-      this.#batchDelay.report(false);
-      this.#lastBatchSize = 0;
-      this.#callers = 0;
-      this.pump();
-    });
-    return false;
+    const { proposals, groupBytes } = this.#options;
+    return this.#batchDelay.isReady(this.#outbox.length, proposals.bytes >= groupBytes);
   }
 
   #proposeBatch(): void {
@@ -438,7 +368,7 @@ export class Driver {
     for (const { ref } of ready.readsDropped) reads.dropped(ref, clock.now());
     for (const { ref, index } of ready.reads) reads.confirmed(ref, index, applier.machine.applied.index);
     if (ready.committed.length > 0) {
-      this.#callers = proposals.count;
+      this.#batchDelay.onCommitted(proposals.count);
       this.#hasCommitted = true;
       applier.push(ready.committed);
     }
@@ -481,7 +411,7 @@ export class Driver {
       await wal.append(record, { stateNumber, seenMembers });
       if (this.#stopped) return;
       this.#slowWriteReported = false;
-      this.#writeMs = clock.now() - this.#writeStartedAt;
+      this.#batchDelay.onWritten(clock.now() - this.#writeStartedAt);
       for (const waiter of waiters) waiter.done();
       waiters = [];
       if (batch !== undefined) {
