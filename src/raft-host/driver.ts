@@ -14,9 +14,14 @@
  *
  * adaptive-delay.ts decides how long a batch or a commit index waits for more.
  *
+ * Durability rests on one order: the WAL's fsync completes, then the core learns of it, and only then are votes and
+ * acknowledgements sent, and entries applied. `checkSend` and `checkApply` assert this against the WAL itself, because
+ * the core knows only what the driver has told it.
+ *
  * While a caller waits or a write is in flight, a timer fires at every tick. Otherwise the driver sleeps until the core
  * has something to do (decision 59).
  */
+import { fail } from "../base/assert.ts";
 import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId, MemberId, Term } from "../base/ids.ts";
@@ -24,10 +29,11 @@ import { Slab } from "../base/slab.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { decodeMessage, writeMessage } from "../raft/codec.ts";
+import type { Entry } from "../raft/entry.ts";
 import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { Message, Outgoing } from "../raft/message.ts";
 import type { PeerStatus, Raft } from "../raft/raft.ts";
-import type { HardState, Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
+import type { Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
 import { canBatch, encodeEntry, GROUP_REQUESTS_MAX } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
@@ -47,7 +53,6 @@ const DEADLINE_CHECK_MS = 100;
 export interface DriverOptions {
   readonly raft: Raft;
   readonly wal: Wal;
-  readonly hardState: HardState;
   readonly clock: Clock;
   readonly log: Logger;
   readonly applier: Applier;
@@ -87,7 +92,6 @@ interface WriteWaiter {
 export class Driver {
   readonly #options: DriverOptions;
   readonly #host: DriverHost;
-  #hardState: HardState;
   soft: SoftState;
   #ticker: Timer | undefined;
   /** How many ticks after `#lastTickAt` the ticker fires. 0 while it is not set. */
@@ -98,6 +102,7 @@ export class Driver {
   #scheduled = false;
   /** The message loop is running. It continues until the core has no more work. */
   #pumping = false;
+  /** The disk loop is running. After a failed write this stays true, so that no other write follows. */
   #writing = false;
   #writeStartedAt = 0;
   #slowWriteReported = false;
@@ -126,7 +131,6 @@ export class Driver {
   constructor(options: DriverOptions, host: DriverHost) {
     this.#options = options;
     this.#host = host;
-    this.#hardState = options.hardState;
     const { role, term, leader } = options.raft.status();
     this.soft = { role, term, leader };
     this.#lastTickAt = options.clock.now();
@@ -353,7 +357,7 @@ export class Driver {
   }
 
   #handleReady(ready: Ready): void {
-    const { proposals, reads, applier, clock } = this.#options;
+    const { proposals, reads, applier, clock, wal } = this.#options;
     if (ready.soft !== undefined) {
       const before = this.soft;
       this.soft = ready.soft;
@@ -368,6 +372,7 @@ export class Driver {
     for (const { ref } of ready.readsDropped) reads.dropped(ref, clock.now());
     for (const { ref, index } of ready.reads) reads.confirmed(ref, index, applier.machine.applied.index);
     if (ready.committed.length > 0) {
+      checkApply(wal, ready.committed);
       this.#batchDelay.onCommitted(proposals.count);
       this.#hasCommitted = true;
       applier.push(ready.committed);
@@ -378,8 +383,9 @@ export class Driver {
   }
 
   #send(messages: readonly Outgoing[]): void {
-    const { mesh } = this.#options;
+    const { mesh, wal } = this.#options;
     for (const { to, message } of messages) {
+      checkSend(wal, to, message);
       const bulk = message.kind === "append" || message.kind === "forwardPropose";
       const sent = mesh?.send(to, measure(writeMessage, message), !bulk) ?? false;
       if (sent) continue;
@@ -399,15 +405,16 @@ export class Driver {
     const { raft, wal, log, clock } = this.#options;
     let waiters = this.#writeWaiters;
     this.#writeWaiters = [];
-    this.#writing = true;
     try {
+      if (this.#writing) fail("W4", "a write began before the one before it ended");
+      this.#writing = true;
       const seenMembers = waiters.flatMap(({ id }) => (id === undefined ? [] : [id]));
-      if (batch !== undefined) this.#hardState = batch.hardState;
       if (batch?.truncateFrom !== undefined)
         log.info({ from: batch.truncateFrom }, "truncated conflicting log entries");
       this.#writeStartedAt = clock.now();
       const stateNumber = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
-      const record = batch ?? { hardState: this.#hardState, truncateFrom: undefined, entries: [], install: undefined };
+      const hardState = wal.durableHardState;
+      const record = batch ?? { hardState, truncateFrom: undefined, entries: [], install: undefined };
       await wal.append(record, { stateNumber, seenMembers });
       if (this.#stopped) return;
       this.#slowWriteReported = false;
@@ -503,6 +510,27 @@ export class Driver {
     const best = bestTransferee(status);
     if (best !== undefined && raft.transferLeader(best)) this.#transferredAt = now;
   }
+}
+
+/** A vote, a vote request or an acknowledgement may be sent only if what it says survives a power loss (ready.ts). */
+function checkSend(wal: Wal, to: MemberId, message: Message): void {
+  const { kind } = message;
+  if (kind !== "appendResponse" && kind !== "voteResponse" && kind !== "requestVote") return;
+  const { term, votedFor } = wal.durableHardState;
+  if (message.term > term) fail("V10", `sends ${kind} in term ${message.term}, the WAL has term ${term}`);
+  // With a later term on disk, this member can never vote in the message's term again.
+  if (kind === "voteResponse" && message.granted && message.term === term && votedFor !== to) {
+    fail("V10", `grants a vote in term ${term} that the WAL does not have`);
+  }
+  if (kind === "appendResponse" && !message.rejected && message.index > wal.durableIndex) {
+    fail("V10", `acknowledges ${message.index}, the WAL ends at ${wal.durableIndex}`);
+  }
+}
+
+/** Callers get their responses when their entry is applied. And a flush must never take the state beyond the log. */
+function checkApply(wal: Wal, entries: readonly Entry[]): void {
+  const { index } = entries[entries.length - 1]!;
+  if (index > wal.durableIndex) fail("W10", `applies ${index}, the WAL ends at ${wal.durableIndex}`);
 }
 
 /**

@@ -137,7 +137,6 @@ export class Parts {
     this.driver = new Driver(
       {
         ...core,
-        hardState: recovered.hardState,
         proposals: this.proposals,
         reads: this.reads,
         electionTicks,

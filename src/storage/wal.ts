@@ -103,7 +103,10 @@ export class Wal {
   readonly #values: ValueLog;
   readonly #checksum: Checksum;
   readonly #clock: Clock | undefined;
+  /** Includes the record that is being written. */
   readonly #state: WalState;
+  #durableHardState: HardState;
+  #durableIndex: LogIndex;
   /** The buffer for the next record. Allocating one for each record would cost more than filling it. */
   #buffer: Uint8Array = new Uint8Array(0);
   #compactTo: EntryId | undefined;
@@ -127,12 +130,24 @@ export class Wal {
     this.#values = values;
     this.#tail = tail;
     this.#state = state;
+    this.#durableHardState = state.hardState;
+    this.#durableIndex = state.last.index;
     this.#checksum = checksum;
     this.#clock = clock;
   }
 
   get stateNumber(): number {
     return this.#state.stateNumber;
+  }
+
+  /** The hard state in the newest record whose fsync has completed. */
+  get durableHardState(): HardState {
+    return this.#durableHardState;
+  }
+
+  /** The last entry of the log, as of the same record. */
+  get durableIndex(): LogIndex {
+    return this.#durableIndex;
   }
 
   /**
@@ -314,6 +329,8 @@ export class Wal {
       state.crc = crc;
       const startedAt = this.#clock?.now() ?? 0;
       const segment = await this.#segments.append(state.number, key, bytes);
+      this.#durableHardState = record.hardState;
+      this.#durableIndex = state.last.index;
       if (this.#clock !== undefined) this.onFsync?.((this.#clock.now() - startedAt) / 1000);
       await this.#tailWritten;
       this.#tailWritten = this.#tail.write({ number: state.number, crc });

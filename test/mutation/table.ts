@@ -588,8 +588,23 @@ export const MUTANTS: readonly Mutant[] = [
         replace:
           "if (batch !== undefined && batch.install === undefined) {\n          raft.persisted(batch.seq);\n          this.#send(batch.messagesAfter);\n          await new Promise<void>((resolve) => clock.after(30, resolve));\n        }\n        await wal.append(",
       },
+      // Without the driver's assertions, the checkers must find the loss.
+      { in: "Driver.#send", find: "checkSend(wal, to, message);", replace: "" },
+      { in: "Driver.#handleReady", find: "checkApply(wal, ready.committed);", replace: "" },
     ],
     probe: KV_CRASH,
+  },
+  {
+    id: "d-send-unchecked",
+    what: "the driver sends a vote or an acknowledgement that the WAL does not back",
+    edits: [{ in: "Driver.#send", find: "checkSend(wal, to, message);", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "before it vouches for" },
+  },
+  {
+    id: "d-apply-unchecked",
+    what: "the driver applies an entry that the WAL does not have",
+    edits: [{ in: "Driver.#handleReady", find: "checkApply(wal, ready.committed);", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "before it applies an entry" },
   },
   {
     id: "p-read-before-applied",

@@ -8,7 +8,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { logIndex, memberId, term } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
-import type { Append } from "../../../src/raft/message.ts";
+import type { Append, Message } from "../../../src/raft/message.ts";
 import { entry } from "../../support/storage.ts";
 import { FLUSH_BYTES, OTHER, RaftHostFixture } from "./raft-host-fixture.ts";
 
@@ -36,6 +36,51 @@ test("acknowledges an append only when it is on disk, and batches later ones int
   const answered = member.sentOfKind("appendResponse");
   expect(answered.at(-1)).toMatchObject({ index: 3, rejected: false });
   expect(member.raft.status()).toMatchObject({ lastIndex: 3, persistedIndex: 3, leader: OTHER });
+});
+
+describe("if the core takes a write for durable that the WAL does not have, the member stops", () => {
+  const heartbeat: Message = { kind: "heartbeat", term: term(1), commit: logIndex(0), readRound: 0 };
+  const voteRequest: Message = {
+    kind: "requestVote",
+    term: term(1),
+    lastIndex: logIndex(0),
+    lastTerm: term(0),
+    transfer: true,
+    commit: logIndex(0),
+    commitTerm: term(0),
+  };
+
+  /** The member has term 1 on disk. Then its core gets `lost`, whose write never reaches the WAL. */
+  async function afterLostWrite(lost: Message): Promise<RaftHostFixture> {
+    const member = await RaftHostFixture.open(3);
+    member.driver.start();
+    member.hear(heartbeat);
+    await member.world.runFor(50);
+    member.raft.forgetLeader();
+    member.raft.step(OTHER, lost);
+    member.raft.persisted(member.raft.takePersist()!.seq);
+    return member;
+  }
+
+  test.each<[string, Message, string]>([
+    ["an entry", append(1), "V10: acknowledges 1, the WAL ends at 0"],
+    ["a term", append(0, { term: term(2) }), "V10: sends appendResponse in term 2, the WAL has term 1"],
+    ["a vote", voteRequest, "V10: grants a vote in term 1 that the WAL does not have"],
+  ])("before it vouches for %s", async (_, message, failure) => {
+    const member = await afterLostWrite(message);
+    member.hear(message);
+    await member.world.runFor(50);
+    expect(member.failures).toMatchObject([{ message: failure }]);
+    expect([...member.sentOfKind("appendResponse"), ...member.sentOfKind("voteResponse")]).toEqual([]);
+  });
+
+  test("before it applies an entry", async () => {
+    const member = await afterLostWrite(append(0, { entries: [{ ...entry(1, 1), data: EMPTY }] }));
+    member.hear({ ...heartbeat, commit: logIndex(1) });
+    await member.world.runFor(50);
+    expect(member.failures).toMatchObject([{ message: "W10: applies 1, the WAL ends at 0" }]);
+    expect(member.applier.machine.applied.index).toBe(0);
+  });
 });
 
 test("a duplicate or late append has no further effect", async () => {

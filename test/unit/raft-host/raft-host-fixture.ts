@@ -131,7 +131,6 @@ export class RaftHostFixture {
       {
         raft,
         wal: dir.wal,
-        hardState,
         clock,
         log,
         applier,
