@@ -41,7 +41,7 @@ import { ClientCallMetrics } from "./metrics.ts";
 import { type ClientView, Namespace } from "./namespace.ts";
 import { JOB_WAIT_MS, OpenSessions } from "./open-sessions.ts";
 import { shouldFailOver } from "./retry.ts";
-import { RetryLoop, withCallNamed } from "./retry-loop.ts";
+import { type Call, RetryLoop, withCallNamed } from "./retry-loop.ts";
 import type { Route } from "./route.ts";
 import type { SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import type { TtlWrites } from "./ttl-writes.ts";
@@ -468,14 +468,18 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
     const admission = priority === "urgent" ? undefined : queue;
     const entered = admission?.enter(sizeOf(request)) ?? true;
-    if (entered === true)
-      return this.#retries.run(request, startedAt, deadline, signal, registrations, admission, trace);
-    if (entered !== false) {
+    if (typeof entered !== "boolean") {
       this.#retries.recordFailure(request, 0, 0, entered.error);
       return entered.promise;
     }
-    return admission!.wait(sizeOf(request), deadline, signal).then(
-      (until) => this.#retries.run(request, startedAt, until, signal, registrations, admission, trace),
+    const call = { request, startedAt, deadline, signal, registrations, admission, trace };
+    return entered ? this.#retries.run(call) : this.#runWhenAdmitted(call, admission!);
+  }
+
+  #runWhenAdmitted<Q extends Request>(call: Call<Q>, admission: Admission): Promise<Response<ResultOf<Q>>> {
+    const { request, startedAt, deadline, signal, trace } = call;
+    return admission.wait(sizeOf(request), deadline, signal).then(
+      (until) => this.#retries.run({ ...call, deadline: until }),
       (error) => {
         const [failure, ms] = [forCaller(error), this.#clock.now() - startedAt];
         this.#retries.recordFailure(request, ms, 0, failure);

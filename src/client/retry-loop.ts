@@ -48,6 +48,33 @@ interface RetryLoopOptions {
   onOtherCluster(error: StoreError): void;
 }
 
+/** One call of a client. Times are in milliseconds by the client's clock. */
+export interface Call<Q extends Request = Request> {
+  readonly request: Q;
+  readonly startedAt: number;
+  readonly deadline: number;
+  readonly signal?: AbortSignal | undefined;
+  /** Only for a write. It gets a sequence number, so the cluster deduplicates it, and it is safe to retry. */
+  readonly registrations?: Registrations | undefined;
+  /** The limit of calls in flight that counts this call. `run` leaves it when the call ends. */
+  readonly admission?: Admission | undefined;
+  readonly trace?: RequestTrace | undefined;
+}
+
+/** What a call carries from one attempt to the next. */
+interface Attempts {
+  /** The number of the current attempt, from 1. */
+  count: number;
+  /** The write's sequence number. Exactly-once rests on this: it stays the same as long as an attempt may be applied. */
+  operation: ClientOperation | undefined;
+  /** An attempt with this sequence number had the outcome "unknown". */
+  wasUnknown: boolean;
+  /** The error of the attempt before the current one. */
+  lastError: unknown;
+  /** The members that cannot serve this request (`isWrongMember`). */
+  rejectedBy: Set<Channel> | undefined;
+}
+
 export class RetryLoop {
   readonly #options: RetryLoopOptions;
   /** One callback for each call that waits for a connection or in backoff. It fails the call. */
@@ -66,82 +93,103 @@ export class RetryLoop {
   }
 
   /**
-   * Sends the request until it gets a response, fails with a non-retryable error or times out. With
-   * `registrations`, the request is a write with a sequence number. The cluster deduplicates it, so it is safe to
-   * retry. The outcome of the error covers all attempts.
+   * Sends the request until it gets a response, fails with a non-retryable error or times out. The outcome of the error
+   * covers all attempts.
    */
-  async run<Q extends Request>(
-    request: Q,
-    startedAt: number,
-    deadline: number,
-    signal: AbortSignal | undefined,
-    registrations?: Registrations | undefined,
-    admission?: Admission | undefined,
-    trace?: RequestTrace | undefined,
-  ): Promise<Response<ResultOf<Q>>> {
-    let operation: ClientOperation | undefined;
-    let wasUnknown = false;
-    let last: unknown;
-    let rejectedBy: Set<Channel> | undefined;
-    let attempts = 1;
+  async run<Q extends Request>(call: Call<Q>): Promise<Response<ResultOf<Q>>> {
+    const { request, deadline, signal, registrations } = call;
+    const attempts: Attempts = {
+      count: 1,
+      operation: undefined,
+      wasUnknown: false,
+      lastError: undefined,
+      rejectedBy: undefined,
+    };
     try {
-      for (; ; attempts++) {
+      for (; ; attempts.count++) {
         if (registrations !== undefined && !registrations.areUnsupported) {
-          operation ??= registrations.take() ?? (await this.#nextOperation(registrations, request, deadline, signal));
+          attempts.operation ??= registrations.take() ?? (await this.#nextOperation(call, registrations));
         }
         const channel =
-          this.#options.route.channelFor(request) ?? (await this.connect(request, deadline, signal, last));
-        if (trace !== undefined) Object.assign(trace, { endpoint: this.#options.route.endpointOf(channel), attempts });
+          this.#options.route.channelFor(request) ??
+          (await this.connect(request, deadline, signal, attempts.lastError));
         try {
-          const timeoutMs = Math.max(1, deadline - this.#options.clock.now());
-          const response = await this.#options.attempt(channel, request, { timeoutMs, signal, operation });
-          const ms = this.#options.clock.now() - startedAt;
-          this.#options.metrics.succeeded(request, ms, response.result);
-          if (ms >= SLOW_MS && request.kind !== "awaitTurn")
-            this.#options.listener?.notify({ kind: "call", request: request.kind, ms, attempts });
+          const response = await this.#attempt(call, attempts, channel);
+          this.#recordSuccess(call, attempts, response);
           return response;
         } catch (error) {
-          const { size } = this.#options.route;
-          if (shouldFailOver(error)) this.#options.route.failed(channel);
-          if (isWrongMember(error)) rejectedBy = (rejectedBy ?? new Set()).add(channel);
-          wasUnknown ||= operation !== undefined && StoreError.is(error) && error.outcome === "unknown";
-          const rejections = rejectedBy?.size ?? 0;
-          let step: ReturnType<typeof nextStep> = "fail";
-          if (operation !== undefined) step = nextStep(error, rejections, size, wasUnknown);
-          else if (mayRetry(request, error, rejections, size)) step = "retry";
-          if (this.#isClosed) step = "fail";
-          if (step === "fail" && (await this.#findAnotherMember(request, error, deadline, signal))) {
-            rejectedBy = undefined;
-            step = "retry";
+          const members = this.#options.route.size;
+          this.#noteError(attempts, channel, error);
+          const isRetryable = this.#prepareRetry(request, attempts, error, members);
+          if (!isRetryable) {
+            if (!(await this.#findAnotherMember(call, error))) throw error;
+            attempts.rejectedBy = undefined;
           }
-          if (StoreError.is(error, "CLIENT_SESSION_EXPIRED") && operation !== undefined)
-            operation.registration.isExpired = true;
-          if (step === "fail") throw error;
-          if (step === "retryAsNew") {
-            operation?.registration.complete(operation);
-            operation = undefined;
-          }
-          const delayMs = backoffMs(attempts, size, this.#options.random.next());
+          const delayMs = backoffMs(attempts.count, members, this.#options.random.next());
           // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
           if (this.#options.clock.now() + delayMs >= deadline) throw error;
-          last = error;
+          attempts.lastError = error;
           if (delayMs > 0) await this.backoff(request, delayMs, deadline, signal);
-          this.#options.listener?.notify({ kind: "retry", request: request.kind, attempts, error });
+          this.#options.listener?.notify({ kind: "retry", request: request.kind, attempts: attempts.count, error });
         }
       }
     } catch (error) {
-      // The member's last response may have come too late. The one before it has named the missing members too.
-      const isTimeout = StoreError.is(error, "TIMEOUT") || StoreError.is(error, "DEADLINE_EXCEEDED");
-      const best = isTimeout && !isInformative(error) && isInformative(last) ? forCaller(last, error.outcome) : error;
-      const failure = forCaller(finalError(best, wasUnknown));
-      const ms = this.#options.clock.now() - startedAt;
-      this.recordFailure(request, ms, attempts, failure);
-      // A registration fails the calls that wait for it. They name themselves.
-      throw trace === undefined && request.kind !== "register" ? withCallNamed(failure, request, ms) : failure;
+      throw this.#failCall(call, attempts, error);
     } finally {
-      operation?.registration.complete(operation);
-      admission?.leave(sizeOf(request));
+      releaseOperation(attempts);
+      call.admission?.leave(sizeOf(request));
     }
+  }
+
+  #attempt<Q extends Request>(
+    { request, deadline, signal, trace }: Call<Q>,
+    { count, operation }: Attempts,
+    channel: Channel,
+  ): Promise<Response<ResultOf<Q>>> {
+    const { route, clock } = this.#options;
+    if (trace !== undefined) Object.assign(trace, { endpoint: route.endpointOf(channel), attempts: count });
+    const timeoutMs = Math.max(1, deadline - clock.now());
+    return this.#options.attempt(channel, request, { timeoutMs, signal, operation });
+  }
+
+  #recordSuccess({ request, startedAt }: Call, { count }: Attempts, { result }: Response): void {
+    const { clock, metrics, listener } = this.#options;
+    const ms = clock.now() - startedAt;
+    metrics.succeeded(request, ms, result);
+    if (ms >= SLOW_MS && request.kind !== "awaitTurn")
+      listener?.notify({ kind: "call", request: request.kind, ms, attempts: count });
+  }
+
+  /** Notes what the error of an attempt says about the member, the write and its client session. */
+  #noteError(attempts: Attempts, channel: Channel, error: unknown): void {
+    if (shouldFailOver(error)) this.#options.route.failed(channel);
+    if (isWrongMember(error)) attempts.rejectedBy = (attempts.rejectedBy ?? new Set()).add(channel);
+    if (attempts.operation === undefined || !StoreError.is(error)) return;
+    if (error.outcome === "unknown") attempts.wasUnknown = true;
+    if (error.code === "CLIENT_SESSION_EXPIRED") attempts.operation.registration.isExpired = true;
+  }
+
+  /** Returns false if the policy allows no retry. Releases the sequence number if the retry needs a new one. */
+  #prepareRetry(request: Request, attempts: Attempts, error: unknown, members: number): boolean {
+    if (this.#isClosed) return false;
+    const rejections = attempts.rejectedBy?.size ?? 0;
+    if (attempts.operation === undefined) return mayRetry(request, error, rejections, members);
+    const step = nextStep(error, rejections, members, attempts.wasUnknown);
+    if (step === "retryAsNew") releaseOperation(attempts);
+    return step !== "fail";
+  }
+
+  /** Records that the call has failed, and returns the error for its caller. */
+  #failCall({ request, startedAt, trace }: Call, { count, wasUnknown, lastError }: Attempts, error: unknown): unknown {
+    // The member's last response may have come too late. The one before it has named the missing members too.
+    const isTimeout = StoreError.is(error, "TIMEOUT") || StoreError.is(error, "DEADLINE_EXCEEDED");
+    const best =
+      isTimeout && !isInformative(error) && isInformative(lastError) ? forCaller(lastError, error.outcome) : error;
+    const failure = forCaller(finalError(best, wasUnknown));
+    const ms = this.#options.clock.now() - startedAt;
+    this.recordFailure(request, ms, count, failure);
+    // A registration fails the calls that wait for it. They name themselves.
+    return trace === undefined && request.kind !== "register" ? withCallNamed(failure, request, ms) : failure;
   }
 
   recordFailure(request: Request, ms: number, attempts: number, error: unknown): void {
@@ -156,12 +204,7 @@ export class RetryLoop {
    * If the connected members cannot serve the request, redials to find others behind the same endpoints. Resolves with
    * true if it finds one.
    */
-  async #findAnotherMember(
-    request: Request,
-    error: unknown,
-    deadline: number,
-    signal: AbortSignal | undefined,
-  ): Promise<boolean> {
+  async #findAnotherMember({ request, deadline, signal }: Call, error: unknown): Promise<boolean> {
     if (this.#isClosed || !isWrongMember(error)) return false;
     return this.#waitWithDeadline(request, this.#options.route.findAnother(), deadline, signal, error);
   }
@@ -171,10 +214,8 @@ export class RetryLoop {
    * waiting calls. Returns undefined if the cluster is an etcd, which has no client sessions.
    */
   async #nextOperation(
+    { request, deadline, signal }: Call,
     registrations: Registrations,
-    request: Request,
-    deadline: number,
-    signal: AbortSignal | undefined,
   ): Promise<ClientOperation | undefined> {
     let last: unknown;
     for (let attempts = 1; ; attempts++) {
@@ -185,7 +226,7 @@ export class RetryLoop {
         const now = this.#options.clock.now();
         // The registration times out before the calls that wait for it, so that their errors can report the cause.
         const until = now + REGISTRATION_SHARE * this.#options.timeoutMs;
-        const { result } = await this.run({ kind: "register" } as const, now, until, undefined);
+        const { result } = await this.run({ request: { kind: "register" } as const, startedAt: now, deadline: until });
         return result.clientId;
       };
       try {
@@ -310,6 +351,12 @@ export class RetryLoop {
       );
     });
   }
+}
+
+/** The call sends no more attempts with its sequence number. The client's next writes tell the cluster so. */
+function releaseOperation(attempts: Attempts): void {
+  attempts.operation?.registration.complete(attempts.operation);
+  attempts.operation = undefined;
 }
 
 /**
