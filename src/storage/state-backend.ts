@@ -93,6 +93,20 @@ export interface OpenStateOptions {
   readonly hasCheckpoint?: boolean;
 }
 
+/** A flush in flight. It has taken over the buffer and its counts. */
+interface Flushing {
+  /** They no longer change. Reads find them here until the database has them. */
+  readonly writes: BufferedWrites;
+  readonly bufferedBytes: number;
+  readonly newBytes: number;
+  /** The last flushed state. The database has the next one a moment before `#meta` says so. */
+  readonly pin: Pin;
+}
+
+/**
+ * Reads and writes may happen at any `await` of a flush, a scan or a snapshot. The invariants at the fields hold at
+ * each `await`.
+ */
 export class StateBackend {
   readonly stateNumber: number;
   readonly path: string;
@@ -100,41 +114,54 @@ export class StateBackend {
   readonly #database: Database;
   readonly #checksum: Checksum;
   readonly #reader: StateReader;
+  /** Never older than the database, except for records that the buffer or the flush in flight has, or that were dropped. */
   readonly #cache = new ValueCache(CACHE_BYTES);
   /**
    * Records prefetched by `readAhead`. Each is removed when it is read. In the cache, they would evict more useful
-   * values.
+   * values. A revision is never overwritten, so a flush does not make them stale.
    */
   #prefetched = new Map<RecordName, RevisionRecord>();
   readonly #slab = new Slab();
+  /**
+   * Describes the state that is durable. It is replaced only after an fsync, by one flush or `skipTo` at a time, and its
+   * index never decreases.
+   */
   #meta: StateMeta;
+
+  /** The writes since the last flush began. */
   #buffer = new BufferedWrites();
-  /** Bytes written to the buffer since the last flush began. */
+  /** The bytes of the records in the buffer: `0 <= #newBytes <= bufferedBytes`. */
+  #newBytes = 0;
+  /** Bytes written to the buffer, with their overhead. Records that were overwritten or dropped since still count. */
   bufferedBytes: number = 0;
-  /** Bytes that the flush in flight writes. 0 if there is none. */
-  #flushingBufferBytes = 0;
-  /** The highest revision ever written. */
+  /** The highest revision ever written. It only grows, and no higher one exists to read or to drop. */
   #lastMain: number;
   #lastSub: number;
-  #flushing: BufferedWrites | undefined;
-  /** The bytes of the records in the buffer. */
-  #newBytes = 0;
-  /** The bytes of the records in the flush in flight. */
-  #flushingBytes = 0;
+
+  /**
+   * At most one flush is in flight. It ends in the same step in which `#meta`, the inventory and the cache get its
+   * writes. A flush that has failed stays here, so reads still find its writes.
+   */
+  #flushing: Flushing | undefined;
+  /** Resolves when the last flush has ended, and never rejects. The database stays open until then. */
+  #flushed: Promise<void> = Promise.resolve();
+  /** Why a flush has failed. Once it is set, no flush begins. */
+  #failure: unknown;
+
+  /** Describes the same state as `#meta`. But a flush in flight already changes its blocks, and the value log's counts. */
   #inventory: Inventory;
-  /** False until the first scan, unless `open` got the inventory. */
+  /** False until the first scan, unless `open` got the inventory. Until then, no flushed revision is read or dropped. */
   #hasInventory: boolean;
   /** Grows whenever a revision is dropped or large values are relocated. Each time, a checkpoint becomes stale. */
   rewrites: number = 0;
   /** Bytes of the records that were removed since the last `reclaim`. */
   droppedBytes: number = 0;
-  /** The number of open snapshots and scrubs. */
+  /** The number of open snapshots and scrubs. Each holds a `Pin`. No segment of the value log is removed under them. */
   #readers = 0;
-  /** The last flushed state, while the next flush is in flight. */
-  #pinned: Pin | undefined;
-  #flushed: Promise<void> = Promise.resolve();
-  #failure: unknown;
+
+  /** Once it is set, no flush begins. */
   #closed: Promise<void> | undefined;
+  /** A newer state owns the value log. A flush would change its counts, so none is in flight, and none begins. */
   #isReplaced = false;
 
   private constructor(
@@ -198,7 +225,7 @@ export class StateBackend {
 
   /** Bytes that are not on disk yet, including those being flushed. */
   get unflushedBytes(): number {
-    return this.bufferedBytes + this.#flushingBufferBytes;
+    return this.bufferedBytes + (this.#flushing?.bufferedBytes ?? 0);
   }
 
   /**
@@ -206,7 +233,8 @@ export class StateBackend {
    * this is never too low. It is not the size of LevelDB on disk.
    */
   get recordBytes(): number {
-    return this.#inventory.revisionBytes + this.#inventory.namedBytes + this.#newBytes + this.#flushingBytes;
+    const { revisionBytes, namedBytes } = this.#inventory;
+    return revisionBytes + namedBytes + this.#newBytes + (this.#flushing?.newBytes ?? 0);
   }
 
   /** Bytes of the flushed records that are not revisions. */
@@ -237,6 +265,7 @@ export class StateBackend {
 
   /** This state, which came as a snapshot, replaces `old`. It has its large values in its own database. */
   replaces(old: StateBackend): void {
+    if (old.#flushing !== undefined && old.#failure === undefined) fail("B45", "a state was replaced during its flush");
     old.#isReplaced = true;
     this.#reader.values = old.#values;
     this.#values?.resetLiveCounts();
@@ -244,7 +273,7 @@ export class StateBackend {
 
   read(key: Uint8Array): Uint8Array | undefined {
     const name = toByteString(key);
-    let record = this.#buffer.named.get(name) ?? this.#flushing?.named.get(name) ?? this.#cache.get(name);
+    let record = this.#buffer.named.get(name) ?? this.#flushing?.writes.named.get(name) ?? this.#cache.get(name);
     if (record === undefined) {
       record = this.#reader.stored(key) ?? ABSENT;
       this.#cache.set(name, record);
@@ -256,9 +285,10 @@ export class StateBackend {
   /** Returns a revision's record. Ignore its first `RECORD_CRC_BYTES`. It is not a copy: do not change it. */
   readRevision(main: number, sub: number, fillCache: boolean = true): RevisionRecord | undefined {
     // A revision that is not written yet must not be cached as missing.
-    if (main > this.#lastMain || (main === this.#lastMain && sub > this.#lastSub)) return undefined;
+    if (this.#isAboveLast(main, sub)) return undefined;
     let record =
-      bufferedRevision(this.#buffer, main, sub) ?? (this.#flushing && bufferedRevision(this.#flushing, main, sub));
+      bufferedRevision(this.#buffer, main, sub) ??
+      (this.#flushing && bufferedRevision(this.#flushing.writes, main, sub));
     if (record === undefined && this.#prefetched.size > 0) {
       const name = revisionName(main, sub);
       const ahead = this.#prefetched.get(name);
@@ -361,6 +391,8 @@ export class StateBackend {
    * WAL.
    */
   writeRevision(main: number, sub: number, record: RevisionRecord): void {
+    if (!this.#isAboveLast(main, sub))
+      fail("state", `revision ${main}.${sub} after ${this.#lastMain}.${this.#lastSub}`);
     const bytes = REVISION_KEY_BYTES + record.length;
     const isInline =
       record instanceof LargeRecord &&
@@ -378,6 +410,7 @@ export class StateBackend {
    * not read a revision after you have dropped it.
    */
   dropRevision(main: number, sub: number, bytes: number): void {
+    if (this.#isAboveLast(main, sub)) fail("state", `revision ${main}.${sub} was dropped before it was written`);
     const size = REVISION_KEY_BYTES + bytes;
     const { revisions, drops } = this.#buffer;
     const slot = revisions.find(main, sub);
@@ -402,18 +435,20 @@ export class StateBackend {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     if (this.#closed !== undefined) return Promise.reject(new StoreError("STOPPED"));
     if (this.#flushing !== undefined) fail("B45", "a flush began before the one before it ended");
+    if (this.#isReplaced) fail("B45", "a flush began after its state was replaced");
     if (at.index < this.#meta.index) fail("V3", `flushed ${at.index} after ${this.#meta.index}`);
     if (this.#buffer.isEmpty && at.index === this.#meta.index && !this.wantsFlush) return Promise.resolve();
-    const writes = this.#buffer;
+    const { bufferedBytes } = this;
+    const newBytes = this.#newBytes;
+    if (newBytes < 0 || newBytes > bufferedBytes)
+      fail("state", `${newBytes} new bytes in a buffer of ${bufferedBytes}`);
+    const flushing = { writes: this.#buffer, bufferedBytes, newBytes, pin: this.#pin() };
+    this.#flushing = flushing;
     this.#buffer = new BufferedWrites();
-    if (this.wantsFlush) this.rewrites += 1;
-    this.#flushingBufferBytes = this.bufferedBytes;
     this.bufferedBytes = 0;
-    this.#flushingBytes = this.#newBytes;
     this.#newBytes = 0;
-    this.#flushing = writes;
-    this.#pinned = new Pin(this.#database.snapshot(), this.#meta);
-    const flushed = this.#flush(writes, { index: at.index, term: at.term }).catch((error) => {
+    if (this.wantsFlush) this.rewrites += 1;
+    const flushed = this.#flush(flushing, { index: at.index, term: at.term }).catch((error) => {
       // It is unknown what has reached the disk, so later flushes fail too. Reads still work.
       this.#failure = asCorruption(error, stateCorrupt, this.path);
       throw this.#failure;
@@ -422,15 +457,20 @@ export class StateBackend {
     return flushed;
   }
 
-  /** Persists that the flushed state is also the state after this later entry. Nothing may wait for a flush. */
+  /**
+   * Persists that the flushed state is also the state after this later entry. Nothing may wait for a flush, and no flush
+   * may begin meanwhile.
+   */
   async skipTo({ index, term }: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
     if (!this.#buffer.isEmpty || this.#flushing !== undefined || index <= this.#meta.index) {
       fail("B45", `cannot skip from entry ${this.#meta.index} to ${index}`);
     }
-    const meta: StateMeta = { index, term, tally: this.#meta.tally };
+    const before = this.#meta;
+    const meta: StateMeta = { index, term, tally: before.tally };
     const writer = this.#database.writer();
     writer.put(META_KEY, encodeMeta(meta, this.#checksum));
     await writer.write({ sync: true });
+    if (this.#meta !== before || this.#flushing !== undefined) fail("B45", `a flush began during the skip to ${index}`);
     this.#meta = meta;
   }
 
@@ -554,6 +594,10 @@ export class StateBackend {
     this.bufferedBytes += name.length + record.length + WRITE_OVERHEAD_BYTES;
   }
 
+  #isAboveLast(main: number, sub: number): boolean {
+    return main > this.#lastMain || (main === this.#lastMain && sub > this.#lastSub);
+  }
+
   #blockOf(main: number, sub: number): Block | undefined {
     this.#requireInventory(main, sub);
     return this.#inventory.blocks.find(main, sub);
@@ -618,11 +662,11 @@ export class StateBackend {
 
   /** Pins the last flushed state, also while the next flush is in flight. */
   #pin(): Pin {
-    if (this.#pinned !== undefined) return this.#pinned.take();
+    if (this.#flushing !== undefined) return this.#flushing.pin.take();
     return new Pin(this.#database.snapshot(), this.#meta);
   }
 
-  async #flush(writes: BufferedWrites, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
+  async #flush({ writes, pin }: Flushing, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
     const { revisions, named, replaced } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
     const writer = this.#database.writer();
@@ -638,8 +682,6 @@ export class StateBackend {
     this.#meta = meta;
     flush.commit();
     this.droppedBytes += flush.freedBytes;
-    this.#flushingBytes = 0;
-    this.#flushingBufferBytes = 0;
     this.#flushing = undefined;
     // The log may be compacted from now on, but the cache and the history keep these records.
     releaseEntries(revisions.largeRecords);
@@ -651,9 +693,7 @@ export class StateBackend {
       else if (this.#cache.get(name) !== undefined) cached.set(name, record === ABSENT ? ABSENT : record.slice());
     }
     this.#cache.addFlushed(cached, revisions);
-    const pinned = this.#pinned;
-    this.#pinned = undefined;
-    await pinned?.drop();
+    await pin.drop();
     await this.sweep();
   }
 }
@@ -672,6 +712,7 @@ function sizeOf(name: string, record: Uint8Array | undefined): number {
 class Pin {
   readonly snapshot: DatabaseSnapshot;
   readonly meta: StateMeta;
+  /** Once it is 0, the snapshot is closed, and it stays 0. */
   #users = 1;
 
   constructor(snapshot: DatabaseSnapshot, meta: StateMeta) {
@@ -680,11 +721,13 @@ class Pin {
   }
 
   take(): this {
+    if (this.#users === 0) fail("state", "a closed snapshot was pinned");
     this.#users++;
     return this;
   }
 
   async drop(): Promise<void> {
+    if (this.#users === 0) fail("state", "a snapshot was released more often than it was pinned");
     if (--this.#users === 0) await this.snapshot.close();
   }
 }

@@ -865,6 +865,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "are counted before" },
   },
   {
+    id: "s-replaced-during-a-flush",
+    what: "a received snapshot replaces a state whose flush still changes the value log",
+    edits: [{ in: "StateBackend.replaces", find: "old.#flushing !== undefined", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "is not replaced during a flush" },
+  },
+  {
     id: "s-segment-goes-before-the-flush",
     what: "a segment is removed while the flush that moves its values is not on the disk yet",
     edits: [{ in: "StateBackend.sweep", find: "this.#flushing !== undefined ||", replace: "" }],

@@ -302,6 +302,36 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await first;
     });
 
+    test("no flush begins during a skip", async () => {
+      const skipping = state.skipTo(at(9, 1));
+      const flushing = state.flush(at(6, 1));
+      await expect(skipping).rejects.toThrow("a flush began during the skip to 9");
+      await flushing;
+    });
+
+    test("a state is not replaced during a flush, and does not flush afterwards", async () => {
+      await createState(disk, "state-2", at(9, 1), [], checksum);
+      const next = await open(2);
+      const flushing = state.flush(at(6, 1));
+      expect(() => next.replaces(state)).toThrow("replaced during its flush");
+      await flushing;
+      next.replaces(state);
+      expect(() => state.flush(at(7, 1))).toThrow("after its state was replaced");
+    });
+
+    test("revisions only grow, also across a flush, and only a written one is dropped", async () => {
+      writeRevision(state, 7, text("x"));
+      await state.flush(at(6, 1));
+      expect(() => writeRevision(state, 7, text("y"))).toThrow("revision 7.0 after 7.0");
+      expect(() => state.dropRevision(8, 0, 5)).toThrow("dropped before it was written");
+    });
+
+    test("no flush begins if more bytes were dropped than written", () => {
+      writeRevision(state, 7, text("x"));
+      state.dropRevision(7, 0, 1_000);
+      expect(() => state.flush(at(6, 1))).toThrow("new bytes in a buffer");
+    });
+
     test("rejects keys outside the state machine's key spaces", () => {
       expect(() => state.write(META_KEY, text("x"))).toThrow("state");
       expect(() => state.delete(new Uint8Array(0))).toThrow("state");

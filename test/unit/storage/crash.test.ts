@@ -135,8 +135,9 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     await create(disk);
     acked.isCreated = true;
     const dir = await open(disk, SMALL);
-    await append(dir, acked, 1, 4);
+    await append(dir, acked, 1, 3);
     await dir.state.flush(at(3, 1));
+    await append(dir, acked, 4, 4);
     const receiver = await SnapshotReceiver.begin(disk, {
       stateNumber: 2,
       session: 3,
