@@ -2170,8 +2170,8 @@ export const MUTANTS: readonly Mutant[] = [
     "lock-names",
     "a caller with several names stops waiting at its first turn",
     { in: "Waiter.#wait", find: "Promise.all(turns)", replace: "firstTurn" },
-    "shared-lock",
-    "in opposite orders",
+    "nested-locks",
+    "while it blocks nobody",
   ),
   concurrency(
     "lock-signal",
