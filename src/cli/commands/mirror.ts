@@ -27,7 +27,8 @@ export function registerMirror(program: QuorateCommand): void {
       "after",
       `\nA key with a lease is copied with its remaining TTL.
 The keys of locks and elections are left out.
-Without --once, it stops rather than change a key that an application holds in --to with a lease.
+Without --once, it stops rather than change a key that an application holds in
+--to with a lease.
 Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
     )
     .examples(
