@@ -30,8 +30,8 @@ class JumpingClock extends NodeClock {
   }
 }
 
-async function setUp(destination: NodeOptions = {}) {
-  const [one, two] = [await openNode(), await openNode(destination)];
+async function setUp(destination: NodeOptions = {}, origin: NodeOptions = {}) {
+  const [one, two] = [await openNode(origin), await openNode(destination)];
   const [from, to] = [one.client(), two.client()];
   const clock = new JumpingClock();
   const network = new WebSocketNetwork();
@@ -267,6 +267,19 @@ test("a copy that outlasts the history is repeated, and the second time the mirr
   await vi.waitFor(() => expect(reasons).toHaveLength(2), 30_000);
   await caughtUp();
   expect(reasons.map((why) => why.includes("autoCompactionRetention"))).toEqual([false, true]);
+});
+
+test("follows a source that is 85 % full, through its early compactions", async () => {
+  const { from, to, start, caughtUp } = await setUp({}, { quotaBackendBytes: 2_000_000, log: silent });
+  for (let i = 0; i < 170; i++) await from.put(`data/${i}`, "v".repeat(9_950));
+  const writing = (async () => {
+    for (let i = 0; i < 100; i++) await from.put("hot", `${i}`.padEnd(10_000));
+  })();
+  await Promise.all([start("empty"), writing]);
+  await caughtUp();
+  await expect(from.get("hot", { revision: 200 })).rejects.toMatchObject({ code: "COMPACTED" });
+  expect((await to.get("data/", { prefix: true, countOnly: true })).count).toBe(170);
+  await expect.poll(async () => (await to.getText("hot"))?.trim(), { timeout: 30_000 }).toBe("99");
 });
 
 describe("a copy of some keys", () => {

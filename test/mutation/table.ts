@@ -2644,6 +2644,13 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "requiresKey", find: "condition.createRevision > 0", replace: "true" },
     "all kinds of locks wait",
   ),
+  pilot(
+    "log-ignores-limits",
+    "the retained log does not shrink with the memory limit or the volume",
+    { in: "Parts.#makeFlusher", find: "logBytesOf(this.#world)", replace: "logBytesOf({})" },
+    "retains a shorter log",
+    "shortage",
+  ),
   quota(
     "young",
     "history younger than ten seconds goes without need",

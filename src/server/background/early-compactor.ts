@@ -17,6 +17,8 @@ const WORTHWHILE = 0.05;
 const NEAR = 0.75;
 /** The share of the process's memory that history may take. */
 const HISTORY_MEMORY_SHARE = 1 / 16;
+/** A little less than half, so that the middle of the history from before a start still counts after some writes. */
+const ABOUT_HALF = 0.45;
 /** Only a write that lacks room takes away younger history. */
 const KEPT_MS = 10_000;
 /** Idle watchers get the newest revision whenever this share of the history is new. So they stay in its newer half. */
@@ -166,9 +168,11 @@ export class EarlyCompactor {
       : quota.historyBytes - this.#addedSince(sample, quota);
   }
 
-  /** The oldest sample at which a compaction frees half of the history. */
+  /** The oldest sample at which a compaction frees about half of the history. */
   #halfOf(quota: Quota): Sample {
-    return this.#samples.find((sample) => this.#freedAt(sample, quota) >= quota.historyBytes / 2) ?? this.#now();
+    return (
+      this.#samples.find((sample) => this.#freedAt(sample, quota) >= ABOUT_HALF * quota.historyBytes) ?? this.#now()
+    );
   }
 
   /** Another member may have much smaller quotas, so this does not depend on how near this member's are. */

@@ -113,6 +113,11 @@ export class QuotaEnforcer implements RaftHostObserver {
     throw noSpace(this.#describe(room, bytes), room);
   }
 
+  /** Whether `seekRoom` may make such a write wait. It starts nothing, so it is safe before the caller is authorized. */
+  isShortOfRoom(recordBytes: number): boolean {
+    return this.isFull || this.#quotas.some((quota) => !quota.fits(recordBytes));
+  }
+
   /**
    * When a write that adds `recordBytes` can be proposed, or the quota that it exceeds for good. For "soon", this has
    * begun to make room.
@@ -120,7 +125,7 @@ export class QuotaEnforcer implements RaftHostObserver {
   seekRoom(recordBytes: number): "now" | "soon" | Quota {
     let lacking: Quota | undefined;
     for (const quota of this.#quotas) {
-      if (quota.usedBytes + quota.costOf(recordBytes) < quota.bytes) continue;
+      if (quota.fits(recordBytes)) continue;
       if (!this.compactor.canMakeRoom(quota, recordBytes)) return quota;
       lacking = quota;
     }

@@ -61,6 +61,10 @@ export class Quota {
     return this.#weights.records * recordBytes;
   }
 
+  fits(recordBytes: number): boolean {
+    return this.usedBytes + this.costOf(recordBytes) < this.bytes;
+  }
+
   #weigh({ indexBytes, recordBytes }: Size): number {
     return this.#weights.index * indexBytes + this.#weights.records * recordBytes;
   }

@@ -26,10 +26,10 @@ export class QuotaDelay implements Delay, RaftHostObserver {
     return this.#held.size > 0 && !this.#isReleasing && ruleOf(request, "changes") === "store";
   }
 
-  /** Like `delays`, but it may err on the safe side, and rejects nothing. */
+  /** Like `delays`, but it may err on the safe side, and neither rejects nor compacts anything. */
   mayDelay(request: Request): boolean {
     if (ruleOf(request, "changes") !== "store") return false;
-    return this.#held.size > 0 || this.#awaitsRoom(request);
+    return this.#held.size > 0 || this.#quota.isShortOfRoom(ruleOf(request, "adds"));
   }
 
   #awaitsRoom(request: Request): boolean {

@@ -105,6 +105,16 @@ test("a leader does not seal after the command has closed its connection", async
 });
 
 describe("a healthy cluster", () => {
+  test("goes back to a revision that an early compaction has removed", async () => {
+    const rig = await started(43, THREE, (replicas) => ({ ...withBackup()(replicas), quotaBackendBytes: 100_000 }));
+    const good = await makeMistake(rig, "a");
+    for (let i = 0; i < 30; i++) await rig.put("a", "bad".repeat(3_000));
+    const reading = rig.replicas.get("a").client.get("key", { revision: good });
+    await expect(rig.world.settle(reading)).rejects.toMatchObject({ code: "COMPACTED" });
+    await callOn(rig, "a", good);
+    expect(await rig.get("a")).toBe("good");
+  });
+
   test("stays as it is if the leader's disk has no room for the copy", async () => {
     const rig = await started(42, THREE, withBackup());
     const good = await makeMistake(rig, "a");

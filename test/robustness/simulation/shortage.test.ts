@@ -98,6 +98,53 @@ describe.each(Object.entries(SMALL))("with a small %s", (what, limits) => {
   });
 });
 
+describe.each(Object.entries(SMALL))("at the limit of a small %s, under load", (_, limits) => {
+  /** Three replicas whose live data takes three quarters of the quota. One key is overwritten with 1 MB a second. */
+  async function loaded() {
+    const rig = setUp(11, withBackup());
+    const { world, replicas } = rig;
+    for (const host of FOUR) Object.assign(world.host(host), limits);
+    await rig.start(THREE);
+    await rig.until(() => replicas.areReady && replicas.voters.length === 3, 5_000);
+    await fill(rig, 3);
+    const leader = replicas.leader!;
+    const { raftHost } = replicas.get(leader).autopilot.member!;
+    async function write(seconds: number): Promise<void> {
+      for (let i = 0; i < 20 * seconds; i++) {
+        await rig.put(leader, "v".repeat(50_000));
+        await world.runFor(50);
+      }
+    }
+    return { rig, raftHost, write };
+  }
+
+  test("a replica joins with one snapshot, although its disk is slow", async () => {
+    const { rig, raftHost, write } = await loaded();
+    await write(2);
+    const before = raftHost.metrics().snapshotsSent;
+    await rig.start(["d"]);
+    await rig.until(() => rig.replicas.get("d").autopilot.member !== undefined, 5_000);
+    rig.world.host("d").disk.stall(3_000);
+    await write(6);
+    expect(rig.stateOf("d")).toMatchObject({ isReady: true, role: "standby" });
+    expect(raftHost.metrics().snapshotsSent - before).toBe(1);
+    expect(rig.replicas.failures).toEqual([]);
+  });
+
+  test("the leader retains a shorter log for a slow follower", async () => {
+    const { rig, raftHost, write } = await loaded();
+    rig.world.host(followersOf(rig)[0]!).disk.stall(true);
+    const sizes = [];
+    for (let second = 0; second < 8; second++) {
+      await write(1);
+      const log = raftHost.entriesAfter(raftHost.metrics().firstIndex - 1);
+      sizes.push(log.reduce((sum, { data }) => sum + data.length, 0));
+    }
+    expect(Math.max(...sizes)).toBeGreaterThan(2 * MIB);
+    expect(Math.max(...sizes)).toBeLessThan(5 * MIB);
+  });
+});
+
 describe("with a full disk", () => {
   test("a replica backs off, lets the others go first, is never ready, and joins when it has room", async () => {
     const rig = await started(4, THREE);

@@ -119,6 +119,24 @@ describe("history yields to data", () => {
     expect(lines[0]!.fields).toMatchObject({ quota: "disk", keptSeconds: expect.toSatisfy((n) => n >= 10) });
   });
 
+  test("after a start, about the older half of the earlier history goes", async () => {
+    const c = await start();
+    for (let i = 0; i < 140; i++) await c.put("hot", 1_000);
+    await c.world.runFor(2_000);
+    await c.restart("n1");
+    const [first] = await c.churn(30, 100);
+    expect(first!.keptShare).toBeGreaterThan(0.5);
+    expect(c.machine().compactRevision).toBe(70);
+  });
+
+  test("a request that is not authorized yet starts no compaction", async () => {
+    const c = await start();
+    for (let i = 0; i < 19; i++) await c.put("hot", 10_000);
+    expect(c.cluster.server("n1")!.isDelayed(put("hot", "v".repeat(20_000)))).toBe(true);
+    await c.world.runFor(2_000);
+    expect(c.machine().compactRevision).toBe(-1);
+  });
+
   test("history that is younger than ten seconds stays until a write lacks room", async () => {
     const c = await start();
     for (let i = 0; i < 18; i++) await c.put("hot", 10_000);
