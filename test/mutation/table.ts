@@ -721,6 +721,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/watch-hub.test.ts", name: "until it has caught up" },
   },
   {
+    id: "k-watch-trims-last-revision",
+    what: "a replay drops the events of the revision with which a batch ends",
+    edits: [{ in: "BatchReader.#readKeys", find: "main <= complete", replace: "main < complete" }],
+    probe: { kind: "rule", file: "test/unit/server/watch-hub.test.ts", name: "are replayed in few steps" },
+  },
+  {
     id: "k-range-ends-early",
     what: "a range leaves out the last leaf of keys",
     edits: [{ in: "BTree.#collect", find: "i <= to", replace: "i < to" }],

@@ -86,6 +86,14 @@ export function pinFor({ store }: WatchSource, next: number): { readonly pinned:
   return { pinned, unpin: store.pin(pinned) };
 }
 
+/** A record's revision and sub revision. */
+interface Position {
+  readonly main: number;
+  readonly sub: number;
+}
+
+const byPosition = (a: Position, b: Position): number => a.main - b.main || a.sub - b.sub;
+
 export class BatchReader {
   readonly #source: WatchSource;
   readonly #selection: WatchSelection;
@@ -219,7 +227,8 @@ export class BatchReader {
     const batch = this.#batch;
     /** `found` has all records up to this revision. */
     let complete = this.#until;
-    let found: { readonly main: number; readonly sub: number }[] = [];
+    let found: Position[] = [];
+    let trimAt = 2 * BATCH_EVENTS;
     for (const name of names) {
       const key = keys.find(name);
       this.#budget.left -= 1;
@@ -229,7 +238,7 @@ export class BatchReader {
         let record = Math.max(keys.findRecord(key, batch.next - 1) + 1, keys.firstKept(key, this.#pinned));
         for (; record < keys.countOf(key); record++) {
           const main = keys.mainOf(key, record);
-          if (main > this.#until) break;
+          if (main > complete) break;
           if (main === batch.next && keys.subOf(key, record) < this.#from) continue;
           if (taken >= BATCH_EVENTS && main !== last) {
             complete = Math.min(complete, last);
@@ -242,9 +251,16 @@ export class BatchReader {
           found.push({ main, sub: keys.subOf(key, record) });
         }
       }
+      // Drop the records that cannot be in this batch. Otherwise each batch of a replay would sort all later records too.
+      if (found.length >= trimAt) {
+        found = yield* sortInSlices(found, byPosition, this.#budget);
+        complete = Math.min(complete, found[BATCH_EVENTS - 1]!.main);
+        found = found.filter(({ main }) => main <= complete);
+        trimAt = 2 * Math.max(BATCH_EVENTS, found.length);
+      }
       if (this.#budget.left <= 0) yield;
     }
-    found = yield* sortInSlices(found, (a, b) => a.main - b.main || a.sub - b.sub, this.#budget);
+    found = yield* sortInSlices(found, byPosition, this.#budget);
     let done = 0;
     for (const { main, sub } of found) {
       if (main > complete) break;

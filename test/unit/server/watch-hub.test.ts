@@ -448,6 +448,28 @@ describe("old revisions", () => {
     return new MemorySource(ENOUGH, before);
   };
 
+  test.each([
+    ["in turn", 1],
+    // A batch cannot end within a revision.
+    ["together", 300],
+  ])("of a few hundred keys that changed %s are replayed in few steps for each event", (_name, keysPerRevision) => {
+    const [keys, events] = [300, 6_000];
+    const source = restarted((past) => {
+      for (let i = 0; i < events; i += keysPerRevision) {
+        past.write(...Array.from({ length: keysPerRevision }, (_, j) => ({ put: `k/${(i + j) % keys}` })));
+      }
+    });
+    const { clock, sink, watch } = world({ source });
+    watch("k/", { end: "k0", startRevision: 1 });
+    let iterations = 0;
+    while (clock.runNext()) iterations += 1;
+    expect(sink.messages.flatMap((message) => message.events).map(({ kv }) => decodeUtf8(kv.key))).toEqual(
+      Array.from({ length: events }, (_, i) => `k/${i % keys}`),
+    );
+    // Sorting all remaining records for each batch would take over 1,500 iterations (`BEHIND_STEPS`).
+    expect(iterations).toBeLessThan(600);
+  });
+
   test.each<[string, string, string | undefined]>([
     ["a key alone", "k/7", undefined],
     ["a narrow range", "k/7", "k/8"],
