@@ -2,10 +2,11 @@
 import { describe, expect, test } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { logIndex } from "../../../src/base/ids.ts";
+import { withLock } from "../../../src/index.ts";
 import { replay } from "../../../src/raft-host/replay.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { survivorsOf } from "../../support/memory.ts";
-import { followersOf, listed, type Rig, started, THREE } from "../../support/replica-scenario.ts";
+import { followersOf, listed, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 
 const raftHostOf = ({ replicas }: Rig, host: string) => replicas.get(host).autopilot.member!.raftHost;
 const indexOf = (rig: Rig, host: string) => new WeakRef(raftHostOf(rig, host).machine.store.keys);
@@ -88,5 +89,77 @@ describe("a replica frees", () => {
     await rig.world.runFor(10_000);
     expect(await rig.get("a")).toBe("good");
     expect(await survivorsOf(indexes)).toBe(0);
+  });
+});
+
+const MIB = 2 ** 20;
+
+describe.each([
+  ["memory", { memoryBytes: 100 * MIB }, { keyBytes: 20_000, valueBytes: 1 }],
+  ["disk", { volumeBytes: 32 * MIB }, { keyBytes: 1, valueBytes: 20_000 }],
+])("a store that has reached its %s quota", (quota, resources, { keyBytes, valueBytes }) => {
+  const countAt = async ({ world, replicas }: Rig, host: string): Promise<number> =>
+    (await world.settle(replicas.get(host).client.get("data/", { prefix: true, countOnly: true }))).count;
+
+  async function cluster(seed: number): Promise<Rig> {
+    const rig = setUp(seed, (replicas) => ({
+      ...withBackup()(replicas),
+      ...listed(THREE)(),
+      autopilot: {},
+      ...SHORT_LOG,
+    }));
+    for (const host of THREE) Object.assign(rig.world.host(host), resources);
+    await rig.start(THREE);
+    await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, 5_000);
+    return rig;
+  }
+
+  /** Puts keys with a `ttl`, from number `first` on, until `count` keys exist or a put is rejected. */
+  async function fill({ world, replicas }: Rig, first: number, count: number): Promise<void> {
+    const { client } = replicas.get(replicas.leader!);
+    for (let i = first; i < count; i++) {
+      await world.settle(client.put(`data/${i}/${"k".repeat(keyBytes)}`, "v".repeat(valueBytes), { ttl: 3_600 }));
+    }
+  }
+  const fillUp = (rig: Rig, first: number): Promise<void> =>
+    expect(fill(rig, first, 1_000)).rejects.toMatchObject({ code: "NO_SPACE" });
+
+  async function expectToHeal(rig: Rig, host: string): Promise<void> {
+    const { world, replicas } = rig;
+    const { client } = replicas.get(host);
+    expect(rig.warnings.join()).toContain(`${quota} quota`);
+    await world.settle(client.delete("data/", { prefix: true }));
+    await world.runFor(3_000);
+    const locked = withLock(client, "lock", () => "held");
+    expect(await world.settle(locked, 120_000)).toBe("held");
+    expect(replicas.failures).toEqual([]);
+  }
+
+  test("is sent to a follower that still has a nearly full one", async () => {
+    const rig = await cluster(5);
+    const [follower] = followersOf(rig) as [string];
+    await fill(rig, 0, 170);
+    await rig.world.runFor(2_000);
+    rig.replicas.kill(follower);
+    await fillUp(rig, 170);
+    await rig.world.runFor(2_000);
+    const keys = await countAt(rig, rig.replicas.leader!);
+    const sent = raftHostOf(rig, rig.replicas.leader!).metrics().snapshotsSent;
+    await rig.start([follower]);
+    await rig.ready(30_000);
+    expect(await countAt(rig, follower)).toBe(keys);
+    expect(raftHostOf(rig, rig.replicas.leader!).metrics().snapshotsSent).toBeGreaterThan(sent);
+    await expectToHeal(rig, follower);
+  });
+
+  test("goes back to a nearly full state with `recover --to`", async () => {
+    const rig = await cluster(6);
+    await fill(rig, 0, 190);
+    const to = String(raftHostOf(rig, rig.replicas.leader!).machine.revision);
+    await fillUp(rig, 190);
+    await rig.world.settle(rig.replicas.get("a").autopilot.recover({ to }), 120_000);
+    await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, 60_000);
+    for (const host of THREE) expect(await countAt(rig, host)).toBe(190);
+    await expectToHeal(rig, "a");
   });
 });
