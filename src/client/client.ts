@@ -61,6 +61,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly awaitsCleanups?: boolean | undefined;
   /** How long a `close()` that begins now waits for functions under locks. */
   readonly jobWaitMs?: (() => number) | undefined;
+  /** Lowers the limit for the bytes of writes in flight. An embedded member needs memory for them in this process. */
+  readonly writeBytesMax?: number | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
@@ -196,7 +198,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#listener = options.listener;
     this.#SnapshotStream = options.SnapshotStream;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
-    this.#writes = new Admission(options.clock, ADMISSION);
+    const bytes = Math.min(ADMISSION.bytes, options.writeBytesMax ?? Infinity);
+    this.#writes = new Admission(options.clock, { ...ADMISSION, bytes });
     this.#reads = new Admission(options.clock, ADMISSION);
     this.#ttlWrites =
       options.TtlWrites &&

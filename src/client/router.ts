@@ -49,6 +49,8 @@ export interface RouterOptions {
   readonly jobWaitMs?: number | undefined;
   /** True if the data ends with the node, and no other process can reach it. No second holder can then follow its `close()`. */
   readonly isPrivate?: boolean | undefined;
+  /** The most bytes of writes that each client has in flight, if that is less than a client's own limit. */
+  readonly writeBytesMax?: number | undefined;
 }
 
 export interface RouterClientOptions {
@@ -98,7 +100,7 @@ export class Router {
   }
 
   client({ exactlyOnce, user }: RouterClientOptions = {}): Client {
-    const { clock, random, listener, holder } = this.#options;
+    const { clock, random, listener, holder, writeBytesMax } = this.#options;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
     const client: Client = new Client(route, {
@@ -109,6 +111,7 @@ export class Router {
       exactlyOnce,
       onClosed,
       SnapshotStream,
+      writeBytesMax,
       jobWaitMs: () => this.#jobWaitMs(),
     });
     client.host.sessions.onJobs = () => this.#reportJobs();

@@ -24,17 +24,27 @@ export class ResultLimit {
   /** The memory held by the result so far, and by sorting. */
   heldBytes: number = 0;
   readonly #limit: number;
+  #memoryLeft: number;
 
-  /** `bytes` is the limit, or 0 if no caller waits for the result. */
-  constructor(bytes: number, isPacked: boolean = false) {
+  /**
+   * `bytes` is the limit, or 0 if no caller waits for the result. `memoryBytes` is a second limit, in which each
+   * key-value counts with its overhead even if it is packed: an embedded client makes objects of them.
+   */
+  constructor(bytes: number, isPacked: boolean = false, memoryBytes: number = Infinity) {
     this.isPacked = isPacked;
     this.#left = bytes;
     this.#limit = bytes;
+    this.#memoryLeft = memoryBytes;
   }
 
   /** If this is false, the operations run but return nothing. */
   get wanted(): boolean {
     return this.#left > 0;
+  }
+
+  /** Whether the result has exceeded `memoryBytes`. */
+  get lacksMemory(): boolean {
+    return this.#memoryLeft < 0;
   }
 
   /**
@@ -44,6 +54,8 @@ export class ResultLimit {
   take(bytes: number): boolean {
     this.#left -= this.isPacked ? bytes : bytes + OVERHEAD;
     this.heldBytes += bytes + OVERHEAD;
+    this.#memoryLeft -= bytes + OVERHEAD;
+    if (this.lacksMemory) this.#left = 0;
     if (this.#left > 0) return true;
     this.exceeded = true;
     return false;
@@ -51,7 +63,8 @@ export class ResultLimit {
 
   /** Whether a sort may hold `bytes` of keys and values. If not, the result counts as too large. */
   maySort(bytes: number): boolean {
-    if (bytes <= this.#limit) return true;
+    if (bytes > this.#memoryLeft) this.#memoryLeft = -1;
+    else if (bytes <= this.#limit) return true;
     this.#left = 0;
     this.exceeded = true;
     return false;

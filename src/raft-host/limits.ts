@@ -1,4 +1,4 @@
-/** A member's quotas and the size of its log, derived from its memory limit and its volume (decision 65). It is pure. */
+/** A member's quotas and the sizes of its buffers, derived from its memory limit and its volume (decision 65). It is pure. */
 import { badConfig } from "../base/errors.ts";
 import type { Resources } from "../platform/world.ts";
 import { SEGMENT_BYTES } from "../storage/wal-segments.ts";
@@ -22,6 +22,12 @@ const LOG_MEMORY_SHARE = 1 / 8;
 const SEGMENT_SHARE = SEGMENT_BYTES / LOG_MAX;
 /** The WAL takes up to four segments more than the log. */
 const WAL_PER_LOG = 1 + 4 * SEGMENT_SHARE;
+/** The share of the memory limit for a segment, and for a client's writes in flight. Each costs several times its size. */
+const BUFFER_MEMORY_SHARE = 1 / 64;
+/** A response is in memory twice while it is sent. */
+const READ_MEMORY_SHARE = 1 / 8;
+/** A page of a `list` always fits. */
+const READ_MIN = 16 * MIB;
 
 /** Each is `Infinity` if there is no quota. */
 export interface Quotas {
@@ -61,10 +67,28 @@ export function logBytesOf({ memoryBytes = Infinity, volumeBytes = Infinity }: R
   );
 }
 
-/** The size of a WAL segment. Small segments make many directories, so they shrink only if the WAL lacks room. */
+/**
+ * The size of a WAL segment. LevelDB has the current one in memory, and malloc keeps that memory for each thread that
+ * has written one. Small segments make many directories, so they shrink less than the log does.
+ */
 export function segmentBytesOf(resources: Resources): number {
+  return Math.min(diskSegmentBytesOf(resources), bufferBytesOf(resources));
+}
+
+/** The size of a segment for which the disk has room. */
+export function diskSegmentBytesOf(resources: Resources): number {
   const { isDiskInMemory = false, volumeBytes } = resources;
   return Math.floor(SEGMENT_SHARE * logBytesOf(isDiskInMemory ? resources : { volumeBytes }));
+}
+
+/** The most bytes for a buffer on the way of a write. `Infinity` if the memory limit is unknown. */
+export function bufferBytesOf({ memoryBytes = Infinity }: Resources): number {
+  return Math.max(MIB, Math.floor(memoryBytes * BUFFER_MEMORY_SHARE));
+}
+
+/** The most memory for the result of one read. `Infinity` if the memory limit is unknown. */
+export function readBytesOf({ memoryBytes = Infinity }: Resources): number {
+  return Math.max(READ_MIN, Math.floor(memoryBytes * READ_MEMORY_SHARE));
 }
 
 function walReserveOf(volumeBytes: number): number {

@@ -21,7 +21,7 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import { Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
 import { decodeHello, encodeHello, isNewlySeen, requireSameLog } from "./hello.ts";
-import { logBytesOf, segmentBytesOf } from "./limits.ts";
+import { diskSegmentBytesOf, logBytesOf } from "./limits.ts";
 import { Membership } from "./membership.ts";
 import type { RaftHostObserver, Timings } from "./observer.ts";
 import type { OpenedMember, OwnedWorld } from "./opening.ts";
@@ -161,7 +161,7 @@ export class Parts {
     });
     this.calls = this.#makeCalls();
     this.compaction = new CompactionRunner({ ...core, flusher: this.flusher });
-    this.space = new SpaceReclaimer(() => this.state, world.log, segmentBytesOf(world));
+    this.space = new SpaceReclaimer(() => this.state, world.log, diskSegmentBytesOf(world));
     this.checkpointer = this.makeCheckpointer(checkpoint);
     this.secondCluster = new SecondClusterGuard({ ...common, raftHost: owner });
     this.removal = new Removal({

@@ -78,7 +78,7 @@ export interface SegmentsOptions {
   readonly disk: Disk;
   /** The directory of the WAL. */
   readonly path: string;
-  /** `SEGMENT_BYTES`, except in tests. */
+  /** `SEGMENT_BYTES`, or less in a small pod. */
   readonly segmentBytes: number;
   /** Takes over the segments with values in use. Without it, the WAL removes all segments that it no longer needs. */
   readonly values?: SegmentObserver | undefined;

@@ -2682,6 +2682,12 @@ export const MUTANTS: readonly Mutant[] = [
     "about a sixteenth",
   ),
   quota(
+    "large-read",
+    "one read takes more memory than the pod has",
+    { in: "ResultLimit.take", find: "this.#memoryLeft -= bytes + OVERHEAD", replace: "this.#memoryLeft -= 0" },
+    "is rejected, and the keys can be read in pages",
+  ),
+  quota(
     "leader-retention",
     "a follower overrides the leader's retention",
     { in: "EarlyCompactor.serve", find: "autoCompactionRetention !== undefined", replace: "false" },

@@ -13,6 +13,7 @@ import type { PutRequest, RangeRequest, Request, TxnRequest } from "../../protoc
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { hasTtlPut, replaceTtlPuts, type TtlPut, ttlPutsOf } from "../../protocol/ttl-puts.ts";
 import { randomId } from "../../raft-host/bootstrap.ts";
+import { readBytesOf } from "../../raft-host/limits.ts";
 import { checkPeerUrls } from "../../raft-host/membership.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Command, TxnCommand } from "../../state-machine/command.ts";
@@ -27,6 +28,8 @@ export interface KvOptions {
   readonly maxTxnKeys: number;
   readonly metrics: { range(seconds: number, isRead: boolean): void };
   readonly random: Random;
+  /** The memory limit of the process. */
+  readonly memoryBytes?: number | undefined;
 }
 
 export function kvHandlers({
@@ -38,7 +41,9 @@ export function kvHandlers({
   maxTxnKeys,
   metrics,
   random,
+  memoryBytes,
 }: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
+  const readBytes = readBytesOf({ memoryBytes });
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await raftHost.linearizable(call.deadline);
     const one = raftHost.machine.rangeOne(request);
@@ -46,7 +51,7 @@ export function kvHandlers({
     const startedAt = clock.now();
     let isRead = false;
     try {
-      const read = await responder.inSlices(raftHost.machine.startRange(request), call);
+      const read = await responder.inSlices(raftHost.machine.startRange(request, readBytes), call);
       isRead = true;
       return responder.respond(read);
     } finally {
@@ -55,7 +60,7 @@ export function kvHandlers({
   }
   async function readTxn(request: TxnRequest, call: Call): Promise<Response> {
     if (!isSerializableTxn(request)) await raftHost.linearizable(call.deadline);
-    return responder.respond(await responder.inSlices(raftHost.machine.startTxnRead(request), call));
+    return responder.respond(await responder.inSlices(raftHost.machine.startTxnRead(request, readBytes), call));
   }
   /** Raises TTLs that are too short, so that the effect of the entry does not depend on the members' options. */
   function withTtls(command: PutRequest | TxnCommand): Command {

@@ -64,8 +64,9 @@ describe("the log", () => {
     expect(logBytesOf({ volumeBytes: 160 * MIB })).toBe(64 * MIB);
   });
 
-  test("has smaller segments on a small volume, and in a small process without a data directory", () => {
-    expect(segmentBytesOf({ memoryBytes: 512 * MIB })).toBe(16 * MIB);
+  test("has smaller segments on a small volume, and in a small process", () => {
+    expect(segmentBytesOf({ memoryBytes: GIB })).toBe(16 * MIB);
+    expect(segmentBytesOf({ memoryBytes: 256 * MIB })).toBe(4 * MIB);
     expect(segmentBytesOf({ memoryBytes: 512 * MIB, isDiskInMemory: true })).toBe(4 * MIB);
     expect(segmentBytesOf({ volumeBytes: 160 * MIB })).toBe(4 * MIB);
   });

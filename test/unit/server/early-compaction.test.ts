@@ -324,6 +324,37 @@ describe("a store that is 85 % full of live data", () => {
   });
 });
 
+describe("a read that needs more than a small pod's share of memory", () => {
+  const rejection = { code: "RESPONSE_TOO_LARGE", message: expect.stringContaining("memory limit of this member") };
+
+  test("is rejected, and the keys can be read in pages", async () => {
+    const { world, client, put } = await start(SMALL_POD);
+    for (let i = 0; i < 17; i++) await put(`a/${i}`, MIB);
+    const all = { prefix: true };
+    const reads = [
+      () => client.get("a/", all),
+      () => client.get("a/", { ...all, sort: { by: "value" } }),
+      () => client.txn().then(op.get("a/", all)).commit(),
+    ];
+    for (const read of reads) await expect(world.settle<unknown>(read())).rejects.toMatchObject(rejection);
+    expect((await world.settle(client.get("a/", { ...all, limit: 15 }))).kvs).toHaveLength(15);
+    const count = async (): Promise<number> => {
+      let listed = 0;
+      for await (const _ of client.list("a/")) listed += 1;
+      return listed;
+    };
+    expect(await world.settle(count())).toBe(17);
+  });
+
+  test("counts the object of each small key", () => {
+    const member = new Member();
+    for (let i = 0; i < 100; i++) member.apply(put(`a/${i}`, ""));
+    const range = { kind: "range", key: encodeUtf8("a/"), rangeEnd: encodeUtf8("b") } as const;
+    expect(() => member.machine.startRange(range, 40_000).step(10_000)).toThrow(expect.objectContaining(rejection));
+    expect(member.machine.startRange(range, 60_000).step(10_000)?.count).toBe(100);
+  });
+});
+
 describe("a full store", () => {
   test.each([
     ["disk", {}, {}],
