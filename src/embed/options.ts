@@ -89,7 +89,7 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly thread?: boolean | undefined;
   /**
    * The member's logger. Default: nothing is logged, except for process warnings: while `Node.open` waits for peers,
-   * if a backup fails, and if the member stops with a fatal error.
+   * if a backup fails, if a quota is near or exceeded, and if the member stops with a fatal error.
    */
   readonly log?: Logger | undefined;
   /** Cancels `Node.open()` with `CANCELLED`, and releases all resources. It has no effect once the node is open. */
