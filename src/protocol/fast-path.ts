@@ -1,7 +1,7 @@
 /**
  * The codec's fast path for plain puts and gets, and for the responses to them and to revokes. It produces the same
  * bytes as the tables in request-table.ts. For a message with any other field, a function returns `undefined`, and the caller falls back to
- * the table.
+ * the table. A page sends few requests, so browsers use only the tables: a second codec is not worth its download.
  */
 
 import { IS_BROWSER_BUILD } from "../base/build.ts";
@@ -195,7 +195,6 @@ const writer = /* @__PURE__ */ new MsgpackWriter(false);
 const responses = /* @__PURE__ */ new MsgpackWriter(true);
 
 export function writeRequest(request: { readonly kind: string }): Uint8Array | undefined {
-  // A page sends few requests, so a second encoder is not worth its download.
   if (IS_BROWSER_BUILD) return undefined;
   if (request.kind === "put") return writePut(request as PutRequest);
   if (request.kind === "range") return writeRange(request as RangeRequest);
@@ -269,6 +268,7 @@ export function readRequest(
   number: number,
   length: number,
 ): PutRequest | RangeRequest | undefined {
+  if (IS_BROWSER_BUILD) return undefined;
   return number === RANGE && length === 1 ? { kind: "range", key: from.bytes() } : readPut(from, number, length);
 }
 
@@ -334,6 +334,7 @@ function writeKeyValue({ key, createRevision, modRevision, version, value, lease
 }
 
 export function readResult(from: MsgpackReader, number: number, length: number): Result | undefined {
+  if (IS_BROWSER_BUILD) return undefined;
   if (number === PUT && length === 1) return { kind: "put", revision: from.count<Revision>() };
   if (number !== RANGE || length !== 4) return undefined;
   const at = from.count<Revision>();

@@ -16,7 +16,7 @@ import {
   type Revision,
   type Term,
 } from "../base/ids.ts";
-import { type MsgpackReader, UnknownError } from "./msgpack.ts";
+import { type MsgpackReader, skipValues, UnknownError } from "./msgpack.ts";
 
 /** What a bytes field contains. A namespace adds its prefix to keys and range ends, but not to other values. */
 export type Holds = "key" | "rangeEnd" | "value";
@@ -295,7 +295,7 @@ export function extensibleTuple<T extends object>(fields: FieldsOf<T>): Field<T>
     read(from) {
       const length = from.array();
       const value = table.read(from, Math.min(length, known));
-      from.skip(length - known);
+      skipValues(from, length - known);
       return value;
     },
   };

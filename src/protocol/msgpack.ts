@@ -171,21 +171,15 @@ export class MsgpackReader {
 
   /** Reads a string, number or boolean. If an array follows, consumes nothing and returns `undefined`. */
   scalar(): string | number | boolean | undefined {
-    const token = this.#source[this.#at]!;
+    const token = this.peek();
     if (token === TOKEN.true || token === TOKEN.false) return this.boolean();
     if ((token & 0xe0) === TOKEN.text || (token >= TOKEN.longText && token < TOKEN.array16)) return this.text();
     return (token & 0xf0) === TOKEN.array ? undefined : this.number();
   }
 
-  /** Skips this many values of any type. It does not recurse, so no depth of lists overflows the stack. */
-  skip(count: number): void {
-    for (let left = count; left > 0; left--) {
-      const token = this.#source[this.#at] ?? 0;
-      if ((token & 0xf0) === TOKEN.array || token === TOKEN.array16 || token === TOKEN.array32) left += this.array();
-      else if (token === TOKEN.int64 || token === TOKEN.uint64) this.id();
-      else if (token >= TOKEN.bytes && token <= TOKEN.bytes + 2) this.bytes();
-      else if (!this.nil()) this.scalar();
-    }
+  /** The first byte of the next value. 0 at the end. */
+  peek(): number {
+    return this.#source[this.#at] ?? 0;
   }
 
   /** The next 8 bytes, valid until the next call. A view of the source would cost more than all the reading. */
@@ -214,5 +208,16 @@ export class MsgpackReader {
     if (at + length > this.#source.length) throw new RangeError("truncated");
     this.#at = at + length;
     return at;
+  }
+}
+
+/** Skips this many values of any type. It does not recurse, so no depth of lists overflows the stack. */
+export function skipValues(from: MsgpackReader, count: number): void {
+  for (let left = count; left > 0; left--) {
+    const token = from.peek();
+    if ((token & 0xf0) === TOKEN.array || token === TOKEN.array16 || token === TOKEN.array32) left += from.array();
+    else if (token === TOKEN.int64 || token === TOKEN.uint64) from.id();
+    else if (token >= TOKEN.bytes && token <= TOKEN.bytes + 2) from.bytes();
+    else if (!from.nil()) from.scalar();
   }
 }

@@ -2,6 +2,7 @@
  * The permissions that a request requires while authentication is enabled. A transaction requires the permissions for
  * both of its branches.
  */
+import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { isOneKey, prefixEnd, type Span, ZERO } from "./range.ts";
@@ -57,6 +58,8 @@ export function mayRunTxn(
   permissions: Permissions,
   leases: Set<LeaseId> = new Set(),
 ): boolean {
+  // Only a member checks permissions, but the request table would bring this code into browsers too.
+  if (IS_BROWSER_BUILD) return false;
   const mayCompare = (one: Compare): boolean => mayRead(one, permissions);
   const mayRun = (op: RequestOp): boolean => mayRunOp(op, permissions, leases);
   return compare.every(mayCompare) && success.every(mayRun) && failure.every(mayRun);

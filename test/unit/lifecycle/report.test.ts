@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { decodeReport, encodeReport, type Report } from "../../../src/autopilot/report.ts";
 import { concatBytes } from "../../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, term } from "../../../src/base/ids.ts";
-import { MsgpackReader, pack } from "../../../src/protocol/msgpack.ts";
+import { MsgpackReader, pack, skipValues } from "../../../src/protocol/msgpack.ts";
 import { expectGoldenLines } from "../../support/golden.ts";
 
 const LEAST: Report = {
@@ -118,7 +118,7 @@ function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8
 function endOfValue(bytes: Uint8Array, start: number): number {
   for (let end = start + 1; end < bytes.length; end++) {
     try {
-      new MsgpackReader(bytes.subarray(0, end), start).skip(1);
+      skipValues(new MsgpackReader(bytes.subarray(0, end), start), 1);
       return end;
     } catch {}
   }
