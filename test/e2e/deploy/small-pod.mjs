@@ -1,4 +1,4 @@
-// A replica of an application, for small-pods.test.ts. It runs the commands that the test sends, and closes at SIGTERM.
+// A replica of an application, for small-pods.test.ts and bench/capacity.ts. It runs the commands that the test sends, and closes at SIGTERM.
 import { randomUUID } from "node:crypto";
 
 const { module, memoryBytes, options } = JSON.parse(process.argv[2]);
@@ -13,6 +13,7 @@ const LARGE = "x".repeat(20_000);
 
 const LOADS = {
   heartbeats: (i) => client.put(`data/${i % 100}`, "1", { ttl: 3_600, ...patient }),
+  plainKeys: () => client.put(`data/${randomUUID()}`, "1", patient),
   idempotencyKeys: () => client.put(`data/${randomUUID()}`, "1", { ttl: 86_400, ...patient }),
   locks: (i) => {
     const put = op.put(`data/${i % 100}`, "v".repeat(100));
