@@ -1,11 +1,11 @@
 /**
- * Writes schema/cluster.config.schema.json from the schema in src/cli/config.ts. test/unit/cli/config.test.ts checks
+ * Writes schema/cluster.config.schema.json from the schema in src/cli/cluster/config.ts. test/unit/cli/config.test.ts checks
  * that they match.
  */
 import { writeFileSync } from "node:fs";
 import { toJsonSchema } from "@valibot/to-json-schema";
-import { ClusterConfigSchema } from "../src/cli/config.ts";
-import { INTERNAL_SETTINGS } from "../src/cli/settings.ts";
+import { ClusterConfigSchema } from "../src/cli/cluster/config.ts";
+import { INTERNAL_SETTINGS } from "../src/cli/cluster/settings.ts";
 
 export function clusterConfigJsonSchema(): object {
   const schema = toJsonSchema(ClusterConfigSchema);

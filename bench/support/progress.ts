@@ -1,5 +1,5 @@
 /** A benchmark's progress: one line per step on stderr, a bar on a terminal, and the remaining time. */
-import { ProgressBar } from "../../src/cli/progress.ts";
+import { ProgressBar } from "../../src/cli/output/progress.ts";
 
 export class Progress {
   readonly #total: number;

@@ -21,7 +21,7 @@ import type { Member } from "../protocol/key-value.ts";
 import { MsgpackReader, pack } from "../protocol/msgpack.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 import type { EntryId } from "../raft/entry.ts";
-import type { Origin } from "../raft-host/founding.ts";
+import type { Origin } from "../raft-host/data-dir/new-generation.ts";
 import { FOUND_FIELDS, type FoundCommand } from "../state-machine/command.ts";
 import { parseAddress } from "../transport/address.ts";
 import type { Capacity } from "./capacity.ts";
@@ -99,7 +99,7 @@ export interface Report {
   readonly cluster?: ClusterIdentity | undefined;
   /** The names of its fixed list. Absent if the list cannot bootstrap the cluster. */
   readonly list?: string | undefined;
-  /** Identifies the processes of all listed names, if this replica sees each of them empty (`confirmedBy` in startup.ts). */
+  /** Identifies the processes of all listed names, if this replica sees each of them empty (`confirmedBy` in bootstrap-rules.ts). */
   readonly confirms?: string | undefined;
   /** The addresses of the members to which it has a link. */
   readonly memberUrls: readonly string[];

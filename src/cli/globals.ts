@@ -11,8 +11,8 @@ import { MAX_TIMER_MS } from "../platform/node/clock.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
-import { type Format, formatOf } from "./formats.ts";
-import type { OutputDetails } from "./output.ts";
+import { type Format, formatOf } from "./output/formats.ts";
+import type { OutputDetails } from "./output/responses.ts";
 
 export interface Globals {
   readonly endpoints: readonly string[];
@@ -315,7 +315,7 @@ export async function requestAndPrint(globals: Globals, request: Request, about?
 }
 
 export async function print(globals: Globals, response: Response, about?: OutputDetails): Promise<void> {
-  const { formatResponse } = await import("./output.ts");
+  const { formatResponse } = await import("./output/responses.ts");
   process.stdout.write(formatResponse(response, { ...globals, ...about }));
 }
 

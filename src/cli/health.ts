@@ -16,7 +16,7 @@ export async function runDoctor(globals: Globals): Promise<void> {
   const members = await bestView(globals);
   const queriedHosts = globals.endpoints.map((endpoint) => parseAddress(endpointUrl(endpoint)).host);
   const issues = healthIssues(members, queriedHosts);
-  const { formatHealthIssues } = await import("./output.ts");
+  const { formatHealthIssues } = await import("./output/responses.ts");
   process.stdout.write(formatHealthIssues(issues, members, globals));
   if (issues.length > 0) throw new SilentExit(EXIT.error);
 }
@@ -73,7 +73,7 @@ export async function runTop(globals: Globals, count: number): Promise<void> {
   if (stdin.isTTY && count > 1) stdin.setRawMode(true).on("data", onKey);
   try {
     await withClient(globals, async (client, call) => {
-      const { formatTop } = await import("./output.ts");
+      const { formatTop } = await import("./output/responses.ts");
       const ended = AbortSignal.any([call.signal, quit.signal]);
       for (let times = 1; ; times++) {
         const { members } = await client.stats({ ...call, pastMs: HISTORY_MS });

@@ -104,7 +104,7 @@ export async function printLockStatus(
   if (words.length > 0 || (flags.try ?? flags.read ?? flags.permits ?? flags.and) !== undefined) {
     fail("badArguments", "--status takes only the name of a lock");
   }
-  const { formatLockStatus } = await import("./output.ts");
+  const { formatLockStatus } = await import("./output/responses.ts");
   const status = await withClient(globals, (client, call) => lockStatus(client, name, call));
   process.stdout.write(formatLockStatus(status, globals));
 }

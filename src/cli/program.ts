@@ -1,8 +1,8 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
 import { type Argument, Help } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
-import { formatOf } from "./formats.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
+import { formatOf } from "./output/formats.ts";
 
 type Register = (program: QuorateCommand) => void;
 

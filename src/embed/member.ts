@@ -15,7 +15,7 @@ import { volumeSize } from "../platform/node/resources.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { Member } from "../protocol/key-value.ts";
-import { findSelfIn } from "../raft-host/bootstrap.ts";
+import { findSelfIn } from "../raft-host/bootstrap/initial-state.ts";
 import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../raft-host/options.ts";
 import { RESERVED_FDS } from "../server/listeners/websocket.ts";
 import type { ServerOptions } from "../server/options.ts";

@@ -8,8 +8,8 @@ import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { nodeChecksum } from "../platform/node/checksum.ts";
 import { readFileChunks, temporaryDirectory } from "../platform/node/files.ts";
 import { nodeWorld } from "../platform/node/world.ts";
-import { replay } from "../raft-host/replay.ts";
-import { snapshotHeadOf } from "../raft-host/snapshot-head.ts";
+import { replay } from "../raft-host/data-dir/replay.ts";
+import { snapshotHeadOf } from "../raft-host/snapshot/head.ts";
 import { inspectSnapshot, type SnapshotSummary, snapshotFile } from "../storage/snapshot-file.ts";
 
 export async function catalogAt(url: string): Promise<Catalog> {

@@ -13,7 +13,7 @@ import { type Logger, NOT_READY } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { NodeRandom } from "../platform/node/random.ts";
-import { randomId } from "../raft-host/bootstrap.ts";
+import { randomId } from "../raft-host/bootstrap/initial-state.ts";
 import { readReplicaFile, replicaFileOf, WANTED_INTERVAL_MS, writeWanted } from "./replica-file.ts";
 
 export interface SharedDirectoryOptions {

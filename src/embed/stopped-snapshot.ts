@@ -6,7 +6,7 @@ import { absolutePath, ownerOf, requireOwner, writeFileAtomically } from "../pla
 import { nodeWorld } from "../platform/node/world.ts";
 import type { World } from "../platform/world.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
-import { snapshotHeadOf } from "../raft-host/snapshot-head.ts";
+import { snapshotHeadOf } from "../raft-host/snapshot/head.ts";
 import { decodeMember, memberKey } from "../state-machine/records.ts";
 import { openDataDir, probeDataDir, WAL } from "../storage/data-dir.ts";
 import { snapshotFile } from "../storage/snapshot-file.ts";

@@ -8,12 +8,18 @@ import { newestGeneration } from "../backup/ownership.ts";
 import { clusterId, memberId } from "../base/ids.ts";
 import { check, text } from "../base/validate.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
-import { randomId } from "../raft-host/bootstrap.ts";
-import { originAfter, restartInPlace } from "../raft-host/founding.ts";
-import { openMember } from "../raft-host/opening.ts";
+import { randomId } from "../raft-host/bootstrap/initial-state.ts";
+import { originAfter, restartInPlace } from "../raft-host/data-dir/new-generation.ts";
+import { openMember } from "../raft-host/data-dir/open.ts";
 import type { RaftHostWorld } from "../raft-host/options.ts";
 import type { ReplicaFacts } from "./facts.ts";
-import { type Founder, foundCommand, newestRevisionBefore, type OwnData, sealedPosition } from "./founder.ts";
+import {
+  type Founder,
+  foundCommand,
+  newestRevisionBefore,
+  type OwnData,
+  sealedPosition,
+} from "./generation-founder.ts";
 import { type ChosenBackup, describe, type Founding, recoveryOf, undoOf } from "./generations.ts";
 import {
   HAS_QUORUM,

@@ -4,7 +4,7 @@ import { type ClusterIdentity, isSameCluster } from "../autopilot/report.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import { type Disk, withoutLock } from "../platform/disk.ts";
-import { CLUSTER_MARKER, DIVERGED_MARKER } from "../raft-host/bootstrap.ts";
+import { CLUSTER_MARKER, DIVERGED_MARKER } from "../raft-host/bootstrap/initial-state.ts";
 import { isDataName } from "../storage/data-dir.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
 

@@ -9,8 +9,8 @@ import { type ClusterId, type MemberId, term } from "../base/ids.ts";
 import { isJoint, isMember } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
+import type { Authority } from "./bootstrap-rules.ts";
 import { isSuperseded, supersedes } from "./generations.ts";
-import type { Authority } from "./startup.ts";
 import { directoryOf, hasData, type State } from "./state.ts";
 import type { Uploads } from "./uploads.ts";
 

@@ -9,7 +9,7 @@ import { type Contents, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
 import type { ClusterId } from "../base/ids.ts";
-import { revisionAbove } from "../raft-host/restore.ts";
+import { revisionAbove } from "../raft-host/data-dir/restore.ts";
 import type { Recovery } from "./status.ts";
 
 /** A copy of the data, on a replica's disk or in the target. */

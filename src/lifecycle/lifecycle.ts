@@ -18,19 +18,20 @@ import { check } from "../base/validate.ts";
 import { OwnedClock, sleep, type Timer } from "../platform/clock.ts";
 import type { DiskLock } from "../platform/disk.ts";
 import { NOT_READY, SECOND_CLUSTER } from "../platform/log.ts";
-import { randomId } from "../raft-host/bootstrap.ts";
-import { hasPort } from "../raft-host/membership.ts";
-import type { OwnedWorld } from "../raft-host/opening.ts";
+import { randomId } from "../raft-host/bootstrap/initial-state.ts";
+import type { OwnedWorld } from "../raft-host/data-dir/open.ts";
+import { hasPort } from "../raft-host/membership/membership.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld, type StaticMember } from "../raft-host/options.ts";
 import { toStoreError } from "../raft-host/raft-host.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
+import type { Authority } from "./bootstrap-rules.ts";
 import { type RecoveringReplica, recover } from "./commands.ts";
 import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster } from "./directory.ts";
 import { type Config, type Exit, factsOf, isForming, isGathering, type ReplicaFacts, type Self } from "./facts.ts";
-import { cancelled, Founder } from "./founder.ts";
+import { cancelled, Founder } from "./generation-founder.ts";
 import { describe, isRecovery } from "./generations.ts";
 import { CALLER_LOST, Links } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
@@ -52,7 +53,6 @@ import {
   targetCall,
 } from "./search.ts";
 import { failed, immediateExit, nextExit } from "./shutdown.ts";
-import type { Authority } from "./startup.ts";
 import {
   assertTransition,
   type Claiming,

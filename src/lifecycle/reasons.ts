@@ -9,10 +9,10 @@ import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/o
 import { formatId } from "../base/ids.ts";
 import { waitingForTarget } from "../server/background/target-guard.ts";
 import { parseAddress } from "../transport/address.ts";
+import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";
 import { hasLostMarkers } from "./generations.ts";
 import { periodsSearched, type Search, startupOf } from "./search.ts";
-import { startupStep } from "./startup.ts";
 import { hasData } from "./state.ts";
 import { areArriving, mayHaveLeader } from "./uploads.ts";
 

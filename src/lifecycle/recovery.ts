@@ -4,12 +4,12 @@ import { type ClusterView, isSameCluster, type Report } from "../autopilot/repor
 import { type Contents, newestUpload } from "../backup/catalog.ts";
 import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
 import { badConfig, type Outcome, StoreError } from "../base/errors.ts";
+import { objectionTo } from "./bootstrap-rules.ts";
 import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
 import { type RecoverySources, type Source, supersedes } from "./generations.ts";
 import { objectionOfTarget } from "./reasons.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 import { isLeader, type Search } from "./search.ts";
-import { objectionTo } from "./startup.ts";
 import { isResting } from "./state.ts";
 import { hasArrivedWithin, type Uploads } from "./uploads.ts";
 

@@ -3,8 +3,8 @@ import { type ClusterIdentity, isSameCluster, type Report } from "../autopilot/r
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isSameAddress } from "../transport/address.ts";
+import { confirmedBy, type EmptyReplica, objectionTo, type Peer } from "./bootstrap-rules.ts";
 import { ownReport, type ReplicaFacts } from "./facts.ts";
-import { confirmedBy, type EmptyReplica, objectionTo, type Peer } from "./startup.ts";
 
 /** Milliseconds between two calls of discovery or the target, while their result is needed. */
 export const SEARCH_INTERVAL_MS = 1_000;

@@ -10,7 +10,7 @@ import { fail } from "../base/assert.ts";
 import type { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
-import type { Origin } from "../raft-host/founding.ts";
+import type { Origin } from "../raft-host/data-dir/new-generation.ts";
 import type { Founding } from "./generations.ts";
 
 interface Identity {

@@ -5,14 +5,14 @@ import { isEmpty } from "../backup/catalog.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isJoint } from "../raft/membership.ts";
-import { fitsOrigin } from "../raft-host/founding.ts";
-import { isRemovalDurable } from "../raft-host/removal.ts";
+import { fitsOrigin } from "../raft-host/data-dir/new-generation.ts";
+import { isRemovalDurable } from "../raft-host/membership/removal.ts";
+import { startupStep } from "./bootstrap-rules.ts";
 import { mayRestartInPlace, type ReplicaFacts, type RunningMember } from "./facts.ts";
 import { type Founding, hasLaterBackup, type Knowledge, successorOf } from "./generations.ts";
 import { NEW_LEADER, objectionToRecovery, ownSource, stillUploads } from "./recovery.ts";
 import { isLeader, periodsSearched, type Search, startupOf } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
-import { startupStep } from "./startup.ts";
 import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
 import { UPLOADS_AGAIN } from "./uploads.ts";
 

@@ -81,7 +81,7 @@ export interface DriverHost {
 
 /**
  * A caller that waits for the next WAL write. With `id`, the write also records that this member has seen member `id`
- * with data (bootstrap-check.ts).
+ * with data (bootstrap/check.ts).
  */
 interface WriteWaiter {
   readonly id: MemberId | undefined;

@@ -30,11 +30,11 @@ import type { Command, Envelope, MembershipCommand } from "../state-machine/comm
 import { prepareEnvelope } from "../state-machine/entry-codec.ts";
 import { type Applied, type StateMachine, sealedError } from "../state-machine/state-machine.ts";
 import { installingSnapshot, type StateSnapshot } from "../storage/state-backend.ts";
-import { DIVERGED_MARKER, divergedError, withRecoveryHint } from "./bootstrap.ts";
+import { DIVERGED_MARKER, divergedError, withRecoveryHint } from "./bootstrap/initial-state.ts";
+import type { OpenedMember, OwnedWorld } from "./data-dir/open.ts";
 import { bestTransferee } from "./driver.ts";
-import { checkPeerUrls } from "./membership.ts";
+import { checkPeerUrls } from "./membership/membership.ts";
 import type { RaftHostMetrics, RaftHostObserver, Timings } from "./observer.ts";
-import type { OpenedMember, OwnedWorld } from "./opening.ts";
 import { type CheckedRaftHostOptions, Parts, type Serve } from "./parts.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */

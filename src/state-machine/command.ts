@@ -100,7 +100,7 @@ interface Commands extends MembershipCommands, UsersCommands {
   clusterSeal: { markerTime: number };
   /** The cluster owns the backup target with this id. See `Generation.targetId`. */
   clusterTarget: { targetId: number };
-  /** The first command of a generation. No leader proposes it: it is written to the log before the member starts (raft-host/founding.ts). */
+  /** The first command of a generation. No leader proposes it: it is written to the log before the member starts (raft-host/data-dir/new-generation.ts). */
   clusterFound: {
     id: ClusterId;
     generation: number;

@@ -1,4 +1,4 @@
-/** The state machine's part of a checkpoint: the key index, and the leases of its keys (raft-host/checkpoint.ts). */
+/** The state machine's part of a checkpoint: the key index, and the leases of its keys (raft-host/state/checkpoint.ts). */
 import { ByteReader, type ByteWriter, encode } from "../base/binary.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { type KeyIndex, NO_KEY } from "../kv/key-index.ts";

@@ -1,4 +1,4 @@
-/** Corruption errors: what is corrupt, and where. raft-host/bootstrap.ts adds the recovery instructions. */
+/** Corruption errors: what is corrupt, and where. raft-host/bootstrap/initial-state.ts adds the recovery instructions. */
 import { type ErrorDetails, StoreError } from "../base/errors.ts";
 
 export function walCorrupt(what: string, details: ErrorDetails = {}, cause?: unknown): StoreError {

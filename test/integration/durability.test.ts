@@ -11,7 +11,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
-import type { ClusterReady } from "../../src/cli/launcher.ts";
+import type { ClusterReady } from "../../src/cli/cluster/launcher.ts";
 import { connect } from "../../src/embed/connect.ts";
 import { built } from "../support/build.ts";
 import { temporaryDir } from "../support/directory.ts";

@@ -8,7 +8,7 @@ import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { deferred } from "../../src/base/deferred.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import { CommandError } from "../../src/cli/exit.ts";
-import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirror.ts";
+import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirror/mirror.ts";
 import { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
 import type { NodeOptions } from "../../src/index.ts";

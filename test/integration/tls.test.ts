@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { request } from "node:https";
 import { join } from "node:path";
 import { afterAll, describe, expect, test, vi } from "vitest";
-import { autoTlsCertificates } from "../../src/cli/certificates.ts";
+import { autoTlsCertificates } from "../../src/cli/cluster/certificates.ts";
 import { connect, Node, type NodeOptions, type StaticMember } from "../../src/index.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { temporaryDir } from "../support/directory.ts";

@@ -1,11 +1,11 @@
 /**
- * Model checking of the bootstrap from a list: there are never two clusters. The decisions (startup.ts) are real
+ * Model checking of the bootstrap from a list: there are never two clusters. The decisions (bootstrap-rules.ts) are real
  * code. Directories and reports are modelled. A report stays with its receiver for any length of time,
  * so every delay and every network partition is covered.
  */
 import { mayVote } from "../../src/autopilot/decide.ts";
 import { clusterId } from "../../src/base/ids.ts";
-import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/lifecycle/startup.ts";
+import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/lifecycle/bootstrap-rules.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

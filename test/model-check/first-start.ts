@@ -8,9 +8,20 @@ import { createHmac } from "node:crypto";
 import { type ErrorCode, StoreError } from "../../src/base/errors.ts";
 import { type ClusterId, type MemberId, memberId, NO_CLUSTER } from "../../src/base/ids.ts";
 import type { Member } from "../../src/protocol/key-value.ts";
-import { findSelfIn, type InitialState, initialStateOf, joinState } from "../../src/raft-host/bootstrap.ts";
-import { FirstStart, type FirstStartStep } from "../../src/raft-host/first-start.ts";
-import { decodeHello, encodeHello, type Hello, isNewlySeen, mayServeUnconfirmed } from "../../src/raft-host/hello.ts";
+import { FirstStart, type FirstStartStep } from "../../src/raft-host/bootstrap/check-rules.ts";
+import {
+  decodeHello,
+  encodeHello,
+  type Hello,
+  isNewlySeen,
+  mayServeUnconfirmed,
+} from "../../src/raft-host/bootstrap/hello.ts";
+import {
+  findSelfIn,
+  type InitialState,
+  initialStateOf,
+  joinState,
+} from "../../src/raft-host/bootstrap/initial-state.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";
 import { type Model, Numbered, type World } from "./search.ts";
 

@@ -9,7 +9,7 @@ import { isEmpty } from "../../src/backup/catalog.ts";
 import { type Marker, newestFirst, type Position } from "../../src/backup/names.ts";
 import { type Ownership, ownershipOf } from "../../src/backup/ownership.ts";
 import { clusterId, logIndex, memberId, term } from "../../src/base/ids.ts";
-import { foundCommand } from "../../src/lifecycle/founder.ts";
+import { foundCommand } from "../../src/lifecycle/generation-founder.ts";
 import {
   type Founding,
   hasLaterBackup,
@@ -24,7 +24,7 @@ import {
   successorOf,
   withClaim,
 } from "../../src/lifecycle/generations.ts";
-import { fitsOrigin, type Origin, originAfter } from "../../src/raft-host/founding.ts";
+import { fitsOrigin, type Origin, originAfter } from "../../src/raft-host/data-dir/new-generation.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

@@ -13,7 +13,7 @@ import type { ConfChange, ConfState } from "../../src/raft/membership-types.ts";
 import type { Message } from "../../src/raft/message.ts";
 import { majority } from "../../src/raft/quorum.ts";
 import type { PersistBatch } from "../../src/raft/ready.ts";
-import { isRemovalDurable } from "../../src/raft-host/removal.ts";
+import { isRemovalDurable } from "../../src/raft-host/membership/removal.ts";
 import { Group, type Packet, type SimNode } from "../unit/raft/group.ts";
 import { Oracle } from "../unit/raft/oracle.ts";
 import { printMessage } from "../unit/raft/print.ts";
@@ -594,7 +594,7 @@ export class RaftModel implements Model {
     const nodes = states.map((state) => this.#members.all[state]!.node);
     const { id: self, machine } = nodes[removed - 1]!;
     const others = nodes.filter(({ id }) => id !== self);
-    // As in src/raft-host/membership.ts, a member reports the removal once it has applied and persisted it.
+    // As in src/raft-host/membership/membership.ts, a member reports the removal once it has applied and persisted it.
     const reporters = others.filter(
       ({ machine: { conf }, disk: { entries, hardState } }) =>
         conf.voters.length > 0 &&

@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import * as x509 from "@peculiar/x509";
-import { makeCertificates } from "../../src/cli/certificates.ts";
+import { makeCertificates } from "../../src/cli/cluster/certificates.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import { CertificateFiles, Tls, type TlsFiles, type TlsOptions } from "../../src/transport/node/tls.ts";
 import { WebSocketNetwork, type WebSocketNetworkOptions } from "../../src/transport/node/websocket.ts";

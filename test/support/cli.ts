@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
-import type { ClusterReady } from "../../src/cli/launcher.ts";
+import type { ClusterReady } from "../../src/cli/cluster/launcher.ts";
 import { built } from "./build.ts";
 
 export { temporaryDir } from "./directory.ts";

@@ -9,7 +9,7 @@ import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { NO_LEASE, revision } from "../../src/base/ids.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
 import { encodeConfState } from "../../src/raft/codec.ts";
-import { initialStateOf } from "../../src/raft-host/bootstrap.ts";
+import { initialStateOf } from "../../src/raft-host/bootstrap/initial-state.ts";
 import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../../src/raft-host/options.ts";
 import { encodeMeta, encodePut, META_KEY } from "../../src/state-machine/records.ts";
 import { memberRecords } from "../../src/state-machine/state-machine.ts";

@@ -1,7 +1,7 @@
 /** `quorate bootstrap`: makes a waiting replica with the autopilot bootstrap a cluster. */
 
 import { StoreError } from "../../base/errors.ts";
-import type { ReplicaCommands } from "../../embed/bootstrap.ts";
+import type { ReplicaCommands } from "../../embed/replica-commands.ts";
 import type { ClientTls } from "../../embed/tls.ts";
 import { fail } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
@@ -13,8 +13,8 @@ export async function replicaAt(
   tls: ClientTls | undefined,
 ): Promise<ReplicaCommands & { readonly url: string }> {
   const [{ readSecret }, { commandsFor }] = await Promise.all([
-    import("../config.ts"),
-    import("../../embed/bootstrap.ts"),
+    import("../cluster/config.ts"),
+    import("../../embed/replica-commands.ts"),
   ]);
   const url = address.includes("://") ? address : `${tls === undefined ? "ws" : "wss"}://${address}`;
   const { bootstrap, recover } = await commandsFor(

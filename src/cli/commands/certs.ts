@@ -38,7 +38,7 @@ export function registerCerts(program: QuorateCommand): void {
         dir: string,
         { hosts, days }: { readonly hosts: readonly (readonly string[])[]; readonly days: number },
       ) => {
-        const { makeCertificates } = await import("../certificates.ts");
+        const { makeCertificates } = await import("../cluster/certificates.ts");
         await makeCertificates(dir, hosts, days);
         const directories = hosts.map((names) => `${dir}/${names[0]}`).join(", ");
         process.stdout.write(

@@ -1,6 +1,6 @@
 /** `quorate check`: a performance test of a running cluster. */
 import { Option } from "commander";
-import { LOADS, type Load } from "../check-perf.ts";
+import { LOADS, type Load } from "../check-perf/profiles.ts";
 import { fail, SilentExit } from "../exit.ts";
 import { parseDuration, type QuorateCommand } from "../globals.ts";
 
@@ -39,7 +39,7 @@ export function registerCheck(program: QuorateCommand): void {
           "--auto-defrag: quorate reclaims space automatically, so there is nothing to defragment\n",
         );
       }
-      const { checkPerf } = await import("../check-perf-run.ts");
+      const { checkPerf } = await import("../check-perf/load.ts");
       const passed = await checkPerf(globals, {
         load,
         prefix: options.prefix,

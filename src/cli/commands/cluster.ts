@@ -1,6 +1,7 @@
 /** `quorate cluster`: runs a local cluster, with one process per member. */
+
+import { addSettings, settingsOf } from "../cluster/settings.ts";
 import { type QuorateCommand, wholeNumber } from "../globals.ts";
-import { addSettings, settingsOf } from "../settings.ts";
 
 export function registerCluster(program: QuorateCommand): void {
   const command = program
@@ -22,7 +23,7 @@ export function registerCluster(program: QuorateCommand): void {
       "$ quorate cluster --config cluster.config.json --restart",
     )
     .action(async (options: Record<string, unknown>) => {
-      const { runCluster } = await import("../launcher.ts");
+      const { runCluster } = await import("../cluster/launcher.ts");
       await runCluster({
         ...settingsOf(options),
         dir: options.dir as string | undefined,

@@ -1,8 +1,8 @@
 /** `quorate del`: deletes a key or a range. */
 import { fail } from "../exit.ts";
-import { addDelFlags, type DelFlags } from "../flags.ts";
 import { type QuorateCommand, requestAndPrint } from "../globals.ts";
-import { delRequest } from "../operations.ts";
+import { addDelFlags, type DelFlags } from "../kv/flags.ts";
+import { delRequest } from "../kv/operations.ts";
 
 export function registerDel(program: QuorateCommand): void {
   const command = program

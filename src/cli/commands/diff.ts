@@ -1,7 +1,7 @@
 /** `quorate diff`: compares the keys of two clusters. */
 import { EXIT, SilentExit } from "../exit.ts";
 import { parseDuration, type QuorateCommand } from "../globals.ts";
-import { addClusterFlags, type TwoClusters, withClusters } from "../two-clusters.ts";
+import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
 
 interface DiffOptions extends TwoClusters {
   readonly settle?: number;
@@ -32,7 +32,7 @@ Prints each key that differs, and exits with code 1 if there is one:
     )
     .examples("$ quorate diff --from 127.0.0.1:7400 --to 10.0.0.1:2379")
     .run(async (globals, options: DiffOptions) => {
-      const { compareClusters, MAX_LISTED } = await import("../diff.ts");
+      const { compareClusters, MAX_LISTED } = await import("../mirror/diff.ts");
       const compared = await withClusters(globals, options, (from, to, pairs) =>
         compareClusters(from, to, { ...pairs, settleMs: options.settle ?? SETTLE_MS }),
       );

@@ -13,7 +13,7 @@ import {
   wholeNumber,
   withClient,
 } from "../globals.ts";
-import type { EndpointHealth, EndpointResponse } from "../output.ts";
+import type { EndpointHealth, EndpointResponse } from "../output/responses.ts";
 
 interface EndpointOptions {
   readonly cluster?: boolean;
@@ -34,7 +34,7 @@ export function registerEndpoint(program: QuorateCommand): void {
       const { responses, failed } = await queryEndpoints(globals, options, "status", (client, at, call) =>
         client.status(at, call),
       );
-      const { formatStatuses } = await import("../output.ts");
+      const { formatStatuses } = await import("../output/responses.ts");
       process.stdout.write(formatStatuses(responses, globals));
       if (globals.format !== "json" && responses.some(({ response }) => response.leader === undefined)) {
         await withClient(
@@ -55,7 +55,7 @@ export function registerEndpoint(program: QuorateCommand): void {
       const { responses, failed } = await queryEndpoints(globals, options, "hash", (client, at, call) =>
         client.hashKv(at, { ...call, ...(options.rev === undefined ? {} : { revision: options.rev }) }),
       );
-      const { formatHashes } = await import("../output.ts");
+      const { formatHashes } = await import("../output/responses.ts");
       process.stdout.write(formatHashes(responses, globals));
       if (failed > 0) throw new SilentExit(EXIT.error);
     });
@@ -69,7 +69,7 @@ export function registerEndpoint(program: QuorateCommand): void {
       const endpoints = await endpointsOf(globals, options);
       const check = options.live === true ? checkLiveness : health;
       const rows = await Promise.all(endpoints.map((at) => check(globals, at)));
-      const { formatHealth } = await import("../output.ts");
+      const { formatHealth } = await import("../output/responses.ts");
       if (globals.format === "simple") for (const row of rows) printHealth(row, options.live === true);
       else process.stdout.write(formatHealth(rows, globals));
       if (rows.every((row) => row.health)) return;

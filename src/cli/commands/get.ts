@@ -1,8 +1,8 @@
 /** `quorate get`: reads a key or a range. */
 import { fail } from "../exit.ts";
-import { addGetFlags, type GetFlags } from "../flags.ts";
 import { print, type QuorateCommand, withClient } from "../globals.ts";
-import { getRequest, readRange } from "../operations.ts";
+import { addGetFlags, type GetFlags } from "../kv/flags.ts";
+import { getRequest, readRange } from "../kv/operations.ts";
 
 export function registerGet(program: QuorateCommand): void {
   const command = program

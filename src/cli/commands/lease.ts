@@ -2,7 +2,7 @@
 import { formatId, type LeaseId } from "../../base/ids.ts";
 import { EXIT, fail, SilentExit } from "../exit.ts";
 import { type Globals, print, type QuorateCommand, requestAndPrint, wholeNumber, withClient } from "../globals.ts";
-import { parseLease } from "../operations.ts";
+import { parseLease } from "../kv/operations.ts";
 
 const ID = "hexadecimal, as `lease grant` prints it";
 

@@ -2,7 +2,7 @@
 import { Option } from "commander";
 import { EXIT, SilentExit, textOf } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
-import { addClusterFlags, type TwoClusters, withClusters } from "../two-clusters.ts";
+import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
 
 interface MirrorFlags extends TwoClusters {
   readonly replace?: boolean;
@@ -36,7 +36,7 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
       "$ quorate mirror --from 127.0.0.1:7500 --to 127.0.0.1:7400 --once",
     )
     .run(async (globals, flags: MirrorFlags) => {
-      const { mirror } = await import("../mirror.ts");
+      const { mirror } = await import("../mirror/mirror.ts");
       const mode = flags.once === true ? "once" : flags.replace === true ? "replace" : "empty";
       let lastError = "";
       await withClusters(globals, flags, async (from, to, pairs, bar) => {

@@ -1,8 +1,8 @@
 /** `quorate put`: writes one key. */
 import { fail } from "../exit.ts";
-import { addPutFlags, type PutFlags } from "../flags.ts";
 import { type QuorateCommand, readStdin, requestAndPrint } from "../globals.ts";
-import { putOf } from "../operations.ts";
+import { addPutFlags, type PutFlags } from "../kv/flags.ts";
+import { putOf } from "../kv/operations.ts";
 
 export function registerPut(program: QuorateCommand): void {
   const command = program

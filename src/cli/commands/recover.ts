@@ -68,7 +68,7 @@ async function recoverFor(
   tls: Globals["tls"],
 ): Promise<Recover> {
   const [{ recoverAt, recoverStopped }, { isBackupUrl }] = await Promise.all([
-    import("../../embed/bootstrap.ts"),
+    import("../../embed/replica-commands.ts"),
     import("../../platform/node/backup-url.ts"),
   ]);
   if (address === undefined) return (request) => recoverStopped(dataDir!, request);

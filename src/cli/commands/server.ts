@@ -2,9 +2,9 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { AutopilotOptions } from "../../autopilot/options.ts";
 import type { NodeOptions } from "../../embed/options.ts";
+import { addSettings, parseMemberList, settingsOf } from "../cluster/settings.ts";
 import { fail } from "../exit.ts";
 import { commaList, connectionOf, globalsOf, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
-import { addSettings, parseMemberList, settingsOf } from "../settings.ts";
 
 type Peers = NonNullable<NodeOptions["peers"]>;
 
@@ -106,7 +106,7 @@ export function registerServer(program: QuorateCommand): void {
     )
     .action(async (options: Record<string, unknown>, self: Command) => {
       const { advertisedMembers, readClusterConfig, readSecret, resolveCluster, startCommand } = await import(
-        "../config.ts"
+        "../cluster/config.ts"
       );
       const settings = settingsOf(options);
       const file = settings.config === undefined ? undefined : readClusterConfig(settings.config);
@@ -178,12 +178,12 @@ export function registerServer(program: QuorateCommand): void {
       const ownDir = dir === undefined ? (own?.dir ?? resolve("quorate-data", name)) : resolve(dir);
       let tls = given;
       if (autoTls.clients || autoTls.members) {
-        const { autoTlsCertificates } = await import("../certificates.ts");
+        const { autoTlsCertificates } = await import("../cluster/certificates.ts");
         const urls = [clientUrl, peerUrl, advertiseClientUrl, advertisePeerUrl].filter((url) => url !== undefined);
         tls = { ...given, ...(await autoTlsCertificates(ownDir, urls, autoTls)) };
       }
       const { username, password } = join === undefined ? {} : await connectionOf(globalsOf(self));
-      const { runMember } = await import("../member.ts");
+      const { runMember } = await import("../cluster/member.ts");
       await runMember({
         name,
         logLevel,

@@ -4,10 +4,10 @@
  */
 import type { Command } from "commander";
 import type { StaticMember } from "../../raft-host/options.ts";
-import type { ResolvedCluster } from "../config.ts";
+import type { ResolvedCluster } from "../cluster/config.ts";
+import { parseMemberList } from "../cluster/settings.ts";
 import { CommandError, fail, reasonOf, withRunnableCommands } from "../exit.ts";
 import { globalsOf, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
-import { parseMemberList } from "../settings.ts";
 
 interface RestoreFlags {
   readonly dataDir?: string;
@@ -51,7 +51,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .run(async (globals, url: string) => {
       const [{ listBackups }, { formatBackups }] = await Promise.all([
         import("../../embed/snapshot.ts"),
-        import("../output.ts"),
+        import("../output/responses.ts"),
       ]);
       process.stdout.write(formatBackups(await listBackups(url), globals));
     });
@@ -63,7 +63,7 @@ export function registerSnapshot(program: QuorateCommand): void {
     .run(async (globals, file: string) => {
       const [{ snapshotStatus }, { formatSnapshot }] = await Promise.all([
         import("../../embed/snapshot.ts"),
-        import("../output.ts"),
+        import("../output/responses.ts"),
       ]);
       process.stdout.write(formatSnapshot(await snapshotStatus(file), globals));
     });
@@ -111,8 +111,8 @@ async function save(file: string, command: Command): Promise<void> {
   const limited = command.getOptionValueSourceWithGlobals("commandTimeout") !== "default";
   const [{ saveSnapshot }, { ProgressBar }, { humanBytes }] = await Promise.all([
     import("../../embed/snapshot.ts"),
-    import("../progress.ts"),
-    import("../output.ts"),
+    import("../output/progress.ts"),
+    import("../output/responses.ts"),
   ]);
   await withClient(globals, async (client, { signal, timeoutMs }) => {
     const bar = new ProgressBar(humanBytes);
@@ -148,7 +148,7 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
       import("../../embed/snapshot.ts"),
       import("../../embed/open-snapshot.ts"),
       import("../../base/ids.ts"),
-      import("../../raft-host/restore.ts"),
+      import("../../raft-host/data-dir/restore.ts"),
       import("../../backup/moment.ts"),
     ]);
   const to = options.to === undefined ? undefined : parseMoment(options.to);
@@ -192,7 +192,7 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   if (isBackupUrl(given)) warning += "This is a new cluster, so give it a new backup URL: it cannot use the old one\n";
   process.stderr.write(warning);
   if (cluster !== undefined) {
-    const { writeRunConfig } = await import("../config.ts");
+    const { writeRunConfig } = await import("../cluster/config.ts");
     process.stderr.write(
       `start it with: ${withRunnableCommands(`quorate cluster --config ${writeRunConfig(cluster)}`)}\n`,
     );
@@ -219,7 +219,7 @@ async function planOf(options: RestoreFlags): Promise<Plan> {
     fail("badArguments", "--config and --initial-cluster are mutually exclusive");
   }
   if (config !== undefined) {
-    const { advertisedMembers, readClusterConfig, resolveCluster } = await import("../config.ts");
+    const { advertisedMembers, readClusterConfig, resolveCluster } = await import("../cluster/config.ts");
     const whole = name === undefined ? dataDir : undefined;
     const cluster = resolveCluster({ config, clusterToken: token, dir: whole }, readClusterConfig(config));
     const peers = advertisedMembers(cluster.members);

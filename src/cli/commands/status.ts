@@ -4,9 +4,9 @@ import type { Client, StatusResponse } from "../../client/client.ts";
 import { autopilotOf } from "../../health/autopilot.ts";
 import type { MemberStats } from "../../health/stats.ts";
 import type { Member } from "../../protocol/key-value.ts";
-import { autopilotText, backupText } from "../autopilot-text.ts";
 import { EXIT, SilentExit } from "../exit.ts";
 import { type CallLimits, type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
+import { autopilotText, backupText } from "../output/autopilot-text.ts";
 
 const NO_RESPONSE = "unreachable";
 

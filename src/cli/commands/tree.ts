@@ -1,7 +1,7 @@
 /** `quorate tree`: prints the keys as a tree of folders, with the number of keys in each. */
 import type { Client } from "../../client/client.ts";
 import { type CallLimits, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
-import type { TreeNode } from "../output.ts";
+import type { TreeNode } from "../output/responses.ts";
 
 interface TreeOptions {
   readonly separator: string;
@@ -21,7 +21,7 @@ export function registerTree(program: QuorateCommand): void {
     .examples("$ quorate tree", "$ quorate tree jobs/ --depth 3")
     .run(async (globals, prefix: string, options: TreeOptions) => {
       const tree = await withClient(globals, (client, call) => read(client, call, prefix, options, options.depth));
-      const { formatTree } = await import("../output.ts");
+      const { formatTree } = await import("../output/responses.ts");
       process.stdout.write(formatTree(new TextEncoder().encode(prefix), tree, globals));
     });
 }

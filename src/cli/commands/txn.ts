@@ -13,7 +13,7 @@ export function registerTxn(program: QuorateCommand): void {
       "$ quorate txn --interactive",
     )
     .run(async (globals, options: { readonly interactive?: boolean }) => {
-      const { readTxn } = await import("../txn-input.ts");
+      const { readTxn } = await import("../kv/txn-input.ts");
       await requestAndPrint(globals, await readTxn(options.interactive === true));
     });
 }

@@ -9,9 +9,9 @@ import { textOf } from "../../platform/node/files.ts";
 import { type PermissionType, ROOT } from "../../protocol/permission.ts";
 import type { AuthRequest } from "../../protocol/requests.ts";
 import { fail } from "../exit.ts";
-import type { DelFlags } from "../flags.ts";
 import { print, promptHidden, type QuorateCommand, readStdin, requestAndPrint, withClient } from "../globals.ts";
-import { rangeSelection } from "../operations.ts";
+import type { DelFlags } from "../kv/flags.ts";
+import { rangeSelection } from "../kv/operations.ts";
 
 type RangeFlags = Pick<DelFlags, "prefix" | "fromKey">;
 

@@ -1,7 +1,7 @@
 /** `quorate watch`: prints watch events, and can run a command for them. */
 import { fail } from "../exit.ts";
-import { addWatchFlags, type WatchFlags } from "../flags.ts";
 import type { QuorateCommand } from "../globals.ts";
+import { addWatchFlags, type WatchFlags } from "../kv/flags.ts";
 
 export function registerWatch(program: QuorateCommand): void {
   const command = program
@@ -17,7 +17,7 @@ export function registerWatch(program: QuorateCommand): void {
       "$ quorate watch app.json -- sh -c 'cat >app.json && ./reload.sh'",
     )
     .run(async (globals, words: readonly string[], options: WatchFlags & { readonly interactive?: boolean }) => {
-      const { watchInteractively, watchOnce } = await import("../watching.ts");
+      const { watchInteractively, watchOnce } = await import("../kv/watching.ts");
       if (options.interactive === true) {
         if (words.length > 0) fail("badArguments", "with --interactive the watches come from stdin, not as arguments");
         await watchInteractively(globals);

@@ -22,7 +22,7 @@ import { sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { Entry } from "../../raft/entry.ts";
 import type { SoftState } from "../../raft/ready.ts";
-import type { Origin } from "../../raft-host/founding.ts";
+import type { Origin } from "../../raft-host/data-dir/new-generation.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { BackupContext } from "./backup-context.ts";

@@ -28,7 +28,7 @@ import type {
   LeaseTimeToLiveResult,
   ResultOf,
 } from "../../protocol/responses.ts";
-import { randomId } from "../../raft-host/bootstrap.ts";
+import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";

@@ -4,9 +4,9 @@ import type { Clock } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
+import { recordOwnUrl } from "../../raft-host/membership/own-address.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { Bootstrap, RaftHostWorld } from "../../raft-host/options.ts";
-import { recordOwnUrl } from "../../raft-host/own-address.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 
 const ATTEMPT_TIMEOUT_MS = 5_000;

@@ -7,8 +7,8 @@ import { SYSTEM_USER } from "../../protocol/identity.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import type { MemberAddRequest, MemberPromoteRequest, Request } from "../../protocol/requests.ts";
 import type { MembersResult } from "../../protocol/responses.ts";
-import { randomId } from "../../raft-host/bootstrap.ts";
-import { checkPeerUrls } from "../../raft-host/membership.ts";
+import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
+import { checkPeerUrls } from "../../raft-host/membership/membership.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
 

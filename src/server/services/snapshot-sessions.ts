@@ -14,7 +14,7 @@ import type { SnapshotRequest } from "../../protocol/requests.ts";
 import type { SnapshotPartResult } from "../../protocol/responses.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import { snapshotHeadOf } from "../../raft-host/snapshot-head.ts";
+import { snapshotHeadOf } from "../../raft-host/snapshot/head.ts";
 import { snapshotPieces } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
 

@@ -1,8 +1,8 @@
 /** The autopilot and `quorate bootstrap` with peer certificates, and without a cluster secret. */
 import { expect, onTestFinished, test, vi } from "vitest";
-import { commandsFor } from "../../../src/embed/bootstrap.ts";
 import { Node } from "../../../src/embed/node.ts";
 import type { NodeOptions } from "../../../src/embed/options.ts";
+import { commandsFor } from "../../../src/embed/replica-commands.ts";
 import { CertificateFolder } from "../../support/certificates.ts";
 import { quorate } from "../../support/cli.ts";
 

@@ -1,6 +1,6 @@
 /** `check perf`: the verdict on its results, and a short run against a real member. */
 import { describe, expect, test } from "vitest";
-import { Latencies, LOADS, RateLimiter, verdict } from "../../../src/cli/check-perf.ts";
+import { Latencies, LOADS, RateLimiter, verdict } from "../../../src/cli/check-perf/profiles.ts";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
 
 function results(latencies: readonly number[], seconds: number, errors: readonly (readonly [string, number])[] = []) {

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { engineOptions, memberEnvironment } from "../../../src/cli/launcher.ts";
+import { engineOptions, memberEnvironment } from "../../../src/cli/cluster/launcher.ts";
 import { connect } from "../../../src/index.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { isAlive, quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";

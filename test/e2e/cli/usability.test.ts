@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it, onTestFinished } from "vitest";
-import { formatTop } from "../../../src/cli/output.ts";
+import { formatTop } from "../../../src/cli/output/responses.ts";
 import type { MemberStats, Stats } from "../../../src/health/stats.ts";
 import { MAIN, quorate, type RunOptions, start, temporaryDir } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";

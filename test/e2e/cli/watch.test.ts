@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { parseLine, splitLine } from "../../../src/cli/watching.ts";
+import { parseLine, splitLine } from "../../../src/cli/kv/watching.ts";
 import { type Running, start } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 

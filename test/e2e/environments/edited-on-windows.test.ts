@@ -6,7 +6,7 @@ import { createHmac, generateKeyPairSync, sign } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { readClusterConfig, readSecret } from "../../../src/cli/config.ts";
+import { readClusterConfig, readSecret } from "../../../src/cli/cluster/config.ts";
 import { connect, Node } from "../../../src/index.ts";
 import { jwtReader } from "../../../src/platform/node/jwt.ts";
 import { CertificateFolder } from "../../support/certificates.ts";

@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import type { ClusterReady } from "../../../src/cli/launcher.ts";
+import type { ClusterReady } from "../../../src/cli/cluster/launcher.ts";
 import { connect, Node } from "../../../src/index.ts";
 import { isFree } from "../../../src/platform/node/ports.ts";
 import { isWindows } from "../../../src/platform/node/windows.ts";

@@ -5,7 +5,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { makeCertificates } from "../../../src/cli/certificates.ts";
+import { makeCertificates } from "../../../src/cli/cluster/certificates.ts";
 import { type Client, connect } from "../../../src/index.ts";
 import { clientTls, memberTls } from "../../support/certificate-paths.ts";
 import { type Running, start } from "../../support/cli.ts";

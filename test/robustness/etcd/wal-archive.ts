@@ -10,7 +10,7 @@ import { ClassicLevel } from "classic-level";
 import type { MemberId } from "../../../src/base/ids.ts";
 import { nodeChecksum } from "../../../src/platform/node/checksum.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
-import { BOOTSTRAP_ENTRY } from "../../../src/raft-host/bootstrap.ts";
+import { BOOTSTRAP_ENTRY } from "../../../src/raft-host/bootstrap/initial-state.ts";
 import { decodeRecord, readRecordKey, type WalRecord } from "../../../src/storage/wal-record.ts";
 
 /** The records of one member, by their numbers. */

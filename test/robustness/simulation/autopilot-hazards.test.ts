@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { formatId } from "../../../src/base/ids.ts";
-import { type EmptyReplica, type Peer, startupStep } from "../../../src/lifecycle/startup.ts";
+import { type EmptyReplica, type Peer, startupStep } from "../../../src/lifecycle/bootstrap-rules.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { isJoint } from "../../../src/raft/membership.ts";

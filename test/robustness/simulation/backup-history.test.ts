@@ -8,7 +8,7 @@ import { gaplessSince, restorable } from "../../../src/backup/chain.ts";
 import type { Moment } from "../../../src/backup/moment.ts";
 import { type Backup, nameOf } from "../../../src/backup/names.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { replay } from "../../../src/raft-host/replay.ts";
+import { replay } from "../../../src/raft-host/data-dir/replay.ts";
 import type { StateMachine } from "../../../src/state-machine/state-machine.ts";
 import { backupsOf, corrupt, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";

@@ -1,7 +1,7 @@
 /** What an application can do by itself after a lost disk or a lost quorum, on virtual time. */
 import { describe, expect, test } from "vitest";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
-import { dataLost } from "../../../src/raft-host/bootstrap.ts";
+import { dataLost } from "../../../src/raft-host/bootstrap/initial-state.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 
 async function started(seed: number) {

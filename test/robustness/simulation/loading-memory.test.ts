@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import { withLock } from "../../../src/index.ts";
-import { replay } from "../../../src/raft-host/replay.ts";
+import { replay } from "../../../src/raft-host/data-dir/replay.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { survivorsOf } from "../../support/memory.ts";
 import { followersOf, listed, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";

@@ -1,5 +1,5 @@
 import { afterEach, expect, test, vi } from "vitest";
-import { createLogger, prettyLine } from "../../../src/cli/logging.ts";
+import { createLogger, prettyLine } from "../../../src/cli/cluster/logging.ts";
 
 afterEach(() => void vi.restoreAllMocks());
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { delRequest } from "../../../src/cli/operations.ts";
+import { delRequest } from "../../../src/cli/kv/operations.ts";
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import { CommandError } from "../../../src/cli/exit.ts";
-import { FORMATS, type Format } from "../../../src/cli/formats.ts";
+import { FORMATS, type Format } from "../../../src/cli/output/formats.ts";
 import {
   formatHashes,
   formatHealth,
@@ -11,7 +11,7 @@ import {
   formatStatuses,
   formatTop,
   type ResponseOptions,
-} from "../../../src/cli/output.ts";
+} from "../../../src/cli/output/responses.ts";
 import type { HealthIssue } from "../../../src/health/checks.ts";
 import type { MemberStats, Sample, Stats } from "../../../src/health/stats.ts";
 import type { KeyValue, Member, ResponseHeader } from "../../../src/protocol/key-value.ts";

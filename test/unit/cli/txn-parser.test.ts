@@ -2,8 +2,8 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
-import { quote, unquote } from "../../../src/cli/go-quote.ts";
-import { parseTxn } from "../../../src/cli/txn-parser.ts";
+import { parseTxn } from "../../../src/cli/kv/txn-parser.ts";
+import { quote, unquote } from "../../../src/cli/output/go-quote.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const b = encodeUtf8;

@@ -12,10 +12,10 @@ import {
   readCluster,
   retireData,
 } from "../../../src/lifecycle/directory.ts";
-import { foundCommand } from "../../../src/lifecycle/founder.ts";
-import { initialStateOf } from "../../../src/raft-host/bootstrap.ts";
-import { createFounder } from "../../../src/raft-host/founding.ts";
-import { createMember } from "../../../src/raft-host/opening.ts";
+import { foundCommand } from "../../../src/lifecycle/generation-founder.ts";
+import { initialStateOf } from "../../../src/raft-host/bootstrap/initial-state.ts";
+import { createFounder } from "../../../src/raft-host/data-dir/new-generation.ts";
+import { createMember } from "../../../src/raft-host/data-dir/open.ts";
 import { openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 

@@ -8,7 +8,7 @@ import { describe, expect, test } from "vitest";
 import { concatBytes } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId } from "../../../src/base/ids.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
-import { restoreDataDir } from "../../../src/raft-host/restore.ts";
+import { restoreDataDir } from "../../../src/raft-host/data-dir/restore.ts";
 import { readCheckpoint, writeCheckpoint } from "../../../src/storage/checkpoint-file.ts";
 import { budget } from "../../support/budget.ts";
 import { FastClock } from "../../support/clock.ts";

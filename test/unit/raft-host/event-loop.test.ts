@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { term } from "../../../src/base/ids.ts";
 import { OwnedClock } from "../../../src/platform/clock.ts";
-import { openMember } from "../../../src/raft-host/opening.ts";
+import { openMember } from "../../../src/raft-host/data-dir/open.ts";
 import { RaftHost } from "../../../src/raft-host/raft-host.ts";
 import { checkedOptions } from "../../../src/server/checked-options.ts";
 import { MetricsSink } from "../../../src/server/metrics/histograms.ts";

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
-import { joinState } from "../../../src/raft-host/bootstrap.ts";
-import { FirstStart } from "../../../src/raft-host/first-start.ts";
+import { FirstStart } from "../../../src/raft-host/bootstrap/check-rules.ts";
+import { joinState } from "../../../src/raft-host/bootstrap/initial-state.ts";
 
 const member = (id: bigint, name: string) =>
   ({ id: memberId(id), name, peerUrls: [`ws://n${id}:7401`], clientUrls: [], isLearner: false }) as const;

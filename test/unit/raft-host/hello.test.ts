@@ -1,6 +1,11 @@
 import { describe, expect, test } from "vitest";
 import { clusterId, logIndex, memberId, NO_CLUSTER, term } from "../../../src/base/ids.ts";
-import { decodeHello, decodeSnapshotHeader, encodeHello, encodeSnapshotHeader } from "../../../src/raft-host/hello.ts";
+import {
+  decodeHello,
+  decodeSnapshotHeader,
+  encodeHello,
+  encodeSnapshotHeader,
+} from "../../../src/raft-host/bootstrap/hello.ts";
 import { expectGoldenLines } from "../../support/golden.ts";
 import { conf } from "../../support/storage.ts";
 

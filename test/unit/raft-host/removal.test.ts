@@ -3,7 +3,7 @@ import type { StoreError } from "../../../src/base/errors.ts";
 import { type MemberId, memberId } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { ConfState } from "../../../src/raft/membership-types.ts";
-import { Removal } from "../../../src/raft-host/removal.ts";
+import { Removal } from "../../../src/raft-host/membership/removal.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 
 const [self, other, third, fourth] = [memberId(0xa1n), memberId(0xb2n), memberId(0xc3n), memberId(0xd4n)];

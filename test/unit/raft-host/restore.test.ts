@@ -10,7 +10,7 @@ import { clusterId, leaseId, NO_CLUSTER, term } from "../../../src/base/ids.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
-import { restoreDataDir } from "../../../src/raft-host/restore.ts";
+import { restoreDataDir } from "../../../src/raft-host/data-dir/restore.ts";
 import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
 import { type DataDir, leftoversOfCreation, openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { FastClock } from "../../support/clock.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { revisionAbove } from "../../../src/raft-host/restore.ts";
+import { revisionAbove } from "../../../src/raft-host/data-dir/restore.ts";
 
 test("the first revision of a new cluster has at most 14 digits until 2057", () => {
   expect(revisionAbove(1, Date.UTC(2057, 0))).toBeLessThan(1e14);

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { memberId, term } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
-import { type ReceiverHost, SnapshotAcceptor, SnapshotSender } from "../../../src/raft-host/snapshots.ts";
+import { type ReceiverHost, SnapshotAcceptor, SnapshotSender } from "../../../src/raft-host/snapshot/transfer.ts";
 import { KEY_SPACE } from "../../../src/state-machine/state-store.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";

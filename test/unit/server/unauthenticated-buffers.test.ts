@@ -17,7 +17,7 @@ import { deferred } from "../../../src/base/deferred.ts";
 import { NodeMetrics } from "../../../src/embed/metrics.ts";
 import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
-import { checkPeerUrls } from "../../../src/raft-host/membership.ts";
+import { checkPeerUrls } from "../../../src/raft-host/membership/membership.ts";
 import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
 import { HpackDecoder, HpackEncoder } from "../../../src/transport/http2/hpack.ts";
 import { MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";

@@ -1,0 +1,103 @@
+/**
+ * When the mirror's copies of keys with a lease expire. A watch shows no keep-alives. So each copy outlives the lease that
+ * the source has last reported by a few seconds, and in that time the mirror asks again (decision 64).
+ */
+import { toByteString, unshared } from "../../base/bytes.ts";
+import type { LeaseId } from "../../base/ids.ts";
+import type { Client } from "../../client/client.ts";
+import type { Clock } from "../../platform/clock.ts";
+import type { KeyValue } from "../../protocol/key-value.ts";
+import { TTL_MAX } from "../../protocol/requests.ts";
+import { type RetryOptions, withRetry } from "./retry.ts";
+
+/** The seconds that the mirror has to extend a copy. */
+const MARGIN = 3;
+/** A search for due copies visits all of them, so it runs at most this often. */
+export const CHECK_INTERVAL_MS = 250;
+/** How many leases the source is asked about at once. */
+const LOOKUPS_MAX = 128;
+
+/** What the source has said about a lease. The times are those of its client's clock. */
+export interface Expiry {
+  /** The TTL for a copy, in seconds. */
+  readonly ttl: number;
+  /** The lease lasts at least until then. */
+  readonly earliest: number;
+  /** By then it has expired, unless it was renewed. The copy lasts `MARGIN` seconds longer. */
+  readonly dueAt: number;
+}
+
+export interface ExpiringCopy extends Pick<KeyValue, "key" | "lease" | "modRevision"> {
+  readonly dueAt: number;
+}
+
+/** Has one entry for each copied key that has a lease in the source. */
+export class Expiries {
+  readonly #from: Client;
+  readonly #clock: Clock;
+  readonly #copies = new Map<string, ExpiringCopy>();
+  #nextCheck = Infinity;
+
+  constructor(from: Client) {
+    this.#from = from;
+    this.#clock = from.host.clock;
+  }
+
+  /** Asks the source. A lease that is gone counts as expiring now: the watch will replace or delete its keys. */
+  async ask(leases: readonly LeaseId[], options: RetryOptions): Promise<ReadonlyMap<LeaseId, Expiry>> {
+    const expiries = new Map<LeaseId, Expiry>();
+    const askOne = (lease: LeaseId): Promise<void> =>
+      withRetry(this.#from, options, async (call) => {
+        const askedAt = this.#clock.now();
+        const { ttl, grantedTtl } = await this.#from.lease.timeToLive(lease, call);
+        // During an election, etcd may report that a lease never expires.
+        const left = Math.max(0, Math.min(ttl, grantedTtl));
+        // The source rounds down to whole seconds.
+        const dueAt = this.#clock.now() + (left + 1) * 1_000;
+        expiries.set(lease, { ttl: Math.min(left + 1 + MARGIN, TTL_MAX), earliest: askedAt + left * 1_000, dueAt });
+      });
+    const distinct = [...new Set(leases)];
+    for (let i = 0; i < distinct.length; i += LOOKUPS_MAX) {
+      await Promise.all(distinct.slice(i, i + LOOKUPS_MAX).map(askOne));
+    }
+    return expiries;
+  }
+
+  /** The destination has got this key, with the TTL of `expiry`. */
+  record({ key, lease, modRevision }: KeyValue, { dueAt }: Expiry): void {
+    // The key may be a view of a whole response.
+    this.#copies.set(toByteString(key), { key: unshared(key), lease, modRevision, dueAt });
+    this.#nextCheck = Math.min(this.#nextCheck, dueAt);
+  }
+
+  forget(key: Uint8Array): void {
+    this.#copies.delete(toByteString(key));
+  }
+
+  /** Whether it is time for `takeDue`. */
+  get isDue(): boolean {
+    return this.#clock.now() >= this.#nextCheck;
+  }
+
+  /** The copies that expire within `MARGIN` seconds. The caller records or forgets each of them. */
+  takeDue(): readonly ExpiringCopy[] {
+    const now = this.#clock.now();
+    const due: ExpiringCopy[] = [];
+    let next = Infinity;
+    for (const copy of this.#copies.values()) {
+      if (copy.dueAt <= now) due.push(copy);
+      else next = Math.min(next, copy.dueAt);
+    }
+    this.#nextCheck = Math.max(next, now + CHECK_INTERVAL_MS);
+    return due;
+  }
+
+  /** The copies whose lease the source has renewed since they were written. */
+  async renewed(options: RetryOptions): Promise<readonly ExpiringCopy[]> {
+    const copies = [...this.#copies.values()];
+    const leases = copies.map(({ lease }) => lease);
+    const expiries = await this.ask(leases, options);
+    const now = this.#clock.now();
+    return copies.filter(({ lease, dueAt }) => expiries.get(lease)!.earliest > dueAt || dueAt <= now);
+  }
+}

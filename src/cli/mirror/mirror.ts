@@ -1,0 +1,217 @@
+/**
+ * Mirroring from a source cluster to a destination: first writes every key that differs, and then replicates each
+ * change. It leaves out the keys of locks and elections, because their holders know only one cluster (decision 64).
+ */
+import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
+import { equalBytes } from "../../base/bytes.ts";
+import { type ErrorCode, StoreError } from "../../base/errors.ts";
+import { NO_LEASE } from "../../base/ids.ts";
+import type { Client } from "../../client/client.ts";
+import type { WatchEvent } from "../../client/watch.ts";
+import { isRetryable } from "../../concurrency/call-context.ts";
+import type { KeyValue } from "../../protocol/key-value.ts";
+import { endsWithLease } from "../../protocol/lock-keys.ts";
+import { fail, textOf } from "../exit.ts";
+import { mirrorMarkerKey, Pairs, readKeys } from "./diff.ts";
+import { CHECK_INTERVAL_MS, Expiries, type ExpiringCopy } from "./expiries.ts";
+import { RETRY_DELAY_MS, withRetry } from "./retry.ts";
+import { type Change, MAX_BATCH_CHANGES, MirrorWriter, type WriterOptions } from "./writer.ts";
+
+export interface MirrorOptions extends Omit<WriterOptions, "skipsLeased"> {
+  /**
+   * "empty" refuses a destination that has keys. "replace" overwrites them, and deletes those that the source does not
+   * have. "once" ends after the first copy, deletes nothing, and skips each key that has a lease in the destination.
+   */
+  readonly mode: "empty" | "replace" | "once";
+  /** Called after each full sync. */
+  readonly onCopied: (counts: SyncCounts) => void;
+}
+
+/** What a full sync has done with the keys. */
+export interface SyncCounts {
+  /** They have the source's value now, or had it already. */
+  copied: number;
+  deleted: number;
+  /** With "once": the destination has them, and they have a lease in either cluster. */
+  skipped: number;
+  /** They are in the queue of a lock or an election, in either cluster. */
+  leftOut: number;
+}
+
+/** How many copies are extended in one step. */
+const EXTEND_BATCH = 100;
+/** A new full sync gets past these errors. On etcd, the lease for a copy may expire before its put arrives. */
+const NEEDS_SYNC: readonly ErrorCode[] = ["COMPACTED", "SESSION_LOST", "LEASE_NOT_FOUND"];
+const SHORT_HISTORY =
+  "--from has again compacted changes before the mirror could read them, so the copy may take longer than the history lasts. " +
+  "Set a longer autoCompactionRetention (--auto-compaction-retention) on each member of --from";
+
+/** Runs until it is interrupted, or until an error that is not retryable. With the mode "once", ends after the copy. */
+export async function mirror(from: Client, to: Client, options: MirrorOptions): Promise<void> {
+  const { prefix, call, mode, onCopied, onRetry } = options;
+  const { kvs } = await to.get(prefix, { ...call, prefix: true, limit: 2, keysOnly: true });
+  const marker = mirrorMarkerKey(options);
+  if (mode === "empty" && kvs.some(({ key }) => !equalBytes(key, marker))) {
+    fail(
+      "error",
+      "--to already holds keys. With --once they are overwritten. With --replace they are also deleted if --from does not have them",
+    );
+  }
+  const expiries = new Expiries(from);
+  let compactions = 0;
+  for (;;) {
+    try {
+      await using writer = await MirrorWriter.open(to, expiries, { ...options, skipsLeased: mode === "once" });
+      const { header, kvs } = await from.get(marker, call);
+      // Mirroring a cluster to itself would copy the mirror's own writes forever.
+      if (kvs.some(writer.isOwn)) fail("badArguments", "--from and --to are the same cluster");
+      const replication = new Replication(from, writer, expiries, options);
+      onCopied(await replication.sync(new Pairs(from, to, options)));
+      if (mode === "once") return;
+      await replication.follow(header.revision + 1);
+    } catch (error) {
+      if (call.signal.aborted && mode === "once") throw error;
+      if (call.signal.aborted) break;
+      const isMissed = StoreError.is(error) && NEEDS_SYNC.includes(error.code);
+      if (!isMissed && !isRetryable(error, to)) throw error;
+      // The next full sync picks up the changes that were missed.
+      const isOutlastedAgain = StoreError.is(error, "COMPACTED") && ++compactions > 1;
+      onRetry(isOutlastedAgain ? SHORT_HISTORY : textOf(error));
+      await delay(RETRY_DELAY_MS);
+    }
+  }
+  await extendRenewed(from, to, expiries, options);
+}
+
+/** The mirror's last step. Nobody extends a copy afterwards, so each must last as long as its lease in the source. */
+async function extendRenewed(from: Client, to: Client, expiries: Expiries, interrupted: MirrorOptions): Promise<void> {
+  const options: MirrorOptions = {
+    ...interrupted,
+    call: { ...interrupted.call, signal: new AbortController().signal },
+    // The user wants the command to end.
+    onRetry: (why) => fail("error", why),
+  };
+  const renewed = await expiries.renewed(options);
+  if (renewed.length === 0) return;
+  await using writer = await MirrorWriter.open(to, expiries, { ...options, skipsLeased: false });
+  await new Replication(from, writer, expiries, options).extend(renewed);
+}
+
+/** Decides which changes a writer gets. */
+class Replication {
+  readonly #from: Client;
+  readonly #writer: MirrorWriter;
+  readonly #expiries: Expiries;
+  readonly #options: MirrorOptions;
+
+  constructor(from: Client, writer: MirrorWriter, expiries: Expiries, options: MirrorOptions) {
+    this.#from = from;
+    this.#writer = writer;
+    this.#expiries = expiries;
+    this.#options = options;
+  }
+
+  /** Writes each key that differs. */
+  async sync(pairs: Pairs): Promise<SyncCounts> {
+    const isOnce = this.#options.mode === "once";
+    const counts = { copied: 0, deleted: 0, skipped: 0, leftOut: 0 };
+    for await (const { key, from, to } of pairs) {
+      if (!isOnce) await this.#extendDue();
+      if (isQueueKey(from) || isQueueKey(to)) counts.leftOut += 1;
+      if (isQueueKey(to)) continue;
+      if (from === undefined || isQueueKey(from)) {
+        if (to === undefined || isOnce) continue;
+        counts.deleted += 1;
+        await this.#writer.add([{ key, source: undefined }]);
+      } else if (isOnce && to !== undefined && (to.lease !== NO_LEASE || from.lease !== NO_LEASE)) {
+        // With the source's TTL, the key would expire: a deletion, only later.
+        counts.skipped += 1;
+      } else {
+        counts.copied += 1;
+        // A key with a lease is always written, because the TTL of its copy is not known.
+        const isSame = from.lease === NO_LEASE && to?.lease === NO_LEASE && equalBytes(from.value, to.value);
+        if (!isSame) await this.#writer.add([{ key, source: from }]);
+      }
+    }
+    await this.#writer.flush();
+    return counts;
+  }
+
+  /** Replicates each change from this revision on. Ends only with an error. */
+  async follow(startRevision: number): Promise<void> {
+    const { prefix, call } = this.#options;
+    await using watch = this.#from.watch(prefix, { prefix: true, prevKv: true, startRevision, signal: call.signal });
+    for (;;) {
+      const reading = watch.next();
+      const arrived = new AbortController();
+      const onSettled = (): void => arrived.abort();
+      reading.then(onSettled, onSettled);
+      await nextTurn();
+      // Under load, the next changes have arrived by now. Write them in the same transaction.
+      if (!arrived.signal.aborted) await this.#writer.flush();
+      do {
+        await this.#extendDue();
+        await delay(CHECK_INTERVAL_MS, undefined, arrived).catch(() => {});
+      } while (!arrived.signal.aborted);
+      const { value: response } = await reading;
+      if (response === undefined) throw new StoreError("CANCELLED");
+      for (const events of byRevision(response.events)) {
+        await this.#replicate(events.flatMap((event) => this.#changeOf(event) ?? []));
+      }
+    }
+  }
+
+  async #replicate(transaction: readonly Change[]): Promise<void> {
+    await this.#extendDue();
+    if (transaction.length <= MAX_BATCH_CHANGES) await this.#writer.add(transaction);
+    else if (!(await this.#writer.writeWhole(transaction))) {
+      for (const change of transaction) await this.#replicate([change]);
+    }
+  }
+
+  #changeOf({ type, kv, prevKv }: WatchEvent): Change | undefined {
+    const { key } = kv;
+    if (type === "delete") return isQueueKey(prevKv) ? undefined : { key, source: undefined };
+    if (!isQueueKey(kv)) return { key, source: kv };
+    // If a key of data has joined a queue, no later event would delete its copy.
+    return prevKv === undefined || isQueueKey(prevKv) ? undefined : { key, source: undefined };
+  }
+
+  async #extendDue(): Promise<void> {
+    if (!this.#expiries.isDue) return;
+    // A waiting change may replace a copy that is due.
+    await this.#writer.flush();
+    await this.extend(this.#expiries.takeDue());
+  }
+
+  /** Writes these keys again, with the TTL that they have in the source now. */
+  async extend(copies: readonly ExpiringCopy[]): Promise<void> {
+    for (let i = 0; i < copies.length; i += EXTEND_BATCH) {
+      const some = copies.slice(i, i + EXTEND_BATCH);
+      const keys = some.map(({ key }) => key);
+      const found = await withRetry(this.#from, this.#options, (call) => readKeys(this.#from, keys, call));
+      for (const [at, { key, modRevision }] of some.entries()) {
+        const source = found[at];
+        // A newer value must arrive by the watch, with the rest of its transaction.
+        if (source?.modRevision === modRevision) await this.#writer.add([{ key, source }]);
+        else this.#expiries.forget(key);
+      }
+      await this.#writer.flush();
+    }
+  }
+}
+
+function isQueueKey(kv: KeyValue | undefined): boolean {
+  return kv !== undefined && endsWithLease(kv);
+}
+
+/** The events of each transaction. */
+function byRevision(events: readonly WatchEvent[]): readonly (readonly WatchEvent[])[] {
+  const groups: WatchEvent[][] = [];
+  for (const event of events) {
+    const last = groups.at(-1);
+    if (last?.[0]?.kv.modRevision === event.kv.modRevision) last.push(event);
+    else groups.push([event]);
+  }
+  return groups;
+}

@@ -1,0 +1,280 @@
+/** The mirror's writes to the destination: in batches, exactly once, and with the source's transactions whole. */
+import { setTimeout as delay } from "node:timers/promises";
+import { decodeUtf8, equalBytes, toByteString } from "../../base/bytes.ts";
+import { StoreError } from "../../base/errors.ts";
+import { type LeaseId, NO_LEASE } from "../../base/ids.ts";
+import type { Client } from "../../client/client.ts";
+import { compare, type Op, op } from "../../client/txn.ts";
+import { Session } from "../../concurrency/session.ts";
+import type { KeyValue } from "../../protocol/key-value.ts";
+import { endsWithLease } from "../../protocol/lock-keys.ts";
+import type { Compare, TxnRequest } from "../../protocol/requests.ts";
+import type { TxnResult } from "../../protocol/responses.ts";
+import { dedicatedPrefix, isDedicated } from "../../protocol/ttl-puts.ts";
+import { fail } from "../exit.ts";
+import type { CallLimits } from "../globals.ts";
+import { mirrorMarkerKey, type PairsOptions, readKeys } from "./diff.ts";
+import type { Expiries } from "./expiries.ts";
+import { RETRY_DELAY_MS, type RetryOptions, withRetry } from "./retry.ts";
+
+/**
+ * etcd allows 128 operations in a transaction, and as many conditions. The marker key takes one of each, and `skipsLeased`
+ * needs one for its nesting.
+ */
+export const MAX_BATCH_CHANGES = 126;
+const MAX_BATCH_BYTES = 1 << 20;
+/** If a mirror is killed, its marker key expires after this many seconds. */
+const TTL = 10;
+
+export interface WriterOptions extends PairsOptions, RetryOptions {
+  /**
+   * A put does nothing if its key has a lease in the destination at that moment. Otherwise the writer changes only keys
+   * whose lease is dedicated, as those of its copies are, and throws at any other lease: somebody may hold that key.
+   */
+  readonly skipsLeased: boolean;
+}
+
+export interface Change {
+  readonly key: Uint8Array;
+  /** The key as the source has it. Undefined deletes the key. */
+  readonly source: KeyValue | undefined;
+}
+
+/** A change, and the operation that makes it. */
+interface Write {
+  readonly key: Uint8Array;
+  readonly op: Op;
+  readonly hasTtl: boolean;
+  /** The lease that the key is expected to have in the destination. The transaction has that as a condition. */
+  readonly lease: LeaseId;
+}
+
+/**
+ * Writes changes to the destination. Each transaction also does a compare-and-swap on the marker key (`mirrorMarkerKey`). So a
+ * retried transaction is applied only once, and a second mirror is fenced off.
+ */
+export class MirrorWriter implements AsyncDisposable {
+  readonly #to: Client;
+  readonly #expiries: Expiries;
+  readonly #options: WriterOptions;
+  readonly #session: Session;
+  readonly #markerKey: Uint8Array;
+  /** The mod revision of the marker key. */
+  #markerRevision = 0;
+  /** The source's transactions that are not written yet, and their size. */
+  #batch = { transactions: [] as (readonly Change[])[], changes: 0, bytes: 0 };
+
+  private constructor(to: Client, expiries: Expiries, options: WriterOptions, session: Session) {
+    this.#to = to;
+    this.#expiries = expiries;
+    this.#options = options;
+    this.#session = session;
+    this.#markerKey = mirrorMarkerKey(options);
+  }
+
+  static async open(to: Client, expiries: Expiries, options: WriterOptions): Promise<MirrorWriter> {
+    // If the grant's response is lost, the lease expires by itself.
+    const session = await withRetry(to, options, (call) => Session.open(to, { ttl: TTL, ...call }));
+    const writer = new MirrorWriter(to, expiries, options, session);
+    try {
+      await writer.#commit([]);
+      return writer;
+    } catch (error) {
+      await writer[Symbol.asyncDispose]();
+      throw error;
+    }
+  }
+
+  /** Whether this mirror wrote the marker key. */
+  readonly isOwn = (marker: KeyValue): boolean => marker.lease === this.#session.lease;
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#session[Symbol.asyncDispose]();
+  }
+
+  /** Adds up to `MAX_BATCH_CHANGES` to the batch. They are written together, unless they exceed a limit of the destination. */
+  async add(transaction: readonly Change[]): Promise<void> {
+    const changes = transaction.filter(({ key }) => !equalBytes(key, this.#markerKey));
+    if (changes.length === 0) return;
+    const bytes = changes.reduce((sum, { key, source }) => sum + key.length + (source?.value.length ?? 0), 0);
+    const isFull =
+      this.#batch.changes + changes.length > MAX_BATCH_CHANGES || this.#batch.bytes + bytes > MAX_BATCH_BYTES;
+    if (isFull) await this.flush();
+    this.#batch.transactions.push(changes);
+    this.#batch.changes += changes.length;
+    this.#batch.bytes += bytes;
+  }
+
+  /**
+   * For a transaction with more changes than a batch, which the destination may allow. Returns false if it has rejected
+   * the size. The caller then adds the changes one by one, and can extend copies in between.
+   */
+  async writeWhole(transaction: readonly Change[]): Promise<boolean> {
+    await this.flush();
+    try {
+      await this.add(transaction);
+      await this.flush();
+      return true;
+    } catch (error) {
+      if (isTooLarge(error)) return false;
+      throw error;
+    }
+  }
+
+  /** Writes the batch. */
+  async flush(): Promise<void> {
+    const { transactions } = this.#batch;
+    if (transactions.length === 0) return;
+    this.#batch = { transactions: [], changes: 0, bytes: 0 };
+    const changes = transactions.flat();
+    const leases = changes.map(({ source }) => source?.lease ?? NO_LEASE).filter((lease) => lease !== NO_LEASE);
+    const expiries = await this.#expiries.ask(leases, this.#options);
+    const writeOf = ({ key, source }: Change): Write => {
+      if (source === undefined) return { key, op: op.delete(key), hasTtl: false, lease: NO_LEASE };
+      const put = op.put(key, source.value, { ttl: expiries.get(source.lease)?.ttl });
+      const write = this.#options.skipsLeased ? op.txn([compare.lease(key, "=", NO_LEASE)], [put]) : put;
+      return { key, op: write, hasTtl: source.lease !== NO_LEASE, lease: NO_LEASE };
+    };
+    await this.#write(transactions.map((each) => each.map(writeOf)));
+    for (const { key, source } of changes) {
+      const expiry = source && expiries.get(source.lease);
+      if (source === undefined || expiry === undefined) this.#expiries.forget(key);
+      else this.#expiries.record(source, expiry);
+    }
+  }
+
+  /** If the destination rejects the size, splits between transactions first, and within one only as the last resort. */
+  async #write(transactions: readonly (readonly Write[])[]): Promise<void> {
+    // Only the latest change of each key is written.
+    const writes = [...new Map(transactions.flat().map((write) => [toByteString(write.key), write])).values()];
+    try {
+      return await this.#commit(writes);
+    } catch (error) {
+      if (!isTooLarge(error)) throw error;
+    }
+    if (transactions.length > 1) {
+      for (const half of halvesOf(transactions)) await this.#write(half);
+      return;
+    }
+    try {
+      return await this.#commitWithoutMarker(writes);
+    } catch (error) {
+      if (!isTooLarge(error) || writes.length === 1 || writes.length > MAX_BATCH_CHANGES) throw error;
+    }
+    for (const half of halvesOf(transactions[0]!)) await this.#write([half]);
+  }
+
+  /**
+   * For operations that fit into a request of their own, but not beside the put of the marker key. The transactions before
+   * and after them prove that no other mirror has written meanwhile.
+   */
+  async #commitWithoutMarker(writes: readonly Write[]): Promise<void> {
+    await this.#commit([]);
+    await withRetry(this.#to, this.#options, async (call) => {
+      let guarded = writes;
+      while (!(await this.#sendAlone(guarded, call))) {
+        await this.#commit([]);
+        guarded = await this.#withLeases(guarded, call);
+      }
+    });
+    await this.#commit([]);
+  }
+
+  /** Sends the writes with as many of their conditions as fit. Returns false if one of these has failed. */
+  async #sendAlone(writes: readonly Write[], call: CallLimits): Promise<boolean> {
+    const guards = this.#guardsOf(writes);
+    const ops = writes.map(({ op }) => op);
+    try {
+      return (await this.#send([this.#isMarkerUnchanged(), ...guards], ops, call)).succeeded;
+    } catch (error) {
+      // The conditions of a full transaction leave no room for that of the marker key.
+      const isFull = guards.length > 0 && StoreError.is(error, "TOO_MANY_OPS");
+      if (isFull) return (await this.#send(guards, ops, call)).succeeded;
+      if (!isTooLarge(error) || writes.length > 1) throw error;
+    }
+    // The largest values do not even fit into a transaction. So only a read can protect their keys.
+    for (const { op } of await this.#withLeases(writes, call)) {
+      this.#session.assertHeld();
+      await this.#to.request(op.request, call);
+    }
+    return true;
+  }
+
+  #isMarkerUnchanged(): Compare {
+    return compare.modRevision(this.#markerKey, "=", this.#markerRevision);
+  }
+
+  #guardsOf(writes: readonly Write[]): readonly Compare[] {
+    return this.#options.skipsLeased ? [] : writes.map(({ key, lease }) => compare.lease(key, "=", lease));
+  }
+
+  /** Reads which leases the keys have in the destination. Leaves out the keys of queues, and throws if another key is held. */
+  async #withLeases(writes: readonly Write[], call: CallLimits): Promise<readonly Write[]> {
+    if (this.#options.skipsLeased || writes.length === 0) return writes;
+    const keys = writes.map(({ key }) => key);
+    const found = await readKeys(this.#to, keys, call);
+    return writes.flatMap((write, at) => {
+      const { key } = write;
+      const lease = found[at]?.lease ?? NO_LEASE;
+      if (lease === NO_LEASE || isDedicated(lease, dedicatedPrefix(key))) return { ...write, lease };
+      return endsWithLease({ key, lease }) ? [] : failAtHeldKey(key);
+    });
+  }
+
+  async #send(conditions: readonly Compare[], ops: readonly Op[], call: CallLimits): Promise<TxnResult> {
+    this.#session.assertHeld();
+    // The delete of a prefix may have more changes than a function can have arguments.
+    return (await this.#to.request(op.txn(conditions, ops).request as TxnRequest, call)).result;
+  }
+
+  async #commit(writes: readonly Write[]): Promise<void> {
+    const { onRetry } = this.#options;
+    const putMarker = op.put(this.#markerKey, "", { lease: this.#session.lease });
+    await withRetry(this.#to, this.#options, async (call) => {
+      // The key of such a put often has a lease already. And on etcd, a failed attempt would grant leases in vain.
+      let guarded = writes.some(({ hasTtl }) => hasTtl) ? await this.#withLeases(writes, call) : writes;
+      for (;;) {
+        const conditions = [this.#isMarkerUnchanged(), ...this.#guardsOf(guarded)];
+        const written = await this.#send(conditions, [putMarker, ...guarded.map(({ op }) => op)], call);
+        // An earlier attempt may have been applied, and only its response was lost.
+        const marker = written.succeeded ? written.revision : await this.#ownMarkerRevision(call);
+        if (marker === undefined) {
+          onRetry("another mirror is writing to --to, or did a few seconds ago");
+          await delay(RETRY_DELAY_MS, undefined, call);
+        } else if (marker === this.#markerRevision) {
+          // Nothing was written, so a key has another lease than expected.
+          guarded = await this.#withLeases(guarded, call);
+        } else {
+          this.#markerRevision = marker;
+          return;
+        }
+      }
+    });
+  }
+
+  /**
+   * The revision at which this mirror wrote the marker key, or `undefined` if it has not written it yet. Throws
+   * `SESSION_LOST` if the key has expired, or now belongs to another mirror.
+   */
+  async #ownMarkerRevision(call: CallLimits): Promise<number | undefined> {
+    const [marker] = (await this.#to.get(this.#markerKey, call)).kvs;
+    if (marker?.lease === this.#session.lease) return marker.modRevision;
+    if (this.#markerRevision > 0) throw new StoreError("SESSION_LOST");
+    return undefined;
+  }
+}
+
+function failAtHeldKey(key: Uint8Array): never {
+  const held = `the key ${JSON.stringify(decodeUtf8(key))} has a lease in --to, so an application may hold it as a lock`;
+  const advice = "Stop that application, wait until the key is gone, and run the mirror again with --replace";
+  return fail("error", `${held}. The mirror has not changed it, and stops. ${advice}`);
+}
+
+function isTooLarge(error: unknown): boolean {
+  return StoreError.is(error, "REQUEST_TOO_LARGE") || StoreError.is(error, "TOO_MANY_OPS");
+}
+
+function halvesOf<T>(items: readonly T[]): readonly (readonly T[])[] {
+  const half = items.length >>> 1;
+  return [items.slice(0, half), items.slice(half)];
+}

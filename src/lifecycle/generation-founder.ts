@@ -1,0 +1,422 @@
+/**
+ * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
+ * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
+ */
+import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import type { Moment, MomentLookup } from "../backup/moment.ts";
+import type { Position } from "../backup/names.ts";
+import { newestGeneration } from "../backup/ownership.ts";
+import { unlessAborted } from "../base/abort.ts";
+import { fail } from "../base/assert.ts";
+import { messageOf, StoreError } from "../base/errors.ts";
+import { type ClusterId, clusterId, type MemberId } from "../base/ids.ts";
+import type { BackupTarget } from "../platform/backup-target.ts";
+import { sleep } from "../platform/clock.ts";
+import { GOING_BACK } from "../platform/log.ts";
+import { randomId } from "../raft-host/bootstrap/initial-state.ts";
+import {
+  createFounder,
+  type FounderCopy,
+  originAfter,
+  type Predecessor,
+  restoreFounder,
+} from "../raft-host/data-dir/new-generation.ts";
+import type { RaftHostWorld } from "../raft-host/options.ts";
+import type { RaftHost } from "../raft-host/raft-host.ts";
+import { snapshotHeadOf } from "../raft-host/snapshot/head.ts";
+import type { Backups } from "../server/background/backups.ts";
+import type { FoundCommand } from "../state-machine/command.ts";
+import type { StateMachine } from "../state-machine/state-machine.ts";
+import { snapshotFile } from "../storage/snapshot-file.ts";
+import { abandonFounding, beginFounding, commitFounding, prepareFounding, writeClaims } from "./directory.ts";
+import type { Config, LastCall } from "./facts.ts";
+import {
+  type Claim,
+  type EarlierRun,
+  type Founding,
+  firstRevisionOf,
+  isOvertaken,
+  isRecovery,
+  peerIdOf,
+  type RecoveryPlan,
+  undoOf,
+  withClaim,
+} from "./generations.ts";
+import { Polled } from "./polled.ts";
+import { WAITING_FOR_FOUNDER } from "./reasons.ts";
+import { HAS_QUORUM, refusal, TURNS_AUTH_OFF, withOutcome } from "./recovery.ts";
+import { LEADER_WAIT_MS } from "./request-rules.ts";
+import type { Opening } from "./state.ts";
+import { hasUploadAfter, mayHaveLeader, nextUploads, UPLOADS_AGAIN, type Uploads } from "./uploads.ts";
+
+/** The backoff after a founding has failed doubles from the first up to the second. */
+const BACKOFF_MIN_MS = 1_000;
+const BACKOFF_MAX_MS = 16_000;
+/** A replica that has lost a claim waits this long for the winner, before it looks for another one. */
+const LOST_WAIT_MS = 2_000;
+/** A cluster that goes back serves nobody while it uploads its seal. After this time, it goes on with the sealed data instead. */
+const SEAL_UPLOAD_MS = 30_000;
+const SEAL_POLL_MS = 10;
+
+export interface FounderOptions extends RaftHostWorld {
+  readonly config: Config;
+  /** The claims that the directory had at the start. */
+  readonly claims: readonly ClusterId[];
+  readonly target: BackupTarget | undefined;
+  readonly onChange: () => void;
+  /** Called when a regular read of the target begins. */
+  readonly onPoll: () => void;
+  /** Asks through the backup target whether a leader of this generation, or of a later one, answers. */
+  readonly isLeaderAlive: (generation: number, signal: AbortSignal) => Promise<boolean>;
+}
+
+/** The data of the founder's own replica. */
+export type OwnData =
+  | { readonly kind: "sealed"; readonly machine: StateMachine }
+  | { readonly kind: "running"; readonly raftHost: RaftHost; readonly backups: Backups | undefined };
+
+export class Founder {
+  /** The names of the backups that have turned out to be corrupt. */
+  readonly corrupt: ReadonlySet<string>;
+  /** The random peer ids of the directory's last claims. With them, a founder that restarts recognises its marker. */
+  claims: readonly ClusterId[];
+  /** What the lists of the backups have shown. The lifecycle resets it while it does not watch the target. */
+  uploads: Uploads | undefined;
+  readonly #options: FounderOptions;
+  readonly #catalog: Catalog | undefined;
+  /** The argument says whether to list the backups too. */
+  readonly #polled: Polled<boolean, Contents> | undefined;
+  /** The last claim of this process. */
+  #last: Claim | undefined;
+  /** Unset once the claim is sent: the winner of a generation must go on. */
+  #preparing: AbortController | undefined;
+  #failure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
+
+  constructor(options: FounderOptions) {
+    this.#options = options;
+    this.claims = options.claims;
+    const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
+    this.corrupt = catalog?.corrupt ?? new Set();
+    this.#polled =
+      catalog &&
+      new Polled(options, "reading the backup target", (lists) => {
+        options.onPoll();
+        return lists ? this.#list(catalog, false) : catalog.markerOnly();
+      });
+  }
+
+  async #list(catalog: Catalog, listsMarkers: boolean): Promise<Contents> {
+    const contents = await catalog.contents(listsMarkers);
+    this.uploads = nextUploads(this.uploads, contents, this.#options.clock.now());
+    return contents;
+  }
+
+  /** Undefined without a target. */
+  get lastRead(): LastCall<Contents> | undefined {
+    if (this.#polled === undefined) return undefined;
+    const { hasEnded, failure, value } = this.#polled;
+    return { hasEnded, failure, value: this.withoutCorrupt(value) };
+  }
+
+  /** Why the last founding has failed, until it is time to try again. */
+  get failure(): string | undefined {
+    return this.#failure !== undefined && this.#options.clock.now() < this.#failure.until
+      ? this.#failure.text
+      : undefined;
+  }
+
+  /** Updates `lastRead`, unless that is younger than `intervalMs`. */
+  refresh(lists: boolean, intervalMs: number): void {
+    this.#polled?.refresh(lists, intervalMs);
+  }
+
+  /** When `refresh` reads again. */
+  refreshAt(intervalMs: number): number {
+    return this.#polled?.dueAt(intervalMs) ?? Infinity;
+  }
+
+  /** Reads the target now, with all its markers. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
+  async read(): Promise<Contents | undefined> {
+    if (this.#catalog === undefined) return undefined;
+    const contents = await this.#list(this.#catalog, true);
+    this.#catalog.requireKnownFormat();
+    return contents;
+  }
+
+  withoutCorrupt(contents: Contents | undefined): Contents | undefined {
+    if (contents === undefined || this.corrupt.size === 0) return contents;
+    return { ...contents, ...contentsOf(contents.marker, uploadsOf(contents), this.corrupt) };
+  }
+
+  /** Finds the state at the moment in the target. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
+  lookUp(to: Moment): Promise<MomentLookup> {
+    return this.#catalog!.lookUp(to);
+  }
+
+  /** The generations that have gone back to this state already, newest first. Throws `UNAVAILABLE`. */
+  async earlierRuns(state: Position, contents: Contents): Promise<readonly EarlierRun[]> {
+    const uploads = uploadsOf(contents).filter(({ generation }) => generation > state.generation);
+    // There may be thousands of restarts, and the log of each follows a seal.
+    const restarts = new Set(uploads.flatMap(({ generation, log }) => (log?.after === 0 ? generation : [])));
+    const generations = new Set(uploads.map(({ generation }) => generation).filter((each) => !restarts.has(each)));
+    const runs: EarlierRun[] = [];
+    for (const generation of [...generations].sort((a, b) => b - a)) {
+      const marker = await this.#catalog!.markerOf(generation);
+      const before = contents.backups.find((each) => each.generation < generation);
+      if (marker?.wentBackTo === state.revision && before !== undefined) {
+        runs.push({ revision: marker.revision, undoRevision: before.revision });
+      }
+    }
+    return runs;
+  }
+
+  /**
+   * Reads a whole chain that gives this state, and adds corrupt objects to `corrupt`. Returns false if no chain is left.
+   * Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`.
+   */
+  verify(state: Position): Promise<boolean> {
+    return this.#catalog!.verify(state);
+  }
+
+  /** Gives the founding in flight up, unless it may have won. */
+  cancel(why: string): void {
+    this.#preparing?.abort(cancelled(why));
+  }
+
+  close(): void {
+    this.#polled?.close();
+    this.#catalog?.abort();
+  }
+
+  /**
+   * Returns the state in which the winner goes on. Throws `BAD_CONFIG` if the target is unsafe, `CLUSTER_MISMATCH` if
+   * another founder has won, `FORMAT_TOO_NEW` and `CANCELLED`. The old data is then unchanged.
+   */
+  async found(founding: Founding, own: OwnData | undefined): Promise<Opening> {
+    try {
+      const won = await this.#found(founding, own);
+      this.#failure = undefined;
+      this.claims = [];
+      this.#last = undefined;
+      return won;
+    } catch (error) {
+      await abandonFounding(this.#options.disk).catch(() => {});
+      this.#backOff(error);
+      throw this.#preparing === undefined ? error : withOutcome(error, "rejected");
+    } finally {
+      this.#preparing = undefined;
+    }
+  }
+
+  #backOff(error: unknown): void {
+    const now = this.#options.clock.now();
+    if (StoreError.is(error, "CANCELLED") || StoreError.is(error, "CLUSTER_MISMATCH")) {
+      this.#failure = { text: WAITING_FOR_FOUNDER, backoffMs: 0, until: now + LOST_WAIT_MS };
+      return;
+    }
+    const backoffMs = Math.min(BACKOFF_MAX_MS, Math.max(BACKOFF_MIN_MS, 2 * (this.#failure?.backoffMs ?? 0)));
+    const text = `cannot start the cluster: ${messageOf(error).replace(/^quorate: /, "")}`;
+    this.#failure = { text, backoffMs, until: now + backoffMs };
+  }
+
+  async #found(founding: Founding, own: OwnData | undefined): Promise<Opening> {
+    const { disk, random, config } = this.#options;
+    const { id, generation, source } = founding;
+    const { signal } = (this.#preparing = new AbortController());
+    const peerId = peerIdOf(founding, this.#last, () => clusterId(randomId(random)));
+    const command = foundCommand(
+      founding,
+      config.drawId(),
+      config.name,
+      config.peerUrl === undefined ? [] : [config.peerUrl],
+    );
+    const sealed = source?.replica !== undefined && own?.kind === "sealed" ? own.machine : undefined;
+    this.#catalog?.requireKnownFormat();
+    // Before the claim, because until then a replica that closes may give up at once.
+    if (this.#catalog !== undefined) await unlessAborted(this.#catalog.probe(), signal, () => signal.reason);
+    const copy = sealed === undefined ? await this.#copy(founding, own, signal, peerId, command) : undefined;
+    const recoveryRevision =
+      copy?.recoveryRevision ?? command.recovery?.revision ?? sealed!.generation.recoveryRevision;
+    const cluster = { id, peerId, generation, recoveryRevision };
+    if (sealed === undefined) await prepareFounding(disk, cluster);
+    if (founding.kind === "going back") await this.#seal(founding, copy!, own, signal);
+    signal.throwIfAborted();
+    await this.#storeClaim(generation, peerId);
+    // Last, because a disk may stall for long.
+    if (founding.kind === "recovery") await this.#requireStillDown(founding, signal);
+    signal.throwIfAborted();
+    this.#catalog?.requireKnownFormat();
+    this.#preparing = undefined;
+    this.#logUndo(founding, own);
+    await this.#win(founding, peerId);
+    const won = { kind: "opening", id: command.member.id, cluster, isFounder: true } as const;
+    if (sealed !== undefined) return { ...won, source: { kind: "in place", origin: originAfter(sealed, command) } };
+    await commitFounding(disk);
+    return { ...won, source: { kind: "copy" } };
+  }
+
+  /** Creates the first member beside the old data. */
+  async #copy(
+    { source }: Founding,
+    own: OwnData | undefined,
+    signal: AbortSignal,
+    peerId: ClusterId,
+    command: FoundCommand,
+  ): Promise<FounderCopy> {
+    const world = { ...this.#options, disk: await beginFounding(this.#options.disk) };
+    const create = async (from?: Predecessor): Promise<FounderCopy> => ({
+      recoveryRevision: await createFounder(world, peerId, command, from),
+    });
+    if (source === undefined) return create();
+    if (source.replica !== undefined) {
+      return own?.kind === "running"
+        ? fromMember(own.raftHost, signal, create)
+        : fail("lifecycle", "the founder has no data");
+    }
+    return this.#catalog!.readChain(source.position, ({ base, file, log }) =>
+      restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) }),
+    );
+  }
+
+  /**
+   * Ends the running generation, with all its writes in the target. If this fails after the seal, the replicas go on as
+   * after a clean stop. Throws `CANCELLED` and `BAD_CONFIG`.
+   */
+  async #seal(plan: RecoveryPlan, copy: FounderCopy, own: OwnData | undefined, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#options;
+    if (own?.kind !== "running" || own.backups === undefined) fail("lifecycle", "no member runs that could seal");
+    const { raftHost, backups } = own;
+    const requireAuthToStay = (): void => {
+      if (raftHost.machine.users.isEnabled && copy.isAuthEnabled !== true) throw refusal(TURNS_AUTH_OFF);
+    };
+    requireAuthToStay();
+    signal.throwIfAborted();
+    const sealing = backups.seal(raftHost.soft.term, signal).catch((error: unknown) => {
+      throw cancelled(`the seal has failed: ${messageOf(error).replace(/^quorate: /, "")}`);
+    });
+    await unlessAborted(sealing, signal, () => signal.reason);
+    for (const deadline = clock.now() + SEAL_UPLOAD_MS; !backups.uploadSeal(); await sleep(clock, SEAL_POLL_MS)) {
+      signal.throwIfAborted();
+      if (!backups.hasTarget || clock.now() >= deadline) throw cancelled("the seal could not be uploaded");
+    }
+    if (isOvertaken(plan, raftHost.machine.revision)) throw cancelled("the revisions rise too fast: try again");
+    // Somebody may have enabled authentication right before the seal.
+    requireAuthToStay();
+  }
+
+  /** Before the claim, because the command may never get its result. */
+  #logUndo(founding: Founding, own: OwnData | undefined): void {
+    if (!isRecovery(founding) || founding.chosen === undefined) return;
+    const undo = undoOf(founding.chosen, newestRevisionBefore(founding, own));
+    this.#options.log.warn({ to: founding.chosen.position.revision, ...undo }, GOING_BACK);
+  }
+
+  async #storeClaim(generation: number, peerId: ClusterId): Promise<void> {
+    if (this.#catalog === undefined) return;
+    // Stored only now, so that no earlier copy of the directory has it.
+    this.claims = withClaim(this.claims, peerId);
+    await writeClaims(this.#options.disk, this.claims);
+    this.#last = { generation, peerId };
+  }
+
+  /** The old cluster may have come back during the download. Throws `CANCELLED`, and the errors of `isLeaderAlive`. */
+  async #requireStillDown({ down }: Extract<Founding, { kind: "recovery" }>, signal: AbortSignal): Promise<void> {
+    if (down === undefined) return;
+    signal.throwIfAborted();
+    const { clock, isLeaderAlive } = this.#options;
+    // An idle leader uploads nothing. To ask for one takes time, so that is worth it only after a longer download.
+    if (mayHaveLeader(down.contents) && clock.now() - down.at > LEADER_WAIT_MS) {
+      const asking = isLeaderAlive(newestGeneration(down.contents), signal);
+      if (await unlessAborted(asking, signal, () => signal.reason)) throw cancelled(`${HAS_QUORUM} again`);
+    }
+    const contents = await unlessAborted(this.#list(this.#catalog!, false), signal, () => signal.reason);
+    if (hasUploadAfter(contents, newestUpload(down.contents))) throw cancelled(UPLOADS_AGAIN);
+  }
+
+  /** Without a target, there is nothing to win. */
+  async #win(founding: Founding, peerId: ClusterId): Promise<void> {
+    const { clock, config } = this.#options;
+    if (this.#catalog === undefined) return;
+    const { id, generation } = founding;
+    const revision = firstRevisionOf(founding);
+    const time = Math.round(clock.wallNow());
+    const wentBackTo = isRecovery(founding) ? founding.chosen?.position.revision : undefined;
+    const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time, wentBackTo };
+    const winner = await this.#catalog.claim(marker).catch((error: unknown) => {
+      // The marker may exist now, and stops the old generation.
+      throw withOutcome(error, "unknown");
+    });
+    if (winner.peerId === peerId && winner.id === id) return;
+    const message = `quorate: another replica has founded generation ${generation}. If that one is lost too, try again`;
+    throw new StoreError("CLUSTER_MISMATCH", { message });
+  }
+}
+
+/** The newest revision that the target has when a cluster goes back. For a running cluster, call this after the seal. */
+export function newestRevisionBefore(founding: Extract<Founding, RecoveryPlan>, own: OwnData | undefined): number {
+  if (founding.kind === "going back" && own?.kind === "running") return own.raftHost.machine.revision;
+  return founding.kind === "recovery"
+    ? founding.down!.contents.backups[0]!.revision
+    : fail("lifecycle", "no member has sealed");
+}
+
+export function cancelled(why: string): StoreError {
+  return new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${why}` });
+}
+
+/** The first command of the generation, whose founder gets this id. */
+export function foundCommand(
+  founding: Founding,
+  founder: MemberId,
+  name: string,
+  peerUrls: readonly string[],
+): FoundCommand {
+  const { id, generation } = founding;
+  const recovery = isRecovery(founding) ? founding.recovery : undefined;
+  return {
+    kind: "clusterFound",
+    id,
+    generation,
+    member: { id: founder, name, peerUrls, clientUrls: [], isLearner: false },
+    recovery: recovery && { revision: recovery.revision, lockDelay: Math.ceil(recovery.lockDelayMs / 1_000) },
+  };
+}
+
+export function sealedPosition({ generation, applied, revision }: StateMachine): Position {
+  return { generation: generation.number, isSealed: true, term: applied.term, index: applied.index, revision, time: 0 };
+}
+
+async function fromMember<T>(
+  member: RaftHost,
+  signal: AbortSignal,
+  create: (from: Predecessor) => Promise<T>,
+): Promise<T> {
+  const state = await member.snapshot();
+  try {
+    const entries = member.entriesAfter(state.index);
+    const head = await snapshotHeadOf(state, member);
+    return await create({
+      base: { index: head.index, term: head.term },
+      file: until(signal, snapshotFile(head, state)),
+      entries,
+    });
+  } finally {
+    await state.close();
+  }
+}
+
+/** Ends at once when the signal aborts, even if the source hangs. */
+async function* until<T>(
+  signal: AbortSignal,
+  chunks: AsyncGenerator<T, void, undefined>,
+): AsyncGenerator<T, void, undefined> {
+  try {
+    for (;;) {
+      const next = await unlessAborted(chunks.next(), signal, () => signal.reason);
+      if (next.done === true) return;
+      yield next.value;
+    }
+  } finally {
+    chunks.return().catch(() => {});
+  }
+}

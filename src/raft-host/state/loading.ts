@@ -1,0 +1,64 @@
+/** Loads a member's state machine and Raft configuration from its state database. */
+import { StoreError } from "../../base/errors.ts";
+import { type Budget, runSlice, type Slices } from "../../kv/time-slicing.ts";
+import type { Clock } from "../../platform/clock.ts";
+import type { World } from "../../platform/world.ts";
+import { decodeConfState } from "../../raft/codec.ts";
+import type { ConfState } from "../../raft/membership-types.ts";
+import { type StateMachine, StateMachineLoader } from "../../state-machine/state-machine.ts";
+import { KEY_SPACE } from "../../state-machine/state-store.ts";
+import type { StateBackend } from "../../storage/state-backend.ts";
+
+/** The key of the Raft configuration at the applied index. */
+export const CONF_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.conf);
+
+/** This many steps take a few milliseconds. */
+export const LOAD_STEPS_PER_SLICE = 8_192;
+
+export function stateMachineLoader({ random, hashSeed }: Pick<World, "random" | "hashSeed">): StateMachineLoader {
+  return new StateMachineLoader(hashSeed?.() ?? random.bytes(8));
+}
+
+/** Time-sliced, so that it does not block the event loop. */
+export async function loadStateMachine(
+  state: StateBackend,
+  world: Pick<World, "clock" | "random" | "hashSeed">,
+): Promise<StateMachine> {
+  const loader = stateMachineLoader(world);
+  await state.scan((key, value) => loader.record(key, value));
+  return await finishStateMachine(loader, state, world.clock);
+}
+
+/** The rest of `loadStateMachine`, once `loader` has got all records of the state. */
+export function finishStateMachine(
+  loader: StateMachineLoader,
+  state: StateBackend,
+  clock: Clock,
+): Promise<StateMachine> {
+  const applied = { index: state.appliedIndex, term: state.appliedTerm };
+  return loadInSlices(clock, (budget) => loader.finishInSlices({ store: state, applied }, budget));
+}
+
+export async function loadInSlices<T>(clock: Clock, start: (budget: Budget) => Slices<T>): Promise<T> {
+  const budget: Budget = { left: 0 };
+  const work = start(budget);
+  for (;;) {
+    const result = runSlice(work, budget, LOAD_STEPS_PER_SLICE);
+    if (result !== undefined) return result;
+    await new Promise<void>((resolve) => clock.defer(resolve));
+  }
+}
+
+/** Throws if `bytes` is missing, because every state database has a configuration from the start. */
+export function decodeConf(bytes: Uint8Array | undefined): ConfState {
+  if (bytes === undefined) {
+    throw new StoreError("STATE_CORRUPT", {
+      message: "quorate: the state database is corrupt: the configuration is missing",
+    });
+  }
+  return decodeConfState(bytes);
+}
+
+export function confOf(state: StateBackend): ConfState {
+  return decodeConf(state.read(CONF_KEY));
+}
