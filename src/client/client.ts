@@ -61,8 +61,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly awaitsCleanups?: boolean | undefined;
   /** How long a `close()` that begins now waits for functions under locks. */
   readonly jobWaitMs?: (() => number) | undefined;
-  /** Lowers the limit for the bytes of writes in flight. An embedded member needs memory for them in this process. */
-  readonly writeBytesMax?: number | undefined;
+  /** Lower limits for the writes in flight. An embedded member needs memory for them in this process. */
+  readonly writeLimits?: AdmissionLimits | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
@@ -109,7 +109,12 @@ const PROBE_READ: RangeRequest = { kind: "range", key: new Uint8Array(1), serial
  * These limits apply once to all writes, and once to all reads. A small cluster serves about 65,536 calls within the
  * default timeout.
  */
-const ADMISSION: AdmissionLimits = { calls: 2_048, bytes: 24 << 20, waitingCalls: 65_536, waitingBytes: 64 << 20 };
+export const ADMISSION: AdmissionLimits = {
+  calls: 2_048,
+  bytes: 24 << 20,
+  waitingCalls: 65_536,
+  waitingBytes: 64 << 20,
+};
 /**
  * Admission control covers only these writes, and reads of keys, because applications issue thousands of them. A
  * keep-alive must not queue behind them, or its lease could expire.
@@ -198,8 +203,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#listener = options.listener;
     this.#SnapshotStream = options.SnapshotStream;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
-    const bytes = Math.min(ADMISSION.bytes, options.writeBytesMax ?? Infinity);
-    this.#writes = new Admission(options.clock, { ...ADMISSION, bytes });
+    this.#writes = new Admission(options.clock, options.writeLimits ?? ADMISSION);
     this.#reads = new Admission(options.clock, ADMISSION);
     this.#ttlWrites =
       options.TtlWrites &&

@@ -13,7 +13,7 @@ import type { Identity } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 import type { PeerDial, PeerDialOptions } from "../transport/peer-client.ts";
-import { Client } from "./client.ts";
+import { ADMISSION, Client } from "./client.ts";
 import type { ClientObserver } from "./events.ts";
 import { NodeRoute, type RouteHost, type Routing } from "./node-route.ts";
 import { JOB_WAIT_MS } from "./open-sessions.ts";
@@ -100,7 +100,7 @@ export class Router {
   }
 
   client({ exactlyOnce, user }: RouterClientOptions = {}): Client {
-    const { clock, random, listener, holder, writeBytesMax } = this.#options;
+    const { clock, random, listener, holder, writeBytesMax = Infinity } = this.#options;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
     const client: Client = new Client(route, {
@@ -111,7 +111,7 @@ export class Router {
       exactlyOnce,
       onClosed,
       SnapshotStream,
-      writeBytesMax,
+      writeLimits: { ...ADMISSION, bytes: Math.min(ADMISSION.bytes, writeBytesMax) },
       jobWaitMs: () => this.#jobWaitMs(),
     });
     client.host.sessions.onJobs = () => this.#reportJobs();
