@@ -206,7 +206,8 @@ export async function putEphemeral(
   check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
   const { ttl = TTL, signal, timeoutMs } = options;
-  const bytes = bytesOf(key, "key");
+  // The context outlives this call, and must pin no slab.
+  const bytes = unshared(bytesOf(key, "key"));
   const ephemeral = new EphemeralKey(client, bytes, bytesOf(value, "value"), ttl);
   using context = new ClientCallContext(client, { signal, timeoutMs, what: () => `the put of ${quoted(bytes)}` });
   await ephemeral.register(context);
