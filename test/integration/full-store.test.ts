@@ -1,13 +1,13 @@
 /** What the application of a full store sees, and the way out as the docs print it. */
 import { readFileSync } from "node:fs";
+import { transformSync } from "esbuild";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Client, Node, StoreError, withLock } from "../../src/index.ts";
 import { failure } from "../support/failure.ts";
 
 const [, WAY_OUT] = /^```ts\n([\s\S]*?)^```$/m.exec(readFileSync("docs/operations/configuration.md", "utf8"))!;
-const wayOut: (client: Client) => Promise<void> = new Function("StoreError", `return async (client) => { ${WAY_OUT} }`)(
-  StoreError,
-);
+const { code } = transformSync(`return async (client) => { ${WAY_OUT} }`, { loader: "ts" });
+const wayOut: (client: Client) => Promise<void> = new Function("StoreError", code)(StoreError);
 
 function processWarnings(): string[] {
   const warnings: string[] = [];
@@ -36,11 +36,13 @@ describe("a full store", () => {
 
   test.each([undefined, 0])("heals when two replicas take the way out, with the retention %s", async (retention) => {
     processWarnings();
-    await using node = await Node.open({ quotaBackendBytes: 200_000, autoCompactionRetention: retention });
+    await using node = await Node.open({ quotaBackendBytes: 400_000, autoCompactionRetention: retention });
     const client = node.client();
-    expect((await failure(fill(client, 0, 30))).code).toBe("NO_SPACE");
+    await Promise.all(Array.from({ length: 2_500 }, (_, i) => client.put(`seen/small/${i}`, "")));
+    expect((await failure(fill(client, 0, 50))).code).toBe("NO_SPACE");
     await Promise.all([wayOut(client), wayOut(client)]);
     await expect.poll(() => client.alarms.list(), { timeout: 30_000 }).toMatchObject({ alarms: [] });
+    expect((await client.get("seen/", { prefix: true, countOnly: true })).count).toBe(0);
     expect(await withLock(client, "locks/a", () => "held")).toBe("held");
   });
 });

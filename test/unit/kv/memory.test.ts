@@ -1,3 +1,7 @@
+/**
+ * What the key index counts, compared with the memory that it really takes.
+ * @module-tag slow
+ */
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { prng } from "../../../src/base/prng.ts";
