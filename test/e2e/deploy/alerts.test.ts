@@ -51,8 +51,8 @@ const FAULT_SCENARIOS: readonly (readonly [what: string, alerts: readonly string
     {
       process: { diskBytes: 1e11, diskFreeBytes: 5e8 },
       certificateDays: 13,
-      world: { syncMs: [120, 200], memoryBytes: 600_000 },
-      server: { quotaBackendBytes: 1_000_000 },
+      world: { syncMs: [120, 200], memoryBytes: 100_000_000 },
+      server: { quotaBackendBytes: 4_000_000 },
       cause: ({ world }) => {
         world.host("n2").drift.jumpWall(-3_000);
         for (const other of ["n1", "n2"]) {
@@ -63,7 +63,8 @@ const FAULT_SCENARIOS: readonly (readonly [what: string, alerts: readonly string
       load: (cluster, second) => {
         cluster.send({ kind: "leaseKeepAlive", id: leaseId(99n) });
         if (second >= 140 && second < 160) for (let i = 0; i < 1_500; i++) cluster.put(`many${i}`);
-        if (second >= 160 && second < 360) cluster.put(`large${second}`, 20_000);
+        // Long keys fill the disk quota and the memory quota alike.
+        if (second >= 160 && second < 360) cluster.put(`large${second}`.padEnd(120_000, "k"));
       },
     },
   ],

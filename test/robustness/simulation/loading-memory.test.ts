@@ -147,8 +147,9 @@ describe.each([
     const sent = raftHostOf(rig, rig.replicas.leader!).metrics().snapshotsSent;
     await rig.start([follower]);
     await rig.ready(30_000);
-    expect(await countAt(rig, follower)).toBe(keys);
-    expect(raftHostOf(rig, rig.replicas.leader!).metrics().snapshotsSent).toBeGreaterThan(sent);
+    // A ready replica may still be catching up.
+    await rig.until(() => raftHostOf(rig, follower).machine.metrics.keys === keys, 5_000);
+    await rig.until(() => raftHostOf(rig, rig.replicas.leader!).metrics().snapshotsSent > sent, 5_000);
     await expectToHeal(rig, follower);
   });
 
