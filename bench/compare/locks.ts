@@ -66,7 +66,7 @@ const putTtl = loadBenchmark({
   fill: "fill",
   cases: TTL_CASES,
   among: (comparison) => [
-    ...quorateAs(comparison, "quorate", "--ttl", String(TTL_SECONDS)),
+    ...comparison.builds.map((each) => ({ ...each, loader: [...each.loader, "--ttl", String(TTL_SECONDS)] })),
     ...quorateAs(comparison, PLAIN_PUTS),
   ],
 });
