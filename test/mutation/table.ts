@@ -2729,13 +2729,13 @@ export const MUTANTS: readonly Mutant[] = [
   quota(
     "tombstones",
     "tombstones at the compact revision fill the disk quota",
-    { in: "Quota.usedBytes", find: "- store.usage.keptTombstoneBytes", replace: "" },
+    { in: "Quota.usedBytes", find: "- keptBytes", replace: "" },
     "takes 1,000 writes",
   ),
   quota(
     "tombstones-memory",
     "tombstones at the compact revision keep the memory alarm on",
-    { in: "Quota.usedBytes", find: "isAllCompacted ? 0", replace: "false ? 0" },
+    { in: "Quota.usedBytes", find: "if (isAllCompacted)", replace: "if (false)" },
     "until a second compaction",
   ),
   recovered(

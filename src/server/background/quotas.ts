@@ -29,9 +29,8 @@ export class Quota {
 
   /** What no compaction can free. */
   get liveBytes(): number {
-    const { machine, otherRecordBytes } = this.#source;
-    const { records, leases } = this.#weights;
-    return this.#weigh(machine.store.usage.live) + records * otherRecordBytes + leases * machine.lessor.memoryBytes;
+    const { machine } = this.#source;
+    return this.#weigh(machine.store.usage.live) + this.#otherBytes(machine);
   }
 
   /** All old revisions and tombstones. */
@@ -50,10 +49,12 @@ export class Quota {
    * the next one remove them. So they must not prevent this write.
    */
   get usedBytes(): number {
-    const { store, compactionPending } = this.#source.machine;
-    if (this.name === "disk") return this.liveBytes + this.historyBytes - store.usage.keptTombstoneBytes;
-    const isAllCompacted = store.compactRevision === store.revision && !compactionPending;
-    return this.liveBytes + (isAllCompacted ? 0 : this.historyBytes);
+    const { machine } = this.#source;
+    const { usage, revision, compactRevision } = machine.store;
+    const isAllCompacted = compactRevision === revision && !machine.compactionPending;
+    if (isAllCompacted) return this.liveBytes;
+    const keptBytes = this.name === "disk" ? usage.keptTombstoneBytes : 0;
+    return this.#weigh(usage) - keptBytes + this.#otherBytes(machine);
   }
 
   /** What a request counts that adds `recordBytes`. */
@@ -62,7 +63,12 @@ export class Quota {
   }
 
   fits(recordBytes: number): boolean {
-    return this.usedBytes + this.costOf(recordBytes) < this.bytes;
+    return this.bytes === Infinity || this.usedBytes + this.costOf(recordBytes) < this.bytes;
+  }
+
+  /** All but the keys. */
+  #otherBytes({ lessor }: Source["machine"]): number {
+    return this.#weights.records * this.#source.otherRecordBytes + this.#weights.leases * lessor.memoryBytes;
   }
 
   #weigh({ indexBytes, recordBytes }: Size): number {
