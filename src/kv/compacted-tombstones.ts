@@ -10,7 +10,7 @@ import type { Budget, Slices } from "./time-slicing.ts";
 const OVERHEAD = 100;
 /** This many keys count as one step of the budget, because looking at a key here is cheap. */
 const KEYS_PER_STEP = 16;
-/** An iterator that stands still keeps each table alive that its `Map` has had since. So it is replaced this often. */
+/** An iterator that does not advance keeps each table alive that its `Map` has had since. So it is replaced this often. */
 const ADDS_PER_ITERATOR = 4_096;
 
 export class CompactedTombstones {

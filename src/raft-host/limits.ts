@@ -24,6 +24,7 @@ const SEGMENT_SHARE = SEGMENT_BYTES / LOG_MAX;
 const WAL_PER_LOG = 1 + 4 * SEGMENT_SHARE;
 /** The share of the memory limit for a segment, and for a client's writes in flight. Each costs several times its size. */
 const BUFFER_MEMORY_SHARE = 1 / 64;
+const FLUSH_MEMORY_SHARE = 1 / 256;
 /** A response is in memory twice while it is sent. */
 const READ_MEMORY_SHARE = 1 / 8;
 /** A page of a `list` always fits. */
@@ -84,6 +85,14 @@ export function diskSegmentBytesOf(resources: Resources): number {
 /** The most bytes for a buffer on the way of a write. `Infinity` if the memory limit is unknown. */
 export function bufferBytesOf({ memoryBytes = Infinity }: Resources): number {
   return Math.max(MIB, Math.floor(memoryBytes * BUFFER_MEMORY_SHARE));
+}
+
+/**
+ * The most changes that wait for a flush. They take many times their size: several flushes may be buffered, each is copied
+ * into LevelDB's batch and its write buffer, and malloc keeps that memory for each thread.
+ */
+export function flushBytesOf({ memoryBytes = Infinity }: Resources): number {
+  return Math.max(MIB, Math.floor(memoryBytes * FLUSH_MEMORY_SHARE));
 }
 
 /** The most memory for the result of one read. `Infinity` if the memory limit is unknown. */

@@ -79,7 +79,7 @@ export interface RaftHostOptions {
    * log. Default 1,000.
    */
   readonly flushIntervalMs?: number | undefined;
-  /** @internal Buffered changes of this many bytes are flushed before the interval is over. Default 8 MiB. */
+  /** @internal Buffered changes of this many bytes are flushed before the interval is over. Default 8 MiB, or less in a small pod. */
   readonly flushBytes?: number | undefined;
   /**
    * @internal How many applied writes the log retains for followers that lag. A follower that lags more needs a

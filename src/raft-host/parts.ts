@@ -21,7 +21,7 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import type { OpenedMember, OwnedWorld } from "./data-dir/open.ts";
 import { Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { diskSegmentBytesOf, logBytesOf } from "./limits.ts";
+import { diskSegmentBytesOf, flushBytesOf, logBytesOf } from "./limits.ts";
 import { Membership } from "./membership/membership.ts";
 import { Removal } from "./membership/removal.ts";
 import type { RaftHostObserver, Timings } from "./observer.ts";
@@ -325,6 +325,7 @@ export class Parts {
     const logBytes = logBytesOf(this.#world);
     return new Flusher(this.state, {
       ...this.#options,
+      flushBytes: Math.min(this.#options.flushBytes, flushBytesOf(this.#world)),
       trailingBytes: Math.min(this.#options.trailingBytes, logBytes / 16),
       raft: this.raft,
       wal: this.dir.wal,

@@ -2658,6 +2658,12 @@ export const MUTANTS: readonly Mutant[] = [
     "shortage",
   ),
   quota(
+    "large-flushes",
+    "the buffer for a flush does not shrink with the memory limit",
+    { in: "Parts.#makeFlusher", find: "flushBytesOf(this.#world)", replace: "flushBytesOf({})" },
+    "flushes sooner",
+  ),
+  quota(
     "young",
     "history younger than ten seconds goes without need",
     { in: "EarlyCompactor.check", find: "this.#isOld(half) &&", replace: "" },

@@ -225,6 +225,12 @@ describe("history yields to data", () => {
   });
 });
 
+test("a member in a small pod flushes sooner", async () => {
+  const c = await start({ server: { quotaBackendBytes: 0, flushIntervalMs: 60_000 }, memoryBytes: 256 * MIB });
+  for (let i = 0; i < 40; i++) await c.put(`${i}`, 100_000);
+  expect(c.cluster.server("n1")!.raftHost.metrics().stateUnflushedBytes).toBeLessThan(2 * MIB);
+});
+
 describe("a retention that the user has set", () => {
   const KEPT =
     /^etcdserver: mvcc: database space exceeded: .*history takes 1\d\d KiB, which autoCompactionRetention keeps/;
