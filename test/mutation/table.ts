@@ -2747,7 +2747,7 @@ export const MUTANTS: readonly Mutant[] = [
   recovered(
     "etcd-lock-fails",
     "etcd's clients get an error during the lock delay",
-    { in: "LockDelay.hold", find: "asEtcd !== true", replace: "true" },
+    { in: "LockDelay.hold", find: "call.asEtcd !== true", replace: "true" },
     "all kinds of locks wait",
   ),
   recovered(

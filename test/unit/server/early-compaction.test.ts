@@ -267,6 +267,7 @@ describe("a store that is 85 % full of live data", () => {
 
   test("warns once, does not compact in a loop, and serves a paged read under writes", async () => {
     const c = await nearlyFull();
+    expect(await c.churn(30, 100), "little history is not worth a compaction").toEqual([]);
     const compactions = [];
     // Each read takes eight seconds.
     for (let read = 0; read < 6; read++) {
@@ -420,7 +421,8 @@ describe("a full store", () => {
       expect(c.machine().revision).toBe(header.revision);
       for (let i = 0; i < 1_000; i++) {
         if (i === 500) await c.restart("n1");
-        await c.put(`k${i}`, 50);
+        const error = await c.put(`k${i}`, 50).then(() => undefined, String);
+        if (error !== undefined) expect.fail(`write ${i}: ${error}`);
       }
       expect(c.machine().alarms.noSpace).toBe(false);
     },
