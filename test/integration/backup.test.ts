@@ -1,4 +1,7 @@
-/** Automatic backups of real members, to a directory. */
+/**
+ * Automatic backups of real members, to a directory.
+ * @module-tag slow
+ */
 import { cpSync, readdirSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
