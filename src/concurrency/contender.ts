@@ -107,8 +107,6 @@ export class Contender {
   }
 
   #hold(token: Revision, revision: number, sentAt: number): void {
-    // A second `lock()` by the holder changes nothing.
-    if (this.#holder?.token === token && this.#holder.isHeld) return;
     this.#holder = new Holder(this.session, [this.queueKey], { token, revision, sentAt });
   }
 
@@ -149,8 +147,11 @@ export class Contender {
       const { token, header, sentAt } = outcome;
       this.#acquired?.waiter.drop();
       this.#acquired = { waiter, token, header };
+      // After a pause, `isHeld` aborts the old signal, and a listener may resign. So it comes first.
+      const isStillHeld = this.#holder?.token === token && this.#holder.isHeld;
       if (entering.isResigned) throw new StoreError("ELECTION_NOT_LEADER");
-      this.#hold(token, header.revision, sentAt);
+      // A second `lock()` by the holder changes nothing.
+      if (!isStillHeld) this.#hold(token, header.revision, sentAt);
       return true;
     } catch (error) {
       if (entering.isResigned && StoreError.is(error)) throw resigned(error);

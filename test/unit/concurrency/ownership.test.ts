@@ -222,6 +222,32 @@ test.each([0, 1, 2, 3, 4, 5, 6, 8, 10])("resign() %i ms after campaign() leaves 
   ]);
 });
 
+test("a leader that resigns when its signal aborts leaves no key, also if a second campaign notices the pause", async () => {
+  const { stage, client } = await open(12);
+  const session = await stage.settle(Session.open(client, { ttl: 6 }));
+  await stage.world.runFor(1_200);
+  const election = new Election(session, "e");
+  await stage.settle(election.campaign("me"));
+  // The session is renewed meanwhile, so its deadline is later than the leadership's.
+  await stage.world.runFor(1_400);
+  const now = vi.spyOn(client.host.clock, "now");
+  let resigning: Promise<boolean> | undefined;
+  election.signal.addEventListener("abort", () => {
+    now.mockRestore();
+    resigning = election.resign();
+  });
+  // The process pauses after the response, and no timer has fired yet.
+  const request = client.request.bind(client);
+  vi.spyOn(client, "request").mockImplementationOnce(async (...call) => {
+    const response = await request(...call);
+    now.mockReturnValue(session.deadline - 1);
+    return response;
+  });
+  expect(await stage.failure(election.campaign("me"))).toMatchObject({ code: "ELECTION_NOT_LEADER" });
+  expect(await stage.settle(resigning!)).toBe(true);
+  expect([election.signal.aborted, (await stage.settle(client.get("e/", { prefix: true }))).count]).toEqual([true, 0]);
+});
+
 describe("a lock that would wait for a lock with a longer name", () => {
   const naming = { code: "INVALID_REQUEST", message: expect.stringMatching(/"orders" would wait for "orders\/17"/) };
 
