@@ -61,10 +61,19 @@ export class ResultLimit {
     return false;
   }
 
-  /** Whether a sort may hold `bytes` of keys and values. If not, the result counts as too large. */
+  /** Whether a read may hold `bytes` of memory before it has its result. If not, the result counts as too large. */
+  mayHold(bytes: number): boolean {
+    if (bytes <= this.#memoryLeft) return true;
+    this.#memoryLeft = -1;
+    return this.#exceed();
+  }
+
+  /** Like `mayHold`, for the keys and values of a sort. They must also fit into a response. */
   maySort(bytes: number): boolean {
-    if (bytes > this.#memoryLeft) this.#memoryLeft = -1;
-    else if (bytes <= this.#limit) return true;
+    return this.mayHold(bytes) && (bytes <= this.#limit || this.#exceed());
+  }
+
+  #exceed(): false {
     this.#left = 0;
     this.exceeded = true;
     return false;

@@ -74,6 +74,8 @@ const COMPACTED_TOMBSTONES_BYTES = 8 << 20;
 
 /** The memory of a `RankedRecord`, or the overhead of a key-value. */
 const RANKED_BYTES = 128;
+/** A sorted read with at most half this `limit` keeps no more records than this, however many keys its range has. */
+const RANKED_MAX = 1_024;
 
 /** Keys read from the index at a time. */
 const PAGE = 256;
@@ -365,7 +367,11 @@ export class Store {
     let most = isInOrder ? limit : order === "none" && keep === undefined ? limit + 1 : Infinity;
     const rank = rankOf(target, keys);
     const packed: PackedKeyValue[] | undefined = isInOrder && isPacked(request, resultLimit) ? [] : undefined;
+    const sign = order === "descend" ? -1 : 1;
+    const byRank = (a: RankedRecord, b: RankedRecord): number => sign * (a.rank - b.rank);
+    const mayDiscard = target !== "value" && 2 * limit <= RANKED_MAX;
     let found: RankedRecord[] = [];
+    let foundBytes = 0;
     let count = 0;
     let kept = 0;
     let bytes = 0;
@@ -404,20 +410,28 @@ export class Store {
         return true;
       }
       const kv = target === "value" ? undefined : this.#fromIndex(key, record, request);
-      resultLimit.heldBytes += RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
-      found.push({ rank: rank(key, record), main, sub, kv });
-      return true;
+      const one = { rank: rank(key, record), main, sub, kv };
+      found.push(one);
+      let addedBytes = memoryOf(one);
+      if (mayDiscard && found.length === RANKED_MAX) {
+        // The sort is stable, so records of equal rank stay in the order of their keys.
+        const discarded = target === "key" ? found.splice(0, RANKED_MAX - limit) : found.sort(byRank).splice(limit);
+        for (const each of discarded) addedBytes -= memoryOf(each);
+      }
+      foundBytes += addedBytes;
+      resultLimit.heldBytes += addedBytes;
+      return resultLimit.mayHold(foundBytes);
     };
     yield* walker.walk(span, budget, visit, at);
     if (last !== undefined) count += yield* keys.countLive(following(last), endOf(span), at, budget);
     const more = kept > (isInOrder ? most : limit);
     if (packed !== undefined) return new PackedRange(current, packed, more, count);
-    const sign = order === "descend" ? -1 : 1;
+    if (!resultLimit.wanted) return { kind: "range", revision: current, kvs, more, count };
     if (target === "value") {
       found = yield* this.#sortByValue(found, sign, limit, budget, resultLimit);
     } else if (target === "key") {
       if (order === "descend") found.reverse();
-    } else found = yield* sortInSlices(found, (a, b) => sign * (a.rank - b.rank), budget);
+    } else found = yield* sortInSlices(found, byRank, budget);
     for (let i = 0; i < found.length && i < limit; i++) {
       const { main, sub, kv } = found[i]!;
       const read = kv === undefined ? this.#read(main, sub, request) : request.keysOnly ? withoutValue(kv) : kv;
@@ -579,6 +593,10 @@ function filterOf(request: RangeRequest, keys: KeyIndex): ((key: number, record:
       (minCreate === 0 || create >= minCreate)
     );
   };
+}
+
+function memoryOf({ kv }: RankedRecord): number {
+  return RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
 }
 
 /**

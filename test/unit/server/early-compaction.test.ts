@@ -9,12 +9,14 @@ import { prng } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { op, withLock } from "../../../src/index.ts";
 import { QUOTA_EXCEEDED, QUOTA_NEAR, silent } from "../../../src/platform/log.ts";
+import type { RangeRequest } from "../../../src/protocol/requests.ts";
+import type { RangeResult } from "../../../src/protocol/responses.ts";
 import { memberQuotas } from "../../../src/server/background/quotas.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
-import { Member, put } from "../../support/state.ts";
+import { finishRead, Member, put } from "../../support/state.ts";
 
 const MIB = 1024 ** 2;
 const QUOTA = 200_000;
@@ -359,6 +361,40 @@ describe("a read that needs more than a small pod's share of memory", () => {
     const range = { kind: "range", key: encodeUtf8("a/"), rangeEnd: encodeUtf8("b") } as const;
     expect(() => member.machine.startRange(range, 40_000).step(10_000)).toThrow(expect.objectContaining(rejection));
     expect(member.machine.startRange(range, 60_000).step(10_000)?.count).toBe(100);
+  });
+
+  describe("of many small keys", () => {
+    const MEMORY_BYTES = 400_000;
+    const member = new Member();
+    // The keys are not written in the order of their names, and many have the same version.
+    for (let i = 0; i < 7_000; i++) member.apply(put(`a/${(i * 7) % 5_000}`, ""));
+    const all = { kind: "range", key: encodeUtf8("a/"), rangeEnd: encodeUtf8("b") } as const;
+    const readWithinLimit = (request: RangeRequest): RangeResult => {
+      const read = member.machine.startRange(request, MEMORY_BYTES);
+      return finishRead(read, () => {
+        expect(read.heldBytes).toBeLessThan(1.1 * MEMORY_BYTES);
+        return 100;
+      });
+    };
+
+    test.each([
+      { keysOnly: true },
+      { sortOrder: "descend" },
+      { sortTarget: "mod", sortOrder: "ascend" },
+      { sortTarget: "value", sortOrder: "ascend", limit: 1 },
+    ] as const)("is rejected before it has collected them: %o", (more) => {
+      expect(() => readWithinLimit({ ...all, ...more })).toThrow(expect.objectContaining(rejection));
+    });
+
+    test.for(["key", "create", "mod", "version"] as const)("needs little memory for the first few by %s", (target) => {
+      for (const sortOrder of ["ascend", "descend"] as const) {
+        const sorted = { ...all, sortTarget: target, sortOrder, keysOnly: true };
+        const { kvs, count } = finishRead(member.machine.startRange(sorted));
+        for (const limit of [1, 200]) {
+          expect(readWithinLimit({ ...sorted, limit })).toMatchObject({ kvs: kvs.slice(0, limit), count, more: true });
+        }
+      }
+    });
   });
 });
 
