@@ -711,7 +711,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "k-watch-merges-revisions",
     what: "an etcd client that keeps up gets several revisions in one response, and may read only the first",
-    edits: [{ in: "partsFor", find: "stream.separatesRevisions && !catchingUp", replace: "false" }],
+    edits: [{ in: "partsFor", find: "stream.separatesRevisions && !getsWhole", replace: "false" }],
     probe: { kind: "rule", file: "test/unit/server/etcd-watch.test.ts", name: "if several are applied together" },
   },
   {
@@ -2180,6 +2180,13 @@ export const MUTANTS: readonly Mutant[] = [
     "while it blocks nobody",
   ),
   concurrency(
+    "resign-in-listener",
+    "a campaign wins although a listener of the old signal has resigned",
+    { in: "Contender.enter", find: "if (entering.isResigned) throw new", replace: "if (false) throw new" },
+    "ownership",
+    "a second campaign notices the pause",
+  ),
+  concurrency(
     "lock-signal",
     "a Mutex deletes its key before its signal aborts",
     { in: "Contender.leave", find: "this.#holder?.end(() => this.#notHeld());", replace: "" },
@@ -2692,6 +2699,12 @@ export const MUTANTS: readonly Mutant[] = [
     "one read takes more memory than the pod has",
     { in: "ResultLimit.take", find: "this.#memoryLeft -= bytes + OVERHEAD", replace: "this.#memoryLeft -= 0" },
     "is rejected, and the keys can be read in pages",
+  ),
+  quota(
+    "large-sort",
+    "a sorted or keys-only read collects more keys than the pod has memory for",
+    { in: "Store.range", find: "resultLimit.mayHold(foundBytes)", replace: "true" },
+    "is rejected before it has collected them",
   ),
   quota(
     "leader-retention",

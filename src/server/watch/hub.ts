@@ -79,6 +79,11 @@ const REASON = {
 const PROGRESS_INTERVAL_MS = 10 * 60_000;
 /** The default limit for a request (1.5 MiB), plus 512 KiB. */
 const FRAGMENT_BYTES = 2 << 20;
+/**
+ * Only a large last revision makes a batch this large. By itself it may still fit into gRPC's default message size of
+ * 4 MiB, but not beside the others.
+ */
+const LARGE_BATCH_BYTES = 1 << 20;
 
 /**
  * The maximum steps per event loop iteration. `BEHIND_STEPS` is lower, because each of its steps may read from the
@@ -629,7 +634,8 @@ export class WatchHub {
 
 /** The events of each message in which the watcher gets this batch. */
 function partsFor({ stream, catchingUp }: Cursor, batch: Batch): readonly (readonly WireEvent[])[] {
-  return stream.separatesRevisions && !catchingUp ? splitByRevision(batch) : [batch.events];
+  const getsWhole = catchingUp && batch.bytes < LARGE_BATCH_BYTES;
+  return stream.separatesRevisions && !getsWhole ? splitByRevision(batch) : [batch.events];
 }
 
 function stepsToSend(cursor: Cursor, batch: Batch): number {

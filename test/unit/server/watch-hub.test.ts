@@ -307,6 +307,15 @@ describe("a sink that separates revisions", () => {
     expect(revisionsOf(at.delivered())).toEqual(["202", "203"]);
   });
 
+  test("gets a large revision by itself in a replay, because a batch could exceed the client's message size", () => {
+    const at = separating();
+    at.writeTwice();
+    at.write({ put: "a", value: "x".repeat(1 << 20) });
+    at.writeTwice();
+    at.watch(2);
+    expect(revisionsOf(at.delivered())).toEqual(["2", "3", "4", "5,6"]);
+  });
+
   test("gets a batch after it had no capacity, and then each revision by itself again", () => {
     const at = separating();
     at.watch();
