@@ -163,7 +163,9 @@ export class Http2Socket {
       // Each buffered write may retain a slab.
       this.#unsent.wrote(before, socket.writableLength, this.#account.isUnauthenticated ? SLAB_BYTES : undefined);
     }
-    if (this.#connection.isDraining) this.#drainTimer ??= clock.after(DRAIN_MS, () => this.#connection.endDrain());
+    if (this.#connection.isDraining) {
+      this.#drainTimer ??= clock.after(DRAIN_MS, () => this.#guarded(() => this.#connection.endDrain()));
+    }
     if (!this.#connection.isOver) return;
     this.#hasEnded = true;
     socket.end();
