@@ -10,7 +10,7 @@ import type { ConfChangeStep } from "../raft/membership-types.ts";
 import { majority } from "../raft/quorum.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
 import type { Backups } from "../server/background/backups.ts";
-import { memberQuotas, type Quota } from "../server/background/quotas.ts";
+import { memberQuotas, type Quota } from "../server/quota/quota.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";
 import {
   areAllClosing,

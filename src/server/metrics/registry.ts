@@ -17,7 +17,7 @@ import type { PeerTraffic } from "../../transport/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Backups } from "../background/backups.ts";
 import type { LeaseExpirer } from "../background/lease-expiry.ts";
-import type { QuotaEnforcer } from "../background/quota.ts";
+import type { QuotaEnforcer } from "../quota/enforcer.ts";
 import type { SnapshotSessions } from "../services/snapshot-sessions.ts";
 import type { MemberStatus } from "../services/status.ts";
 import type { Watches } from "../watch/streams.ts";

@@ -7,7 +7,7 @@ import type { ConfState } from "../../raft/membership-types.ts";
 import type { SoftState } from "../../raft/ready.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import type { QuotaEnforcer } from "../background/quota.ts";
+import type { QuotaEnforcer } from "../quota/enforcer.ts";
 
 export interface ServerStatus {
   readonly id: MemberId;

@@ -17,7 +17,7 @@ import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { AlarmCommand } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import { EarlyCompactor, type EarlyCompactorOptions } from "./early-compactor.ts";
-import { type MemberQuotas, memberQuotas, type Quota } from "./quotas.ts";
+import { type MemberQuotas, memberQuotas, type Quota } from "./quota.ts";
 
 /** etcd warns above this size, because opening a member and sending snapshots take long. */
 const LARGE_BYTES = 8 * 1024 ** 3;

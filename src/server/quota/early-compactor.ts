@@ -9,7 +9,7 @@ import type { Logger } from "../../platform/log.ts";
 import type { Result } from "../../protocol/responses.ts";
 import { QUOTA_MIN } from "../../raft-host/limits.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import type { MemberQuotas, Quota } from "./quotas.ts";
+import type { MemberQuotas, Quota } from "./quota.ts";
 
 /** A compaction visits each key. That is not worthwhile for less history than this share of a quota. */
 const WORTHWHILE = 0.05;
