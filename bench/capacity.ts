@@ -30,7 +30,7 @@ async function inPod(limitMib: number, command: string, ...args: readonly unknow
     `--max-old-space-size=${Math.max(256, limitMib / 2)}`,
     `--max-semi-space-size=${limitMib > 512 ? 16 : 1}`,
   ];
-  const settings = JSON.stringify({ module, memoryBytes: limitMib * 2 ** 20, options });
+  const settings = JSON.stringify({ module, memoryLimitBytes: limitMib * 2 ** 20, options });
   const child = scratch.run(process.execPath, [...v8, PROGRAM, settings], {
     stdio: ["ignore", "inherit", "inherit", "ipc"],
   });

@@ -1,6 +1,7 @@
 /** Whether a replica has room for the cluster's data (decision 65). It is pure. */
+
+import { type Quotas, quotasOf } from "../platform/limits.ts";
 import type { Resources } from "../platform/world.ts";
-import { type Quotas, quotasOf } from "../raft-host/limits.ts";
 
 /** What the store would count against the quotas of a replica, including its history. */
 export type SizeOn = (replica: Pick<Resources, "isDiskInMemory">) => Quotas;
@@ -24,8 +25,8 @@ export function capacityOf(resources: Resources, quotaBackendBytes: number): Cap
   };
   return {
     diskBytes: limitOf("diskBytes", resources.volumeBytes),
-    memoryBytes: limitOf("memoryBytes", resources.memoryBytes),
-    heapBytes: limitOf("heapBytes", resources.heapBytes),
+    memoryBytes: limitOf("memoryBytes", resources.memoryLimitBytes),
+    heapBytes: limitOf("heapBytes", resources.heapLimitBytes),
     isDiskInMemory: resources.isDiskInMemory,
   };
 }

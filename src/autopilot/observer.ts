@@ -3,8 +3,8 @@
  * keeps it too, because it may become the leader.
  */
 import type { MemberId } from "../base/ids.ts";
+import type { Quotas } from "../platform/limits.ts";
 import type { Member } from "../protocol/key-value.ts";
-import type { Quotas } from "../raft-host/limits.ts";
 import { parseAddress } from "../transport/address.ts";
 import { isTooSmall, type SizeOn } from "./capacity.ts";
 import type { Observation, ObservedMember, Shutdown } from "./decide.ts";

@@ -42,7 +42,7 @@ export interface MemberHooks {
   /** The member only saves a snapshot, so its data may be sealed. */
   readonly isForSnapshot?: boolean;
   /** The memory limit of the process, as the application's thread sees it. Default: as this thread sees it. */
-  readonly memoryBytes?: number;
+  readonly memoryLimitBytes?: number;
 }
 
 /** What `Node` needs of its member. The member may run in another thread, so only plain data crosses this interface. */
@@ -60,7 +60,7 @@ export interface Assembled {
 }
 
 /** Opens nothing that must be closed. Throws `BAD_CONFIG`. */
-export async function assemble(options: MemberOptions, { log, memoryBytes }: MemberHooks): Promise<Assembled> {
+export async function assemble(options: MemberOptions, { log, memoryLimitBytes }: MemberHooks): Promise<Assembled> {
   const {
     dir,
     name = "default",
@@ -85,7 +85,7 @@ export async function assemble(options: MemberOptions, { log, memoryBytes }: Mem
   const secured = tls === undefined ? undefined : await openMemberTls(tls, log);
   const world = {
     ...base,
-    memoryBytes: memoryBytes ?? base.memoryBytes,
+    memoryLimitBytes: memoryLimitBytes ?? base.memoryLimitBytes,
     volumeBytes: dir === undefined ? undefined : await volumeSize(dir),
     isDiskInMemory: dir === undefined,
     readJwt,

@@ -7,8 +7,7 @@ import { NodeClock } from "../platform/node/clock.ts";
 import { embeddedDiagnostics } from "../platform/node/diagnostics.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { hmac, NodeRandom } from "../platform/node/random.ts";
-import { memoryLimit } from "../platform/node/resources.ts";
-import { bufferBytesOf } from "../raft-host/limits.ts";
+import { processLimits } from "../platform/node/resources.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { type PeerDial, peerClientDialer } from "../transport/peer-client.ts";
@@ -42,6 +41,6 @@ export async function openRouter(
     holder: processName(),
     jobWaitMs: autopilot && jobWaitMsOf(autopilot),
     isPrivate: (dir ?? backup ?? listenClientUrl ?? listenPeerUrl ?? peers) === undefined,
-    writeBytesMax: bufferBytesOf({ memoryBytes: memoryLimit() }),
+    writeBytesMax: processLimits().clientWriteBytes,
   });
 }

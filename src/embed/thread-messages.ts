@@ -15,7 +15,7 @@ export interface ThreadData {
   /** The application's `process.argv[1]`, from which messages derive how to run the command line. */
   readonly script: string;
   /** The memory limit of the process. */
-  readonly memoryBytes: number;
+  readonly memoryLimitBytes: number;
   /** Shared memory, which works while a thread is blocked. Indexed by `SLOT`. */
   readonly shared: Int32Array;
   readonly plan: Plan;

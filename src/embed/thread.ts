@@ -173,7 +173,7 @@ class MemberThread implements LocalReplica {
     const worker = startWorker(file, {
       version: VERSION,
       script,
-      memoryBytes: memoryLimit(),
+      memoryLimitBytes: memoryLimit(),
       shared: this.shared,
       plan,
     });

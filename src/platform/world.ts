@@ -18,9 +18,9 @@ export interface UiFile {
 /** What the machine gives a member, in bytes. An absent size is unknown, and sets no limit. */
 export interface Resources {
   /** The memory that this process may use. */
-  readonly memoryBytes?: number | undefined;
+  readonly memoryLimitBytes?: number | undefined;
   /** V8's limit for the heap of the member's thread. */
-  readonly heapBytes?: number | undefined;
+  readonly heapLimitBytes?: number | undefined;
   /** The size of the volume that has the data directory, not its free space. */
   readonly volumeBytes?: number | undefined;
   /** The member has no data directory, so its values are in memory too. */

@@ -1,6 +1,7 @@
 import { EMPTY } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { clusterId, formatId, type LogIndex, logIndex, type MemberId, NO_CLUSTER, revision } from "../base/ids.ts";
+import { type Limits, limitsOf } from "../platform/limits.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
@@ -21,7 +22,6 @@ import { CompactionRunner } from "./compaction-runner.ts";
 import type { OpenedMember, OwnedWorld } from "./data-dir/open.ts";
 import { Driver, type DriverHost } from "./driver.ts";
 import { Flusher } from "./flusher.ts";
-import { diskSegmentBytesOf, flushBytesOf, logBytesOf } from "./limits.ts";
 import { Membership } from "./membership/membership.ts";
 import { Removal } from "./membership/removal.ts";
 import type { RaftHostObserver, Timings } from "./observer.ts";
@@ -81,6 +81,7 @@ export class Parts {
 
   readonly #world: OwnedWorld;
   readonly #options: CheckedRaftHostOptions;
+  readonly #limits: Limits;
   readonly #timings: Timings;
   readonly #owner: Owner;
   readonly #events: Events;
@@ -99,6 +100,7 @@ export class Parts {
     const { tickMs, electionTimeoutMs, listenPeerUrl } = options;
     this.#world = world;
     this.#options = options;
+    this.#limits = limitsOf(world);
     this.#timings = timings;
     this.#owner = owner;
     this.#events = events;
@@ -161,7 +163,7 @@ export class Parts {
     });
     this.calls = this.#makeCalls();
     this.compaction = new CompactionRunner({ ...core, flusher: this.flusher });
-    this.space = new SpaceReclaimer(() => this.state, world.log, diskSegmentBytesOf(world));
+    this.space = new SpaceReclaimer(() => this.state, world.log, this.#limits.diskSegmentBytes);
     this.checkpointer = this.makeCheckpointer(checkpoint);
     this.secondCluster = new SecondClusterGuard({ ...common, raftHost: owner });
     this.removal = new Removal({
@@ -322,10 +324,10 @@ export class Parts {
   }
 
   #makeFlusher(): Flusher {
-    const logBytes = logBytesOf(this.#world);
+    const { logBytes, flushBytes } = this.#limits;
     return new Flusher(this.state, {
       ...this.#options,
-      flushBytes: Math.min(this.#options.flushBytes, flushBytesOf(this.#world)),
+      flushBytes: Math.min(this.#options.flushBytes, flushBytes),
       trailingBytes: Math.min(this.#options.trailingBytes, logBytes / 16),
       raft: this.raft,
       wal: this.dir.wal,

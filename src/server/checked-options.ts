@@ -1,6 +1,6 @@
 import { badConfig } from "../base/errors.ts";
 import { check, object } from "../base/validate.ts";
-import { quotasOf } from "../raft-host/limits.ts";
+import { quotasOf } from "../platform/limits.ts";
 import { parseRetention } from "./background/compactor.ts";
 import { DEFAULTS, SERVER_FIELDS, type ServerOptions } from "./options.ts";
 

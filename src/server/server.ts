@@ -8,6 +8,7 @@ import { deferred, type Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
+import { limitsOf } from "../platform/limits.ts";
 import type { Logger } from "../platform/log.ts";
 import type {
   CallOptions,
@@ -185,6 +186,7 @@ export class Server implements Service {
     const deps = {
       ...world,
       ...options,
+      limits: limitsOf(world),
       raftHost,
       authenticator: this.#authenticator,
       budget: new MemoryBudget(options.maxClientMemoryBytes, () => raftHost.machine.users.isEnabled),

@@ -74,7 +74,7 @@ export interface ProcessWorld {
   readonly hmac: (key: Uint8Array, data: Uint8Array) => Uint8Array;
   readonly passwords: Passwords;
   readonly log: Logger;
-  readonly memoryBytes: number | undefined;
+  readonly memoryLimitBytes: number | undefined;
   readonly volumeBytes: number | undefined;
 }
 
@@ -249,7 +249,7 @@ export class Host {
   /** @internal */
   readonly drift: ClockDrift;
   /** The memory limit of the next process. Nothing enforces it. */
-  memoryBytes: number | undefined;
+  memoryLimitBytes: number | undefined;
   /** The size of the disk, from the next boot on. Writes beyond it fail with `DISK_FULL`. */
   volumeBytes: number | undefined;
   #lifeGate: Gate | undefined;
@@ -262,7 +262,7 @@ export class Host {
     this.name = name;
     this.#pauseGate = new Gate(world.clock);
     this.drift = new ClockDrift(world.clock);
-    this.memoryBytes = world.memoryBytes;
+    this.memoryLimitBytes = world.memoryBytes;
     this.#disk = this.#newDisk();
   }
 
@@ -319,7 +319,7 @@ export class Host {
       hmac: hmacStandIn,
       passwords: passwordsOf(clock, this.#world.random(`${this.name} passwords ${boot}`)),
       log,
-      memoryBytes: this.memoryBytes,
+      memoryLimitBytes: this.memoryLimitBytes,
       volumeBytes: this.volumeBytes,
     };
   }

@@ -2660,14 +2660,22 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "log-ignores-limits",
     "the retained log does not shrink with the memory limit or the volume",
-    { in: "Parts.#makeFlusher", find: "logBytesOf(this.#world)", replace: "logBytesOf({})" },
+    {
+      in: "Parts.#makeFlusher",
+      find: "{ logBytes, flushBytes } = this.#limits",
+      replace: "{ logBytes, flushBytes } = { ...this.#limits, logBytes: 256 << 20 }",
+    },
     "retains a shorter log",
     "shortage",
   ),
   quota(
     "large-flushes",
     "the buffer for a flush does not shrink with the memory limit",
-    { in: "Parts.#makeFlusher", find: "flushBytesOf(this.#world)", replace: "flushBytesOf({})" },
+    {
+      in: "Parts.#makeFlusher",
+      find: "Math.min(this.#options.flushBytes, flushBytes)",
+      replace: "this.#options.flushBytes",
+    },
     "flushes sooner",
   ),
   quota(
@@ -2691,7 +2699,7 @@ export const MUTANTS: readonly Mutant[] = [
   quota(
     "sixteenth",
     "history grows without bound if there is no quota",
-    { in: "EarlyCompactor.#hasTooMuchHistory", find: "HISTORY_MEMORY_SHARE * memoryBytes", replace: "Infinity" },
+    { in: "EarlyCompactor.#hasTooMuchHistory", find: "this.#options.limits.historyBytes", replace: "Infinity" },
     "about a sixteenth",
   ),
   quota(

@@ -2,6 +2,21 @@ import { statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, resolve } from "node:path";
 import { getHeapStatistics } from "node:v8";
+import { type Limits, limitsOf } from "../limits.ts";
+import type { Resources } from "../world.ts";
+
+/** The memory of this process, and the heap of this thread. */
+export function processResources(): Resources {
+  return {
+    memoryLimitBytes: memoryLimit(),
+    heapLimitBytes: heapLimit(process.execArgv, process.env.NODE_OPTIONS ?? ""),
+  };
+}
+
+/** The limits for the clients in this thread. */
+export function processLimits(): Limits {
+  return limitsOf(processResources());
+}
 
 /** The host's memory, or the container's limit. Without a limit, Node.js returns 0 or a huge number. */
 export function memoryLimit(): number {

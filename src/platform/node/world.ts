@@ -7,7 +7,7 @@ import { NodeDisk } from "./disk.ts";
 import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
 import { hmac, NodeRandom } from "./random.ts";
-import { heapLimit, memoryLimit } from "./resources.ts";
+import { processResources } from "./resources.ts";
 import { loadUi } from "./ui-assets.ts";
 
 /** With fewer, a start reads all records in a tenth of a second. */
@@ -31,8 +31,7 @@ export function nodeWorld({ dir, log }: NodeWorldOptions): World {
     passwords: bcryptPasswords(),
     log: log ?? silent,
     ownCommand: runnableAnywhere("quorate"),
-    memoryBytes: memoryLimit(),
-    heapBytes: heapLimit(process.execArgv, process.env.NODE_OPTIONS ?? ""),
+    ...processResources(),
     loadUi,
   };
 }

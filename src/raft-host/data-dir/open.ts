@@ -3,6 +3,7 @@
 import { StoreError } from "../../base/errors.ts";
 import type { ClusterId } from "../../base/ids.ts";
 import type { OwnedClock } from "../../platform/clock.ts";
+import { limitsOf } from "../../platform/limits.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { encodeConfState } from "../../raft/codec.ts";
 import { CLUSTER_KEY, encodeCluster } from "../../state-machine/records.ts";
@@ -19,7 +20,6 @@ import {
   requireOwnDataDir,
   withRecoveryHint,
 } from "../bootstrap/initial-state.ts";
-import { segmentBytesOf } from "../limits.ts";
 import { readOwnUrls } from "../membership/own-address.ts";
 import type { RaftHostOptions, RaftHostWorld } from "../options.ts";
 import { type LoadedCheckpoint, loadWithCheckpoint } from "../state/checkpoint.ts";
@@ -67,7 +67,7 @@ export async function openMember(
   options: RaftHostOptions,
   aborted: Promise<void>,
 ): Promise<OpenedMember> {
-  const { disk, checksum, log, clock, segmentBytes = segmentBytesOf(world) } = world;
+  const { disk, checksum, log, clock, segmentBytes = limitsOf(world).segmentBytes } = world;
   const { name, bootstrap, advertisePeerUrl, listenPeerUrl } = options;
   const peerUrl = advertisePeerUrl ?? listenPeerUrl;
   const listed = bootstrap.kind === "alone" ? [] : initialStateOf(world, options, peerUrl).members;

@@ -5,9 +5,9 @@
 import { StoreError } from "../../base/errors.ts";
 import { revision, type Term } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
+import { type Limits, QUOTA_MIN } from "../../platform/limits.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { Result } from "../../protocol/responses.ts";
-import { QUOTA_MIN } from "../../raft-host/limits.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { MemberQuotas, Quota } from "./quota.ts";
 
@@ -15,8 +15,6 @@ import type { MemberQuotas, Quota } from "./quota.ts";
 const WORTHWHILE = 0.05;
 /** A quota is near at this share. That is below the warnings, so that history alone causes none. */
 const NEAR = 0.75;
-/** The share of the process's memory that history may take. */
-const HISTORY_MEMORY_SHARE = 1 / 16;
 /** A little less than half, so that the middle of the history from before a start still counts after some writes. */
 const ABOUT_HALF = 0.45;
 /** Only a write that lacks room takes away younger history. */
@@ -31,7 +29,7 @@ export interface EarlyCompactorOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly quotas: MemberQuotas;
-  readonly memoryBytes?: number | undefined;
+  readonly limits: Pick<Limits, "historyBytes">;
   /** A retention that the user has set is a guarantee, so nothing is compacted early. */
   readonly autoCompactionRetention?: string | number | undefined;
   /** Sends the newest revision to the watchers that do not have it. */
@@ -143,8 +141,7 @@ export class EarlyCompactor {
   }
 
   #hasTooMuchHistory(quota: Quota): boolean {
-    const { memoryBytes = Infinity } = this.#options;
-    if (quota.name === "memory" && quota.historyBytes > HISTORY_MEMORY_SHARE * memoryBytes) return true;
+    if (quota.name === "memory" && quota.historyBytes > this.#options.limits.historyBytes) return true;
     return quota.usedBytes >= NEAR * quota.bytes && quota.historyBytes >= WORTHWHILE * quota.bytes;
   }
 

@@ -1,7 +1,7 @@
 /** The three quotas of a member, and what counts against each. They use only the store's own counts (decision 65). */
 import type { Size } from "../../kv/usage.ts";
+import { quotasOf } from "../../platform/limits.ts";
 import type { Resources } from "../../platform/world.ts";
-import { quotasOf } from "../../raft-host/limits.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 
 /** What one byte of each kind counts against a quota. */

@@ -6,6 +6,7 @@ import { mayExceed } from "../../kv/txn-keys.ts";
 import { checkChildren, checkKey, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock } from "../../platform/clock.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { Random } from "../../platform/random.ts";
 import { isOneKey } from "../../protocol/range.ts";
 import { isReadOnlyTxn } from "../../protocol/request-table.ts";
@@ -13,7 +14,6 @@ import type { PutRequest, RangeRequest, Request, TxnRequest } from "../../protoc
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { hasTtlPut, replaceTtlPuts, type TtlPut, ttlPutsOf } from "../../protocol/ttl-puts.ts";
 import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
-import { readBytesOf } from "../../raft-host/limits.ts";
 import { checkPeerUrls } from "../../raft-host/membership/membership.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Command, TxnCommand } from "../../state-machine/command.ts";
@@ -28,8 +28,7 @@ export interface KvOptions {
   readonly maxTxnKeys: number;
   readonly metrics: { range(seconds: number, isRead: boolean): void };
   readonly random: Random;
-  /** The memory limit of the process. */
-  readonly memoryBytes?: number | undefined;
+  readonly limits: Pick<Limits, "readBytes">;
 }
 
 export function kvHandlers({
@@ -41,9 +40,8 @@ export function kvHandlers({
   maxTxnKeys,
   metrics,
   random,
-  memoryBytes,
+  limits: { readBytes },
 }: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
-  const readBytes = readBytesOf({ memoryBytes });
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await raftHost.linearizable(call.deadline);
     const one = raftHost.machine.rangeOne(request);

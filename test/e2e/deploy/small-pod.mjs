@@ -1,8 +1,8 @@
 // A replica of an application, for small-pods.test.ts and bench/capacity.ts. It runs the commands that the test sends, and closes at SIGTERM.
 import { randomUUID } from "node:crypto";
 
-const { module, memoryBytes, options } = JSON.parse(process.argv[2]);
-process.constrainedMemory = () => memoryBytes;
+const { module, memoryLimitBytes, options } = JSON.parse(process.argv[2]);
+process.constrainedMemory = () => memoryLimitBytes;
 const { Node, op, withLock } = await import(module);
 
 const node = await Node.open({ ...options, thread: true });

@@ -50,7 +50,11 @@ class Pod {
   constructor(options: PodOptions, hasSmallVolume: boolean) {
     this.options = options;
     const module = pathToFileURL(join(built(), "index.mjs")).href;
-    const settings = { module, memoryBytes: LIMIT_MIB << 20, options: { ...options, dir: join(options.dir, "data") } };
+    const settings = {
+      module,
+      memoryLimitBytes: LIMIT_MIB << 20,
+      options: { ...options, dir: join(options.dir, "data") },
+    };
     const node = [process.execPath, ...V8_FLAGS, PROGRAM, JSON.stringify(settings)];
     const [file, ...args] = hasSmallVolume ? onSmallVolume(options.dir, node) : node;
     const child = (this.#child = spawn(file!, args, { stdio: ["ignore", "ignore", "pipe", "ipc"] }));

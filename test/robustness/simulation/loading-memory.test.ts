@@ -95,7 +95,7 @@ describe("a replica frees", () => {
 const MIB = 2 ** 20;
 
 describe.each([
-  ["memory", { memoryBytes: 100 * MIB }, { keyBytes: 20_000, valueBytes: 1 }],
+  ["memory", { memoryLimitBytes: 100 * MIB }, { keyBytes: 20_000, valueBytes: 1 }],
   ["disk", { volumeBytes: 32 * MIB }, { keyBytes: 1, valueBytes: 20_000 }],
 ])("a store that has reached its %s quota", (quota, resources, { keyBytes, valueBytes }) => {
   const countAt = async ({ world, replicas }: Rig, host: string): Promise<number> =>

@@ -18,7 +18,7 @@ import {
 
 const MIB = 1 << 20;
 /** With these, the disk quota and the memory quota are 4 MiB, which is their minimum. */
-const SMALL = { volume: { volumeBytes: 24 * MIB }, "memory limit": { memoryBytes: 100 * MIB } };
+const SMALL = { volume: { volumeBytes: 24 * MIB }, "memory limit": { memoryLimitBytes: 100 * MIB } };
 
 /** Writes this many MiB. Long keys take as much memory as disk. */
 async function fill({ world, replicas }: Rig, mebibytes: number): Promise<void> {

@@ -7,8 +7,8 @@ import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { quotasOf } from "../../../src/platform/limits.ts";
 import { QUOTA_NEAR } from "../../../src/platform/log.ts";
-import { quotasOf } from "../../../src/raft-host/limits.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
 import { type Rig, setUp } from "../../support/replica-scenario.ts";
@@ -143,7 +143,7 @@ class Run {
   #newHost(like?: string): string {
     const { world } = this.#rig;
     const host = world.host(`r${++this.#hosts}`);
-    host.memoryBytes = like === undefined ? this.#pick(MEMORY_LIMITS) : world.host(like).memoryBytes;
+    host.memoryLimitBytes = like === undefined ? this.#pick(MEMORY_LIMITS) : world.host(like).memoryLimitBytes;
     host.volumeBytes = like === undefined ? this.#pick(VOLUMES) : world.host(like).volumeBytes;
     return host.name;
   }

@@ -9,7 +9,7 @@ const sizeOn: SizeOn = ({ isDiskInMemory }) => ({
   heapBytes: 90 * MIB,
 });
 const volume = (mebibytes: number): Resources => ({ volumeBytes: mebibytes * MIB });
-const memory = (mebibytes: number): Resources => ({ memoryBytes: mebibytes * MIB });
+const memory = (mebibytes: number): Resources => ({ memoryLimitBytes: mebibytes * MIB });
 
 test.each<[string, own: Resources, holders: Resources[], quota: number, lacks: string[]]>([
   ["unknown limits", {}, [{}], 0, []],
@@ -21,7 +21,7 @@ test.each<[string, own: Resources, holders: Resources[], quota: number, lacks: s
   ["a memory quota below the data", memory(512), [memory(1_024)], 0, ["memoryBytes"]],
   ["the memory limit of the holders", memory(512), [memory(512)], 0, []],
   ["no data directory", { ...memory(1_024), isDiskInMemory: true }, [memory(1_024)], 0, ["memoryBytes"]],
-  ["a small heap", { heapBytes: 256 * MIB }, [{}], 0, ["heapBytes"]],
+  ["a small heap", { heapLimitBytes: 256 * MIB }, [{}], 0, ["heapBytes"]],
 ])("a replica with %s", (_, own, holders, quota, lacks) => {
   const capacities = holders.map((each) => capacityOf(each, quota));
   const resources = ["diskBytes", "memoryBytes", "heapBytes"] as const;

@@ -427,7 +427,7 @@ describe("a full store", () => {
 
   test("leases reach the heap quota", () => {
     const member = new Member();
-    const [, memory, heap] = memberQuotas({ memoryBytes: 8_192 * MIB, heapBytes: 12 * MIB }, 0, {
+    const [, memory, heap] = memberQuotas({ memoryLimitBytes: 8_192 * MIB, heapLimitBytes: 12 * MIB }, 0, {
       machine: member.machine,
       otherRecordBytes: 0,
     });

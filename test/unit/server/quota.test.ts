@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
 import { memberId, revision, term } from "../../../src/base/ids.ts";
+import { limitsOf } from "../../../src/platform/limits.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, ResultOf, StatusResult } from "../../../src/protocol/responses.ts";
@@ -283,6 +284,7 @@ describe("QuotaEnforcer", () => {
     const member = new Member();
     const ends: (() => void)[] = [];
     const enforcer = new QuotaEnforcer({
+      limits: limitsOf({}),
       clock: world.clock,
       log: silent,
       quotaBackendBytes: 1_000,

@@ -1,7 +1,7 @@
 /** The quotas and the size of the log, for machines of each size. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { logBytesOf, quotasOf, segmentBytesOf } from "../../../src/raft-host/limits.ts";
+import { limitsOf, quotasOf } from "../../../src/platform/limits.ts";
 
 const MIB = 1024 ** 2;
 const GIB = 1024 ** 3;
@@ -17,7 +17,7 @@ describe("the quotas", () => {
   });
 
   test("are all off with a negative quotaBackendBytes", () => {
-    const quotas = quotasOf({ memoryBytes: GIB, heapBytes: GIB, volumeBytes: GIB }, -1);
+    const quotas = quotasOf({ memoryLimitBytes: GIB, heapLimitBytes: GIB, volumeBytes: GIB }, -1);
     expect(quotas).toEqual({ diskBytes: Infinity, memoryBytes: Infinity, heapBytes: Infinity });
   });
 
@@ -33,7 +33,7 @@ describe("the quotas", () => {
     [4_096, 2_048],
     [16_384, 8_192],
   ])("a memory limit of %d MiB gives a quota of %d MiB", (limit, quota) => {
-    expect(quotasOf({ memoryBytes: limit * MIB }, 0).memoryBytes).toBe(quota * MIB);
+    expect(quotasOf({ memoryLimitBytes: limit * MIB }, 0).memoryBytes).toBe(quota * MIB);
   });
 
   test.each([
@@ -48,7 +48,7 @@ describe("the quotas", () => {
   test("never shrink on a larger machine", () => {
     fc.assert(
       fc.property(size, size, (bytes, more) => {
-        const on = (all: number) => quotasOf({ memoryBytes: all, heapBytes: all, volumeBytes: all }, 0);
+        const on = (all: number) => quotasOf({ memoryLimitBytes: all, heapLimitBytes: all, volumeBytes: all }, 0);
         for (const name of ["diskBytes", "memoryBytes", "heapBytes"] as const) {
           expect(on(bytes + more)[name]).toBeGreaterThanOrEqual(on(bytes)[name]);
         }
@@ -59,23 +59,23 @@ describe("the quotas", () => {
 
 describe("the log", () => {
   test("has its full size on a large machine, and shrinks with the memory limit or the volume", () => {
-    expect(logBytesOf({})).toBe(256 * MIB);
-    expect(logBytesOf({ memoryBytes: 512 * MIB })).toBe(64 * MIB);
-    expect(logBytesOf({ volumeBytes: 160 * MIB })).toBe(64 * MIB);
+    expect(limitsOf({}).logBytes).toBe(256 * MIB);
+    expect(limitsOf({ memoryLimitBytes: 512 * MIB }).logBytes).toBe(64 * MIB);
+    expect(limitsOf({ volumeBytes: 160 * MIB }).logBytes).toBe(64 * MIB);
   });
 
   test("has smaller segments on a small volume, and in a small process", () => {
-    expect(segmentBytesOf({ memoryBytes: GIB })).toBe(16 * MIB);
-    expect(segmentBytesOf({ memoryBytes: 256 * MIB })).toBe(4 * MIB);
-    expect(segmentBytesOf({ memoryBytes: 512 * MIB, isDiskInMemory: true })).toBe(4 * MIB);
-    expect(segmentBytesOf({ volumeBytes: 160 * MIB })).toBe(4 * MIB);
+    expect(limitsOf({ memoryLimitBytes: GIB }).segmentBytes).toBe(16 * MIB);
+    expect(limitsOf({ memoryLimitBytes: 256 * MIB }).segmentBytes).toBe(4 * MIB);
+    expect(limitsOf({ memoryLimitBytes: 512 * MIB, isDiskInMemory: true }).segmentBytes).toBe(4 * MIB);
+    expect(limitsOf({ volumeBytes: 160 * MIB }).segmentBytes).toBe(4 * MIB);
   });
 
   test("fits on the volume with four more segments and three times the quota", () => {
     fc.assert(
       fc.property(fc.integer({ min: 24, max: 10_000 }), (mib) => {
         const resources = { volumeBytes: mib * MIB };
-        const wal = logBytesOf(resources) + 4 * segmentBytesOf(resources);
+        const wal = limitsOf(resources).logBytes + 4 * limitsOf(resources).segmentBytes;
         expect(wal + 3 * quotasOf(resources, 0).diskBytes).toBeLessThanOrEqual(resources.volumeBytes);
       }),
     );

@@ -1,0 +1,112 @@
+/**
+ * Each size that can take much of a small pod, derived from the memory limit and the volume (decision 65). It is pure.
+ * Limits that decide what a log entry does are not here: they must be the same on all members.
+ */
+import { badConfig } from "../base/errors.ts";
+import type { Resources } from "./world.ts";
+
+const MIB = 1024 ** 2;
+const GIB = 1024 ** 3;
+
+/** etcd's default. */
+const DISK_QUOTA_MAX = 2 * GIB;
+/** No default quota is smaller. */
+export const QUOTA_MIN: number = 4 * MIB;
+/** What Node.js and a member without data need. */
+export const BASE_MEMORY: number = 96 * MIB;
+/** The application and the garbage collector need the rest of the heap. */
+const HEAP_SHARE = 1 / 3;
+
+const LOG_MAX = 256 * MIB;
+const LOG_MIN = 4 * MIB;
+/** A segment is this share of the longest log. */
+const SEGMENT_SHARE = 1 / 16;
+/** The WAL takes up to four segments more than the log. */
+const WAL_PER_LOG = 1 + 4 * SEGMENT_SHARE;
+
+/** Each is `Infinity` if there is no quota. */
+export interface Quotas {
+  /** For the records in the state. */
+  readonly diskBytes: number;
+  /** For the key index, the leases, and the records of a store without a data directory. */
+  readonly memoryBytes: number;
+  /** For the leases, which are on the JavaScript heap. */
+  readonly heapBytes: number;
+}
+
+/** Sizes in bytes. One without a fixed maximum is `Infinity` if the resources are unknown. */
+export interface Limits {
+  /** The default quotas. */
+  readonly quotas: Quotas;
+  /** The memory for old revisions and tombstones. More history is compacted early. */
+  readonly historyBytes: number;
+  /** The retained log, which is both in memory and in the WAL. */
+  readonly logBytes: number;
+  /**
+   * A WAL segment. LevelDB has the current one in memory, and malloc keeps that memory for each thread that has written
+   * one. Small segments make many directories, so they shrink less than the log does.
+   */
+  readonly segmentBytes: number;
+  /** The size of a segment for which the disk has room. */
+  readonly diskSegmentBytes: number;
+  /**
+   * The changes that wait for a flush. They take many times their size: several flushes may be buffered, each is copied
+   * into LevelDB's batch and its write buffer, and malloc keeps that memory for each thread.
+   */
+  readonly flushBytes: number;
+  /** The result of one read. A page of a `list` always fits. */
+  readonly readBytes: number;
+  /** The results of all reads in progress. */
+  readonly readsInProgressBytes: number;
+
+  /** The writes that an embedded client has in flight. Each costs several times its size. */
+  readonly clientWriteBytes: number;
+  /** The lock calls of a process that wait. They are on the heap. */
+  readonly waitingLocksBytes: number;
+  /** The unread events of all watches of a process. They are on the heap. */
+  readonly unreadEventsBytes: number;
+}
+
+export function limitsOf(resources: Resources): Limits {
+  const { memoryLimitBytes: memory = Infinity, heapLimitBytes: heap = Infinity, volumeBytes = Infinity } = resources;
+  const walReserve = Math.min(WAL_PER_LOG * LOG_MAX, volumeBytes / 2);
+  const diskLogBytes = between(LOG_MIN, walReserve / WAL_PER_LOG);
+  const logBytes = between(LOG_MIN, memory / 8, diskLogBytes);
+  const diskSegmentBytes = Math.floor(SEGMENT_SHARE * (resources.isDiskInMemory === true ? logBytes : diskLogBytes));
+  return {
+    quotas: {
+      // The state may take three times its records: until compacted records are reclaimed, and while a snapshot replaces it.
+      diskBytes: between(QUOTA_MIN, (volumeBytes - walReserve) / 3, DISK_QUOTA_MAX),
+      // A quarter leaves room for a second index, for deleting all keys, and for the application. A large process needs
+      // less than three quarters for that.
+      memoryBytes: between(QUOTA_MIN, Math.max((memory - BASE_MEMORY) / 4, Math.min(memory / 2, memory - 2 * GIB))),
+      heapBytes: between(QUOTA_MIN, heap * HEAP_SHARE),
+    },
+    historyBytes: Math.floor(memory / 16),
+    logBytes,
+    segmentBytes: between(MIB, memory / 64, diskSegmentBytes),
+    diskSegmentBytes,
+    flushBytes: between(MIB, memory / 256),
+    readBytes: between(16 * MIB, memory / 8),
+    readsInProgressBytes: between(16 * MIB, memory / 8),
+
+    clientWriteBytes: between(MIB, memory / 64),
+    waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),
+    unreadEventsBytes: between(MIB, Math.min(memory / 16, heap / 8)),
+  };
+}
+
+/** `quotaBackendBytes` is 0 for the defaults, and below 0 for no quotas. Throws `BAD_CONFIG`. */
+export function quotasOf(resources: Resources, quotaBackendBytes: number): Quotas {
+  if (!Number.isSafeInteger(quotaBackendBytes)) {
+    throw badConfig(`quotaBackendBytes must be an integer, not ${quotaBackendBytes}`);
+  }
+  if (quotaBackendBytes < 0) return { diskBytes: Infinity, memoryBytes: Infinity, heapBytes: Infinity };
+  const { quotas } = limitsOf(resources);
+  return quotaBackendBytes > 0 ? { ...quotas, diskBytes: quotaBackendBytes } : quotas;
+}
+
+/** If the two bounds cross, `max` counts. */
+function between(min: number, bytes: number, max: number = Infinity): number {
+  return Math.min(max, Math.max(min, Math.floor(bytes)));
+}
