@@ -11,7 +11,7 @@ const GIB = 1024 ** 3;
 /** etcd's default. */
 const DISK_QUOTA_MAX = 2 * GIB;
 /** No default quota is smaller. */
-export const QUOTA_MIN: number = 4 * MIB;
+const QUOTA_MIN = 4 * MIB;
 /** What Node.js and a member without data need. */
 export const BASE_MEMORY: number = 96 * MIB;
 /** The application and the garbage collector need the rest of the heap. */

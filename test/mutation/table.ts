@@ -2733,6 +2733,12 @@ export const MUTANTS: readonly Mutant[] = [
     "keeps an idle watcher",
   ),
   quota(
+    "empty-responses",
+    "idle watchers get empty responses although no compaction is near",
+    { in: "EarlyCompactor.#notifyIfDue", find: "this.#hasTooMuchHistory(quota, NEAR_GROWTH)", replace: "true" },
+    "gets no response until a compaction is near",
+  ),
+  quota(
     "overtaken",
     "a delete overtakes a write that waits for room",
     { in: "QuotaDelay.delays", find: "this.#held.size > 0", replace: "false" },

@@ -5,7 +5,7 @@
 import { StoreError } from "../../base/errors.ts";
 import { revision, type Term } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
-import { type Limits, QUOTA_MIN } from "../../platform/limits.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { Result } from "../../protocol/responses.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
@@ -19,7 +19,9 @@ const NEAR = 0.75;
 const ABOUT_HALF = 0.45;
 /** Only a write that lacks room takes away younger history. */
 const KEPT_MS = 10_000;
-/** Idle watchers get the newest revision whenever this share of the history is new. So they stay in its newer half. */
+/** A compaction is near if this many times the history would cause one. */
+const NEAR_GROWTH = 2;
+/** From then on, idle watchers get the newest revision whenever this share of the history is new. */
 const NOTIFY_SHARE = 1 / 8;
 /** More than an hour of checks. */
 const SAMPLES_MAX = 4_096;
@@ -105,8 +107,9 @@ export class EarlyCompactor {
     while (this.#samples.length > SAMPLES_MAX || (this.#samples[0] ?? now).revision <= compactRevision) {
       if (this.#samples.shift() === undefined) break;
     }
+    if (!this.isEnabled) return;
     this.#notifyIfDue(now);
-    if (!this.isEnabled || this.#isBusy) return;
+    if (this.#isBusy) return;
     for (const quota of this.#options.quotas) {
       if (!this.#hasTooMuchHistory(quota)) continue;
       const half = this.#halfOf(quota);
@@ -140,9 +143,12 @@ export class EarlyCompactor {
     return compactionPending || compactRevision < this.#awaited;
   }
 
-  #hasTooMuchHistory(quota: Quota): boolean {
-    if (quota.name === "memory" && quota.historyBytes > this.#options.limits.historyBytes) return true;
-    return quota.usedBytes >= NEAR * quota.bytes && quota.historyBytes >= WORTHWHILE * quota.bytes;
+  /** With `growth`: whether that many times the history would be too much. */
+  #hasTooMuchHistory(quota: Quota, growth: number = 1): boolean {
+    const grownBytes = growth * quota.historyBytes;
+    if (quota.name === "memory" && grownBytes > this.#options.limits.historyBytes) return true;
+    const usedBytes = quota.usedBytes - quota.historyBytes + grownBytes;
+    return usedBytes >= NEAR * quota.bytes && grownBytes >= WORTHWHILE * quota.bytes;
   }
 
   #now(): Sample {
@@ -172,11 +178,11 @@ export class EarlyCompactor {
     );
   }
 
-  /** Another member may have much smaller quotas, so this does not depend on how near this member's are. */
+  /** Keeps idle watchers ahead of a compaction that is near. Not sooner: some clients take each response for a change. */
   #notifyIfDue(now: Sample): void {
     const since = this.#notified;
     const isDue = (quota: Quota): boolean =>
-      quota.historyBytes >= (WORTHWHILE / 2) * Math.min(quota.bytes, QUOTA_MIN) &&
+      this.#hasTooMuchHistory(quota, NEAR_GROWTH) &&
       (since === undefined || this.#addedSince(since, quota) >= NOTIFY_SHARE * quota.historyBytes);
     if (!this.#options.quotas.some(isDue)) return;
     this.#notified = now;
@@ -210,7 +216,7 @@ export class EarlyCompactor {
     if (this.#hasLogged) return;
     this.#hasLogged = true;
     const { clock, log, raftHost } = this.#options;
-    log.info(
+    log.warn(
       {
         quota: quota.name,
         revision: sample.revision,

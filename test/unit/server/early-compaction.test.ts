@@ -11,6 +11,7 @@ import { op, withLock } from "../../../src/index.ts";
 import { QUOTA_EXCEEDED, QUOTA_NEAR, silent } from "../../../src/platform/log.ts";
 import type { RangeRequest } from "../../../src/protocol/requests.ts";
 import type { RangeResult } from "../../../src/protocol/responses.ts";
+import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { memberQuotas } from "../../../src/server/quota/quota.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
@@ -35,8 +36,8 @@ async function start({ nodes = 1, server: given, memoryBytes }: Setup = {}) {
   const world = new SimulatedWorld({ seed: testSeed(), ...(memoryBytes && { memoryBytes }) });
   const server = { quotaBackendBytes: QUOTA, ...given };
   const logged: { readonly message: string; readonly fields: object }[] = [];
-  const note = (fields: object, message: string): void => void logged.push({ message, fields });
-  const cluster = new SimulatedCluster(world, { nodes, server, log: { ...silent, info: note, warn: note } });
+  const warn = (fields: object, message: string): void => void logged.push({ message, fields });
+  const cluster = new SimulatedCluster(world, { nodes, server, log: { ...silent, warn } });
   for (const name of cluster.names) cluster.start(name);
   onTestFinished(() => {
     for (const name of cluster.names) cluster.kill(name, "process");
@@ -53,6 +54,16 @@ async function start({ nodes = 1, server: given, memoryBytes }: Setup = {}) {
     logged: (part: string) => logged.filter(({ message }) => message.includes(part)),
     put: (key: string, bytes: number) => world.settle(client.put(key, "v".repeat(bytes))),
     follower: () => cluster.names.find((name) => name !== cluster.leader)!,
+    /** Opens a watch as etcd's clients do. Returns its responses, of which the first is `created`. */
+    watchAsEtcd(name: string, key: string): (WireWatchResponse & { readonly atMs: number })[] {
+      const received: (WireWatchResponse & { readonly atMs: number })[] = [];
+      const send = (response: WireWatchResponse): void => void received.push({ ...response, atMs: world.clock.now() });
+      const stream = cluster
+        .server(name)!
+        .watch({ writable: true, send, ended() {} }, { asEtcd: true, unrequestedProgress: true });
+      stream.request({ kind: "create", key: encodeUtf8(key) });
+      return received;
+    },
     /** Restarts one member, with other options from now on. */
     async restart(name: string, options: Partial<ServerOptions> = {}): Promise<void> {
       cluster.kill(name, "process");
@@ -179,6 +190,28 @@ describe("history yields to data", () => {
     expect(c.logged(QUOTA_EXCEEDED)).toEqual([]);
   });
 
+  test("an idle watcher of an etcd client gets no response until a compaction is near", async () => {
+    const c = await start();
+    for (let i = 0; i < 8; i++) await c.put(`data/${i}`, 10_000);
+    const received = c.watchAsEtcd("n1", "idle");
+    // The history may take 70,000 bytes.
+    await c.churn(6, 1_000);
+    expect(received).toMatchObject([{ created: true }]);
+    await c.churn(3, 1_000);
+    expect(received.length).toBeGreaterThan(1);
+    expect(c.machine().compactRevision).toBe(-1);
+  });
+
+  test("an idle watcher of an etcd client goes on if a smaller member asks first", async () => {
+    const c = await start({ nodes: 3, server: { quotaBackendBytes: 0 } });
+    await c.restart(c.follower(), { quotaBackendBytes: QUOTA });
+    const received = c.watchAsEtcd(c.cluster.leader!, "idle");
+    expect(await c.churn(10, 10_000)).not.toEqual([]);
+    const { header } = await c.put("idle", 1);
+    await c.world.runFor(100);
+    expect(received.flatMap(({ events }) => events.map(({ kv }) => kv.modRevision))).toEqual([header.revision]);
+  });
+
   test("the first write after a start waits for room, if history has filled the store", async () => {
     const c = await start({ server: { autoCompactionRetention: 0 } });
     for (let i = 0; i < 19; i++) await c.put("hot", 10_000);
@@ -288,22 +321,13 @@ describe("a store that is 85 % full of live data", () => {
 
   test("keeps an idle watcher of an etcd client ahead of each compaction, by five seconds", async () => {
     const c = await nearlyFull();
-    const known: { readonly atMs: number; readonly revision: number }[] = [];
-    const stream = c.cluster.server(c.follower())!.watch(
-      {
-        writable: true,
-        send: ({ header }) => void known.push({ atMs: c.world.clock.now(), revision: header.revision }),
-        ended() {},
-      },
-      { asEtcd: true, unrequestedProgress: true },
-    );
-    stream.request({ kind: "create", key: encodeUtf8("idle") });
+    const known = c.watchAsEtcd(c.follower(), "idle");
     for (let second = 0; second < 60; second++) {
       await c.churn(1, 1_000);
-      const resumesAt = known.findLast(({ atMs }) => atMs <= c.world.clock.now() - 5_000)?.revision ?? Infinity;
+      const resumesAt = known.findLast(({ atMs }) => atMs <= c.world.clock.now() - 5_000)?.header.revision ?? Infinity;
       expect(resumesAt).toBeGreaterThanOrEqual(c.machine().compactRevision);
     }
-    expect(c.machine().compactRevision).toBeGreaterThan(known[0]!.revision);
+    expect(c.machine().compactRevision).toBeGreaterThan(known[0]!.header.revision);
   });
 
   test("lets a watch and a lock waiter reconnect between compactions", async () => {
