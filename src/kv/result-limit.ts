@@ -27,14 +27,14 @@ export class ResultLimit {
   #memoryLeft: number;
 
   /**
-   * `bytes` is the limit, or 0 if no caller waits for the result. `memoryBytes` is a second limit, in which each
+   * `bytes` is the limit, or 0 if no caller waits for the result. `heldBytesMax` is a second limit, in which each
    * key-value counts with its overhead even if it is packed: an embedded client makes objects of them.
    */
-  constructor(bytes: number, isPacked: boolean = false, memoryBytes: number = Infinity) {
+  constructor(bytes: number, isPacked: boolean = false, heldBytesMax: number = Infinity) {
     this.isPacked = isPacked;
     this.#left = bytes;
     this.#limit = bytes;
-    this.#memoryLeft = memoryBytes;
+    this.#memoryLeft = heldBytesMax;
   }
 
   /** If this is false, the operations run but return nothing. */
@@ -42,7 +42,7 @@ export class ResultLimit {
     return this.#left > 0;
   }
 
-  /** Whether the result has exceeded `memoryBytes`. */
+  /** Whether the result has exceeded `heldBytesMax`. */
   get lacksMemory(): boolean {
     return this.#memoryLeft < 0;
   }

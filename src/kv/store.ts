@@ -3,20 +3,19 @@
  * `RecordStore` holds the values. All changes of a write become visible atomically, when the write ends.
  */
 import { fail } from "../base/assert.ts";
-import { compareBytes, EMPTY, fromByteString } from "../base/bytes.ts";
+import { EMPTY, fromByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../base/ids.ts";
 import type { RevisionRecord } from "../base/large-record.ts";
-import { type PackedKeyValue, PackedRange } from "../protocol/fast-path.ts";
+import type { PackedKeyValue } from "../protocol/fast-path.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
-import { following, type Span, spanOf, TOP } from "../protocol/range.ts";
-import type { PutRequest, RangeRequest, SortTarget } from "../protocol/requests.ts";
-import type { RangeResult } from "../protocol/responses.ts";
+import { following, type Span, TOP } from "../protocol/range.ts";
+import type { PutRequest } from "../protocol/requests.ts";
 import { CompactedTombstones } from "./compacted-tombstones.ts";
 import { type Change, ChangeHistory } from "./history.ts";
 import { type KeyIndex, NO_KEY } from "./key-index.ts";
 import { type ResultLimit, UNBOUNDED } from "./result-limit.ts";
-import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
 import { KeyUsage } from "./usage.ts";
 
 /** state-machine/records.ts implements this. */
@@ -59,28 +58,11 @@ export interface StoreState {
   readonly compactRevision: number;
 }
 
-/** One result of a range. If possible, its record is read after the sort. */
-interface RankedRecord {
-  /** The number to sort by. */
-  readonly rank: number;
-  readonly main: number;
-  readonly sub: number;
-  /** The result itself, if it is known already. */
-  kv: KeyValue | undefined;
-}
-
 /** The memory for `dropped`: enough for about 65,000 deleted keys of 30 bytes. */
 const COMPACTED_TOMBSTONES_BYTES = 8 << 20;
 
-/** The memory of a `RankedRecord`, or the overhead of a key-value. */
-const RANKED_BYTES = 128;
-/** A sorted read with at most half this `limit` keeps no more records than this, however many keys its range has. */
-const RANKED_MAX = 1_024;
-
 /** Keys read from the index at a time. */
 const PAGE = 256;
-/** A page of a list caches only its first values. A long list would evict all others, and nobody reads its values again. */
-const CACHED_PER_PAGE = 256;
 
 export class Store {
   readonly history: ChangeHistory;
@@ -240,6 +222,21 @@ export class Store {
     return lease ?? records.readWithoutValue(keys.mainOf(key, record), keys.subOf(key, record)).lease;
   }
 
+  /** The result of a keys-only read, from memory alone. `undefined` if the record must be read. */
+  keyInMemory(key: number, record: number): KeyValue | undefined {
+    const { keys } = this;
+    const lease = this.#leaseInMemory(key, record);
+    if (lease === undefined) return undefined;
+    return {
+      key: keys.nameOf(key),
+      createRevision: keys.createOf(key, record) as Revision,
+      modRevision: keys.mainOf(key, record) as Revision,
+      version: keys.versionOf(key, record),
+      value: EMPTY,
+      lease,
+    };
+  }
+
   /** `undefined` if only the stored record names the lease, because the key has changed since. */
   #leaseInMemory(key: number, record: number): LeaseId | undefined {
     if (!this.keys.isLeased(key, record)) return NO_LEASE;
@@ -296,190 +293,6 @@ export class Store {
 
   compacted(): StoreError {
     return new StoreError("COMPACTED", { details: { compactRevision: this.compactRevision } });
-  }
-
-  /** Reads one key. With `own`, the caller may keep and change the bytes of the result. */
-  rangeOne(request: RangeRequest, at: number, current: Revision, resultLimit: ResultLimit, own: boolean): RangeResult {
-    const { keys } = this;
-    const key = keys.find(request.key);
-    const record = key === NO_KEY ? -1 : keys.findLive(key, at);
-    const count = record < 0 ? 0 : 1;
-    const kvs: KeyValue[] = [];
-    if (count > 0 && !request.countOnly && filterOf(request, keys)?.(key, record) !== false) {
-      const main = keys.mainOf(key, record);
-      const sub = keys.subOf(key, record);
-      if (!own && isPacked(request, resultLimit)) {
-        const one = this.records.pack(main, sub);
-        return new PackedRange(current, resultLimit.take(one.length) ? [one] : [], false, 1);
-      }
-      const kv = this.#fromIndex(key, record, request) ?? this.#read(main, sub, request, own ? request.key : undefined);
-      if (resultLimit.take(sizeOf(kv))) kvs.push(kv);
-    }
-    return { kind: "range", revision: current, kvs, more: false, count };
-  }
-
-  /** The result of a keys-only request, served from the index alone. `undefined` if the record must be read. */
-  #fromIndex(key: number, record: number, { keysOnly }: RangeRequest): KeyValue | undefined {
-    const { keys } = this;
-    const lease = keysOnly === true ? this.#leaseInMemory(key, record) : undefined;
-    if (lease === undefined) return undefined;
-    return {
-      key: keys.nameOf(key),
-      createRevision: keys.createOf(key, record) as Revision,
-      modRevision: keys.mainOf(key, record) as Revision,
-      version: keys.versionOf(key, record),
-      value: EMPTY,
-      lease,
-    };
-  }
-
-  /** With `ownKey`, the caller may keep and change the bytes of the result. */
-  #read(main: number, sub: number, { keysOnly }: RangeRequest, ownKey?: Uint8Array): KeyValue {
-    if (keysOnly) return this.records.readWithoutValue(main, sub);
-    return ownKey === undefined ? this.records.read(main, sub) : this.records.readOwn(main, sub, ownKey);
-  }
-
-  /**
-   * Reads a range at revision `at`. As in etcd, the result reports the revision `current` (etcd-semantics 2.1). No more
-   * key-values are added once `resultLimit` is exhausted.
-   */
-  *range(
-    request: RangeRequest,
-    at: number,
-    current: Revision,
-    budget: Budget,
-    resultLimit: ResultLimit = UNBOUNDED,
-    walker: KeyWalker = this,
-  ): Slices<RangeResult> {
-    const kvs: KeyValue[] = [];
-    if (!resultLimit.wanted) return { kind: "range", revision: current, kvs, more: false, count: 0 };
-    const span = spanOf(request.key, request.rangeEnd);
-    if (span.single) {
-      budget.left -= 2;
-      return this.rangeOne(request, at, current, resultLimit, false);
-    }
-    const { keys } = this;
-    const { countOnly = false, sortTarget: target = "key", sortOrder: order = "none", pageBytes } = request;
-    const limit = request.limit !== undefined && request.limit > 0 ? request.limit : Infinity;
-    const isInOrder = target === "key" && order !== "descend";
-    const keep = filterOf(request, keys);
-    // As in etcd, the order `none` sorts only the first `limit + 1` keys by the target, unless there is a filter.
-    let most = isInOrder ? limit : order === "none" && keep === undefined ? limit + 1 : Infinity;
-    const rank = rankOf(target, keys);
-    const packed: PackedKeyValue[] | undefined = isInOrder && isPacked(request, resultLimit) ? [] : undefined;
-    const sign = order === "descend" ? -1 : 1;
-    const byRank = (a: RankedRecord, b: RankedRecord): number => sign * (a.rank - b.rank);
-    const mayDiscard = target !== "value" && 2 * limit <= RANKED_MAX;
-    let found: RankedRecord[] = [];
-    let foundBytes = 0;
-    let count = 0;
-    let kept = 0;
-    let bytes = 0;
-    /** The last key that was visited, if the keys after it are only counted. */
-    let last: Uint8Array | undefined;
-    const visit = (key: number): boolean => {
-      const record = keys.findLive(key, at);
-      if (record < 0) return true;
-      count += 1;
-      if (!countOnly) {
-        if (keep?.(key, record) === false) return true;
-        kept += 1;
-      }
-      if (countOnly || kept > most) {
-        if (!countOnly && pageBytes !== undefined) {
-          // This key starts the next page, and a page counts only its own keys.
-          count -= 1;
-          return false;
-        }
-        // A transaction's walker has cached the live keys, which bounds the work of many ranges at an old revision.
-        if (walker !== this) return true;
-        last = keys.nameOf(key);
-        return false;
-      }
-      if (pageBytes !== undefined) {
-        bytes += request.keysOnly ? keys.nameOf(key).length : keys.bytesOf(key, record);
-        if (bytes >= pageBytes) most = kept;
-      }
-      const main = keys.mainOf(key, record);
-      const sub = keys.subOf(key, record);
-      if (packed !== undefined) {
-        const one = this.records.pack(main, sub, pageBytes === undefined || kept <= CACHED_PER_PAGE);
-        budget.left -= stepsFor(one.length);
-        if (!resultLimit.take(one.length)) return false;
-        packed.push(one);
-        return true;
-      }
-      const kv = target === "value" ? undefined : this.#fromIndex(key, record, request);
-      const one = { rank: rank(key, record), main, sub, kv };
-      found.push(one);
-      let addedBytes = memoryOf(one);
-      if (mayDiscard && found.length === RANKED_MAX) {
-        // The sort is stable, so records of equal rank stay in the order of their keys.
-        const discarded = target === "key" ? found.splice(0, RANKED_MAX - limit) : found.sort(byRank).splice(limit);
-        for (const each of discarded) addedBytes -= memoryOf(each);
-      }
-      foundBytes += addedBytes;
-      resultLimit.heldBytes += addedBytes;
-      return resultLimit.mayHold(foundBytes);
-    };
-    yield* walker.walk(span, budget, visit, at);
-    if (last !== undefined) count += yield* keys.countLive(following(last), endOf(span), at, budget);
-    const more = kept > (isInOrder ? most : limit);
-    if (packed !== undefined) return new PackedRange(current, packed, more, count);
-    if (!resultLimit.wanted) return { kind: "range", revision: current, kvs, more, count };
-    if (target === "value") {
-      found = yield* this.#sortByValue(found, sign, limit, budget, resultLimit);
-    } else if (target === "key") {
-      if (order === "descend") found.reverse();
-    } else found = yield* sortInSlices(found, byRank, budget);
-    for (let i = 0; i < found.length && i < limit; i++) {
-      const { main, sub, kv } = found[i]!;
-      const read = kv === undefined ? this.#read(main, sub, request) : request.keysOnly ? withoutValue(kv) : kv;
-      if (!resultLimit.take(sizeOf(read))) break;
-      kvs.push(read);
-      budget.left -= stepsFor(read.value.length);
-      if (budget.left <= 0) yield;
-    }
-    return { kind: "range", revision: current, kvs, more, count };
-  }
-
-  /**
-   * Returns the first `limit` records ordered by value, or none if that needs more memory than `resultLimit` allows. Discards
-   * the other values as it goes, so that a small limit needs little memory.
-   */
-  *#sortByValue(
-    found: readonly RankedRecord[],
-    sign: number,
-    limit: number,
-    budget: Budget,
-    resultLimit: ResultLimit,
-  ): Slices<RankedRecord[]> {
-    const compare = (a: RankedRecord, b: RankedRecord): number => {
-      budget.left -= Math.min(a.kv!.value.length, b.kv!.value.length) >>> 12;
-      return sign * compareBytes(a.kv!.value, b.kv!.value);
-    };
-    let kept: RankedRecord[] = [];
-    let bytes = 0;
-    for (const one of found) {
-      const kv = this.records.read(one.main, one.sub);
-      kept.push({ ...one, kv });
-      bytes += sizeOf(kv);
-      resultLimit.heldBytes += sizeOf(kv);
-      budget.left -= stepsFor(kv.value.length);
-      if (kept.length >= 2 * limit) {
-        kept = yield* sortInSlices(kept, compare, budget, 1);
-        for (const dropped of kept.splice(limit)) {
-          bytes -= sizeOf(dropped.kv!);
-          resultLimit.heldBytes -= sizeOf(dropped.kv!);
-        }
-      }
-      if (!resultLimit.maySort(bytes)) return [];
-      if (budget.left <= 0) yield;
-    }
-    kept = yield* sortInSlices(kept, compare, budget, 1);
-    // The caller counts the values again, as part of the result.
-    resultLimit.heldBytes -= bytes;
-    return kept;
   }
 
   /**
@@ -558,53 +371,8 @@ export function tombstoneOf(key: Uint8Array, main: Revision, expired: boolean = 
   return expired ? { ...tombstone, expired } : tombstone;
 }
 
-/** Whether the response can copy the stored records as they are. That saves an object per record. */
-function isPacked({ keysOnly }: RangeRequest, resultLimit: ResultLimit): boolean {
-  return keysOnly !== true && resultLimit.isPacked;
-}
-
 /** Reading a large record takes as long as reading many small ones. */
 export const stepsFor = (bytes: number): number => 1 + (bytes >>> 12);
 
 /** A lower bound for the size of the key-value in a response. `PackedKeyValue.length` counts the same. */
-const sizeOf = ({ key, value }: KeyValue): number => 32 + key.length + value.length;
-
-function withoutValue(kv: KeyValue): KeyValue {
-  return { ...kv, value: EMPTY };
-}
-
-/**
- * Returns a predicate that checks a record against the request's revision filters, or `undefined` if there are none. 0
- * means no limit. Any other number is a limit, even a negative one.
- */
-function filterOf(request: RangeRequest, keys: KeyIndex): ((key: number, record: number) => boolean) | undefined {
-  const minMod = request.minModRevision ?? 0;
-  const maxMod = request.maxModRevision ?? 0;
-  const minCreate = request.minCreateRevision ?? 0;
-  const maxCreate = request.maxCreateRevision ?? 0;
-  if (minMod === 0 && maxMod === 0 && minCreate === 0 && maxCreate === 0) return undefined;
-  return (key, record) => {
-    const main = keys.mainOf(key, record);
-    const create = keys.createOf(key, record);
-    return (
-      (maxMod === 0 || main <= maxMod) &&
-      (minMod === 0 || main >= minMod) &&
-      (maxCreate === 0 || create <= maxCreate) &&
-      (minCreate === 0 || create >= minCreate)
-    );
-  };
-}
-
-function memoryOf({ kv }: RankedRecord): number {
-  return RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
-}
-
-/**
- * The number to sort by. It has no effect for `key` and `value`: keys are already in order, and values are compared as
- * bytes.
- */
-function rankOf(target: SortTarget, keys: KeyIndex): (key: number, record: number) => number {
-  if (target === "version") return (key, record) => keys.versionOf(key, record);
-  if (target === "create") return (key, record) => keys.createOf(key, record);
-  return (key, record) => keys.mainOf(key, record);
-}
+export const sizeOf = ({ key, value }: KeyValue): number => 32 + key.length + value.length;

@@ -10,6 +10,7 @@ import type { KeyValue } from "../protocol/key-value.ts";
 import { spanOf, TOP } from "../protocol/range.ts";
 import type { Compare, PutRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { DeleteRangeResult, OpResult, PutResult, TxnResult } from "../protocol/responses.ts";
+import { readRange } from "./range.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { type KeyWalker, type Store, stepsFor } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
@@ -242,9 +243,8 @@ function* execute(
       case "range": {
         const current = mode.kind === "write" ? store.writeRevision : mode.at;
         const wanted = op.revision ?? 0;
-        results.push(
-          yield* store.range(op, wanted <= 0 ? current : wanted, current, budget, resultLimit, keys?.walkerFor(op)),
-        );
+        const at = wanted <= 0 ? current : wanted;
+        results.push(yield* readRange(store, op, { at, current, resultLimit, budget, walker: keys?.walkerFor(op) }));
         break;
       }
       case "put":

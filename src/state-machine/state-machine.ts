@@ -19,6 +19,7 @@ import { Compactor } from "../kv/compaction.ts";
 import { type HashCursor, hashKv, hashRevision } from "../kv/hash-kv.ts";
 import type { Change } from "../kv/history.ts";
 import { KeyIndex, NO_KEY } from "../kv/key-index.ts";
+import { readOne, readRange } from "../kv/range.ts";
 import { NO_RESULT, RESPONSE_BYTES_MAX, ResultLimit, UNBOUNDED } from "../kv/result-limit.ts";
 import { Store } from "../kv/store.ts";
 import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
@@ -588,23 +589,23 @@ export class StateMachine {
     const current = store.revision;
     const at = store.readRevision(request.revision, current);
     this.#counts.ranges += 1;
-    return store.rangeOne(request, at, current, UNBOUNDED, own);
+    return readOne(store, request, { at, current, resultLimit: UNBOUNDED }, own);
   }
 
   /**
    * Starts a range read. Its revision stays pinned until the result or `close`. Throws `COMPACTED` (details:
    * `compactRevision`) or `FUTURE_REVISION` at once. `step` throws `RESPONSE_TOO_LARGE`, also if the result needs more
-   * than `memoryBytes`.
+   * than `heldBytesMax`.
    */
-  startRange(request: RangeRequest, memoryBytes: number = Infinity): RangeRead {
+  startRange(request: RangeRequest, heldBytesMax: number = Infinity): RangeRead {
     const store = this.store;
     const current = store.revision;
     const at = store.readRevision(request.revision, current);
     this.#counts.ranges += 1;
-    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, true, memoryBytes);
+    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, true, heldBytesMax);
     return slicedRead(
       store.pin(at),
-      (budget) => requireComplete(resultLimit, store.range(request, at, current, budget, resultLimit)),
+      (budget) => requireComplete(resultLimit, readRange(store, request, { at, current, resultLimit, budget })),
       resultLimit,
     );
   }
@@ -623,13 +624,13 @@ export class StateMachine {
   }
 
   /** Starts a read-only transaction at the current revision. `step` throws its errors. */
-  startTxnRead(request: TxnRequest, memoryBytes: number = Infinity): TxnRead {
+  startTxnRead(request: TxnRequest, heldBytesMax: number = Infinity): TxnRead {
     const store = this.store;
     const at = store.revision;
     this.#counts.txns += 1;
     const lowest = Math.max(lowestRevision(request, at), store.compactRevision);
     const leases = new CommandLeases(this.#context, { user: ANONYMOUS, clientId: 0 });
-    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, false, memoryBytes);
+    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, false, heldBytesMax);
     const start = (budget: Budget): Slices<TxnResult> =>
       runTxn(store, request, { kind: "read", at }, leases, budget, resultLimit);
     return slicedRead(store.pin(lowest), (budget) => requireComplete(resultLimit, start(budget)), resultLimit);

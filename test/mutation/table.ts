@@ -1166,7 +1166,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "k-half-a-delete-shows",
     what: "a read of one key sees what a long delete has done so far",
-    edits: [{ in: "Store.rangeOne", find: "findLive(key, at)", replace: "findLive(key, at + 1)" }],
+    edits: [{ in: "readOne", find: "findLive(key, at)", replace: "findLive(key, at + 1)" }],
     probe: sim(3, { seconds: 10, workload: "sweep", faults: [] }),
   },
   {
@@ -2711,7 +2711,7 @@ export const MUTANTS: readonly Mutant[] = [
   quota(
     "large-sort",
     "a sorted or keys-only read collects more keys than the pod has memory for",
-    { in: "Store.range", find: "resultLimit.mayHold(foundBytes)", replace: "true" },
+    { in: "SortedRecords.add", find: "this.#resultLimit.mayHold(this.#bytes)", replace: "true" },
     "is rejected before it has collected them",
   ),
   quota(

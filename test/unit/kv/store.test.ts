@@ -1,6 +1,7 @@
 /** Examples for each rule of revisions and ranges. Random programs are in store.property.test.ts. */
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
+import { readRange } from "../../../src/kv/range.ts";
 import { ResultLimit } from "../../../src/kv/result-limit.ts";
 import { runSlice } from "../../../src/kv/time-slicing.ts";
 import { encodeResult } from "../../../src/protocol/codec.ts";
@@ -262,7 +263,11 @@ describe("range", () => {
     const resultLimit = new ResultLimit(1_000, true);
     const budget = { left: 0 };
     const { revision, store } = member.machine;
-    const result = runSlice(store.range(request, revision, revision, budget, resultLimit), budget, 1_000)!;
+    const result = runSlice(
+      readRange(store, request, { at: revision, current: revision, resultLimit, budget }),
+      budget,
+      1_000,
+    )!;
     expect(resultLimit.exceeded).toBe(true);
     expect(encodeResult(result).length).toBeLessThan(1_000);
   });

@@ -7,6 +7,7 @@ import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import type { Node } from "../../../src/index.ts";
+import { readRange } from "../../../src/kv/range.ts";
 import { ResultLimit } from "../../../src/kv/result-limit.ts";
 import { runSlice } from "../../../src/kv/time-slicing.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -351,7 +352,8 @@ test("a sort by value keeps no more values than a response may have", () => {
     const [room, budget] = [new ResultLimit(1_000, true), { left: 0 }];
     const all = { kind: "range", key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0), keysOnly: true } as const;
     const request = { ...all, sortTarget: "value", sortOrder: "ascend", limit } as const;
-    const result = runSlice(store.range(request, store.revision, store.revision, budget, room), budget, 1_000);
+    const context = { at: store.revision, current: store.revision, resultLimit: room, budget };
+    const result = runSlice(readRange(store, request, context), budget, 1_000);
     return room.exceeded ? "too large" : result?.kvs.map(({ key }) => String.fromCharCode(...key));
   };
   expect([sorted(2), sorted(0)]).toEqual([["9", "8"], "too large"]);
