@@ -74,27 +74,34 @@ export type FromWorker =
   /** The last message: the databases are closed. The error stopped the worker, or prevented its opening. */
   | readonly ["stopped", PlainError | undefined];
 
+type Post<Message> = (messages: readonly Message[], transfers: readonly ArrayBuffer[]) => void;
+
 /**
  * Sends the messages of one run of microtasks together, because each `postMessage` wakes the other thread. They leave
  * before the event loop continues, so other work of this thread does not delay them.
  */
 export class Outbox<Message> {
-  readonly #post: (messages: readonly Message[]) => void;
+  readonly #post: Post<Message>;
   #messages: Message[] = [];
+  #transfers: ArrayBuffer[] = [];
 
-  constructor(post: (messages: readonly Message[]) => void) {
+  constructor(post: Post<Message>) {
     this.#post = post;
   }
 
-  send(message: Message): void {
+  /** `transfer` is a buffer in the message. It is detached when the messages leave, so give each buffer only once. */
+  send(message: Message, transfer?: ArrayBuffer): void {
+    if (transfer !== undefined) this.#transfers.push(transfer);
     // Not `queueMicrotask`, which fake timers may replace.
     if (this.#messages.push(message) === 1) void Promise.resolve().then(() => this.flush());
   }
 
   flush(): void {
     const messages = this.#messages;
+    const transfers = this.#transfers;
     this.#messages = [];
-    if (messages.length > 0) this.#post(messages);
+    this.#transfers = [];
+    if (messages.length > 0) this.#post(messages, transfers);
   }
 }
 

@@ -58,7 +58,7 @@ class MemberWorker {
   constructor(port: MessagePort, data: ThreadData) {
     this.#port = port;
     this.#data = data;
-    this.#outbox = new Outbox((messages) => port.postMessage(messages));
+    this.#outbox = new Outbox((messages, transfers) => port.postMessage(messages, transfers));
   }
 
   async run(): Promise<void> {
@@ -136,9 +136,8 @@ class MemberWorker {
   /** Returns the member's number. */
   #serve(server: Server): number {
     const number = ++this.#last;
-    const listener = new PortListener(
-      (identity) => server.channel(identity),
-      (message) => this.#outbox.send(["channel", number, message]),
+    const listener = new PortListener(server, (message, transfer) =>
+      this.#outbox.send(["channel", number, message], transfer),
     );
     this.#numbers.set(server, number);
     this.#listeners.set(number, listener);

@@ -17,7 +17,7 @@ import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
 import { memoryLimit } from "../platform/node/resources.ts";
-import { fromPlainError, PortChannels, type ToListener, toPlainError } from "../transport/port-channel.ts";
+import { fromPlainError, PortChannels, type Send, type ToListener, toPlainError } from "../transport/port-channel.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
 import type { ResolvedOptions } from "./resolved-options.ts";
 import {
@@ -177,8 +177,8 @@ class MemberThread implements LocalReplica {
       shared: this.shared,
       plan,
     });
-    this.#outbox = new Outbox((messages) => {
-      if (running.has(this)) worker.postMessage(messages);
+    this.#outbox = new Outbox((messages, transfers) => {
+      if (running.has(this)) worker.postMessage(messages, transfers);
     });
     if (running.add(this).size === 1) process.on("exit", closeBeforeExit);
     worker.on("message", (messages: readonly FromWorker[]) => {
@@ -287,7 +287,7 @@ class MemberThread implements LocalReplica {
   }
 
   #addMember(number: number, facts: MemberFacts, view: MemberView): void {
-    const send = (message: ToListener): void => this.#outbox.send(["channel", number, message]);
+    const send: Send<ToListener> = (message, transfer) => this.#outbox.send(["channel", number, message], transfer);
     const channels = new PortChannels({ clock: new NodeClock(), send });
     const stopped = deferred<StoreError | undefined>();
     const listeners = new Set<() => void>();

@@ -30,6 +30,7 @@ import type { RaftHostObserver } from "../raft-host/observer.ts";
 import type { RaftHostWorld } from "../raft-host/options.ts";
 import { RaftHost, toStoreError } from "../raft-host/raft-host.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
+import { SharedWindow } from "../transport/shared-window.ts";
 import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
 import { Backups } from "./background/backups.ts";
@@ -103,6 +104,7 @@ export class Server implements Service {
   readonly #leases: LeaseExpirer;
   readonly #publisher: Publisher;
   readonly #watches: Watches;
+  readonly #inProcessWindow: SharedWindow;
   readonly #locks: LockService;
   readonly #lockDelay: LockDelay;
   readonly #quota: QuotaEnforcer;
@@ -213,6 +215,7 @@ export class Server implements Service {
       call: (request, call, user) => this.#dispatcher.handle(request, call, user),
       watch: (sender, watch, user) => this.#watches.open(sender, watch, user),
     });
+    this.#inProcessWindow = new SharedWindow(clock);
     this.#watches = new Watches({ ...deps, retention, observe: (...args) => this.#locks.observe(...args) });
     this.#status = new MemberStatus({ ...deps, quota });
     const isLeaderless = (): boolean => this.isWithoutLeader;
@@ -514,7 +517,7 @@ export class Server implements Service {
    * The channel for clients in this process. By default they have all permissions: the application has the data anyway.
    */
   channel(identity: Identity = SYSTEM_USER): RetirableChannel {
-    return new InProcessChannel(this, identity);
+    return new InProcessChannel(this, identity, this.#inProcessWindow);
   }
 
   /** Undefined if the member does not listen for clients. */

@@ -3,6 +3,9 @@
  * thread has `PortListener`, which passes each call to an in-process channel. Requests and responses cross the port in
  * their wire encoding. A port neither loses nor delays messages, so there is no handshake, no keep-alive and no
  * reconnect: a blocked application keeps its channels.
+ *
+ * A port queues without limit, and in order. So the events of all watches share one window (shared-window.ts), and a
+ * response is never behind more events than that.
  */
 import { deferred } from "../base/deferred.ts";
 import { isError, StoreError } from "../base/errors.ts";
@@ -14,7 +17,10 @@ import {
   type OperationId,
   RETIRED,
   type RetirableChannel,
+  type ServedWatch,
+  WATCH_WINDOW_BYTES,
   type WatchReceiver,
+  type WatchSender,
   type WatchStream,
   type WatchStreamOptions,
 } from "../protocol/channel.ts";
@@ -32,7 +38,10 @@ import type { Identity } from "../protocol/identity.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
+import type { WireWatchResponse } from "../protocol/watch.ts";
 import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
+import { SHARED_WINDOW_BYTES, SharedWindow, type SharedWindowHost } from "./shared-window.ts";
+import type { WatchFlow } from "./watch-flow.ts";
 
 /**
  * Backpressure: a port queues without limit, so all channels together may have only this many requests without a
@@ -40,6 +49,15 @@ import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
  */
 const PORT_CALLS_MAX = 1 << 16;
 const PORT_BYTES_MAX = 256 << 20;
+
+/** Smaller buffers are cheaper to copy than to transfer. */
+const TRANSFER_BYTES_MIN = 16 << 10;
+
+/** Credit is returned for this share of a window at a time. That takes few messages, and the window does not run out. */
+const CREDIT_SHARE = 1 / 4;
+
+/** Sends a message. `transfer` is a buffer in it that moves to the other thread, and is then detached in this one. */
+export type Send<Message> = (message: Message, transfer?: ArrayBuffer) => void;
 
 /** The first two numbers are the channel, and the call or the watch stream. */
 export type ToListener =
@@ -50,7 +68,9 @@ export type ToListener =
   | readonly ["watch", number, number, WatchStreamOptions]
   | readonly ["watchRequest", number, number, request: Uint8Array]
   | readonly ["consumed", number, number, bytes: number]
-  | readonly ["unwatch", number, number];
+  | readonly ["unwatch", number, number]
+  /** Credit for the shared window: events have arrived, whether or not they are read. */
+  | readonly ["arrived", bytes: number];
 
 export type FromListener =
   | readonly ["response", number, number, requestBytes: number, response: Uint8Array]
@@ -83,13 +103,20 @@ export function fromPlainError({ store, other, properties, cause }: PlainError):
 }
 
 /** Encoded bytes are a view of a large shared buffer, and a port would copy all of that buffer. */
-const own = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes);
+const own = (bytes: Uint8Array): Uint8Array<ArrayBuffer> => new Uint8Array(bytes);
+
+/** The buffer of bytes from `own`, if it is worth a transfer. */
+function transferOf(bytes: Uint8Array<ArrayBuffer>): ArrayBuffer | undefined {
+  return bytes.length >= TRANSFER_BYTES_MIN ? bytes.buffer : undefined;
+}
 
 export interface PortChannelsOptions {
   readonly clock: Clock;
-  readonly send: (message: ToListener) => void;
+  readonly send: Send<ToListener>;
   readonly maxCalls?: number | undefined;
   readonly maxBytes?: number | undefined;
+  /** The size of the shared window. Both ends must have the same. */
+  readonly windowBytes?: number | undefined;
 }
 
 /** What the channels of one port share. */
@@ -104,6 +131,8 @@ interface Port extends PortChannelsOptions {
 export class PortChannels {
   readonly #port: Port;
   #last = 0;
+  /** The bytes of the shared window for which no credit is returned yet. */
+  #arrivedBytes = 0;
   #isStopped = false;
 
   constructor(options: PortChannelsOptions) {
@@ -120,8 +149,21 @@ export class PortChannels {
     if (message[0] === "response" || message[0] === "error") {
       this.#port.calls -= 1;
       this.#port.bytes -= message[3];
-    }
+    } else if (message[0] === "events") this.#arrived(message[3]);
     this.#port.channels.get(message[1])?.receive(message);
+  }
+
+  #arrived(bytes: number): void {
+    const { clock, send, windowBytes = SHARED_WINDOW_BYTES } = this.#port;
+    const dueBytes = windowBytes * CREDIT_SHARE;
+    const wasDue = this.#arrivedBytes >= dueBytes;
+    this.#arrivedBytes += bytes;
+    if (wasDue || this.#arrivedBytes < dueBytes) return;
+    // Not at once: while a port has messages, Node.js delivers up to a thousand before it runs a timer.
+    clock.defer(() => {
+      send(["arrived", this.#arrivedBytes]);
+      this.#arrivedBytes = 0;
+    });
   }
 
   /** The member has stopped. All calls and watches fail with `STOPPED`, now and later. */
@@ -168,7 +210,8 @@ class PortChannel implements RetirableChannel {
       const call = this.#calls.add(request, options, 0, undefined, resolve, reject);
       port.calls += 1;
       port.bytes += body.length;
-      port.send(["call", this.#id, call.number, own(body), options.timeoutMs, options.operation]);
+      const bytes = own(body);
+      port.send(["call", this.#id, call.number, bytes, options.timeoutMs, options.operation], transferOf(bytes));
       this.#calls.sent(call);
     }) as Promise<Response<ResultOf<Q>>>;
   }
@@ -183,9 +226,16 @@ class PortChannel implements RetirableChannel {
     const stream = ++this.#lastWatch;
     this.#watching.set(stream, receiver);
     send(["watch", this.#id, stream, options]);
+    const { windowBytes = WATCH_WINDOW_BYTES } = options;
+    let readBytes = 0;
     return {
       request: (request) => send(["watchRequest", this.#id, stream, own(encodeWatchRequest(request))]),
-      consumed: (bytes) => send(["consumed", this.#id, stream, bytes]),
+      consumed: (bytes) => {
+        readBytes += bytes;
+        if (readBytes < windowBytes * CREDIT_SHARE) return;
+        send(["consumed", this.#id, stream, readBytes]);
+        readBytes = 0;
+      },
       close: () => {
         if (this.#watching.delete(stream)) send(["unwatch", this.#id, stream]);
       },
@@ -250,37 +300,56 @@ function endError(code: EndCode): StoreError {
   return new StoreError(code, { message: code === "CANCELLED" ? CLOSED : `quorate: ${RETIRED}` });
 }
 
+/** What the listener needs of its member. Without an identity, a caller has all permissions. */
+export interface PortMember {
+  readonly clock: Clock;
+  channel(identity?: Identity): Channel;
+  watch(sender: WatchSender, options: WatchStreamOptions, identity?: Identity): ServedWatch;
+}
+
 interface Served {
+  readonly identity: Identity | undefined;
   readonly channel: Channel;
   /** Only for requests that wait for other clients. The member finishes all other requests anyway. */
   readonly cancellable: Map<number, AbortController>;
-  readonly streams: Map<number, WatchStream>;
+  readonly streams: Map<number, WatchFlow>;
 }
 
 /** The member's end of the port. It responds to each call exactly once, also to a cancelled one. */
 export class PortListener {
-  readonly #open: (identity: Identity | undefined) => Channel;
-  readonly #send: (message: FromListener) => void;
+  readonly #member: PortMember;
+  readonly #send: Send<FromListener>;
+  readonly #window: SharedWindow;
   readonly #served = new Map<number, Served>();
+  /** The watch response that was sent last. */
+  #last: { readonly response: WireWatchResponse; readonly encoded: Uint8Array } | undefined;
 
-  constructor(open: (identity: Identity | undefined) => Channel, send: (message: FromListener) => void) {
-    this.#open = open;
+  constructor(member: PortMember, send: Send<FromListener>, windowBytes?: number) {
+    this.#member = member;
     this.#send = send;
+    this.#window = new SharedWindow(member.clock, windowBytes);
   }
 
   receive(message: ToListener): void {
+    if (message[0] === "arrived") {
+      this.#last = undefined;
+      this.#window.release(message[1]);
+      return;
+    }
     const id = message[1];
     if (message[0] === "open") {
-      this.#served.set(id, { channel: this.#open(message[2]), cancellable: new Map(), streams: new Map() });
+      const identity = message[2];
+      const channel = this.#member.channel(identity);
+      this.#served.set(id, { identity, channel, cancellable: new Map(), streams: new Map() });
       return;
     }
     const served = this.#served.get(id);
     if (served === undefined) return;
-    const { channel, cancellable, streams } = served;
+    const { cancellable, streams } = served;
     switch (message[0]) {
       case "close":
         this.#served.delete(id);
-        channel.close();
+        closeServed(served);
         break;
       case "call":
         void this.#call(served, message);
@@ -306,7 +375,7 @@ export class PortListener {
 
   /** Closes all channels. */
   close(): void {
-    for (const { channel } of this.#served.values()) channel.close();
+    for (const served of this.#served.values()) closeServed(served);
     this.#served.clear();
   }
 
@@ -317,21 +386,48 @@ export class PortListener {
       const cancel = ruleOf(request, "waits") ? new AbortController() : undefined;
       if (cancel !== undefined) cancellable.set(number, cancel);
       const response = await channel.call(request, { timeoutMs, operation, signal: cancel?.signal });
-      this.#send(["response", id, number, body.length, own(encodeResponse(response))]);
+      const bytes = own(encodeResponse(response));
+      this.#send(["response", id, number, body.length, bytes], transferOf(bytes));
     } catch (error) {
       this.#send(["error", id, number, body.length, toPlainError(error)]);
     }
     cancellable.delete(number);
   }
 
-  #watch({ channel, streams }: Served, [, id, number, options]: Extract<ToListener, { 0: "watch" }>): void {
-    const receiver: WatchReceiver = {
-      receive: (response, bytes) => this.#send(["events", id, number, bytes, own(encodeWatchResponse(response))]),
+  /** Not through the in-process channel, which would copy the events that are encoded here. */
+  #watch({ identity, streams }: Served, [, id, number, options]: Extract<ToListener, { 0: "watch" }>): void {
+    const host: SharedWindowHost = {
+      open: (sender) => this.#member.watch(sender, options, identity),
+      deliver: (response, bytes) => this.#sendEvents(id, number, bytes, response),
       ended: (error) => {
         streams.delete(number);
         this.#send(["ended", id, number, toPlainError(error)]);
       },
     };
-    streams.set(number, channel.watch(receiver, options));
+    streams.set(number, this.#window.open(host, options));
   }
+
+  /** In a fan-out, the messages share one encoding. It crosses the port once, and each watch decodes its own copy. */
+  #sendEvents(id: number, number: number, bytes: number, response: WireWatchResponse): void {
+    const last = this.#last;
+    // After a transfer, the bytes are empty.
+    if (last !== undefined && last.encoded.length > 0 && isSameEvents(last.response, response)) {
+      this.#send(["events", id, number, bytes, last.encoded]);
+      return;
+    }
+    const encoded = own(encodeWatchResponse(response));
+    this.#last = { response, encoded };
+    this.#send(["events", id, number, bytes, encoded], transferOf(encoded));
+  }
+}
+
+function closeServed({ channel, streams }: Served): void {
+  for (const flow of streams.values()) flow.close();
+  channel.close();
+}
+
+/** The hub gives the same objects to all watchers of a batch. A response with events has no other flag than `fragment`. */
+function isSameEvents(a: WireWatchResponse, b: WireWatchResponse): boolean {
+  const isShared = a.events === b.events && a.events.length > 0 && a.header === b.header;
+  return isShared && a.watchId === b.watchId && a.fragment === b.fragment;
 }

@@ -78,6 +78,13 @@ const quota = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   probe: { kind: "rule", file: "test/unit/server/early-compaction.test.ts", name },
 });
 
+const sharedWindow = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `e-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/transport/shared-window.test.ts", name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -4102,5 +4109,23 @@ export const MUTANTS: readonly Mutant[] = [
     "a stop of a sealed replica hides that the seal is in no backup",
     { in: "stoppingOf", find: "missingSeal(facts)", replace: "undefined" },
     "says so again",
+  ),
+  sharedWindow(
+    "no-shared-window",
+    "one put is copied for all watches at once",
+    { in: "SharedWindow.#admits", find: "this.#left > 0 &&", replace: "" },
+    "one window at a time",
+  ),
+  sharedWindow(
+    "replay-starves",
+    "new events always fill the shared window before a replay gets its turn",
+    { in: "SharedWindow.#admits", find: "stream.hasTurn ? this.#overdue : this.#waiting", replace: "this.#waiting" },
+    "gets its turn",
+  ),
+  sharedWindow(
+    "idle-turns-stall",
+    "watches wait for ever behind others that have nothing to send",
+    { in: "SharedWindow.#schedule", find: "this.#schedule();", replace: "" },
+    "have closed",
   ),
 ];

@@ -22,13 +22,11 @@ import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-v
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../protocol/requests.ts";
 import type { RangeResult, Response, Result, ResultOf } from "../../protocol/responses.ts";
-import { type WireEvent, weightOf } from "../../protocol/watch.ts";
+import type { WireEvent } from "../../protocol/watch.ts";
 import { isSafeToRetry, PendingCalls } from "../../transport/pending-calls.ts";
-import { WatchFlow } from "../../transport/watch-flow.ts";
+import type { SharedWindow } from "../../transport/shared-window.ts";
+import type { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
-
-/** For flow control, a watch message counts as this many bytes plus the size of its events. */
-const MESSAGE_BYTES = 64;
 
 const CALLS_MAX = 1 << 16;
 
@@ -37,6 +35,7 @@ type RequestHandler = Pick<Service, "clock" | "stopped" | "dispatch" | "handleNo
 export class InProcessChannel implements RetirableChannel {
   readonly #service: RequestHandler;
   readonly #identity: Identity;
+  readonly #window: SharedWindow;
   /**
    * The controller signals to the member that the caller has given up. Only requests that wait for other clients have
    * one.
@@ -49,7 +48,9 @@ export class InProcessChannel implements RetirableChannel {
   /** Once the channel is closed or retired, creates the error for new calls. */
   #rejection: (() => StoreError) | undefined;
 
-  constructor(service: RequestHandler, identity: Identity) {
+  /** All in-process channels of a member have the same `window`. */
+  constructor(service: RequestHandler, identity: Identity, window: SharedWindow) {
+    this.#window = window;
     this.#service = service;
     this.#identity = identity;
     this.#slice = TimeSlice.of(service.clock);
@@ -106,24 +107,22 @@ export class InProcessChannel implements RetirableChannel {
     }
     // Call back in a later event loop iteration, as a socket would: the caller's code must not run before its call has
     // returned.
-    const later = (callback: () => void): void => {
+    const later = (bytes: number, callback: () => void): void => {
       clock.defer(() => {
+        this.#window.release(bytes);
         if (this.#watching.has(flow)) callback();
       });
     };
-    const flow: WatchFlow = new WatchFlow(
+    const flow: WatchFlow = this.#window.open(
       {
         open: (sender) => this.#service.watch(sender, options, this.#identity),
-        deliver: (response) => {
-          const bytes = response.events.reduce((sum, event) => sum + weightOf(event), MESSAGE_BYTES);
+        deliver: (response, bytes) => {
           // Copy the events, because the member's history uses the same bytes.
           const events = response.events.map(copyEvent);
-          later(() => receiver.receive({ ...response, header: copyHeader(response.header), events }, bytes));
-          return bytes;
+          later(bytes, () => receiver.receive({ ...response, header: copyHeader(response.header), events }, bytes));
         },
-        hasCapacity: () => true,
         ended: (error) =>
-          later(() => {
+          later(0, () => {
             this.#watching.delete(flow);
             receiver.ended(error);
           }),

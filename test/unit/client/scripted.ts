@@ -18,6 +18,7 @@ import type { Response, Result, ResultOf } from "../../../src/protocol/responses
 import { InProcessChannel } from "../../../src/server/listeners/in-process.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import type { ClientChannel } from "../../../src/transport/client-channel.ts";
+import { SharedWindow } from "../../../src/transport/shared-window.ts";
 import { failure } from "../../support/failure.ts";
 
 const CLUSTER = clusterId(0xc1n);
@@ -106,7 +107,7 @@ export class Member {
       handleNow: () => undefined,
       watch: () => expect.fail("no test of calls opens a watch"),
     };
-    return new InProcessChannel(service, SYSTEM_USER);
+    return new InProcessChannel(service, SYSTEM_USER, new SharedWindow(clock));
   }
 
   async connect(): Promise<ClientChannel> {

@@ -10,10 +10,7 @@ async function connected(limits: { readonly maxCalls?: number; readonly maxBytes
   const server = await openMember({}, { log: silent });
   const queued: ToListener[] = [];
   const channels = new PortChannels({ ...limits, clock: server.clock, send: (message) => void queued.push(message) });
-  const listener = new PortListener(
-    (identity) => server.channel(identity),
-    (message) => channels.receive(structuredClone(message)),
-  );
+  const listener = new PortListener(server, (message) => channels.receive(structuredClone(message)));
   onTestFinished(() => server.close());
   const deliver = (): void => {
     for (const message of queued.splice(0)) listener.receive(structuredClone(message));

@@ -1,0 +1,33 @@
+import { Outbox } from "../../src/embed/thread-messages.ts";
+import type { Server } from "../../src/server/server.ts";
+import { type FromListener, PortChannels, PortListener, type ToListener } from "../../src/transport/port-channel.ts";
+
+/** The port to a member's thread, on the member's virtual time. It clones and transfers as a real port does. */
+export class SimulatedPort {
+  readonly channels: PortChannels;
+  /** While the application's thread is blocked: the messages that wait for it. */
+  blocked: FromListener[] | undefined;
+
+  /** `windowBytes` is the size of the shared window. */
+  constructor(server: Server, windowBytes?: number) {
+    const { clock } = server;
+    const outbox = <Message>(receive: (message: Message) => void): Outbox<Message> =>
+      new Outbox((messages, transfers) => {
+        const cloned = structuredClone(messages, { transfer: [...transfers] });
+        clock.defer(() => cloned.forEach(receive));
+      });
+    const toMember = outbox<ToListener>((message) => listener.receive(message));
+    const toApplication = outbox<FromListener>((message) => {
+      if (this.blocked === undefined) this.channels.receive(message);
+      else this.blocked.push(message);
+    });
+    const listener = new PortListener(server, (...sent) => toApplication.send(...sent), windowBytes);
+    this.channels = new PortChannels({ clock, send: (...sent) => toMember.send(...sent), windowBytes });
+  }
+
+  unblock(): void {
+    const messages = this.blocked ?? [];
+    this.blocked = undefined;
+    for (const message of messages) this.channels.receive(message);
+  }
+}
