@@ -1,11 +1,12 @@
 /** Ephemeral keys, for service discovery: keeps a key registered for as long as its process is alive. */
 import { onceAborted } from "../base/abort.ts";
-import { decodeUtf8, unshared } from "../base/bytes.ts";
-import { StoreError } from "../base/errors.ts";
+import { unshared } from "../base/bytes.ts";
+import { type Deferred, deferred } from "../base/deferred.ts";
+import { forCaller, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
-import { bytesOf } from "../client/kv.ts";
+import { bytesOf, CALL_OPTIONS, type RequestOptions } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
@@ -14,19 +15,29 @@ import { followKey } from "./follow-key.ts";
 import { LOCK_OPTIONS, type LockOptions, TTL } from "./lock.ts";
 import { Session } from "./session.ts";
 
+/** One call of `set`. */
+interface Change {
+  readonly value: Uint8Array;
+  readonly written: Deferred<void>;
+  /** True once the caller has stopped waiting. */
+  isAbandoned: boolean;
+}
+
 /** An ephemeral key: it exists while its process is running. `putEphemeral` creates it, and `close` deletes it. */
 export class EphemeralKey implements AsyncDisposable {
   readonly #client: ClientView;
   readonly #key: Uint8Array;
   readonly #ttl: number;
   readonly #closed = new AbortController();
-  readonly #lost = new AbortController();
+  #lost = new AbortController();
   #value: Uint8Array;
   #session: Session | undefined;
   /** Resolves when the key is registered. Rejects if that is impossible. */
   #registered: Promise<Session> | undefined;
-  /** Resolves when all earlier calls of `set` have completed. */
-  #setting: Promise<void> = Promise.resolve();
+  /** The changes that are not written yet. They are written in this order, so that the last one wins. */
+  readonly #changes = new Set<Change>();
+  #newest: Change | undefined;
+  #isWriting = false;
 
   /** @internal */
   constructor(client: ClientView, key: Uint8Array, value: Uint8Array, ttl: number) {
@@ -37,23 +48,59 @@ export class EphemeralKey implements AsyncDisposable {
   }
 
   /**
-   * Aborts when the key cannot be registered again. The signal's reason is the error, such as `PERMISSION_DENIED`.
-   * It is `SESSION_LOST` if another process has registered the key.
+   * Aborts with `SESSION_LOST` if another process has registered the key. When that key is gone, this process registers
+   * again, and `signal` is then a new one. It also aborts if the key cannot be registered any more, for example with
+   * `PERMISSION_DENIED`.
    */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
 
+  get #text(): string {
+    return `the ephemeral key ${quoted(this.#key)}`;
+  }
+
   /**
-   * Changes the value. Throws `SESSION_LOST` if another process has registered the key, and the errors of a write. If
-   * the write was rejected, the key keeps its old value.
+   * Changes the value. Throws `SESSION_LOST` while another process has the key, and the errors of a write. If the write
+   * was rejected, the key keeps its old value.
+   *
+   * `timeoutMs` defaults to that of the client. It and `signal` end only the wait, with the outcome "unknown". The value
+   * is still written when the cluster is back, unless a later call has replaced it.
    */
-  async set(value: string | Uint8Array): Promise<void> {
-    const after = unshared(bytesOf(value, "value"));
-    // Serialize the calls, so that the last one wins.
-    const setting = this.#setting.then(() => this.#change(after));
-    this.#setting = setting.catch(() => {});
-    await setting;
+  async set(value: string | Uint8Array, options: RequestOptions = {}): Promise<void> {
+    check(CALL_OPTIONS, options);
+    const change: Change = { value: unshared(bytesOf(value, "value")), written: deferred(), isAbandoned: false };
+    const { signal, timeoutMs = this.#client.host.timeoutMs } = options;
+    const what = (): string => `the change of ${this.#text}`;
+    using context = new ClientCallContext(this.#client, { signal, timeoutMs, what });
+    context.throwIfEnded();
+    // A change that is abandoned and replaced is dropped. Otherwise the changes would pile up during an outage.
+    if (this.#newest?.isAbandoned === true) this.#changes.delete(this.#newest);
+    this.#newest = change;
+    this.#changes.add(change);
+    if (!this.#isWriting) void this.#writeChanges();
+    try {
+      await context.until(change.written.promise);
+    } catch (error) {
+      if (error !== context.ended) throw forCaller(error);
+      change.isAbandoned = true;
+      if (change !== this.#newest) this.#changes.delete(change);
+      throw forCaller(error, "unknown");
+    }
+  }
+
+  /** Never rejects. */
+  async #writeChanges(): Promise<void> {
+    this.#isWriting = true;
+    // The loop also visits the changes that are added meanwhile.
+    for (const change of this.#changes) {
+      await this.#change(change.value).then(change.written.resolve, (error: unknown) => {
+        if (change.isAbandoned) warnOfFailure(this.#client, `${this.#text} did not get its new value`, error);
+        else change.written.reject(error);
+      });
+      this.#changes.delete(change);
+    }
+    this.#isWriting = false;
   }
 
   async #change(value: Uint8Array): Promise<void> {
@@ -106,7 +153,7 @@ export class EphemeralKey implements AsyncDisposable {
   async #register(context: ClientCallContext, before?: LeaseId): Promise<Session> {
     // Only the first registration has a caller that can handle a full store.
     const write = <T>(step: () => Promise<T>): Promise<T> =>
-      before === undefined ? step() : context.retryWhileFull(`the ephemeral key ${quoted(this.#key)}`, step);
+      before === undefined ? step() : context.retryWhileFull(this.#text, step);
     const open = (call: WaitOptions) => Session.open(this.#client, { ttl: this.#ttl, ...call });
     for (;;) {
       const session = await write(() => context.retry(open));
@@ -127,19 +174,54 @@ export class EphemeralKey implements AsyncDisposable {
         // The lease no longer has a key. Closing its session triggers the next registration.
         lost: () => void session[Symbol.asyncDispose](),
       });
+      if (this.#lost.signal.aborted) this.#lost = new AbortController();
       onceAborted(session.signal, () => void this.#reregister(session.lease));
       return session;
     }
   }
 
+  /** Never rejects. */
   async #reregister(before: LeaseId): Promise<void> {
     if (this.#closed.signal.aborted) return;
     using context = new ClientCallContext(this.#client, {}, this.#closed.signal);
-    await this.register(context, before).catch((error: unknown) => {
+    try {
+      while (!(await this.#tryRegister(context, before))) await this.#waitUntilGone(context);
+    } catch (error) {
       if (this.#closed.signal.aborted) return;
       this.#lost.abort(error);
-      warnOfFailure(this.#client, `the ephemeral key "${decodeUtf8(this.#key)}" is no longer registered`, error);
-    });
+      warnOfFailure(this.#client, `${this.#text} is no longer registered`, error);
+    }
+  }
+
+  /** Returns false if another process has the key. */
+  async #tryRegister(context: ClientCallContext, before: LeaseId): Promise<boolean> {
+    try {
+      await this.register(context, before);
+      return true;
+    } catch (error) {
+      context.throwIfEnded();
+      if (!StoreError.is(error, "SESSION_LOST")) throw error;
+      this.#lost.abort(error);
+      this.#client.host.warn(`another process has registered ${this.#text}. This one waits until that key is gone`);
+      return false;
+    }
+  }
+
+  /** Only reads. A registration would renew the other lease, which would then outlive its process. */
+  async #waitUntilGone(context: ClientCallContext): Promise<void> {
+    const [client, key, timeoutMs] = [this.#client, this.#key, this.#ttl * 1_000];
+    for (;;) {
+      const { count, header } = await context.retry((call) => client.get(key, { countOnly: true, ...call }));
+      if (count === 0) return;
+      // A watch can stall without an error, so read again after one TTL.
+      using watching = new ClientCallContext(client, { timeoutMs }, context.cancellation);
+      const options = { startRevision: header.revision + 1, noPut: true, signal: watching.signal };
+      try {
+        for await (const { events } of client.watch(key, options)) if (events.length > 0) break;
+      } catch (error) {
+        if (!StoreError.is(error, "COMPACTED")) await watching.pause(timeoutMs);
+      }
+    }
   }
 
   /**
@@ -184,11 +266,14 @@ export class EphemeralKey implements AsyncDisposable {
  * Puts an ephemeral key, for service discovery. The key stays registered until you call `close()` on the result, or
  * until this process dies.
  *
+ * The first registration takes the key over, even from a running process.
+ *
  * `putEphemeral` opens its own session for the key. The session is lost if the process is paused or partitioned from the
- * cluster for longer than `ttl`. `putEphemeral` then opens a new session and puts the key again, unless another process has
- * registered the key in the meantime. It does the same if another client deletes the key. For these checks, which `set`
- * makes too, the user needs permission to read the key. It does not yield to a key that a recovery has brought back on
- * an old lease. If the store is full, it logs a warning, and retries with a backoff until `close()`.
+ * cluster for longer than `ttl`. `putEphemeral` then opens a new session and puts the key again. It does the same if
+ * another client deletes the key. If another process has registered the key, it logs a warning, waits until that key is
+ * gone, and then registers again. For these checks, which `set` makes too, the user needs permission to read the key. It
+ * does not yield to a key that a recovery has brought back on an old lease. If the store is full, it logs a warning, and
+ * retries with a backoff until `close()`.
  *
  * `signal` and `timeoutMs` apply to the first registration. Throws `INVALID_REQUEST`, `CANCELLED`, `DEADLINE_EXCEEDED`,
  * and the errors of a write.

@@ -5,7 +5,7 @@
  * A watch reports the change immediately. But a watch can stall without an error, for example on a partitioned member.
  * So a linearizable read also confirms the key three times per TTL (docs/internals/decisions/0039).
  */
-import type { Abortable } from "../base/abort.ts";
+import { type Abortable, Cancellation } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { ClientCallContext } from "./call-context.ts";
@@ -37,6 +37,8 @@ export async function followKey({ client, ttl }: Session, stop: Abortable, follo
   const { signal } = context;
   const intervalMs = (ttl * 1_000) / 3;
   let isWatching = false;
+  /** Aborts if the watch has missed events since the last read was sent. */
+  let missed = new Cancellation();
 
   const check = (kv: KeyValue | undefined): void => {
     if (signal.aborted || (kv !== undefined && isOurs(kv))) return;
@@ -49,8 +51,10 @@ export async function followKey({ client, ttl }: Session, stop: Abortable, follo
       for await (const { events } of client.watch(key, { startRevision: after + 1, signal })) {
         for (const { type, kv } of events) check(type === "put" ? kv : undefined);
       }
-    } catch {
-      // For example `COMPACTED`. The next read shows what was missed, and starts a new watch.
+    } catch (error) {
+      // The next read shows what was missed, and starts a new watch. After other errors, it keeps its schedule,
+      // because the new watch could fail again at once.
+      if (StoreError.is(error, "COMPACTED")) missed.abort(() => error);
     }
     isWatching = false;
   };
@@ -68,8 +72,9 @@ export async function followKey({ client, ttl }: Session, stop: Abortable, follo
   void watch(followed.revision);
   let readAt = (followed.confirmedAt ?? clock.now()) + intervalMs;
   for (;;) {
-    await context.pause(readAt - clock.now());
+    await context.pause(readAt - clock.now(), missed);
     if (signal.aborted) return;
+    missed = new Cancellation();
     const sentAt = clock.now();
     try {
       await read(sentAt);

@@ -53,8 +53,9 @@ interface Marker {
  * Runs `fn` once for the whole cluster, however many processes call this. Calls that arrive while `fn` runs wait until
  * it has finished. Later calls return immediately. Returns true if this call ran `fn` and marked it as done.
  *
- * After `fn` has finished, the key `name` is written, with the fencing token of the run as its value. A `Mutex` of the
- * same name, or the lock `skipIfRunning`, ensures that only one process runs `fn` at a time.
+ * After `fn` has finished, the key `name` is written, with the fencing token of the run as its value. The lock
+ * `<name>/.lock`, or the lock `skipIfRunning`, ensures that only one process runs `fn` at a time. So `fn` may write other
+ * keys below `name`.
  *
  * If a process crashes midway, another one runs `fn` from the start. So `fn` must be idempotent, and its writes need
  * the condition `isOwner()`. If `fn` throws, this call throws the same error, and another process may try. Throws
@@ -85,10 +86,12 @@ export async function initializeOnce(
   const { signal, timeoutMs, expireAfter: ttl, skipIfRunning } = options;
   const key = unshared(bytesOf(name, "name of an initialization"));
   const jobLock = skipIfRunning === undefined ? undefined : unshared(bytesOf(skipIfRunning, "name of a lock"));
+  // Not the name itself, because a lock owns all keys below its name, and `fn` may write there.
+  const ownLock = concatBytes([key, encodeUtf8("/.lock")]);
   const marker: Marker = { key, ttl, started: jobLock && concatBytes([key, encodeUtf8("/started")]) };
   if (key.length === 0) throw malformedRequest("an initialization needs a name");
   if (jobLock?.length === 0) throw malformedRequest("a lock needs a name");
-  if (jobLock !== undefined && toByteString(key).startsWith(`${toByteString(jobLock)}/`)) {
+  if (jobLock !== undefined && `${toByteString(key)}/`.startsWith(`${toByteString(jobLock)}/`)) {
     throw malformedRequest(
       'the name of a run must not be in the queue of skipIfRunning: start that lock with "locks/"',
     );
@@ -104,7 +107,7 @@ export async function initializeOnce(
   if (await exists(client, key, context)) return false;
   for (;;) {
     const lock = await (jobLock === undefined
-      ? acquire(key, context)
+      ? acquire(ownLock, context)
       : acquireOrSkip(client, jobLock, marker, context, acquire));
     if (lock === undefined) return false;
     let recording: Promise<boolean> | undefined;

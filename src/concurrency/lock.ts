@@ -1,6 +1,6 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
-import { forCaller, StoreError, throwForCaller } from "../base/errors.ts";
+import { forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
@@ -354,9 +354,12 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
  * leader at a time, and the others wait.
  *
  * If the leadership is lost, its `signal` aborts. Once `fn` has finished after such a loss, this process campaigns
- * again, and `fn` runs again. The same happens if a call to the cluster fails in `fn` because no quorum responded in
- * time. If the campaign or `fn` fails with `NO_SPACE`, this logs a warning, and campaigns again with a backoff.
- * `timeoutMs` limits each wait, for the leadership or for space.
+ * again, and `fn` runs again. The same happens if `fn` throws an error that an outage can cause, such as `NO_LEADER`,
+ * `SESSION_LOST`, `TOO_MANY_REQUESTS` or `DEADLINE_EXCEEDED`. That includes the timeout of a wait for a busy lock.
+ * Before such a run, the client logs the error as a warning, unless it is the abort by the leadership's `signal`.
+ *
+ * If the campaign or `fn` fails with `NO_SPACE`, this logs a warning, and campaigns again with a backoff. `timeoutMs`
+ * limits each wait, for the leadership or for space.
  *
  * Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the other errors of
  * `acquireLock`. If `fn` has run before, their outcome is "unknown", and a timeout has the code `SESSION_LOST`.
@@ -396,7 +399,7 @@ export async function withLeadership<T>(
       const hasRun = last !== undefined;
       await using leadership: LockHandle = await campaign(context).catch(hasRun ? throwAfterJob : throwForCaller);
       if (!leadership.startJob()) throw forCaller(closing(), hasRun ? "unknown" : "rejected");
-      last = await runAsLeader(leadership, fn, options.signal);
+      last = await runAsLeader(leadership, fn, options.signal, who);
     } while (waitsForSpace && last.kind === "noSpace" && last.durationMs < HAD_SPACE_MS);
   }
   return last.result;
@@ -412,6 +415,7 @@ async function runAsLeader<T>(
   leadership: LockHandle,
   fn: (leadership: LockHandle) => Promise<T> | T,
   signal: AbortSignal | undefined,
+  who: string,
 ): Promise<Run<T>> {
   const { client } = leadership.session;
   const { clock, sessions } = client.host;
@@ -429,9 +433,17 @@ async function runAsLeader<T>(
     const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
     const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
     if (!mayRunAgain) throw error;
+    if (!isAbortBy(leadership.signal, error)) {
+      client.host.warn(`${who} campaigns again, because its function has failed: ${messageOf(error)}`);
+    }
     // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
     using context = new ClientCallContext(client, { signal });
     await context.pause(RERUN_BACKOFF_MS);
   }
   return { kind: "interrupted" };
+}
+
+/** A cancelled call throws the reason of its signal, or an error with that `cause`. */
+function isAbortBy({ aborted, reason }: AbortSignal, error: unknown): boolean {
+  return aborted && (error === reason || (error instanceof Error && error.cause === reason));
 }

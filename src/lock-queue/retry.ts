@@ -154,14 +154,16 @@ export class CallContext implements Disposable {
     return unlessAborted(promise, this.cancellation, () => this.ended);
   }
 
-  /** Resolves early if the context is cancelled. */
-  async pause(ms: number): Promise<void> {
+  /** Resolves early if the context is cancelled, or if `wake` aborts. */
+  async pause(ms: number, wake?: Abortable): Promise<void> {
     const over = deferred<void>();
     const timer = this.#policy.clock.after(ms, over.resolve);
     const unsubscribe = onceAborted(this.cancellation, over.resolve);
+    const unsubscribeWake = onceAborted(wake, over.resolve);
     await over.promise;
     timer.cancel();
     unsubscribe();
+    unsubscribeWake();
   }
 
   [Symbol.dispose](): void {

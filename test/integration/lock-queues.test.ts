@@ -203,16 +203,16 @@ describe("a waiter whose key was deleted", () => {
 
   test("initializeOnce queues again, and eventually runs", async () => {
     const { client } = await open();
-    const holder = new Mutex(await Session.open(client), "setup");
+    const holder = new Mutex(await Session.open(client), "setup/.lock");
     await holder.lock();
     let runs = 0;
     const done = initializeOnce(client, "setup", () => {
       runs += 1;
     });
-    const [, mine] = await queueKeys(client, "setup", 2);
+    const [, mine] = await queueKeys(client, "setup/.lock", 2);
     await client.delete(mine!);
     const again = (async () => {
-      while ((await queueKeys(client, "setup", 2))[1] === mine);
+      while ((await queueKeys(client, "setup/.lock", 2))[1] === mine);
     })();
     expect(await outcomeSoon(again)).toBe("done");
     await holder.unlock();

@@ -66,7 +66,7 @@ const KINDS: Record<string, (client: Client, name: string, session: Session) => 
     new Election(await Session.open(client), name).campaign("second").catch(() => {}),
   ],
   "a waiting initialization": async (client, name) => [
-    await acquireLock(client, name),
+    await acquireLock(client, `${name}/.lock`),
     initializeOnce(client, name, () => {}).catch(() => {}),
   ],
   "a run with skipIfRunning": (client, name) =>

@@ -58,10 +58,10 @@ async function msUntil({ world }: Rig, promise: Promise<unknown>): Promise<numbe
 }
 
 describe("close() of a replica", () => {
-  test.each(CALLS)("keeps the lock of %s until the function has returned", async (_, call, expected) => {
+  test.each(CALLS)("keeps the lock of %s until the function has returned", async (name, call, expected) => {
     const rig = await started(1, THREE);
     const job = await startJob(rig, clientOf(rig, "a"), 4_500, call);
-    const next = withLock(clientOf(rig, "b"), NAME, job.isRunning);
+    const next = withLock(clientOf(rig, "b"), name === "initializeOnce" ? `${NAME}/.lock` : NAME, job.isRunning);
     const closing = rig.replicas.close("a");
     expect(job.held.signal.reason).toMatchObject({ code: "CANCELLED" });
     expect(await rig.world.settle(next, 5_000)).toBe(false);

@@ -18,7 +18,7 @@ describe("the error of a timeout", () => {
     ["several names", 'the lock "locks/a", "locks/b"', (client) => acquireLock(client, ["locks/a", "locks/b"], soon)],
     ["a read lock", 'the lock "locks/a"', (client) => acquireReadLock(client, "locks/a", soon)],
     ["withLeadership", 'the election "locks/a"', (client) => withLeadership(client, "locks/a", () => {}, soon)],
-    ["initializeOnce", 'the initialization "locks/a"', (client) => initializeOnce(client, "locks/a", () => {}, soon)],
+    ["initializeOnce", 'the initialization "a"', (client) => initializeOnce(client, "a", () => {}, soon)],
     ["Mutex", 'the lock "locks/a"', async (client) => new Mutex(await Session.open(client), "locks/a").lock(soon)],
     [
       "Election",
@@ -27,7 +27,7 @@ describe("the error of a timeout", () => {
     ],
   ])("names what the caller has waited for, and how long: %s", async (_, what, call) => {
     const { client } = await member();
-    await using _lock = await acquireLock(client, "locks/a");
+    await using _lock = await acquireLock(client, ["locks/a", "a/.lock"]);
     expect(await failure(call(client))).toMatchObject({
       code: "DEADLINE_EXCEEDED",
       message: `quorate: the wait for ${what} has timed out after 20 ms`,

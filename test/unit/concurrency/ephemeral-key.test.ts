@@ -115,7 +115,7 @@ test("a value that is set during an outage does not put the key on the lost leas
     if (put?.kind === "put" && put.lease === before) await isBack.promise;
     return request(sent, options);
   });
-  const changing = here.set("a:2");
+  const changing = here.set("a:2", { timeoutMs: 60_000 });
   for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
   await stage.world.runFor(4_000);
   for (const name of stage.cluster.names) stage.cluster.start(name);
@@ -234,4 +234,70 @@ test.each(["grant", "put"])("a full store at the %s delays a later registration,
   expect([kvs.map((kv) => kv.keyText()), kept.signal.aborted]).toEqual([["services/7"], false]);
   expect((await stage.settle(client.lease.list())).leases).toHaveLength(1);
   expect(warn.mock.calls).toEqual([1, 2].map(() => [expect.stringContaining("waits until the store has space")]));
+});
+
+test.each(["closes", "crashes"])("a displaced process registers again when the other one %s", async (end) => {
+  const stage = await Stage.open(463);
+  const [one, two] = [await stage.client(), await stage.client()];
+  const warn = vi.spyOn(one.client.host, "warn").mockImplementation(() => {});
+  const read = () => stage.settle(one.client.getText("services/7"));
+  const first = await stage.settle(putEphemeral(one.client, "services/7", "first", { ttl: 3 }));
+  const { signal } = first;
+  const second = await stage.settle(putEphemeral(two.client, "services/7", "second", { ttl: 10 }));
+  await stage.world.runFor(20_000);
+  expect([await read(), first.signal.aborted]).toEqual(["second", true]);
+  expect(await stage.failure(first.set("rejected"))).toMatchObject({ code: "SESSION_LOST", outcome: "rejected" });
+  // The first process has a shorter TTL. If its wait renewed the other lease, that would never expire.
+  if (end === "crashes") two.host.pause();
+  else await stage.settle(second.close());
+  await stage.world.runFor(end === "crashes" ? 11_000 : 200);
+  expect([await read(), signal.aborted, first.signal.aborted]).toEqual(["first", true, false]);
+  expect(warn).toHaveBeenCalledOnce();
+  await stage.settle(first.set("again"));
+  expect(await read()).toBe("again");
+  two.host.resume();
+});
+
+test("a displaced process that has closed does not register again", async () => {
+  const stage = await Stage.open(464);
+  const { client } = await stage.client();
+  const first = await stage.settle(putEphemeral(client, "services/7", "first"));
+  const second = await stage.settle(putEphemeral(client, "services/7", "second"));
+  await stage.world.runFor(1_000);
+  await stage.settle(first.close().then(() => second.close()));
+  await stage.world.runFor(20_000);
+  expect(await stage.settle(client.getText("services/7"))).toBeUndefined();
+  expect((await stage.settle(client.lease.list())).leases).toEqual([]);
+});
+
+test("in an outage, set() ends on time, and only the last value waits for the cluster", async () => {
+  const stage = await Stage.open(465);
+  const { client } = await stage.client();
+  const here = await stage.settle(putEphemeral(client, "services/7", "up", { ttl: 600 }));
+  for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
+  const [startedAt, stop] = [stage.now, new AbortController()];
+  const unknown = { code: "DEADLINE_EXCEEDED", outcome: "unknown" };
+  expect(await stage.failure(here.set("in flight"))).toMatchObject(unknown);
+  expect(stage.now - startedAt).toBeCloseTo(client.host.timeoutMs, -1);
+  expect(await stage.failure(here.set("replaced later", { timeoutMs: 100 }))).toMatchObject(unknown);
+  const [replaced, last] = [here.set("replaced", { timeoutMs: 100 }), here.set("last", { signal: stop.signal })];
+  expect(await stage.failure(replaced)).toMatchObject(unknown);
+  stop.abort();
+  expect(await stage.failure(last)).toMatchObject({ code: "CANCELLED", outcome: "unknown" });
+  expect(await stage.failure(here.set("never", { signal: stop.signal }))).toMatchObject({ outcome: "rejected" });
+  for (const name of stage.cluster.names) stage.cluster.start(name);
+  await stage.world.runFor(10_000);
+  const [kv] = (await stage.settle(client.get("services/7"))).kvs;
+  expect([kv?.text(), kv?.version]).toEqual(["last", 3]);
+});
+
+test("a value that is rejected after its caller has stopped waiting is logged", async () => {
+  const stage = await Stage.open(466);
+  const { client } = await stage.client();
+  const warn = vi.spyOn(client.host, "warn").mockImplementation(() => {});
+  const here = await stage.settle(putEphemeral(client, "services/7", "up"));
+  await stage.fill(client);
+  expect(await stage.failure(here.set("draining", { timeoutMs: 0.001 }))).toMatchObject({ outcome: "unknown" });
+  await stage.world.runFor(1_000);
+  expect(warn.mock.calls.map((call) => call.at(-1))).toEqual([expect.stringContaining("did not get its new value")]);
 });

@@ -39,6 +39,20 @@ describe("initializeOnce", () => {
     expect(await initializeOnce(client, "setup", () => {})).toBe(true);
   });
 
+  test("a function that writes below its name can be awaited and repeated", async () => {
+    const stage = await Stage.open(432);
+    const { client } = await stage.client();
+    const setUp = async (): Promise<void> => {
+      await client.put("tenants/42/limit", "100");
+      await sleep(client.host.clock, 1_000);
+    };
+    const oops = new Error("oops");
+    const failing = initializeOnce(client, "tenants/42", () => setUp().then(() => Promise.reject(oops)));
+    expect(await stage.settle(failing.catch((error: unknown) => error))).toBe(oops);
+    const calls = [1, 2].map(() => initializeOnce(client, "tenants/42", setUp));
+    expect((await stage.settle(Promise.all(calls))).sort()).toEqual([false, true]);
+  });
+
   test("another caller takes over from one that stalls halfway, whose late write is fenced off", async () => {
     const stage = await Stage.open(431);
     const one = await stage.client();
@@ -87,7 +101,7 @@ describe("initializeOnce", () => {
   test("its marker is not a contender for its lock, and a signal cancels the wait", async () => {
     const { client } = await member();
     await using session = await Session.open(client);
-    const mutex = new Mutex(session, "setup");
+    const mutex = new Mutex(session, "setup/.lock");
     await mutex.lock();
     const waiting = initializeOnce(client, "setup", () => {}, { timeoutMs: 50 });
     expect(await failure(waiting)).toMatchObject({ code: "DEADLINE_EXCEEDED" });
@@ -198,7 +212,7 @@ describe("a scheduled job with skipIfRunning", () => {
     expect(log).toEqual(["0 starts 1", "0 ends 1", "2 starts 2", "2 ends 2"]);
   });
 
-  test.each(["", "runs"])("rejects the lock %j", async (skipIfRunning) => {
+  test.each(["", "runs", "runs/1"])("rejects the lock %j", async (skipIfRunning) => {
     const { client, asked } = await member();
     expect((await failure(initializeOnce(client, "runs/1", () => {}, { skipIfRunning }))).code).toBe("INVALID_REQUEST");
     expect(asked()).toEqual([]);

@@ -209,6 +209,29 @@ describe("withLeadership", () => {
     expect(runs).toBe(2);
   });
 
+  test("warns of each error after which the job runs again, except for an abort by its signal", async () => {
+    const stage = await Stage.open(465);
+    const { client } = await stage.client();
+    const warn = vi.spyOn(client.host, "warn").mockImplementation(() => {});
+    await stage.settle(acquireLock(client, "busy"));
+    const lose = async (): Promise<void> => {
+      await client.delete("job/", { prefix: true });
+      await sleep(client.host.clock, 1_000);
+    };
+    const runs: ((leadership: LockHandle) => Promise<unknown>)[] = [
+      () => withLock(client, "busy", () => {}, { timeoutMs: 500 }),
+      () => lose().then(() => Promise.reject(new Error("the mail server is down"))),
+      ({ signal }) => lose().then(() => signal.throwIfAborted()),
+      ({ signal }) => lose().then(() => client.get("a", { signal })),
+      async () => "done",
+    ];
+    expect(await stage.settle(withLeadership(client, "job", (leadership) => runs.shift()!(leadership)))).toBe("done");
+    expect(warn.mock.calls.map((call) => call.at(-1))).toEqual([
+      expect.stringMatching(/"job" campaigns again.*"busy" has timed out/),
+      expect.stringMatching(/"job" campaigns again.*the mail server is down/),
+    ]);
+  });
+
   test("a finished job is not rerun because the release gets no response", async () => {
     const stage = await Stage.open(462);
     const { client } = await stage.client();

@@ -77,9 +77,9 @@ describe("when the key is deleted", () => {
     expect(aborted()).toEqual([false, false]);
   });
 
-  test("a holder notices even if a compaction has removed the event", async () => {
+  test("a holder notices at once even if a compaction has removed the event", async () => {
     const { stage, client, operator } = await open(3);
-    const lock = await stage.settle(acquireLock(client, "m", { ttl: 30 }));
+    const lock = await stage.settle(acquireLock(client, "m", { ttl: 300 }));
     const heal = partition(stage, "client0");
     await stage.settle(operator.delete("m/", { prefix: true }));
     await stage.settle(
@@ -89,7 +89,7 @@ describe("when the key is deleted", () => {
         .then(({ revision }) => operator.compact(revision)),
     );
     heal();
-    expect(await stage.world.until(() => lock.signal.aborted, 30_000)).toBe(true);
+    expect(await stage.world.until(() => lock.signal.aborted, 10_000)).toBe(true);
     expect(lock.signal.reason.message).toContain("was deleted");
   });
 
@@ -251,7 +251,7 @@ test("a leader that resigns when its signal aborts leaves no key, also if a seco
 describe("a lock that would wait for a lock with a longer name", () => {
   const naming = { code: "INVALID_REQUEST", message: expect.stringMatching(/"orders" would wait for "orders\/17"/) };
 
-  test.each([withLock, withLeadership, initializeOnce])("fails at once, and names both: %o", async (call) => {
+  test.each([withLock, withLeadership])("fails at once, and names both: %o", async (call) => {
     const { stage, client } = await open(13);
     const nested = withLock(client, "orders/17", async () => {
       await call(client, "orders", () => {}, { timeoutMs: 5_000 });

@@ -118,7 +118,9 @@ export class Holders {
       closeAfterMs === undefined ? undefined : sleep(machine.clock, closeAfterMs).then(() => here.close());
     const [set] = await Promise.allSettled([setting, closing]);
     if (closing !== undefined) return;
-    scene.require(set.status === "fulfilled", "a registered key could not be changed");
+    // A value is still written after its call has timed out.
+    const isSet = set.status === "fulfilled" || StoreError.is(set.reason, "DEADLINE_EXCEEDED");
+    scene.require(isSet, "a registered key could not be changed");
     scene.finalChecks.push(async () => {
       const wanted = setting === undefined ? "first" : "second";
       scene.require((await scene.operator.getText(key)) === wanted, "a running process is not registered");
