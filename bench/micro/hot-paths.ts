@@ -2,6 +2,7 @@
  * Microbenchmarks: the hot paths of a put and a read, each in isolation. `npm run bench` and `bench:guard` measure
  * them.
  */
+
 import { crc32 } from "node:zlib";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, NO_LEASE, revision, term } from "../../src/base/ids.ts";
@@ -9,6 +10,7 @@ import { LargeRecord, type RevisionRecord } from "../../src/base/large-record.ts
 import { getResponse } from "../../src/client/kv.ts";
 import { eventOf } from "../../src/client/watch.ts";
 import { Node } from "../../src/embed/node.ts";
+import { LARGEST_LIMITS } from "../../src/platform/limits.ts";
 import {
   decodeRequest,
   decodeResponse,
@@ -77,6 +79,7 @@ function memoryState(): StateStore {
 
 function newMachine(): StateMachine {
   return new StateMachineLoader(new Uint8Array(8)).finish({
+    limits: LARGEST_LIMITS,
     store: memoryState(),
     applied: { index: logIndex(0), term: term(0) },
   });

@@ -1,11 +1,13 @@
 /** The markers and backups in a target. The target may fail or hang, so each call here ends in a bounded time. */
+
 import { unlessAborted } from "../base/abort.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, toHex } from "../base/bytes.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { logIndex, term } from "../base/ids.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 import { pauseAwareTimeout } from "../platform/clock.ts";
-import type { World } from "../platform/world.ts";
+import { limitsOf } from "../platform/limits.ts";
+import type { Resources, World } from "../platform/world.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { inspectSnapshot } from "../storage/snapshot-file.ts";
 import { chainTo, follows, newestObjectFirst, restorable, without } from "./chain.ts";
@@ -35,11 +37,10 @@ const ABANDONED_MS = 3_600_000;
 const WRITE_PROBE = "writable";
 /** A larger text reads as an empty one, which is malformed. */
 const TEXT_BYTES_MAX = 1 << 20;
-/** Limits for the log objects that are fetched ahead of their turn. */
+/** The most log objects that are fetched ahead of their turn. */
 const PREFETCH_OBJECTS = 32;
-const PREFETCH_BYTES = 16 << 20;
 
-type CatalogWorld = Pick<World, "clock" | "random" | "checksum">;
+type CatalogWorld = Pick<World, "clock" | "random" | "checksum"> & Resources;
 
 /** All that a target holds, except for older markers. */
 export interface Contents {
@@ -368,10 +369,11 @@ export class Catalog {
 
   /** One request after the other would take seconds for a long chain. */
   async *#prefetched(logs: readonly Backup[]): AsyncGenerator<LogObject & { object: Backup }, void, undefined> {
+    const { backupPrefetchBytes } = limitsOf(this.#world);
     const ahead: Promise<LogObject>[] = [];
     let bytes = 0;
     for (const [at, object] of logs.entries()) {
-      while (ahead.length < PREFETCH_OBJECTS && bytes < PREFETCH_BYTES && at + ahead.length < logs.length) {
+      while (ahead.length < PREFETCH_OBJECTS && bytes < backupPrefetchBytes && at + ahead.length < logs.length) {
         const next = logs[at + ahead.length]!;
         const reading = this.readLog(next);
         // The error is thrown when it is the object's turn.

@@ -13,8 +13,6 @@ import type { Position } from "./names.ts";
 
 /** Each member keeps this much: a leader for merges, and a follower to continue the chain if it is elected. */
 const KEPT_BYTES = 4 << 20;
-/** A leader keeps at most this much that is not uploaded yet. Beyond that, a snapshot closes the gap. */
-const TAIL_BYTES_MAX = 32 << 20;
 /** What an entry counts for besides its data and its header. That covers its objects while it is uploaded. */
 const OVERHEAD_BYTES = 256;
 const BLOCK_BYTES = 64 << 10;
@@ -33,6 +31,7 @@ interface Block {
 
 export class LogTail {
   readonly generation: number;
+  readonly #maxBytes: number;
   /** Oldest first. The first one may begin with entries up to `#base`. */
   readonly #blocks: Block[] = [];
   /** Appends to the last block. */
@@ -47,7 +46,9 @@ export class LogTail {
   /** The first entry is the one that has lifted the seal of the previous generation. */
   #followsSeal: boolean;
 
-  constructor(generation: number, base: number, followsSeal: boolean) {
+  /** It keeps at most `maxBytes` that are not uploaded yet. Beyond that, a snapshot closes the gap. */
+  constructor(generation: number, base: number, followsSeal: boolean, maxBytes: number) {
+    this.#maxBytes = maxBytes;
     this.generation = generation;
     this.#base = base;
     this.#last = base;
@@ -68,7 +69,7 @@ export class LogTail {
     this.#last = entry.index;
     this.#end += size;
     if (entry.isSealed) this.#sealedAt = Math.min(this.#sealedAt, entry.index);
-    while (this.heldBytes > (this.#base < uploaded ? KEPT_BYTES : TAIL_BYTES_MAX)) {
+    while (this.heldBytes > (this.#base < uploaded ? KEPT_BYTES : this.#maxBytes)) {
       this.#base += 1;
       this.#followsSeal = false;
       const { first, offsets } = this.#blocks[0]!;

@@ -81,11 +81,10 @@ export async function assemble(options: MemberOptions, { log, memoryLimitBytes }
   const addresses = addressesOf({ ...rest, insecure, tls }, name, peers);
   const readJwt = await openJwtReader(jwtKeyFile, { audience: jwtAudience, issuer: jwtIssuer });
   // Like a listening server, an open member keeps its process alive.
-  const base = nodeWorld({ dir: dir ?? ".", log });
+  const base = nodeWorld({ dir: dir ?? ".", log, memoryLimitBytes });
   const secured = tls === undefined ? undefined : await openMemberTls(tls, log);
   const world = {
     ...base,
-    memoryLimitBytes: memoryLimitBytes ?? base.memoryLimitBytes,
     volumeBytes: dir === undefined ? undefined : await volumeSize(dir),
     isDiskInMemory: dir === undefined,
     readJwt,

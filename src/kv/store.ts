@@ -58,9 +58,6 @@ export interface StoreState {
   readonly compactRevision: number;
 }
 
-/** The memory for `dropped`: enough for about 65,000 deleted keys of 30 bytes. */
-const COMPACTED_TOMBSTONES_BYTES = 8 << 20;
-
 /** Keys read from the index at a time. */
 const PAGE = 256;
 
@@ -84,12 +81,7 @@ export class Store {
   #changes = -1;
   #liveDelta = 0;
 
-  constructor(
-    records: RecordStore,
-    state: StoreState,
-    historyBytes: number,
-    droppedBytes: number = COMPACTED_TOMBSTONES_BYTES,
-  ) {
+  constructor(records: RecordStore, state: StoreState, historyBytes: number, droppedBytes: number) {
     this.records = records;
     this.keys = state.keys;
     this.usage = state.usage ?? new KeyUsage(state.keys);

@@ -54,6 +54,23 @@ export interface Limits {
    * into LevelDB's batch and its write buffer, and malloc keeps that memory for each thread.
    */
   readonly flushBytes: number;
+  /** LevelDB's write buffer for the state. It has two. Its default is 4 MiB, and with 8 there are fewer, larger tables. */
+  readonly writeBufferBytes: number;
+  /** The writes of a member that wait to be committed, and the uncommitted entries of a leader. */
+  readonly pendingWritesBytes: number;
+  readonly uncommittedBytes: number;
+  /** Values that may be read again. */
+  readonly valueCacheBytes: number;
+  /** The most recent changes, which watches read. */
+  readonly recentChangesBytes: number;
+  /** Compacted tombstones, which let a watch resume. 8 MiB hold about 65,000 deleted keys of 30 bytes. */
+  readonly compactedTombstonesBytes: number;
+  /** The views of lock queues, of a member or of a client. */
+  readonly queueViewsBytes: number;
+  /** The entries that a leader has not uploaded yet. Beyond that, a snapshot closes the gap. */
+  readonly backupTailBytes: number;
+  /** The log objects that a replay fetches ahead of their turn. */
+  readonly backupPrefetchBytes: number;
   /** The result of one read. A page of a `list` always fits. */
   readonly readBytes: number;
   /** The results of all reads in progress. */
@@ -86,7 +103,16 @@ export function limitsOf(resources: Resources): Limits {
     logBytes,
     segmentBytes: between(MIB, memory / 64, diskSegmentBytes),
     diskSegmentBytes,
-    flushBytes: between(MIB, memory / 256),
+    flushBytes: between(MIB, memory / 256, 8 * MIB),
+    writeBufferBytes: between(MIB, memory / 64, 8 * MIB),
+    pendingWritesBytes: between(32 * MIB, memory / 8, 128 * MIB),
+    uncommittedBytes: between(32 * MIB, memory / 8, 64 * MIB),
+    valueCacheBytes: between(MIB, memory / 32, 16 * MIB),
+    recentChangesBytes: between(MIB, memory / 64, 8 * MIB),
+    compactedTombstonesBytes: between(MIB, memory / 64, 8 * MIB),
+    queueViewsBytes: between(MIB, memory / 64, 64 * MIB),
+    backupTailBytes: between(16 * MIB, memory / 16, 32 * MIB),
+    backupPrefetchBytes: between(MIB, memory / 32, 16 * MIB),
     readBytes: between(16 * MIB, memory / 8),
     readsInProgressBytes: between(16 * MIB, memory / 8),
 
@@ -95,6 +121,9 @@ export function limitsOf(resources: Resources): Limits {
     unreadEventsBytes: between(MIB, Math.min(memory / 16, heap / 8)),
   };
 }
+
+/** For a part that runs outside a member, such as in a tool that reads a data directory. */
+export const LARGEST_LIMITS: Limits = limitsOf({});
 
 /** `quotaBackendBytes` is 0 for the defaults, and below 0 for no quotas. Throws `BAD_CONFIG`. */
 export function quotasOf(resources: Resources, quotaBackendBytes: number): Quotas {

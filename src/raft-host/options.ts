@@ -90,7 +90,7 @@ export interface RaftHostOptions {
   readonly trailingBytes?: number | undefined;
   /** @internal How many writes may wait to be committed. Further ones get `TOO_MANY_REQUESTS`. Default 50,000. */
   readonly maxPendingProposals?: number | undefined;
-  /** @internal How many bytes of writes may wait to be committed. Default 128 MiB. */
+  /** @internal How many bytes of writes may wait to be committed. Default 128 MiB, or less in a small pod. */
   readonly maxPendingBytes?: number | undefined;
   /** @internal For tests. "joint" uses joint consensus for every membership change. Default "auto". */
   readonly membershipTransition?: "auto" | "joint" | undefined;

@@ -230,7 +230,7 @@ export class Parts {
         // The mesh accepts more than this (`BULK_BYTES_MAX`), so that it never rejects a message of Raft's in-flight
         // window.
         inflightBytesMax: 4 << 20,
-        uncommittedBytesMax: 64 << 20,
+        uncommittedBytesMax: this.#limits.uncommittedBytes,
         applyBytesMax: 16 << 20,
         pendingReadsMax: 10_000,
         electionTimeout: () => electionTicks + Math.floor(random.next() * electionTicks),

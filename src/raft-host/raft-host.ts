@@ -18,6 +18,7 @@ import {
 } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
 import type { Clock } from "../platform/clock.ts";
+import { limitsOf } from "../platform/limits.ts";
 import type { OperationId } from "../protocol/channel.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { Request } from "../protocol/requests.ts";
@@ -72,6 +73,7 @@ export class RaftHost {
 
   readonly #world: OwnedWorld;
   readonly #options: CheckedRaftHostOptions;
+  readonly #maxPendingBytes: number;
   readonly #timings: Timings;
   readonly #parts: Parts;
   /** Memory for commands that are proposed and not applied yet. */
@@ -106,6 +108,9 @@ export class RaftHost {
       else this.fail(error);
     };
     this.#options = options;
+    // The largest write always fits.
+    const pendingBytes = Math.max(limitsOf(world).pendingWritesBytes, options.maxRequestBytes);
+    this.#maxPendingBytes = Math.min(options.maxPendingBytes, pendingBytes);
     this.#timings = timings;
     this.#lastAppliedTerm = opened.machine.applied.term;
     this.#parts = new Parts(world, options, timings, opened, this, {
@@ -250,7 +255,7 @@ export class RaftHost {
     caller: Waiter<Applied>,
     { operation, change, onlyInTerm, encoded, user }: SubmitOptions,
   ): void {
-    const { maxRequestBytes, maxPendingProposals, maxPendingBytes } = this.#options;
+    const { maxRequestBytes, maxPendingProposals } = this.#options;
     // etcd's order: check the backlog before the size.
     if (this.#parts.applier.backlog > APPLY_BACKLOG_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     const envelope: Envelope = {
@@ -268,7 +273,7 @@ export class RaftHost {
     if (data.length > maxRequestBytes) throw tooLarge(data.length, maxRequestBytes);
     if (
       this.#parts.proposals.count >= maxPendingProposals ||
-      this.#parts.proposals.bytes + data.length > maxPendingBytes
+      this.#parts.proposals.bytes + data.length > this.#maxPendingBytes
     ) {
       throw new StoreError("TOO_MANY_REQUESTS");
     }

@@ -2,6 +2,7 @@
  * The replicated state machine. Nothing else writes to the state. A write may take several steps. Between them, reads
  * do not see its changes yet.
  */
+
 import { fail } from "../base/assert.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import {
@@ -81,8 +82,6 @@ import {
 import { StateHash } from "./state-hash.ts";
 import { HEADROOM, KEY_SPACE, type StateStore } from "./state-store.ts";
 
-/** Memory for the most recent changes, which watches read. */
-const HISTORY_BYTES = 8 << 20;
 /** Memory for the results of one transaction. A single range has no limit. */
 const TXN_RESULT_BYTES = 32 << 20;
 
@@ -95,8 +94,8 @@ export interface StateMachineOptions {
   readonly store: StateStore;
   /** The last entry that `store` contains. */
   readonly applied: { readonly index: LogIndex; readonly term: Term };
-  /** Memory limit of `StateMachine.history`, in bytes. Default 8 MiB. */
-  readonly historyBytes?: number | undefined;
+  /** The memory for what watches read. It may differ between members. */
+  readonly limits: { readonly recentChangesBytes: number; readonly compactedTombstonesBytes: number };
   /** Only tests set these limits, because they must be the same on all members. */
   readonly clientSessionLimits?: ClientSessionLimits | undefined;
 }
@@ -374,6 +373,7 @@ export class StateMachine {
       options.clientSessionLimits,
     );
     this.#records = new StateRecords(options.store, this.#hash, this.lessor);
+    const { recentChangesBytes, compactedTombstonesBytes } = options.limits;
     this.store = new Store(
       this.#records,
       {
@@ -383,7 +383,8 @@ export class StateMachine {
         revision: meta.revision,
         compactRevision: meta.compactRevision,
       },
-      options.historyBytes ?? HISTORY_BYTES,
+      recentChangesBytes,
+      compactedTombstonesBytes,
     );
     this.users = new Users(options.store, this.#hash);
     for (const record of loaded.users) this.users.load(record);

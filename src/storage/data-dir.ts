@@ -80,6 +80,7 @@ export interface OpenOptions {
   readonly clock?: Clock;
   /** The size at which a WAL segment is full. Default `SEGMENT_BYTES`. */
   readonly segmentBytes?: number | undefined;
+  readonly valueCacheBytes?: number | undefined;
   /** Whether to look for a checkpoint. Default false. */
   readonly usesCheckpoint?: boolean;
 }
@@ -165,7 +166,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
  * the state are verified later, by the `scan` that every start runs, or by a `scrub`.
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
-  const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES } = options;
+  const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES, valueCacheBytes } = options;
   const walOptions: SegmentsOptions = { disk, path: WAL, segmentBytes, log };
   const lock = options.lock ?? (await disk.lock());
   let opened: { close(): Promise<void> }[] = [];
@@ -183,7 +184,7 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const { stateNumber } = walState;
     const hasCheckpoint =
       options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(stateNumber))));
-    const state = await StateBackend.open({ disk, stateNumber, checksum, values, hasCheckpoint });
+    const state = await StateBackend.open({ disk, stateNumber, checksum, values, hasCheckpoint, valueCacheBytes });
     opened.push(state);
     // A crash has interrupted `rebaseDataDir`.
     if (state.appliedIndex === recovered.rebasedFrom) await state.skipTo(recovered.base);

@@ -30,6 +30,7 @@ export interface ReceiveOptions {
   /** The last entry that the snapshot includes, as the sender has announced it (N1, B36). */
   readonly at: EntryId;
   readonly checksum: Checksum;
+  readonly valueCacheBytes?: number | undefined;
   /** Gets each record as it arrives. Do not rely on any of them before `SnapshotReceiver.finish` resolves. */
   readonly onRecord?: (key: Uint8Array, value: Uint8Array) => void;
 }
@@ -39,6 +40,7 @@ export class SnapshotReceiver {
   readonly #stateNumber: number;
   readonly #at: EntryId;
   readonly #checksum: Checksum;
+  readonly #valueCacheBytes: number | undefined;
   readonly #path: string;
   readonly #reader: SnapshotReader;
   #database: Database | undefined;
@@ -58,6 +60,7 @@ export class SnapshotReceiver {
     this.#stateNumber = options.stateNumber;
     this.#at = options.at;
     this.#checksum = options.checksum;
+    this.#valueCacheBytes = options.valueCacheBytes;
     this.#path = path;
     this.#database = database;
     this.#packer = new Packer(options.checksum, (key, stored) => this.#put(key, stored));
@@ -144,6 +147,7 @@ export class SnapshotReceiver {
         stateNumber: this.#stateNumber,
         checksum: this.#checksum,
         inventory: this.#inventory,
+        valueCacheBytes: this.#valueCacheBytes,
       });
       this.#requireAllWrites(state, path);
       return state;

@@ -17,6 +17,7 @@
  *
  * state-flush.ts builds the batch of a flush, and state-inventory.ts scans the database at a start.
  */
+
 import { fail } from "../base/assert.ts";
 import { equalBytes, get32, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
@@ -25,6 +26,7 @@ import { bytesOf, LargeRecord, type RevisionRecord, releaseEntries } from "../ba
 import { Slab } from "../base/slab.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseSnapshot, Disk } from "../platform/disk.ts";
+import { LARGEST_LIMITS } from "../platform/limits.ts";
 import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
@@ -40,8 +42,6 @@ import { ABSENT, ValueCache } from "./value-cache.ts";
 import { POINTER_BYTES, type ValueLog } from "./value-log.ts";
 import type { Pace } from "./value-upkeep.ts";
 
-/** Memory for values that may be read again. */
-const CACHE_BYTES = 16 << 20;
 /** The size of a write batch when a state is created. */
 const CREATE_BATCH_BYTES = 1 << 20;
 /** How many records `readAhead` reads at once. The iterator itself limits their bytes. */
@@ -91,6 +91,8 @@ export interface OpenStateOptions {
   readonly inventory?: Inventory;
   /** A checkpoint has the revisions, so LevelDB's tables are not verified there before `verifyTables`. */
   readonly hasCheckpoint?: boolean;
+  /** Default: that of a large machine. */
+  readonly valueCacheBytes?: number | undefined;
 }
 
 /** A flush in flight. It has taken over the buffer and its counts. */
@@ -115,7 +117,7 @@ export class StateBackend {
   readonly #checksum: Checksum;
   readonly #reader: StateReader;
   /** Never older than the database, except for records that the buffer or the flush in flight has, or that were dropped. */
-  readonly #cache = new ValueCache(CACHE_BYTES);
+  readonly #cache: ValueCache;
   /**
    * Records prefetched by `readAhead`. Each is removed when it is read. In the cache, they would evict more useful
    * values. A revision is never overwritten, so a flush does not make them stale.
@@ -165,7 +167,7 @@ export class StateBackend {
   #isReplaced = false;
 
   private constructor(
-    { disk, stateNumber, checksum, values, inventory }: OpenStateOptions,
+    { disk, stateNumber, checksum, values, inventory, valueCacheBytes }: OpenStateOptions,
     database: Database,
     meta: StateMeta,
   ) {
@@ -175,6 +177,7 @@ export class StateBackend {
     this.#checksum = checksum;
     this.path = statePath(stateNumber);
     this.#reader = new StateReader(database, this.path, checksum, values);
+    this.#cache = new ValueCache(valueCacheBytes ?? LARGEST_LIMITS.valueCacheBytes);
     this.#meta = meta;
     this.#inventory = inventory ?? new Inventory();
     this.#hasInventory = inventory !== undefined;

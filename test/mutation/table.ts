@@ -4002,7 +4002,7 @@ export const MUTANTS: readonly Mutant[] = [
   target(
     "unbounded-tail",
     "the entries for the next upload take any amount of memory",
-    { in: "LogTail.push", find: "TAIL_BYTES_MAX", replace: "Infinity" },
+    { in: "LogTail.push", find: "this.#maxBytes", replace: "Infinity" },
     "log-object",
     "a bounded number of entries",
   ),
@@ -4020,7 +4020,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "replay-keeps-history",
     "a restore keeps the history that the cluster has compacted",
-    { in: "replay", find: "await compact(state, machine, clock);", replace: "" },
+    { in: "replay", find: "await compact(state, machine, clock, flushBytes);", replace: "" },
     "removes compacted history",
     "loading-memory",
   ),

@@ -1,10 +1,12 @@
 /** An in-memory store for watch tests, with a plain list of all changes as the reference. */
+
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { type LeaseId, NO_LEASE, revision } from "../../src/base/ids.ts";
 import { Compactor } from "../../src/kv/compaction.ts";
 import { KeyIndex } from "../../src/kv/key-index.ts";
 import { type RecordStore, Store } from "../../src/kv/store.ts";
 import { runSlice } from "../../src/kv/time-slicing.ts";
+import { LARGEST_LIMITS } from "../../src/platform/limits.ts";
 import type { PackedKeyValue } from "../../src/protocol/fast-path.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
 import { spanOf } from "../../src/protocol/range.ts";
@@ -97,7 +99,11 @@ export class MemorySource implements WatchSource {
   readonly #live: Map<string, string>;
   readonly #compactor: Compactor;
 
-  constructor(historyBytes: number, from?: MemorySource, droppedBytes?: number) {
+  constructor(
+    historyBytes: number,
+    from?: MemorySource,
+    droppedBytes: number = LARGEST_LIMITS.compactedTombstonesBytes,
+  ) {
     this.#records = new MemoryRecords();
     const keys = new KeyIndex(new Uint8Array(8));
     const stored = from === undefined ? [] : [...from.#records.all.values()];
@@ -168,7 +174,7 @@ export class MemorySource implements WatchSource {
   /** The same store, keys and records as they are, of a member that keeps no history. */
   withoutHistory(): WatchSource {
     const { keys, liveKeys, revision: at, compactRevision } = this.store;
-    const store = new Store(this.#records, { keys, liveKeys, revision: at, compactRevision }, 0);
+    const store = new Store(this.#records, { keys, liveKeys, revision: at, compactRevision }, 0, 0);
     return { store, find: (main, sub) => this.find(main, sub) };
   }
 

@@ -7,6 +7,7 @@ import { StoreError } from "../../src/base/errors.ts";
 import { logIndex, memberId, term } from "../../src/base/ids.ts";
 import { bytesOf, type RevisionRecord } from "../../src/base/large-record.ts";
 import { checkKey, checkPut, checkRange, checkTxn } from "../../src/kv/validate.ts";
+import { LARGEST_LIMITS } from "../../src/platform/limits.ts";
 import type { OperationId } from "../../src/protocol/channel.ts";
 import type { KeyValue } from "../../src/protocol/key-value.ts";
 import { isReadOnlyTxn } from "../../src/protocol/request-table.ts";
@@ -92,7 +93,11 @@ const nameOf = (key: Uint8Array): string => Buffer.from(key).toString("latin1");
 let opened = 0;
 
 /** Opens the state machine from the records, as after a restart. */
-export function openMachine(state: MemoryState, applied = 0, historyBytes?: number): StateMachine {
+export function openMachine(
+  state: MemoryState,
+  applied = 0,
+  recentChangesBytes: number = LARGEST_LIMITS.recentChangesBytes,
+): StateMachine {
   const at = { index: logIndex(applied), term: term(applied === 0 ? 0 : 1) };
   // A different hash seed each time, because no result may depend on it.
   const loader = new StateMachineLoader(new Uint8Array(8).fill(++opened));
@@ -100,7 +105,7 @@ export function openMachine(state: MemoryState, applied = 0, historyBytes?: numb
     Buffer.compare(Buffer.from(a, "latin1"), Buffer.from(b, "latin1")),
   );
   for (const name of names) loader.record(new Uint8Array(Buffer.from(name, "latin1")), state.records.get(name)!);
-  return loader.finish({ store: state, applied: at, historyBytes });
+  return loader.finish({ store: state, applied: at, limits: { ...LARGEST_LIMITS, recentChangesBytes } });
 }
 
 export function envelopeOf(command: Command, ref = 1): Envelope {

@@ -39,6 +39,7 @@ import type {
   OpenDatabaseOptions,
   RangeOptions,
 } from "../disk.ts";
+import { LARGEST_LIMITS } from "../limits.ts";
 import { type Logger, silent } from "../log.ts";
 import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
@@ -83,7 +84,7 @@ async function openStore(directory: string, { writeBufferBytes, ...options }: St
     ...VIEW,
     ...options,
     compression: false,
-    writeBufferSize: writeBufferBytes ?? WRITE_BUFFER_BYTES,
+    writeBufferSize: writeBufferBytes ?? LARGEST_LIMITS.writeBufferBytes,
   } as object) as LevelStore;
   // Open the database now. Otherwise the library does so in the next event loop iteration. If a database is opened
   // twice, its lock can get lost (directory-lock.ts).
@@ -102,8 +103,6 @@ const VIEW = { keyEncoding: "view", valueEncoding: "view" } as const;
 /** The library copies the options of a put unless they have all of these fields. */
 const PUT = { ...VIEW, sync: false } as const;
 const PUT_SYNCED = { ...VIEW, sync: true } as const;
-/** LevelDB's default is 4 MiB. With 8 there are fewer, larger tables. 64 would cost 160 MB of memory. */
-const WRITE_BUFFER_BYTES = 8 << 20;
 /** Bytes that an iterator reads at a time. */
 const READ_AHEAD_BYTES = 64 << 10;
 
@@ -530,13 +529,16 @@ export class NodeDisk implements Disk {
   #root: string;
   #lock: DirectoryLock | undefined;
   readonly #log: Logger;
+  readonly #writeBufferBytes: number | undefined;
   #isRootChecked = false;
 
   /** Touches nothing on disk. The first write creates the directory. */
-  constructor(root: string, log: Logger = silent) {
+  /** `writeBufferBytes` is for the databases that choose no size of their own. */
+  constructor(root: string, log: Logger = silent, writeBufferBytes?: number) {
     // The application may change its working directory.
     this.#root = resolve(root);
     this.#log = log;
+    this.#writeBufferBytes = writeBufferBytes;
   }
 
   lock(): Promise<DiskLock> {
@@ -578,7 +580,7 @@ export class NodeDisk implements Disk {
       }
       if (!options.create && options.isNew !== true) await requireIntactTables(path, directory, options);
       if (!options.create) await requireReadableLogs(directory);
-      const { writeBufferBytes } = options;
+      const { writeBufferBytes = this.#writeBufferBytes } = options;
       const store = await openStore(directory, { createIfMissing: false, writeBufferBytes });
       try {
         await keepPrivate(directory);

@@ -1,3 +1,4 @@
+import { limitsOf } from "../limits.ts";
 import { type Logger, silent } from "../log.ts";
 import type { World } from "../world.ts";
 import { useNodeBytes } from "./bytes.ts";
@@ -7,7 +8,7 @@ import { NodeDisk } from "./disk.ts";
 import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
 import { hmac, NodeRandom } from "./random.ts";
-import { processResources } from "./resources.ts";
+import { memoryLimit, processResources } from "./resources.ts";
 import { loadUi } from "./ui-assets.ts";
 
 /** With fewer, a start reads all records in a tenth of a second. */
@@ -17,21 +18,24 @@ export interface NodeWorldOptions {
   /** The data directory. It is created with its first file. */
   readonly dir: string;
   readonly log?: Logger | undefined;
+  /** Default: the limit that this thread sees. */
+  readonly memoryLimitBytes?: number | undefined;
 }
 
-export function nodeWorld({ dir, log }: NodeWorldOptions): World {
+export function nodeWorld({ dir, log, memoryLimitBytes = memoryLimit() }: NodeWorldOptions): World {
   useNodeBytes();
+  const resources = { ...processResources(), memoryLimitBytes };
   return {
     clock: new NodeClock(),
     random: new NodeRandom(),
-    disk: new NodeDisk(dir, log),
+    disk: new NodeDisk(dir, log, limitsOf(resources).writeBufferBytes),
     checkpointRevisions: CHECKPOINT_REVISIONS,
     checksum: nodeChecksum,
     hmac,
     passwords: bcryptPasswords(),
     log: log ?? silent,
     ownCommand: runnableAnywhere("quorate"),
-    ...processResources(),
+    ...resources,
     loadUi,
   };
 }

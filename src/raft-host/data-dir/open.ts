@@ -67,7 +67,8 @@ export async function openMember(
   options: RaftHostOptions,
   aborted: Promise<void>,
 ): Promise<OpenedMember> {
-  const { disk, checksum, log, clock, segmentBytes = limitsOf(world).segmentBytes } = world;
+  const limits = limitsOf(world);
+  const { disk, checksum, log, clock, segmentBytes = limits.segmentBytes } = world;
   const { name, bootstrap, advertisePeerUrl, listenPeerUrl } = options;
   const peerUrl = advertisePeerUrl ?? listenPeerUrl;
   const listed = bootstrap.kind === "alone" ? [] : initialStateOf(world, options, peerUrl).members;
@@ -87,11 +88,11 @@ export async function openMember(
     throw error;
   }
   const usesCheckpoint = world.checkpointRevisions !== undefined;
-  const dir = await openDataDir(disk, { lock, checksum, log, clock, segmentBytes, usesCheckpoint }).catch(
-    (error: unknown) => {
-      throw withRecoveryHint(error, name, listed);
-    },
-  );
+  const { valueCacheBytes } = limits;
+  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint };
+  const dir = await openDataDir(disk, opening).catch((error: unknown) => {
+    throw withRecoveryHint(error, name, listed);
+  });
   try {
     const { machine, checkpoint } = await loadWithCheckpoint(dir, world);
     const origin = await leaveSeal(dir, machine, clock);

@@ -1,10 +1,12 @@
 /** Builds the state that a chain of backups gives: it loads the snapshot, and applies the log (docs/internals/decisions/0057). */
+
 import type { ChainContent } from "../../backup/catalog.ts";
 import type { LoggedEntry } from "../../backup/log-object.ts";
 import { StoreError } from "../../base/errors.ts";
 import { logIndex } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { World } from "../../platform/world.ts";
+import { limitsOf } from "../../platform/limits.ts";
+import type { Resources, World } from "../../platform/world.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 import { readSnapshotFile, type SnapshotHead } from "../../storage/snapshot-file.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "../../storage/state-backend.ts";
@@ -14,7 +16,6 @@ import { RECLAIM_THRESHOLD_BYTES } from "../state/reclaimer.ts";
 
 /** No member has a state with this number. */
 const STATE_NUMBER = 0;
-const FLUSH_BYTES = 8 << 20;
 /** What a request costs besides the steps that the state machine counts. */
 const STEPS_PER_REQUEST = 8;
 /**
@@ -25,7 +26,7 @@ const GROWTH_PER_COMPACTION = 9 / 8;
 /** The number of records or keys that a compaction visits in one iteration of the event loop. */
 const COMPACTION_STEPS = 1_000;
 
-export type ReplayWorld = Pick<World, "disk" | "checksum" | "clock" | "random" | "hashSeed">;
+export type ReplayWorld = Pick<World, "disk" | "checksum" | "clock" | "random" | "hashSeed"> & Resources;
 
 export interface Replayed {
   /** Flushed. The caller must close it. */
@@ -41,6 +42,7 @@ export interface Replayed {
  */
 export async function replay(world: ReplayWorld, chain: ChainContent): Promise<Replayed> {
   const { disk, checksum, clock } = world;
+  const { flushBytes, valueCacheBytes } = limitsOf(world);
   const loader = stateMachineLoader(world);
   let head: SnapshotHead | undefined;
 
@@ -61,9 +63,9 @@ export async function replay(world: ReplayWorld, chain: ChainContent): Promise<R
   }
 
   const inventory = await createState(disk, statePath(STATE_NUMBER), chain.base, records(), checksum);
-  const state = await StateBackend.open({ disk, stateNumber: STATE_NUMBER, checksum, inventory });
+  const state = await StateBackend.open({ disk, stateNumber: STATE_NUMBER, checksum, inventory, valueCacheBytes });
   try {
-    const machine = await finishStateMachine(loader, state, clock);
+    const machine = await finishStateMachine(loader, state, world);
     let compacted: Size = { memoryBytes: 0, diskBytes: 0 };
     let steps = 0;
     for await (const entries of chain.log) {
@@ -79,9 +81,9 @@ export async function replay(world: ReplayWorld, chain: ChainContent): Promise<R
         if (machine.stateHash !== entry.stateHash) {
           throw corrupt(`entry ${entry.index} of the backup gives another state than it gave in the cluster`);
         }
-        if (state.bufferedBytes >= FLUSH_BYTES) await flush(state, machine);
+        if (state.bufferedBytes >= flushBytes) await flush(state, machine);
         if (machine.compactionPending && hasGrown(compacted, sizeOf(state, machine))) {
-          await compact(state, machine, clock);
+          await compact(state, machine, clock, flushBytes);
           compacted = sizeOf(state, machine);
         }
       }
@@ -100,9 +102,9 @@ function flush(state: StateBackend, machine: StateMachine): Promise<void> {
 }
 
 /** Removes compacted records, as the cluster has done. Otherwise a replay would need room for the whole history of its log. */
-async function compact(state: StateBackend, machine: StateMachine, clock: Clock): Promise<void> {
+async function compact(state: StateBackend, machine: StateMachine, clock: Clock, flushBytes: number): Promise<void> {
   while (!machine.compactStep(COMPACTION_STEPS)) {
-    if (state.bufferedBytes >= FLUSH_BYTES) await flush(state, machine);
+    if (state.bufferedBytes >= flushBytes) await flush(state, machine);
     await new Promise<void>((resolve) => clock.defer(resolve));
   }
   await flush(state, machine);

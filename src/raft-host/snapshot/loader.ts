@@ -67,7 +67,7 @@ export class SnapshotLoader {
   /** `state` has all records of the snapshot. */
   async finish(state: StateBackend): Promise<LoadedMachine> {
     const world = this.#world;
-    if (this.#checkpoint === undefined) return { machine: await finishStateMachine(this.#loader, state, world.clock) };
+    if (this.#checkpoint === undefined) return { machine: await finishStateMachine(this.#loader, state, world) };
     try {
       // Up to a flushed revision, the sender only drops revisions. So the same number means the same revisions.
       const { upTo = 0, inventory } = this.#checkpoint.scan;

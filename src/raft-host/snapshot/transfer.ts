@@ -7,6 +7,7 @@
 import { isError, StoreError } from "../../base/errors.ts";
 import { formatId, type LogIndex, type MemberId, type Term } from "../../base/ids.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
+import { limitsOf } from "../../platform/limits.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { World } from "../../platform/world.ts";
 import { isMember } from "../../raft/membership.ts";
@@ -425,6 +426,7 @@ class IncomingSnapshot {
       session: message.session,
       at: { index: message.index, term: message.snapshotTerm },
       checksum: this.#world.checksum,
+      valueCacheBytes: limitsOf(this.#world).valueCacheBytes,
       onRecord: (key, value) => this.#loader.record(key, value),
     });
   }

@@ -7,8 +7,7 @@ import { fail } from "../../base/assert.ts";
 import { concatBytes, EMPTY, encodeUtf8, equalBytes } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
-import type { Clock } from "../../platform/clock.ts";
-import type { World } from "../../platform/world.ts";
+import type { Resources, World } from "../../platform/world.ts";
 import { encodeCluster } from "../../state-machine/records.ts";
 import { type StateMachine, StateMachineLoader } from "../../state-machine/state-machine.ts";
 import {
@@ -33,7 +32,8 @@ const BYTES_PER_REVISION = 4_096;
 export type CheckpointWorld = Pick<
   World,
   "disk" | "clock" | "checksum" | "log" | "random" | "hashSeed" | "checkpointRevisions"
->;
+> &
+  Resources;
 
 export interface LoadedCheckpoint {
   /** The work of reading its revisions at a start (`weightOf`). 0 if the checkpoint came with a snapshot, and so is not on this member's disk. */
@@ -118,12 +118,12 @@ async function loadCheckpoint(state: StateBackend, world: CheckpointWorld): Prom
 /** Builds a state machine from the parts of a checkpoint and the later records. Each method throws if they do not fit. */
 export class CheckpointLoader {
   readonly scan: StateScan = new StateScan();
-  readonly #clock: Clock;
+  readonly #world: CheckpointWorld;
   #started: StateMachineLoader | undefined;
   #cluster = EMPTY;
 
-  constructor({ clock }: CheckpointWorld) {
-    this.#clock = clock;
+  constructor(world: CheckpointWorld) {
+    this.#world = world;
   }
 
   get #loader(): StateMachineLoader {
@@ -141,13 +141,13 @@ export class CheckpointLoader {
 
   /** Call this after the last part. Returns the loader for the records that the checkpoint lacks. */
   async finishIndex(): Promise<StateMachineLoader> {
-    await loadInSlices(this.#clock, (budget) => this.#loader.finishIndex(budget));
+    await loadInSlices(this.#world.clock, (budget) => this.#loader.finishIndex(budget));
     return this.#loader;
   }
 
   /** Call this after the last record. */
   async finish(state: StateBackend): Promise<StateMachine> {
-    const machine = await finishStateMachine(this.#loader, state, this.#clock);
+    const machine = await finishStateMachine(this.#loader, state, this.#world);
     // The key space checksums do not cover the content of revisions that are not in blocks.
     if (!equalBytes(this.#cluster, encodeCluster(machine.clusterId))) throw new Error("it belongs to another cluster");
     return machine;

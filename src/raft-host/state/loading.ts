@@ -1,8 +1,10 @@
 /** Loads a member's state machine and Raft configuration from its state database. */
+
 import { StoreError } from "../../base/errors.ts";
 import { type Budget, runSlice, type Slices } from "../../kv/time-slicing.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { World } from "../../platform/world.ts";
+import { limitsOf } from "../../platform/limits.ts";
+import type { Resources, World } from "../../platform/world.ts";
 import { decodeConfState } from "../../raft/codec.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
 import { type StateMachine, StateMachineLoader } from "../../state-machine/state-machine.ts";
@@ -22,21 +24,22 @@ export function stateMachineLoader({ random, hashSeed }: Pick<World, "random" | 
 /** Time-sliced, so that it does not block the event loop. */
 export async function loadStateMachine(
   state: StateBackend,
-  world: Pick<World, "clock" | "random" | "hashSeed">,
+  world: Pick<World, "clock" | "random" | "hashSeed"> & Resources,
 ): Promise<StateMachine> {
   const loader = stateMachineLoader(world);
   await state.scan((key, value) => loader.record(key, value));
-  return await finishStateMachine(loader, state, world.clock);
+  return await finishStateMachine(loader, state, world);
 }
 
 /** The rest of `loadStateMachine`, once `loader` has got all records of the state. */
 export function finishStateMachine(
   loader: StateMachineLoader,
   state: StateBackend,
-  clock: Clock,
+  world: Pick<World, "clock"> & Resources,
 ): Promise<StateMachine> {
   const applied = { index: state.appliedIndex, term: state.appliedTerm };
-  return loadInSlices(clock, (budget) => loader.finishInSlices({ store: state, applied }, budget));
+  const options = { store: state, applied, limits: limitsOf(world) };
+  return loadInSlices(world.clock, (budget) => loader.finishInSlices(options, budget));
 }
 
 export async function loadInSlices<T>(clock: Clock, start: (budget: Budget) => Slices<T>): Promise<T> {

@@ -1,6 +1,8 @@
 /** What the parts of `Backups` share. None of them changes it. */
+
 import type { BackupOptions } from "../../backup/options.ts";
 import { sleep } from "../../platform/clock.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { World } from "../../platform/world.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { TargetGuard } from "./target-guard.ts";
@@ -10,6 +12,7 @@ const BUSY_BYTES_PER_MS = 10_000;
 const PACE_BYTES = 128 << 10;
 
 export interface BackupContext extends Pick<World, "clock" | "checksum" | "log"> {
+  readonly limits: Pick<Limits, "backupTailBytes">;
   readonly raftHost: RaftHost;
   /** With a `target`. */
   readonly backup: BackupOptions;

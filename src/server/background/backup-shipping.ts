@@ -41,7 +41,12 @@ export class Shipping {
     this.#tail = this.#emptyTail();
     // The first entry was applied while the directory was opened. A recovery does not continue the old chain.
     if (origin !== undefined && origin.command.recovery === undefined) {
-      this.#tail = new LogTail(context.raftHost.machine.generation.number, origin.base.index, true);
+      this.#tail = new LogTail(
+        context.raftHost.machine.generation.number,
+        origin.base.index,
+        true,
+        context.limits.backupTailBytes,
+      );
       this.record(entryAfter(origin.base, origin.command));
     }
   }
@@ -222,7 +227,7 @@ export class Shipping {
 
   #emptyTail(): LogTail {
     const { generation, applied } = this.#context.raftHost.machine;
-    return new LogTail(generation.number, applied.index, false);
+    return new LogTail(generation.number, applied.index, false, this.#context.limits.backupTailBytes);
   }
 }
 

@@ -43,7 +43,8 @@ const CHECK_MS = 60_000;
 /** A listing takes one request for this many objects. */
 const PAGE_OBJECTS = 1_000;
 
-interface BackupsOptions extends Pick<BackupContext, "clock" | "checksum" | "log" | "raftHost" | "backup" | "guard"> {
+interface BackupsOptions
+  extends Pick<BackupContext, "clock" | "checksum" | "log" | "limits" | "raftHost" | "backup" | "guard"> {
   /** Set if the member has only just begun its generation, from a sealed state. */
   readonly origin: Origin | undefined;
 }

@@ -7,6 +7,7 @@
  *
  * quorate's own clients manage their key themselves. They use `enqueue` and `awaitTurn`, after which nothing is cleaned up.
  */
+
 import { fail } from "../../base/assert.ts";
 import { EMPTY, toByteString } from "../../base/bytes.ts";
 import { deferred } from "../../base/deferred.ts";
@@ -29,6 +30,7 @@ import { SharedKeys, type SharedLease, SharedLeaseWaiter } from "../../lock-queu
 import { type QueueReceiver, QueueViews } from "../../lock-queue/views.ts";
 import { CLEANUP_TIMEOUT_MS, type LockHost } from "../../lock-queue/waiter.ts";
 import type { Clock } from "../../platform/clock.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { CallOptions, ServedWatch, WatchSender, WatchStreamOptions } from "../../protocol/channel.ts";
 import { type Identity, SYSTEM_USER } from "../../protocol/identity.ts";
 import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-value.ts";
@@ -66,6 +68,7 @@ const RETRY_MS = 100;
 
 export interface LockServiceOptions {
   readonly clock: Clock;
+  readonly limits?: Pick<Limits, "queueViewsBytes">;
   /** The timeout of one attempt of a request. */
   readonly requestTimeoutMs: number;
   /** Whether this member has proposed the command since it started. */
@@ -110,6 +113,7 @@ export class LockService implements RaftHostObserver {
     this.#options = options;
     this.#views = new QueueViews({
       clock: options.clock,
+      maxBytes: options.limits?.queueViewsBytes,
       read: async (request, user) =>
         (await this.#call({ ...request, keysOnly: true, serializable: true }, this.#attempt(user))).result,
       watch: (prefix, startRevision, user, receiver) =>

@@ -55,7 +55,7 @@ test.each([
   ["are uploaded", Infinity, 3],
   ["are not uploaded", 0, 31],
 ])("a tail keeps a bounded number of entries that %s", (_, uploaded, kept) => {
-  const tail = new LogTail(2, 100, true);
+  const tail = new LogTail(2, 100, true, 32 << 20);
   const data = new Uint8Array(1 << 20);
   expect(tail.continues({ ...POSITION, isSealed: true })).toBe(true);
   for (let index = 101; index <= 150; index++) tail.push({ ...entry(index, data), isSealed: false }, uploaded);
@@ -67,7 +67,7 @@ test("a tail returns the entries that it got, whatever their sizes are", () => {
   const size = fc.constantFrom(0, 1, 300, 30_000, 65_500, 65_501, 1 << 20, 5 << 20);
   fc.assert(
     fc.property(fc.array(size, { minLength: 1, maxLength: 20 }), fc.nat(20), (sizes, sealedAt) => {
-      const tail = new LogTail(2, 0, true);
+      const tail = new LogTail(2, 0, true, 32 << 20);
       const pushed = sizes.map((size, at) => ({
         ...entry(at + 1, new Uint8Array(size).fill(at)),
         isSealed: at >= sealedAt,

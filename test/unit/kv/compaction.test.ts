@@ -225,7 +225,7 @@ describe("dropping", () => {
       state.writeRevision(gone, 0, new Uint8Array(20));
     }
     const records = new StateRecords(state, new StateHash(), new Lessor({ write() {}, delete() {} }));
-    const store = new Store(records, { keys, liveKeys: 0, revision: 9, compactRevision: -1 }, 0);
+    const store = new Store(records, { keys, liveKeys: 0, revision: 9, compactRevision: -1 }, 0, 8 << 20);
     const finished: number[] = [];
     const compactor = new Compactor(store, -1, (revision) => finished.push(revision));
     store.compact(4);

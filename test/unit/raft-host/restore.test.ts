@@ -4,10 +4,12 @@
  *
  * @module-tag slow
  */
+
 import { describe, expect, test } from "vitest";
 import { decodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId, NO_CLUSTER, term } from "../../../src/base/ids.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
+import { LARGEST_LIMITS } from "../../../src/platform/limits.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import { restoreDataDir } from "../../../src/raft-host/data-dir/restore.ts";
@@ -68,7 +70,7 @@ async function survey(disk: Disk): Promise<{ records: Map<string, number>; machi
   });
   expect(await disk.list("")).toEqual(["state-1", "tail", "wal"]);
   const applied = { index: dir.state.appliedIndex, term: dir.state.appliedTerm };
-  return { records, machine: loader.finish({ store: dir.state, applied }), dir };
+  return { records, machine: loader.finish({ store: dir.state, applied, limits: LARGEST_LIMITS }), dir };
 }
 
 async function recordsOf(disk: Disk): Promise<Map<string, number>> {

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { leaseId, logIndex, term } from "../../../src/base/ids.ts";
 import { type Budget, runSlice } from "../../../src/kv/time-slicing.ts";
+import { LARGEST_LIMITS } from "../../../src/platform/limits.ts";
 import type { PutRequest } from "../../../src/protocol/requests.ts";
 import { encodeClient } from "../../../src/state-machine/records.ts";
 import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
@@ -24,7 +25,7 @@ test("loading keys and leases in time slices gives the same state as loading at 
   for (const name of names) loader.record(bytes(name), member.state.records.get(name)!);
 
   const budget: Budget = { left: 0 };
-  const work = loader.finishInSlices({ store: member.state, applied }, budget);
+  const work = loader.finishInSlices({ store: member.state, applied, limits: LARGEST_LIMITS }, budget);
   let slices = 0;
   for (;;) {
     slices += 1;
@@ -66,7 +67,7 @@ test("client sessions are also loaded in slices, and written in parts rather tha
   const loader = new StateMachineLoader(new Uint8Array(8));
   for (const [name, value] of member.state.records) loader.record(bytes(name), value);
   const budget: Budget = { left: 0 };
-  const work = loader.finishInSlices({ store: member.state, applied }, budget);
+  const work = loader.finishInSlices({ store: member.state, applied, limits: LARGEST_LIMITS }, budget);
   let slices = 0;
   for (;;) {
     slices += 1;
