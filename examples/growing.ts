@@ -22,7 +22,8 @@ for (const [name, n] of [
 }
 
 await first.close();
-const { kvs } = await joined[1]!.client().get("greeting");
+const remaining = joined[1]!.client();
+const { kvs } = await remaining.get("greeting");
 console.log(`without the first: ${kvs[0]?.text()}`);
 for (const node of joined) await node.close();
 

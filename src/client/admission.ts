@@ -75,8 +75,14 @@ export class Admission {
     // An empty queue accepts any call, even one that exceeds the queue's byte limit.
     if (this.#waitingCalls === 0) return false;
     if (this.#waitingCalls < waitingCalls && this.#waitingBytes + size <= waitingBytes) return false;
-    // An application may exceed the limit by hundreds of thousands of calls. They share one error and one promise.
-    // Otherwise rejecting them would take longer than running them.
+    return this.rejection;
+  }
+
+  /**
+   * An application may exceed a limit by hundreds of thousands of calls. They share one error and one promise.
+   * Otherwise rejecting them would take longer than running them.
+   */
+  get rejection(): Rejection {
     this.#rejection ??= rejection(new StoreError("TOO_MANY_REQUESTS"));
     return this.#rejection;
   }
@@ -192,7 +198,18 @@ function rejection(error: StoreError): Rejection {
 /** An urgent request bypasses the queue of the application's other requests, because a lock depends on it. */
 export type Priority = "urgent" | undefined;
 
-/** The estimated memory of a waiting request, in bytes. */
+/** The promises and closures of a queued call, and the objects of each part of a transaction. Both are measured. */
+const CALL_BYTES = 1_300;
+const TXN_PART_BYTES = 600;
+
+/** The estimated memory of a queued call, in bytes. */
+export function memoryOf(request: Request): number {
+  const parts =
+    request.kind === "txn" ? 2 + request.compare.length + request.success.length + request.failure.length : 0;
+  return CALL_BYTES + parts * TXN_PART_BYTES + sizeOf(request);
+}
+
+/** The estimated size of a request, in bytes. */
 export function sizeOf(request: Request): number {
   switch (request.kind) {
     case "range":

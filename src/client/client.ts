@@ -1,4 +1,5 @@
 /** The client of a cluster, over sockets or in process. */
+
 import { Cancellation } from "../base/abort.ts";
 import { EMPTY } from "../base/bytes.ts";
 import { badConfig, forCaller, StoreError } from "../base/errors.ts";
@@ -18,6 +19,7 @@ import {
 } from "../base/validate.ts";
 import { decodeMemberStats, type MemberStats } from "../health/stats.ts";
 import type { Clock } from "../platform/clock.ts";
+import type { Limits } from "../platform/limits.ts";
 import type { Random } from "../platform/random.ts";
 import { type CallOptions, type Channel, CLOSED } from "../protocol/channel.ts";
 import { cloneRequest } from "../protocol/codec.ts";
@@ -26,7 +28,7 @@ import { ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from "../protocol/responses.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
-import { Admission, type AdmissionLimits, type Priority, sizeOf } from "./admission.ts";
+import { Admission, type AdmissionLimits, memoryOf, type Priority, sizeOf } from "./admission.ts";
 import { Alarms } from "./alarms.ts";
 import { type ConnectionOptions, endpointsOf } from "./connection.ts";
 import { closedError, type Dial, Endpoints } from "./endpoints.ts";
@@ -63,6 +65,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly jobWaitMs?: (() => number) | undefined;
   /** Lower limits for the writes in flight. An embedded member needs memory for them in this process. */
   readonly writeLimits?: AdmissionLimits | undefined;
+  /** Without them, the client has only its fixed limits, as in a browser. */
+  readonly limits?: Pick<Limits, "clientQueueBytes" | "queueViewsBytes"> | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
@@ -164,6 +168,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #reads: Admission;
   readonly #ttlWrites: TtlWrites | undefined;
   readonly #SnapshotStream: typeof SnapshotStream | undefined;
+  /** The memory that further calls may take in both queues together. The last call may take more than is left. */
+  #queueBytesLeft: number;
   #closed = false;
 
   /** @internal Use `open`. `onClosed` is called once the client is closed. */
@@ -184,6 +190,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       isInProcess: route.isInProcess === true,
       canFailOver: () => route.size > 0,
       prefix: EMPTY,
+      queueViewsBytes: options.limits?.queueViewsBytes,
       closed: this.#closing,
       sessions: new OpenSessions(options.clock, warn),
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
@@ -205,6 +212,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
     this.#writes = new Admission(options.clock, options.writeLimits ?? ADMISSION);
     this.#reads = new Admission(options.clock, ADMISSION);
+    this.#queueBytesLeft = options.limits?.clientQueueBytes ?? Infinity;
     this.#ttlWrites =
       options.TtlWrites &&
       new options.TtlWrites({
@@ -474,7 +482,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const { kind } = request;
     const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
     const admission = priority === "urgent" ? undefined : queue;
-    const entered = admission?.enter(sizeOf(request)) ?? true;
+    let entered = admission?.enter(sizeOf(request)) ?? true;
+    if (entered === false && this.#queueBytesLeft <= 0) entered = admission!.rejection;
     if (typeof entered !== "boolean") {
       this.#retries.recordFailure(request, 0, 0, entered.error);
       return entered.promise;
@@ -485,9 +494,15 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   #runWhenAdmitted<Q extends Request>(call: Call<Q>, admission: Admission): Promise<Response<ResultOf<Q>>> {
     const { request, startedAt, deadline, signal, trace } = call;
+    const bytes = memoryOf(request);
+    this.#queueBytesLeft -= bytes;
     return admission.wait(sizeOf(request), deadline, signal).then(
-      (until) => this.#retries.run({ ...call, deadline: until }),
+      (until) => {
+        this.#queueBytesLeft += bytes;
+        return this.#retries.run({ ...call, deadline: until });
+      },
       (error) => {
+        this.#queueBytesLeft += bytes;
         const [failure, ms] = [forCaller(error), this.#clock.now() - startedAt];
         this.#retries.recordFailure(request, ms, 0, failure);
         throw trace === undefined ? withCallNamed(failure, request, ms) : failure;
@@ -589,7 +604,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 /** Creates the client for `connect`. Throws `BAD_CONFIG`. */
 export function openClient(
   options: ConnectionOptions,
-  world: Pick<ClientOptions, "clock" | "random" | "holder" | "dial" | "listener" | "SnapshotStream" | "TtlWrites">,
+  world: Pick<
+    ClientOptions,
+    "clock" | "random" | "holder" | "dial" | "listener" | "limits" | "SnapshotStream" | "TtlWrites"
+  >,
 ): Promise<Client> {
   const { exactlyOnce, preferLeader, timeoutMs, dialTimeoutMs } = options;
   return Client.open({

@@ -56,6 +56,8 @@ import {
 
 /** The parts of a client that the concurrency primitives use. */
 export interface ClientHost {
+  /** The memory for the views of lock queues, if it is less than the default. */
+  readonly queueViewsBytes?: number | undefined;
   readonly timeoutMs: number;
   /** The value stored in this client's lock keys. It shows operators which process holds a lock. */
   readonly holder: string;

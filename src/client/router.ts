@@ -7,6 +7,7 @@
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
+import type { Limits } from "../platform/limits.ts";
 import type { Random } from "../platform/random.ts";
 import type { LeaderChange, RetirableChannel } from "../protocol/channel.ts";
 import type { Identity } from "../protocol/identity.ts";
@@ -49,8 +50,8 @@ export interface RouterOptions {
   readonly jobWaitMs?: number | undefined;
   /** True if the data ends with the node, and no other process can reach it. No second holder can then follow its `close()`. */
   readonly isPrivate?: boolean | undefined;
-  /** The most bytes of writes that each client has in flight, if that is less than a client's own limit. */
-  readonly writeBytesMax?: number | undefined;
+  /** Without them, each client has only its fixed limits. */
+  readonly limits?: Pick<Limits, "clientWriteBytes" | "clientQueueBytes" | "queueViewsBytes"> | undefined;
 }
 
 export interface RouterClientOptions {
@@ -68,6 +69,8 @@ export interface Voters {
 
 const CONFIRM_TIMEOUT_MS = 5_000;
 const CONFIRM_BACKOFF_MS = 100;
+/** So many open clients usually mean that a request handler creates one for each request. */
+const MANY_CLIENTS = 100;
 
 export class Router {
   readonly #options: RouterOptions;
@@ -81,6 +84,7 @@ export class Router {
   /** Set from the node's first `handover()` or `close()`. */
   #exit: { readonly since: number; readonly onJobs: (hasJobs: boolean) => void; hasJobs: boolean } | undefined;
   #isClosing = false;
+  #hasWarnedOfClients = false;
 
   constructor(options: RouterOptions) {
     this.#options = options;
@@ -100,7 +104,7 @@ export class Router {
   }
 
   client({ exactlyOnce, user }: RouterClientOptions = {}): Client {
-    const { clock, random, listener, holder, writeBytesMax = Infinity } = this.#options;
+    const { clock, random, listener, holder, limits } = this.#options;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
     const client: Client = new Client(route, {
@@ -111,11 +115,18 @@ export class Router {
       exactlyOnce,
       onClosed,
       SnapshotStream,
-      writeLimits: { ...ADMISSION, bytes: Math.min(ADMISSION.bytes, writeBytesMax) },
+      limits,
+      writeLimits: { ...ADMISSION, bytes: Math.min(ADMISSION.bytes, limits?.clientWriteBytes ?? Infinity) },
       jobWaitMs: () => this.#jobWaitMs(),
     });
     client.host.sessions.onJobs = () => this.#reportJobs();
     this.#clients.set(client, route);
+    if (this.#clients.size === MANY_CLIENTS && !this.#hasWarnedOfClients) {
+      this.#hasWarnedOfClients = true;
+      client.host.warn(
+        `this node has ${MANY_CLIENTS} open clients. Each call of node.client() creates one, which takes memory until it is closed: call it once, and keep the client in a variable`,
+      );
+    }
     // A session that opened now would never be revoked.
     if (this.#isClosing) void client.host.sessions.close({ revokes: true, waitMs: 0 });
     return client;

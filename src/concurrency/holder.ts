@@ -121,6 +121,7 @@ function viewsOf(client: ClientView): QueueViews {
     views.get(client) ??
     new QueueViews({
       clock: client.host.clock,
+      maxBytes: client.host.queueViewsBytes,
       // A watch can stall without an error, for example on a partitioned member.
       maxAgeMs: POLL_MS_MAX,
       read: async (request) => (await client.request(request)).result,

@@ -17,6 +17,7 @@ import { NodeClock } from "../platform/node/clock.ts";
 import { diagnostics, diagnosticsAndWarning } from "../platform/node/diagnostics.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { NodeRandom } from "../platform/node/random.ts";
+import { processLimits } from "../platform/node/resources.ts";
 import { parseAddress } from "../transport/address.ts";
 import { connectChannel } from "../transport/client-channel.ts";
 import { isNotHttp1 } from "../transport/node/dial.ts";
@@ -70,7 +71,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   const speaksEtcd = options.protocol === "etcd";
   if (speaksEtcd) await checkForEtcd(endpoints, options);
   const listener = options.log === undefined ? diagnosticsAndWarning : diagnostics;
-  const world = { clock, random, holder: processName(), listener, SnapshotStream, TtlWrites };
+  const world = { clock, random, holder: processName(), listener, limits: processLimits(), SnapshotStream, TtlWrites };
   return openClient(options, { ...world, dial: dialler(options, clock, tls, speaksEtcd) });
 }
 

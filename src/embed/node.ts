@@ -97,7 +97,8 @@ function withoutErrors(log: Logger): Logger {
  *
  * @example
  * await using node = await Node.open({ dir: "data" });
- * await node.client().put("greeting", "hello");
+ * const client = node.client();
+ * await client.put("greeting", "hello");
  */
 export class Node implements AsyncDisposable {
   readonly #replica: LocalReplica;
@@ -315,7 +316,10 @@ export class Node implements AsyncDisposable {
   }
 
   /**
-   * Creates a client, which closes with the node. While this member votes, the client calls it without a socket.
+   * Creates a client, which closes with the node. Keep it: each call creates another one, and the hundredth open client
+   * causes a warning.
+   *
+   * While this member votes, the client calls it without a socket.
    * Otherwise it calls the voters on their peer ports. Its sessions, locks and watches survive each change of role.
    *
    * With `exactlyOnce: false`, a write whose outcome is unknown is not retried. By default the client has all

@@ -41,6 +41,6 @@ export async function openRouter(
     holder: processName(),
     jobWaitMs: autopilot && jobWaitMsOf(autopilot),
     isPrivate: (dir ?? backup ?? listenClientUrl ?? listenPeerUrl ?? peers) === undefined,
-    writeBytesMax: processLimits().clientWriteBytes,
+    limits: processLimits(),
   });
 }

@@ -78,6 +78,8 @@ export interface Limits {
 
   /** The writes that an embedded client has in flight. Each costs several times its size. */
   readonly clientWriteBytes: number;
+  /** The reads and writes that wait in a client's queues, with their promises and timers. */
+  readonly clientQueueBytes: number;
   /** The lock calls of a process that wait. They are on the heap. */
   readonly waitingLocksBytes: number;
   /** The unread events of all watches of a process. They are on the heap. */
@@ -94,9 +96,9 @@ export function limitsOf(resources: Resources): Limits {
     quotas: {
       // The state may take three times its records: until compacted records are reclaimed, and while a snapshot replaces it.
       diskBytes: between(QUOTA_MIN, (volumeBytes - walReserve) / 3, DISK_QUOTA_MAX),
-      // A quarter leaves room for a second index, for deleting all keys, and for the application. A large process needs
-      // less than three quarters for that.
-      memoryBytes: between(QUOTA_MIN, Math.max((memory - BASE_MEMORY) / 4, Math.min(memory / 2, memory - 2 * GIB))),
+      // A quarter leaves room for a second index, for deleting all keys, and for the application. A large process gets
+      // up to half, which it reaches at 8 GiB.
+      memoryBytes: between(QUOTA_MIN, Math.max((memory - BASE_MEMORY) / 4, Math.min(memory / 2, memory - 4 * GIB))),
       heapBytes: between(QUOTA_MIN, heap * HEAP_SHARE),
     },
     historyBytes: Math.floor(memory / 16),
@@ -117,6 +119,7 @@ export function limitsOf(resources: Resources): Limits {
     readsInProgressBytes: between(16 * MIB, memory / 8),
 
     clientWriteBytes: between(MIB, memory / 64),
+    clientQueueBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     unreadEventsBytes: between(MIB, Math.min(memory / 16, heap / 8)),
   };

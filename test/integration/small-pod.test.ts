@@ -1,6 +1,8 @@
 /** An embedded member in a process with an imitated memory limit. */
+
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Node } from "../../src/index.ts";
+import { silent } from "../../src/platform/log.ts";
 
 test("in a small pod, a client has fewer bytes of writes in flight, and the others wait", async () => {
   const limit = vi.spyOn(process, "constrainedMemory").mockReturnValue(64 << 20);
@@ -21,4 +23,17 @@ test("in a small pod, a client has fewer bytes of writes in flight, and the othe
   await Promise.allSettled(puts);
   await client.put("last", "");
   expect((await client.get("b/", { prefix: true, countOnly: true })).count).toBeLessThanOrEqual(4);
+});
+
+test("the hundredth open client causes one warning, and closed clients do not count", async () => {
+  const warnings: string[] = [];
+  await using node = await Node.open({ log: { ...silent, warn: (_, message) => void warnings.push(message) } });
+  const aboutClients = () => warnings.filter((message) => message.includes("open clients"));
+  for (let i = 0; i < 150; i++) await node.client().close();
+  const open = Array.from({ length: 99 }, () => node.client());
+  expect(aboutClients()).toEqual([]);
+  await node.client().close();
+  expect(aboutClients()).toEqual([expect.stringContaining("keep the client in a variable")]);
+  open.push(node.client(), node.client());
+  expect(aboutClients()).toHaveLength(1);
 });

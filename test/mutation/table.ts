@@ -2721,6 +2721,19 @@ export const MUTANTS: readonly Mutant[] = [
     "retains a shorter log",
     "shortage",
   ),
+  pilot(
+    "replay-ignores-limits",
+    "the replay of a backup buffers 8 MiB in a small pod",
+    { in: "replay", find: "limitsOf(world)", replace: "limitsOf({})" },
+    "flushes sooner in a small pod",
+    "loading-memory",
+  ),
+  {
+    id: "client-queues-ignore-limits",
+    what: "a client's queues do not shrink with the memory limit",
+    edits: [{ in: "Client.#admit", find: "this.#queueBytesLeft <= 0", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/client/admission.test.ts", name: "share one budget of memory" },
+  },
   quota(
     "large-flushes",
     "the buffer for a flush does not shrink with the memory limit",

@@ -1,15 +1,18 @@
 /** What ran can be loaded: a load needs no more memory than the run, and leaves nothing behind (decision 65). */
-import { describe, expect, test } from "vitest";
+
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import { withLock } from "../../../src/index.ts";
 import { replay } from "../../../src/raft-host/data-dir/replay.ts";
+import { StateBackend } from "../../../src/storage/state-backend.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { survivorsOf } from "../../support/memory.ts";
 import { followersOf, listed, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 
 const raftHostOf = ({ replicas }: Rig, host: string) => replicas.get(host).autopilot.member!.raftHost;
 const indexOf = (rig: Rig, host: string) => new WeakRef(raftHostOf(rig, host).machine.store.keys);
+const MIB = 2 ** 20;
 const SHORT_LOG = { trailingEntries: 2, trailingBytes: 100 };
 
 /** Writes until the members have compacted the log that they have now. */
@@ -51,6 +54,25 @@ describe("the replay of a backup", () => {
     expect(state.recordBytes).toBeLessThan(1.2 * peak.usedBytes);
     await world.settle(state.close());
   });
+
+  test("flushes sooner in a small pod", async () => {
+    const rig = await started(1, ["a"], withBackup());
+    const { world } = rig;
+    await world.runFor(500);
+    for (let i = 0; i < 30; i++) await rig.put("a", "v".repeat(100_000));
+    await world.runFor(INTERVAL_MS);
+    const catalog = new Catalog(world.host("reader").boot(), world.backupTarget.through(world.clock));
+    const flush = vi.spyOn(StateBackend.prototype, "flush");
+    onTestFinished(() => flush.mockRestore());
+    const flushesWith = async (memoryLimitBytes: number): Promise<number> => {
+      const process = { ...world.host(`restore ${memoryLimitBytes}`).boot(), memoryLimitBytes };
+      const { state } = await world.settle(catalog.readChain(backupsOf(rig)[0]!, (chain) => replay(process, chain)));
+      await world.settle(state.close());
+      return flush.mock.contexts.filter((context) => context === state).length;
+    };
+    expect(await flushesWith(8_192 * MIB)).toBe(1);
+    expect(await flushesWith(256 * MIB)).toBeGreaterThanOrEqual(3);
+  });
 });
 
 describe("a replica frees", () => {
@@ -91,8 +113,6 @@ describe("a replica frees", () => {
     expect(await survivorsOf(indexes)).toBe(0);
   });
 });
-
-const MIB = 2 ** 20;
 
 describe.each([
   ["memory", { memoryLimitBytes: 100 * MIB }, { keyBytes: 20_000, valueBytes: 1 }],

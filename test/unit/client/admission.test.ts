@@ -1,10 +1,12 @@
 /** Backpressure: an application starts more calls at once than the cluster can handle. */
+
 import { getEventListeners } from "node:events";
 import { describe, expect, test } from "vitest";
 import type { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, revision } from "../../../src/base/ids.ts";
 import { Admission } from "../../../src/client/admission.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
+import { LARGEST_LIMITS } from "../../../src/platform/limits.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { defaultResponse, responseOf, Script } from "./scripted.ts";
 
@@ -154,5 +156,25 @@ describe("a client", () => {
     // The burst advances the clock too, so read the clock when the calls complete.
     expect(await script.settle(calls.then(() => script.world.clock.now() - begun))).toBeLessThan(50);
     expect((await script.settle(writes)).acknowledged).toBe(3_000);
+  });
+
+  test("its queued reads and writes share one budget of memory, which each call returns", async () => {
+    const script = await Script.open(1, { limits: { ...LARGEST_LIMITS, clientQueueBytes: 100_000 } });
+    const { client } = script;
+    const burst = async (signal?: AbortSignal) => {
+      // 2,048 of each kind are in flight, and the budget has room for 74 more.
+      const calls = Array.from({ length: 4_400 }, (_, i) =>
+        i % 2 === 0 ? client.put("k", "", { signal }) : client.get("k", { signal }),
+      );
+      const codes = calls.map((call) => call.then(() => "ok").catch(({ code }: StoreError) => code));
+      return (await Promise.all(codes)).filter((code) => code === "TOO_MANY_REQUESTS").length;
+    };
+    const rejected = 4_400 - 2 * 2_048 - 74;
+    expect(await script.settle(burst())).toBe(rejected);
+    const controller = new AbortController();
+    const aborted = burst(controller.signal);
+    controller.abort();
+    expect(await script.settle(aborted)).toBe(rejected);
+    expect(await script.settle(burst())).toBe(rejected);
   });
 });
