@@ -48,7 +48,8 @@ export interface WatchStreamOptions {
   readonly requireLeader?: boolean | undefined;
   /**
    * Set if an etcd client reads the watch. Progress is then reported only when etcd would report it, and a watcher
-   * that keeps up gets each revision in a response of its own.
+   * that keeps up gets each revision in a response of its own. With the default retention, a watcher survives
+   * automatic compactions that dropped none of its changes.
    */
   readonly asEtcd?: boolean | undefined;
   /**

@@ -155,6 +155,16 @@ export type AlarmCommand = OfKind<Commands, "alarm">;
 export type FoundCommand = OfKind<Commands, "clusterFound">;
 export type ClientExpireCommand = OfKind<Commands, "clientExpire">;
 
+/**
+ * A compaction that a client has asked for. In the log, `physical` tells it from an automatic one, and has no other
+ * effect. The user would not: the embedding application is `SYSTEM_USER` too.
+ */
+export const clientCompaction = (revision: number): Command => ({ kind: "compact", revision, physical: true });
+
+export function isClientCompaction(command: Command): command is Extract<Command, { readonly kind: "compact" }> {
+  return command.kind === "compact" && command.physical === true;
+}
+
 const passthrough = Object.fromEntries(PASSTHROUGH_KINDS.map((kind) => [kind, REQUESTS.table[kind]])) as Pick<
   typeof REQUESTS.table,
   PassthroughRequest["kind"]

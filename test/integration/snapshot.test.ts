@@ -12,6 +12,7 @@ import { Node } from "../../src/embed/node.ts";
 import { restoreSnapshot, saveSnapshot, snapshotStatus } from "../../src/embed/snapshot.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { outcome } from "../support/failure.ts";
+import { GrpcClient } from "../support/grpc-client.ts";
 import { openClient, openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
 import { testSeed } from "../support/seed.ts";
@@ -148,6 +149,24 @@ test("three members restored from one file are one cluster, and agree", async ()
   expect(await outcome(Node.open({ name: "n1", peers, dir: join(root, "n1"), clusterToken: "another" }))).toMatch(
     /DATA_DIR_MISMATCH|DATA_DIR_IN_USE/,
   );
+});
+
+test("a watch of an etcd client fails after a restore, although the snapshot shows no change of its key", async () => {
+  const root = temporaryDir();
+  const [file, dir] = [join(root, "a.snap"), join(root, "dir")];
+  const { client } = await open();
+  const { revision } = await client.put("quiet", "1");
+  await saveSnapshot(client, file);
+  await client.put("quiet", "lost");
+  await restoreSnapshot({ file, dir, bumpRevision: 1_000, markCompacted: true });
+  const restored = await open({ dir });
+  using grpc = new GrpcClient(new URL(restored.node.clientUrl!).host);
+  const stream = grpc.stream("/etcdserverpb.Watch/Watch", ["WatchRequest", "WatchResponse"]);
+  stream.write({ create_request: { key: btoa("quiet"), start_revision: revision + 2 } });
+  const responses = stream[Symbol.asyncIterator]();
+  expect((await responses.next()).value).toMatchObject({ created: true });
+  await restored.client.put("quiet", "2");
+  expect((await responses.next()).value).toMatchObject({ canceled: true, compact_revision: String(revision + 1_000) });
 });
 
 test("a failed restore changes nothing", async () => {

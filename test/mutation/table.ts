@@ -85,6 +85,14 @@ const sharedWindow = (id: string, what: string, edit: Edit, name: string): Mutan
   probe: { kind: "rule", file: "test/unit/transport/shared-window.test.ts", name },
 });
 
+/** Breaks a rule by which a watch of an etcd client skips automatic compactions. */
+const skip = (id: string, what: string, edit: Edit, name: string, file = "unit/server/etcd-watch-skip"): Mutant => ({
+  id: `skip-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/${file}.test.ts`, name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -1222,7 +1230,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "watchers are not woken for what a snapshot brought",
     edits: [
       { in: "WatchHub.replace", find: "cursor.synced = false;", replace: "cursor.synced = true;" },
-      { in: "WatchHub.replace", find: "cursor.resumed = true;", replace: "" },
+      { in: "WatchHub.replace", find: "cursor.resumed = !this.#mustCancel(cursor);", replace: "" },
       {
         in: "WatchHub.replace",
         find: "this.#enqueue(cursor);",
@@ -2797,6 +2805,62 @@ export const MUTANTS: readonly Mutant[] = [
     "idle watchers fall behind an early compaction",
     { in: "EarlyCompactor.#notifyIfDue", find: "this.#options.notifyWatchers()", replace: "undefined" },
     "keeps an idle watcher",
+  ),
+  skip(
+    "never",
+    "an automatic compaction ends a disconnected watch whose keys did not change",
+    { in: "WatchHub.#mayResume", find: "stream.options.skipsAutomaticCompactions === true", replace: "false" },
+    "goes on",
+  ),
+  skip(
+    "changed",
+    "a watch skips a compacted put",
+    { in: "Store.isUnchanged", find: "if (isChanged) return false;", replace: "" },
+    "a model that never compacts",
+  ),
+  skip(
+    "deleted",
+    "a watch skips a compacted deletion",
+    { in: "Store.isUnchanged", find: "yield* this.dropped.noneSince(span, from, budget)", replace: "true" },
+    "a model that never compacts",
+  ),
+  skip(
+    "client",
+    "a watch skips a compaction that a client has asked for",
+    { in: "WatchHub.raiseFloor", find: "Math.max(this.#floor, revision)", replace: "this.#floor" },
+    "a client has compacted",
+  ),
+  skip(
+    "client-second",
+    "a client's compaction has no effect on watches if an automatic one came first",
+    { in: "Watches.onApplied", find: 'outcome.error.code === "COMPACTED"', replace: "false" },
+    "an automatic compaction came first",
+  ),
+  skip(
+    "retention",
+    "a watch skips compactions although a retention is set",
+    { in: "Watches.open", find: "this.#options.autoCompactionRetention === undefined", replace: "true" },
+    "has a retention",
+  ),
+  skip(
+    "snapshot",
+    "a watch skips the compactions within a snapshot",
+    { in: "WatchHub.replace", find: "this.#floor = source.store.compactRevision;", replace: "" },
+    "has installed a snapshot",
+  ),
+  skip(
+    "restore",
+    "a watch skips the revisions that a restore has lost",
+    { in: "WatchHub.constructor", find: "options.source.store.compactRevision", replace: "0" },
+    "fails after a restore",
+    "integration/snapshot",
+  ),
+  skip(
+    "revived",
+    "a snapshot revives a watcher that started at a compacted revision",
+    { in: "WatchHub.replace", find: "!this.#mustCancel(cursor)", replace: "true" },
+    "does not revive",
+    "unit/server/watch-hub",
   ),
   quota(
     "empty-responses",

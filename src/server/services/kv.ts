@@ -16,7 +16,7 @@ import { hasTtlPut, replaceTtlPuts, type TtlPut, ttlPutsOf } from "../../protoco
 import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import { checkPeerUrls } from "../../raft-host/membership/membership.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import type { Command, TxnCommand } from "../../state-machine/command.ts";
+import { type Command, clientCompaction, type TxnCommand } from "../../state-machine/command.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
 
 export interface KvOptions {
@@ -89,7 +89,7 @@ export function kvHandlers({
       return hasTtlPut(request) ? withTtls(command) : command;
     },
     compact: async (request, call) => {
-      const response = await responder.write(request, call);
+      const response = await responder.write(clientCompaction(request.revision), call);
       const dropped = raftHost.compacted();
       if (request.physical && !(await waitUntil(dropped, call.callerDeadline, clock))) {
         throw new StoreError("STOPPED", { outcome: "applied" });

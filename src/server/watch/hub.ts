@@ -57,6 +57,14 @@ export interface WatchSink {
   send(message: WatchMessage): void;
 }
 
+/** For etcd's clients, which cannot ask for what they need to survive automatic compaction. Both default to false. */
+export interface StreamOptions {
+  /** Watchers without `progressNotify` get the progress notifications that they need to resume. */
+  readonly unrequestedProgress?: boolean | undefined;
+  /** Watchers without `resumed` survive automatic compactions that dropped none of their changes (decision 65). */
+  readonly skipsAutomaticCompactions?: boolean | undefined;
+}
+
 export interface WatchHubOptions {
   readonly source: WatchSource;
   readonly clock: Clock;
@@ -204,6 +212,11 @@ export class WatchHub {
    */
   #compactionNotifyBelow = 0;
   #compacted = -1;
+  /**
+   * Only automatic compactions have removed revisions from this one on. Older revisions may have been compacted at a
+   * client's request, or lost in a restore.
+   */
+  #floor: number;
   /** Like `#compactionNotifyBelow`, but set by `notifyBelow`. It also applies to streams with `unrequestedProgress`. */
   #notifyBelow = 0;
   /** Watchers that were not checked since the last compaction or `notifyBelow`. */
@@ -219,6 +232,7 @@ export class WatchHub {
     this.#progressIntervalMs = Math.max(100, options.progressIntervalMs ?? PROGRESS_INTERVAL_MS);
     this.#fragmentBytes = options.fragmentBytes ?? FRAGMENT_BYTES;
     this.#seen = options.source.store.revision;
+    this.#floor = options.source.store.compactRevision;
     this.#notifyAfterCompaction();
   }
 
@@ -240,12 +254,8 @@ export class WatchHub {
     return count;
   }
 
-  /**
-   * With `unrequestedProgress`, watchers without `progressNotify` get the progress notifications that they need to
-   * resume.
-   */
-  open(sink: WatchSink, unrequestedProgress: boolean = false): ServerWatchStream {
-    const stream: ServerWatchStream = new ServerWatchStream(sink, unrequestedProgress, {
+  open(sink: WatchSink, options: StreamOptions = {}): ServerWatchStream {
+    const stream: ServerWatchStream = new ServerWatchStream(sink, options, {
       create: (request, id, mayRead) => this.#create(stream, request, id, mayRead),
       remove: (cursor) => this.#remove(cursor),
       enqueue: (cursor) => this.#enqueue(cursor),
@@ -273,22 +283,27 @@ export class WatchHub {
     this.#schedule();
   }
 
+  /** A client has compacted at `revision`. It expects that watches of older revisions fail from now on, as on etcd. */
+  raiseFloor(revision: number): void {
+    this.#floor = Math.max(this.#floor, revision);
+  }
+
   /** A snapshot replaced the state. Each watcher keeps its next revision, or is canceled as compacted (B51). */
   replace(source: WatchSource): void {
     this.#abortReads();
-    for (const stream of this.#streams) {
-      for (const cursor of stream.cursors()) if (cursor.synced) cursor.next = Math.max(cursor.next, this.#seen + 1);
+    for (const cursor of this.#cursors()) {
+      if (cursor.synced) cursor.next = Math.max(cursor.next, this.#seen + 1);
+      // A watcher that only waits for its error must still get it: a restore may have lost its revisions.
+      cursor.resumed = !this.#mustCancel(cursor);
     }
     this.#source = source;
     this.#seen = source.store.revision;
+    this.#floor = source.store.compactRevision;
     this.#notifyAfterCompaction();
-    for (const stream of this.#streams) {
-      for (const cursor of stream.cursors()) {
-        cursor.synced = false;
-        cursor.resumed = true;
-        cursor.catchingUp = true;
-        this.#enqueue(cursor);
-      }
+    for (const cursor of this.#cursors()) {
+      cursor.synced = false;
+      cursor.catchingUp = true;
+      this.#enqueue(cursor);
     }
   }
 
@@ -359,10 +374,10 @@ export class WatchHub {
     this.#schedule();
   }
 
-  #isLive({ next, resumed }: Cursor): boolean {
+  #isLive(cursor: Cursor): boolean {
     const { history, compactRevision } = this.#source.store;
     // A resumed watcher may need `#skipCompacted`, which visits all keys of a range. That must not delay new events.
-    return next >= history.first && !(resumed && next < compactRevision);
+    return cursor.next >= history.first && !(cursor.next < compactRevision && this.#mayResume(cursor));
   }
 
   /**
@@ -405,7 +420,7 @@ export class WatchHub {
 
   #needsProgress({ progressNotify, sentRevision, start, stream }: Cursor): boolean {
     if (progressNotify) return sentRevision < this.#compactionNotifyBelow || sentRevision < this.#notifyBelow;
-    if (!stream.unrequestedProgress) return false;
+    if (stream.options.unrequestedProgress !== true) return false;
     // Without a start revision, etcd's Go client resumes at the revision of the `created` response, not after it.
     const resumeAt = start > 0 ? sentRevision + 1 : sentRevision;
     return sentRevision < this.#notifyBelow || resumeAt < this.#compacted;
@@ -516,7 +531,7 @@ export class WatchHub {
     const { store } = this.#source;
     if (!cursor.stream.accepts(cursor)) {
       cursor.stream.wait(cursor);
-    } else if (cursor.next < store.compactRevision && !this.#mayResume(cursor)) {
+    } else if (this.#mustCancel(cursor)) {
       this.#cancelCompacted(cursor);
     } else if (cursor.next > store.revision) {
       this.#markSynced(cursor);
@@ -540,9 +555,15 @@ export class WatchHub {
     }
   }
 
-  /** From before a recovery, the client may have seen changes that the store has lost. */
-  #mayResume({ resumed, next }: Cursor): boolean {
-    return resumed && next >= (this.#source.generation?.recoveryRevision ?? 0);
+  #mustCancel(cursor: Cursor): boolean {
+    return cursor.next < this.#source.store.compactRevision && !this.#mayResume(cursor);
+  }
+
+  /** Whether the watcher may skip compacted revisions, provided that none of them changed its keys. */
+  #mayResume({ resumed, next, stream }: Cursor): boolean {
+    // From before a recovery, the client may have seen changes that the store has lost.
+    if (next < (this.#source.generation?.recoveryRevision ?? 0)) return false;
+    return resumed || (stream.options.skipsAutomaticCompactions === true && next >= this.#floor);
   }
 
   /**
@@ -669,7 +690,7 @@ interface StreamHost {
 /** The watchers of one client's stream. */
 export class ServerWatchStream {
   /** @internal */
-  readonly unrequestedProgress: boolean;
+  readonly options: StreamOptions;
   readonly #sink: WatchSink;
   readonly #host: StreamHost;
   readonly #cursors = new Map<number, Cursor>();
@@ -689,8 +710,8 @@ export class ServerWatchStream {
   #timer: Timer | undefined;
   #closed = false;
 
-  constructor(sink: WatchSink, unrequestedProgress: boolean, host: StreamHost) {
-    this.unrequestedProgress = unrequestedProgress;
+  constructor(sink: WatchSink, options: StreamOptions, host: StreamHost) {
+    this.options = options;
     this.#sink = sink;
     this.#host = host;
   }

@@ -12,7 +12,8 @@ import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { ObserveRequest, WatchRequest } from "../../protocol/watch.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import type { StateMachine } from "../../state-machine/state-machine.ts";
+import { isClientCompaction } from "../../state-machine/command.ts";
+import type { Applied, StateMachine } from "../../state-machine/state-machine.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Retention } from "../background/compactor.ts";
 import { WatchHub, type WatchSink } from "./hub.ts";
@@ -40,6 +41,8 @@ export interface WatchesOptions {
   readonly watchProgressIntervalMs?: number | undefined;
   /** The history that auto-compaction keeps. `undefined` if it is off. */
   readonly retention: Retention | undefined;
+  /** As the user has set it. With any value, etcd's clients get each compaction as an error, as on etcd. */
+  readonly autoCompactionRetention?: string | number | undefined;
   /** A larger message is split if the watcher requested fragments. */
   readonly maxMessageBytes: number;
   /** The maximum number of watchers, and of streams, over all connections. */
@@ -117,7 +120,11 @@ export class Watches implements RaftHostObserver {
     });
   }
 
-  onApplied(): void {
+  onApplied({ envelope, outcome }: Applied): void {
+    // If an automatic compaction came first, the client's is rejected. The client still expects its effect.
+    if (envelope !== undefined && isClientCompaction(envelope.command)) {
+      if (outcome.ok || outcome.error.code === "COMPACTED") this.#hub.raiseFloor(envelope.command.revision);
+    }
     // Check the permissions first: a user who has lost one must not get the changes that follow.
     if (this.#options.raftHost.machine.users.permissions !== this.#version) this.#checkAll();
     this.#hub.published();
@@ -164,8 +171,11 @@ export class Watches implements RaftHostObserver {
           events: update.events,
         }),
     };
-    // Without automatic compaction, a watch lasts as long as on etcd, and needs no response that etcd does not send.
-    const stream = this.#hub.open(sink, unrequestedProgress && this.#options.retention !== undefined);
+    const stream = this.#hub.open(sink, {
+      // Without automatic compaction, a watch lasts as long as on etcd, and needs no response that etcd does not send.
+      unrequestedProgress: unrequestedProgress && this.#options.retention !== undefined,
+      skipsAutomaticCompactions: asEtcd && this.#options.autoCompactionRetention === undefined,
+    });
     const permissions = new WatchPermissions(this.#options, identity, stream, asEtcd);
     let observer: Pick<ServedWatch, "resume" | "close"> | undefined;
     const close = (): void => {
@@ -255,8 +265,8 @@ export class Watches implements RaftHostObserver {
   }
 
   /**
-   * Graceful shutdown. Clients get the newest revision first, so that they can stay disconnected for a whole retention
-   * period.
+   * Graceful shutdown. Clients get the newest revision first, so that they can stay disconnected for as long as the
+   * history is kept.
    */
   shutDown(): void {
     this.#hub.notifyBeforeStop();

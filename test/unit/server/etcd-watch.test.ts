@@ -8,73 +8,14 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import { WATCH } from "../../../src/protocol/etcd/messages.ts";
-import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { Header } from "../../../src/protocol/key-value.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { WatchCreate, WireEvent, WireWatchResponse } from "../../../src/protocol/watch.ts";
-import { watchHandler } from "../../../src/server/etcd/watch.ts";
+import type { WireEvent, WireWatchResponse } from "../../../src/protocol/watch.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
-import { unlimitedAccount } from "../../../src/transport/memory-budget.ts";
+import { EtcdWatch } from "../../support/etcd-watch.ts";
 import { GrpcClient, type Json } from "../../support/grpc-client.ts";
 import { openNode } from "../../support/node.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
-
-/** Resumes as etcd's Go client does. */
-class EtcdWatch {
-  readonly received: WireWatchResponse[] = [];
-  readonly #cluster: Cluster;
-  readonly #request: WatchCreate;
-  /** 0 until the watch is created. */
-  resumeAt: number;
-  isReading = true;
-  resumeReading: () => void = () => {};
-
-  constructor(cluster: Cluster, more: Partial<WatchCreate> = {}) {
-    this.#cluster = cluster;
-    this.#request = { key: encodeUtf8("services/"), rangeEnd: encodeUtf8("services0"), ...more };
-    this.resumeAt = more.startRevision ?? 0;
-  }
-
-  async connect(name: string): Promise<this> {
-    const watch = this;
-    const serving = watchHandler(this.#cluster.cluster.server(name)!).open({
-      timeoutMs: Infinity,
-      requireLeader: false,
-      isGateway: false,
-      isKeepAlive: false,
-      account: unlimitedAccount(),
-      apiVersion: "3.7",
-      userAgent: "grpc-go/1.79.0",
-      identity: SYSTEM_USER,
-      get writable() {
-        return watch.isReading;
-      },
-      send: (response) => {
-        if (response.created) this.resumeAt ||= response.header.revision;
-        else {
-          this.received.push(response);
-          this.resumeAt = (response.events.at(-1)?.kv.modRevision ?? response.header.revision) + 1;
-        }
-      },
-      end() {},
-    });
-    this.resumeReading = () => {
-      this.isReading = true;
-      serving.writable();
-    };
-    serving.receive({ kind: "create", ...this.#request, startRevision: this.resumeAt });
-    await this.#cluster.world.runFor(10);
-    return this;
-  }
-
-  get eventRevisions(): number[] {
-    return this.received.flatMap(({ events }) => events.map(({ kv }) => kv.modRevision));
-  }
-
-  get isCompacted(): boolean {
-    return this.received.some(({ compactRevision }) => compactRevision > 0);
-  }
-}
 
 class Cluster extends ScriptedCluster {
   static open(nodes: number, server: Partial<ServerOptions> = {}): Promise<Cluster> {

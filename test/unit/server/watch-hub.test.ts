@@ -1232,6 +1232,18 @@ describe("a snapshot that replaces the state (B51)", () => {
     expect(sink.take()).toEqual([{ watchId: 0, revision: 8, events: ["8 put quiet=news"] }]);
   });
 
+  test("does not revive a watcher that started at a compacted revision", () => {
+    const { source, hub, sink, watch, write, settle } = world();
+    write({ put: "quiet" });
+    for (let i = 0; i < 3; i++) write({ put: "k" });
+    source.store.compact(5);
+    watch("quiet", { startRevision: 3 });
+    sink.take();
+    hub.replace(new MemorySource(ENOUGH, source));
+    settle();
+    expect(sink.take()).toEqual([{ watchId: 0, revision: 0, canceled: true, compactRevision: 5 }]);
+  });
+
   test("cancels only watchers whose next revision is compacted", () => {
     const { source, hub, sink, watch, write, settle } = world();
     write({ put: "k" });
@@ -1347,7 +1359,11 @@ describe("watches", () => {
         .map(withoutPrevious);
     const open = (): void => {
       const sink = new Sink();
-      const party: Party = { sink, stream: hub.open(sink, parties.length % 2 === 1), closed: false };
+      const party: Party = {
+        sink,
+        stream: hub.open(sink, { unrequestedProgress: parties.length % 2 === 1 }),
+        closed: false,
+      };
       sink.onSend = (message) => {
         const before = sink.messages.at(-2);
         if (before?.fragment === true) expect(message.watchId).toBe(before.watchId);
