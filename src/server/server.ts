@@ -56,6 +56,8 @@ import { LockService } from "./services/locks.ts";
 import { hashKv, maintenanceHandlers } from "./services/maintenance.ts";
 import { MemberService } from "./services/members.ts";
 import { QuotaDelay } from "./services/quota-delay.ts";
+import { ReadBudget } from "./services/read-budget.ts";
+import { ReadScheduler } from "./services/read-scheduler.ts";
 import { SnapshotSessions } from "./services/snapshot-sessions.ts";
 import { MemberStatus, type ServerStatus } from "./services/status.ts";
 import { Watches } from "./watch/streams.ts";
@@ -105,6 +107,7 @@ export class Server implements Service {
   readonly #publisher: Publisher;
   readonly #watches: Watches;
   readonly #inProcessWindow: SharedWindow;
+  readonly #reads: ReadBudget;
   readonly #locks: LockService;
   readonly #lockDelay: LockDelay;
   readonly #quota: QuotaEnforcer;
@@ -235,6 +238,9 @@ export class Server implements Service {
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
     });
 
+    const scheduler = new ReadScheduler(clock, deps.budget);
+    const reads = (this.#reads = new ReadBudget({ ...deps, scheduler }));
+
     // The observers get each event in this order, and also stop in this order.
     this.#observers = [
       // Only counts leader changes and snapshots.
@@ -252,6 +258,7 @@ export class Server implements Service {
       this.#locks,
       lockDelay,
       quotaDelay,
+      reads,
       snapshots,
       ...(backups === undefined ? [] : [guard!, backups]),
       // Clients that are notified of a new leader may use it immediately.
@@ -260,8 +267,8 @@ export class Server implements Service {
       this.#publisher,
     ];
 
-    this.#responder = new Responder(raftHost, clock, deps.budget, () => quota.explainAlarm());
-    const handlerDeps = { ...deps, metrics, responder: this.#responder, leases, snapshots };
+    this.#responder = new Responder(raftHost, scheduler, () => quota.explainAlarm());
+    const handlerDeps = { ...deps, metrics, responder: this.#responder, leases, reads, snapshots };
     this.#members = new MemberService(handlerDeps);
     const validate = (request: Request): void => validateRequest(request, options.maxTxnOps);
     const authorizer = new Authorizer(raftHost, this.#authenticator, validate);
@@ -381,6 +388,10 @@ export class Server implements Service {
     this.#raftHost.requireRunning();
     const admit = (): unknown => this.#authenticator.admit(request, identity);
     return readNow(this.#raftHost, this.#responder, request, own, admit);
+  }
+
+  retain(result: Result): (() => void) | undefined {
+    return this.#reads.retain(result);
   }
 
   isDelayed(request: Request): boolean {

@@ -11,7 +11,7 @@ import type { CallOptions, LeaderChange, ServedWatch, WatchSender, WatchStreamOp
 import type { Identity } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
-import type { Alarm, RangeResult, Response } from "../protocol/responses.ts";
+import type { Alarm, RangeResult, Response, Result } from "../protocol/responses.ts";
 
 export interface Service {
   readonly id: MemberId;
@@ -51,6 +51,12 @@ export interface Service {
    * iteration.
    */
   handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined;
+  /**
+   * Keeps the result of a large read in the budget of reads, until the returned function is called, once. Undefined for
+   * all other results. Call it in the iteration of the event loop in which the response arrives. Other reads wait
+   * meanwhile, so never retain a result until a remote client reads it.
+   */
+  retain(result: Result): (() => void) | undefined;
   /**
    * Whether the request would now be held: for the lock delay of a recovery, or for room. Its caller then needs a signal. It
    * may err towards true, but not for a request that waits in a queue.

@@ -834,13 +834,14 @@ function slicedRead<R>(
       if (!open) fail("machine-read", "the read is closed");
       try {
         const result = runSlice(slices, budget, steps);
-        sliced.usedSteps = Math.max(1, steps - budget.left);
-        sliced.heldBytes = resultLimit?.heldBytes ?? 0;
         if (result !== undefined) close();
         return result;
       } catch (error) {
         close();
         throw error;
+      } finally {
+        sliced.usedSteps = Math.max(1, steps - budget.left);
+        sliced.heldBytes = resultLimit?.heldBytes ?? 0;
       }
     },
     close,

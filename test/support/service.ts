@@ -42,6 +42,7 @@ export function serviceOf(clock: Clock, given: Partial<Service> = {}): Service {
       ),
     handleNow: () => undefined,
     isDelayed: () => false,
+    retain: () => undefined,
     watch: () => ({ request() {}, resume() {}, close() {} }),
     leader: () => ({ term: 0, member: undefined }),
     isWithoutLeader: false,

@@ -171,6 +171,7 @@ export class GrpcListener {
     this.#largeResponseQueue = done.promise;
     const chunks: Uint8Array[] = [];
     let length = 0;
+    const release = this.#options.service.retain(parts.result);
     exchange.account.hold(parts.cost);
     try {
       await before;
@@ -182,6 +183,7 @@ export class GrpcListener {
       }
     } finally {
       exchange.account.hold(-parts.cost);
+      release?.();
       done.resolve();
     }
     // Other large responses may still be queued on this connection.

@@ -3,6 +3,7 @@
 import type { Method } from "../../protocol/etcd/messages.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
+import type { RangeResult } from "../../protocol/responses.ts";
 import type { MemoryAccount } from "../../transport/memory-budget.ts";
 
 export interface Caller {
@@ -24,6 +25,7 @@ export interface Caller {
 
 /** A large response in chunks. Each chunk is encoded on demand. */
 export interface ChunkedResponse {
+  readonly result: RangeResult;
   /** The memory that the response takes until its last chunk is encoded. */
   readonly cost: number;
   protobuf(): Iterable<Uint8Array>;

@@ -44,7 +44,12 @@ function asEtcd(response: Response): Response {
 function inChunks({ header, result }: Response): ChunkedResponse | undefined {
   if (result.kind !== "range" || !isLargeRange(result)) return undefined;
   const range = { header, result };
-  return { cost: rangeCost(result.kvs), protobuf: () => rangeInChunks(range), json: () => rangeJsonInChunks(range) };
+  return {
+    result,
+    cost: rangeCost(result.kvs),
+    protobuf: () => rangeInChunks(range),
+    json: () => rangeJsonInChunks(range),
+  };
 }
 
 function unaryHandler(service: Service, method: Method<Request, Response>): Unary<Request, Response> {

@@ -4,7 +4,6 @@ import { unlessAborted } from "../../base/abort.ts";
 import type { Waiter } from "../../base/deferred.ts";
 import { ERRORS, type ErrorCode, malformedRequest, StoreError } from "../../base/errors.ts";
 import { type Revision, revision, type Term } from "../../base/ids.ts";
-import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { Request } from "../../protocol/requests.ts";
@@ -12,9 +11,8 @@ import type { Response, Result } from "../../protocol/responses.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Command, PASSTHROUGH_KINDS } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
-import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import { lostQuorum } from "./quorum-loss.ts";
-import { ReadScheduler, type Steps } from "./read-scheduler.ts";
+import type { ReadCall, ReadScheduler, Steps } from "./read-scheduler.ts";
 
 /** Errors that a lost quorum can cause. */
 const LEADERLESS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
@@ -36,9 +34,6 @@ export interface Call extends CallOptions {
   readonly user: number;
 }
 
-/** The fields that abort a long read. */
-export type ReadCall = Pick<Call, "callerDeadline" | "signal">;
-
 export type Handler<Q extends Request = Request> = (request: Q, call: Call) => Promise<Response> | Command;
 type HandlersOf<K extends Request["kind"]> = { readonly [J in K]: Handler<Extract<Request, { readonly kind: J }>> };
 type AsSentKind = (typeof PASSTHROUGH_KINDS)[number];
@@ -57,10 +52,10 @@ export class Responder {
   /** Between two writes, all responses share one header. */
   #header: ResponseHeader | undefined;
 
-  constructor(raftHost: RaftHost, clock: Clock, budget: MemoryBudget, explainAlarm: () => StoreError) {
+  constructor(raftHost: RaftHost, reads: ReadScheduler, explainAlarm: () => StoreError) {
     this.explainAlarm = explainAlarm;
     this.#raftHost = raftHost;
-    this.#reads = new ReadScheduler(clock, budget);
+    this.#reads = reads;
   }
 
   /** The header's revision is `at`. Default: the result's revision, or else the current one. */

@@ -6,7 +6,6 @@ import { mayExceed } from "../../kv/txn-keys.ts";
 import { checkChildren, checkKey, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { Limits } from "../../platform/limits.ts";
 import type { Random } from "../../platform/random.ts";
 import { isOneKey } from "../../protocol/range.ts";
 import { isReadOnlyTxn } from "../../protocol/request-table.ts";
@@ -18,6 +17,7 @@ import { checkPeerUrls } from "../../raft-host/membership/membership.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { type Command, clientCompaction, type TxnCommand } from "../../state-machine/command.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
+import type { ReadBudget } from "./read-budget.ts";
 
 export interface KvOptions {
   readonly raftHost: RaftHost;
@@ -28,7 +28,7 @@ export interface KvOptions {
   readonly maxTxnKeys: number;
   readonly metrics: { range(seconds: number, isRead: boolean): void };
   readonly random: Random;
-  readonly limits: Pick<Limits, "readBytes">;
+  readonly reads: ReadBudget;
 }
 
 export function kvHandlers({
@@ -40,7 +40,7 @@ export function kvHandlers({
   maxTxnKeys,
   metrics,
   random,
-  limits: { readBytes },
+  reads,
 }: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await raftHost.linearizable(call.deadline);
@@ -49,7 +49,7 @@ export function kvHandlers({
     const startedAt = clock.now();
     let isRead = false;
     try {
-      const read = await responder.inSlices(raftHost.machine.startRange(request, readBytes), call);
+      const read = await reads.run((heldBytesMax) => raftHost.machine.startRange(request, heldBytesMax), call);
       isRead = true;
       return responder.respond(read);
     } finally {
@@ -58,7 +58,9 @@ export function kvHandlers({
   }
   async function readTxn(request: TxnRequest, call: Call): Promise<Response> {
     if (!isSerializableTxn(request)) await raftHost.linearizable(call.deadline);
-    return responder.respond(await responder.inSlices(raftHost.machine.startTxnRead(request, readBytes), call));
+    return responder.respond(
+      await reads.run((heldBytesMax) => raftHost.machine.startTxnRead(request, heldBytesMax), call),
+    );
   }
   /** Raises TTLs that are too short, so that the effect of the entry does not depend on the members' options. */
   function withTtls(command: PutRequest | TxnCommand): Command {

@@ -20,7 +20,8 @@ export interface Steps<R> {
   close(): void;
 }
 
-interface ReadCall {
+/** The fields of a call that abort a long read. */
+export interface ReadCall {
   readonly callerDeadline: number;
   readonly signal?: AbortSignal | undefined;
 }
