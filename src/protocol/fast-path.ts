@@ -9,7 +9,7 @@ import { EMPTY, isBytes, SHORT_COPY, viewOf } from "../base/bytes.ts";
 import { NO_LEASE, type Revision } from "../base/ids.ts";
 import { readKeyValue } from "./common-messages.ts";
 import type { KeyValue } from "./key-value.ts";
-import { type MsgpackReader, TOKEN } from "./msgpack.ts";
+import { MsgpackReader, TOKEN } from "./msgpack.ts";
 import type { PutRequest, RangeRequest } from "./requests.ts";
 import type { RangeResult, Result } from "./responses.ts";
 
@@ -52,6 +52,11 @@ export class MsgpackWriter {
       this.#chunk = new Uint8Array(CHUNK_BYTES);
       this.#use(this.#chunk, 0);
     } else this.#use(this.#chunk, this.#chunkAt);
+  }
+
+  /** The message gets these bytes, and no part of a chunk. */
+  beginIn(bytes: Uint8Array): void {
+    this.#use(bytes, 0);
   }
 
   end(): Uint8Array {
@@ -331,6 +336,38 @@ function writeShort(to: MsgpackWriter, result: ShortResult): void {
 
 function writeKeyValue({ key, createRevision, modRevision, version, value, lease }: KeyValue): void {
   responses.keyValue(key, 0, key.length, createRevision, modRevision, version, value, 0, lease);
+}
+
+/** A key-value of a result, as the member has it. */
+export type ResultRecord = PackedKeyValue | KeyValue;
+
+/** Unlike `kvs`, this unpacks nothing. */
+export function recordsOf(result: RangeResult): readonly ResultRecord[] {
+  return result instanceof PackedRange ? result.packed : result.kvs;
+}
+
+/** An upper bound, in bytes. */
+export function encodedSizeOf(record: ResultRecord): number {
+  return KEY_VALUE_BYTES + ("key" in record ? record.key.length + record.value.length : record.length);
+}
+
+/** The returned bytes have a buffer of their own. */
+export function encodeKeyValues(records: readonly ResultRecord[]): Uint8Array<ArrayBuffer> {
+  const bytes = new Uint8Array(records.reduce((sum, record) => sum + encodedSizeOf(record), HEAD_BYTES));
+  responses.beginIn(bytes);
+  responses.array(records.length);
+  for (const record of records) {
+    if ("key" in record) writeKeyValue(record);
+    else record.write(responses);
+  }
+  return bytes.subarray(0, responses.end().length);
+}
+
+/** Appends the key-values to `kvs`. Short keys and values are views of `source`. */
+export function decodeKeyValues(source: Uint8Array, kvs: KeyValue[]): void {
+  const from = new MsgpackReader(source, 0, "short key-values");
+  for (let left = from.array(); left > 0; left--) kvs.push(readKeyValue(from));
+  from.end();
 }
 
 export function readResult(from: MsgpackReader, number: number, length: number): Result | undefined {

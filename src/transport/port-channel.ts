@@ -1,18 +1,17 @@
 /**
  * Channels between two threads, over one message port. The application's thread has `PortChannels`, and the member's
- * thread has `PortListener`, which passes each call to an in-process channel. Requests and responses cross the port in
+ * thread has `PortListener`, which passes each call to the member. Requests and responses cross the port in
  * their wire encoding. A port neither loses nor delays messages, so there is no handshake, no keep-alive and no
  * reconnect: a blocked application keeps its channels.
  *
- * A port queues without limit, and in order. So the events of all watches share one window (shared-window.ts), and a
- * response is never behind more events than that.
+ * A port queues without limit, and in order. So the events of all watches share one window (shared-window.ts), and the
+ * results of reads have two (port-results.ts). A response is never behind more bytes than these hold.
  */
 import { deferred } from "../base/deferred.ts";
 import { isError, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
 import {
   type CallOptions,
-  type Channel,
   CLOSED,
   type OperationId,
   RETIRED,
@@ -33,13 +32,16 @@ import {
   encodeResponse,
   encodeWatchRequest,
   encodeWatchResponse,
+  responseOf,
 } from "../protocol/codec.ts";
 import type { Identity } from "../protocol/identity.ts";
-import { ruleOf } from "../protocol/request-table.ts";
+import { isOneKey } from "../protocol/range.ts";
+import { isReadOnlyTxn, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
-import type { Response, ResultOf } from "../protocol/responses.ts";
+import type { Response, Result, ResultOf } from "../protocol/responses.ts";
 import type { WireWatchResponse } from "../protocol/watch.ts";
 import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
+import { needsParts, type Part, ReceivedParts, ResultWindow } from "./port-results.ts";
 import { SHARED_WINDOW_BYTES, SharedWindow, type SharedWindowHost } from "./shared-window.ts";
 import type { WatchFlow } from "./watch-flow.ts";
 
@@ -59,21 +61,40 @@ const CREDIT_SHARE = 1 / 4;
 /** Sends a message. `transfer` is a buffer in it that moves to the other thread, and is then detached in this one. */
 export type Send<Message> = (message: Message, transfer?: ArrayBuffer) => void;
 
+/**
+ * The results of large reads are in the member's budget of reads. They have a window of their own, so that small reads
+ * and reads of one key do not wait behind them.
+ */
+type ReadSize = "small" | "large";
+
+type CallMessage = readonly [
+  "call",
+  number,
+  number,
+  request: Uint8Array,
+  timeoutMs: number,
+  operation: OperationId | undefined,
+  isCancellable: boolean,
+];
+
 /** The first two numbers are the channel, and the call or the watch stream. */
 export type ToListener =
   | readonly ["open", channel: number, identity: Identity | undefined]
   | readonly ["close", channel: number]
-  | readonly ["call", number, number, request: Uint8Array, timeoutMs: number, operation: OperationId | undefined]
+  | CallMessage
   | readonly ["cancel", number, number]
   | readonly ["watch", number, number, WatchStreamOptions]
   | readonly ["watchRequest", number, number, request: Uint8Array]
   | readonly ["consumed", number, number, bytes: number]
   | readonly ["unwatch", number, number]
   /** Credit for the shared window: events have arrived, whether or not they are read. */
-  | readonly ["arrived", bytes: number];
+  | readonly ["arrived", bytes: number]
+  /** Credit for a window of results, also if the caller has given up. */
+  | readonly ["partArrived", ReadSize, bytes: number];
 
 export type FromListener =
   | readonly ["response", number, number, requestBytes: number, response: Uint8Array]
+  | readonly ["part", number, number, ReadSize, Part]
   | readonly ["error", number, number, requestBytes: number, PlainError]
   | readonly ["events", number, number, windowBytes: number, response: Uint8Array]
   | readonly ["ended", number, number, PlainError];
@@ -133,6 +154,7 @@ export class PortChannels {
   #last = 0;
   /** The bytes of the shared window for which no credit is returned yet. */
   #arrivedBytes = 0;
+  readonly #arrivedPartBytes = { small: 0, large: 0 };
   #isStopped = false;
 
   constructor(options: PortChannelsOptions) {
@@ -150,6 +172,7 @@ export class PortChannels {
       this.#port.calls -= 1;
       this.#port.bytes -= message[3];
     } else if (message[0] === "events") this.#arrived(message[3]);
+    else if (message[0] === "part") this.#partArrived(message[3], message[4].bytes.length);
     this.#port.channels.get(message[1])?.receive(message);
   }
 
@@ -166,6 +189,19 @@ export class PortChannels {
     });
   }
 
+  /** Not at once, as in `#arrived`. */
+  #partArrived(size: ReadSize, bytes: number): void {
+    const { clock, send } = this.#port;
+    const arrived = this.#arrivedPartBytes;
+    if (arrived[size] === 0) {
+      clock.defer(() => {
+        send(["partArrived", size, arrived[size]]);
+        arrived[size] = 0;
+      });
+    }
+    arrived[size] += bytes;
+  }
+
   /** The member has stopped. All calls and watches fail with `STOPPED`, now and later. */
   stop(): void {
     this.#isStopped = true;
@@ -177,6 +213,8 @@ class PortChannel implements RetirableChannel {
   readonly #port: Port;
   readonly #id: number;
   readonly #calls: PendingCalls<undefined>;
+  /** By the number of their call. */
+  readonly #parts = new Map<number, ReceivedParts>();
   readonly #watching = new Map<number, WatchReceiver>();
   readonly #closed = deferred<void>();
   readonly closed: Promise<void> = this.#closed.promise;
@@ -192,7 +230,10 @@ class PortChannel implements RetirableChannel {
       maxBytes: Infinity,
       // The member's own error says more than a timeout here, so it gets more time to arrive.
       graceMs: 400,
-      givenUp: ({ number }) => port.send(["cancel", id, number]),
+      givenUp: ({ number }) => {
+        this.#parts.delete(number);
+        port.send(["cancel", id, number]);
+      },
     });
     port.channels.set(id, this);
     port.send(["open", id, identity]);
@@ -211,7 +252,9 @@ class PortChannel implements RetirableChannel {
       port.calls += 1;
       port.bytes += body.length;
       const bytes = own(body);
-      port.send(["call", this.#id, call.number, bytes, options.timeoutMs, options.operation], transferOf(bytes));
+      const { timeoutMs, operation, signal } = options;
+      const isCancellable = ruleOf(request, "waits") || (signal !== undefined && mayBeLargeRead(request));
+      port.send(["call", this.#id, call.number, bytes, timeoutMs, operation, isCancellable], transferOf(bytes));
       this.#calls.sent(call);
     }) as Promise<Response<ResultOf<Q>>>;
   }
@@ -256,10 +299,28 @@ class PortChannel implements RetirableChannel {
       const call = this.#calls.get(number);
       // The caller has given up.
       if (call === undefined) return;
+      if (message[0] === "part") {
+        this.#addPart(number, message[4]);
+        return;
+      }
       this.#calls.end(call);
-      if (message[0] === "response") call.resolve(decodeResponse(message[4], undefined, 0, "short key-values"));
+      if (message[0] === "response") call.resolve(this.#responseOf(number, message[4]));
       else call.reject(fromPlainError(message[4]));
     }
+  }
+
+  #addPart(number: number, part: Part): void {
+    const parts = this.#parts.get(number) ?? new ReceivedParts();
+    this.#parts.set(number, parts);
+    parts.add(part);
+  }
+
+  #responseOf(number: number, bytes: Uint8Array): Response {
+    const response = decodeResponse(bytes, undefined, 0, "short key-values");
+    const parts = this.#parts.get(number);
+    if (parts === undefined) return response;
+    this.#parts.delete(number);
+    return responseOf(response.header, parts.complete(response.result));
   }
 
   close(): void {
@@ -293,6 +354,11 @@ class PortChannel implements RetirableChannel {
   }
 }
 
+/** Such a read may wait for room in the member's budget. */
+function mayBeLargeRead(request: Request): boolean {
+  return request.kind === "range" ? !isOneKey(request) : request.kind === "txn" && isReadOnlyTxn(request);
+}
+
 type EndCode = "STOPPED" | "CANCELLED" | "CONNECTION_LOST";
 
 function endError(code: EndCode): StoreError {
@@ -303,14 +369,16 @@ function endError(code: EndCode): StoreError {
 /** What the listener needs of its member. Without an identity, a caller has all permissions. */
 export interface PortMember {
   readonly clock: Clock;
-  channel(identity?: Identity): Channel;
+  /** The response shares its bytes with the member's state. */
+  handle(request: Request, call: CallOptions, identity?: Identity): Promise<Response>;
+  /** See `Service.retain`. */
+  retain(result: Result): (() => void) | undefined;
   watch(sender: WatchSender, options: WatchStreamOptions, identity?: Identity): ServedWatch;
 }
 
 interface Served {
   readonly identity: Identity | undefined;
-  readonly channel: Channel;
-  /** Only for requests that wait for other clients. The member finishes all other requests anyway. */
+  /** Only for requests that may wait for others. The member finishes all other requests anyway. */
   readonly cancellable: Map<number, AbortController>;
   readonly streams: Map<number, WatchFlow>;
 }
@@ -320,14 +388,16 @@ export class PortListener {
   readonly #member: PortMember;
   readonly #send: Send<FromListener>;
   readonly #window: SharedWindow;
+  readonly #results: Readonly<Record<ReadSize, ResultWindow>>;
   readonly #served = new Map<number, Served>();
   /** The watch response that was sent last. */
   #last: { readonly response: WireWatchResponse; readonly encoded: Uint8Array } | undefined;
 
-  constructor(member: PortMember, send: Send<FromListener>, windowBytes?: number) {
+  constructor(member: PortMember, send: Send<FromListener>, windowBytes: number = SHARED_WINDOW_BYTES) {
     this.#member = member;
     this.#send = send;
     this.#window = new SharedWindow(member.clock, windowBytes);
+    this.#results = { small: new ResultWindow(windowBytes), large: new ResultWindow(windowBytes) };
   }
 
   receive(message: ToListener): void {
@@ -336,11 +406,13 @@ export class PortListener {
       this.#window.release(message[1]);
       return;
     }
+    if (message[0] === "partArrived") {
+      this.#results[message[1]].release(message[2]);
+      return;
+    }
     const id = message[1];
     if (message[0] === "open") {
-      const identity = message[2];
-      const channel = this.#member.channel(identity);
-      this.#served.set(id, { identity, channel, cancellable: new Map(), streams: new Map() });
+      this.#served.set(id, { identity: message[2], cancellable: new Map(), streams: new Map() });
       return;
     }
     const served = this.#served.get(id);
@@ -379,22 +451,40 @@ export class PortListener {
     this.#served.clear();
   }
 
-  async #call({ channel, cancellable }: Served, message: Extract<ToListener, { 0: "call" }>): Promise<void> {
-    const [, id, number, body, timeoutMs, operation] = message;
+  async #call({ identity, cancellable }: Served, message: CallMessage): Promise<void> {
+    const [, id, number, body, timeoutMs, operation, isCancellable] = message;
     try {
       const request = decodeRequest(body);
-      const cancel = ruleOf(request, "waits") ? new AbortController() : undefined;
+      const cancel = isCancellable ? new AbortController() : undefined;
       if (cancel !== undefined) cancellable.set(number, cancel);
-      const response = await channel.call(request, { timeoutMs, operation, signal: cancel?.signal });
-      const bytes = own(encodeResponse(response));
-      this.#send(["response", id, number, body.length, bytes], transferOf(bytes));
+      const response = await this.#member.handle(request, { timeoutMs, operation, signal: cancel?.signal }, identity);
+      // The result of a write never waits.
+      if (needsParts(response.result) && ruleOf(request, "changes") === "nothing") this.#sendInParts(message, response);
+      else this.#respond(message, response);
     } catch (error) {
       this.#send(["error", id, number, body.length, toPlainError(error)]);
     }
     cancellable.delete(number);
   }
 
-  /** Not through the in-process channel, which would copy the events that are encoded here. */
+  #respond([, id, number, body]: CallMessage, response: Response): void {
+    const bytes = own(encodeResponse(response));
+    this.#send(["response", id, number, body.length, bytes], transferOf(bytes));
+  }
+
+  #sendInParts(call: CallMessage, { header, result }: Response): void {
+    const release = this.#member.retain(result);
+    const size = release === undefined ? "small" : "large";
+    this.#results[size].send({
+      result,
+      sendPart: (part) => this.#send(["part", call[1], call[2], size, part], transferOf(part.bytes)),
+      finish: (rest) => {
+        this.#respond(call, { header, result: rest });
+        release?.();
+      },
+    });
+  }
+
   #watch({ identity, streams }: Served, [, id, number, options]: Extract<ToListener, { 0: "watch" }>): void {
     const host: SharedWindowHost = {
       open: (sender) => this.#member.watch(sender, options, identity),
@@ -421,9 +511,9 @@ export class PortListener {
   }
 }
 
-function closeServed({ channel, streams }: Served): void {
+function closeServed({ cancellable, streams }: Served): void {
   for (const flow of streams.values()) flow.close();
-  channel.close();
+  for (const cancel of cancellable.values()) cancel.abort();
 }
 
 /** The hub gives the same objects to all watchers of a batch. A response with events has no other flag than `fragment`. */

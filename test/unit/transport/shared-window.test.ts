@@ -36,7 +36,7 @@ test("a fan-out takes one window at a time on the port, and calls do not wait fo
   const calls = Promise.all([threaded.put("other", value), threaded.get("document"), renew]);
   await story.world.runFor(100);
   const kinds = port.blocked.map(([kind]) => kind);
-  expect(kinds).toEqual([...Array(10).fill("events"), ...Array(3).fill("response")]);
+  expect(kinds).toEqual([...Array(10).fill("events"), "part", ...Array(3).fill("response")]);
   const encodings = new Set(port.blocked.slice(0, 10).map((message) => message[4]));
   expect(encodings.size).toBe(1);
 

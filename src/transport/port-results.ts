@@ -1,0 +1,112 @@
+/**
+ * The results of reads on the port to a member's thread (decision 69). A port queues without limit. So the key-values of
+ * a result cross it in parts, within a window, and are encoded only then. The response follows without them.
+ */
+import { decodeKeyValues, encodedSizeOf, encodeKeyValues, recordsOf } from "../protocol/fast-path.ts";
+import type { KeyValue } from "../protocol/key-value.ts";
+import type { OpResult, RangeResult, Result } from "../protocol/responses.ts";
+
+/** A result up to this size crosses the port at once, in its response. */
+export const UNSPLIT_BYTES_MAX: number = 16 << 10;
+const PARTS_PER_WINDOW = 16;
+
+/** Some key-values of a result. */
+export interface Part {
+  /** Which of the result's ranges they belong to, in the order of the request. */
+  readonly range: number;
+  readonly bytes: Uint8Array<ArrayBuffer>;
+}
+
+/** One result on its way. */
+export interface ResultTransfer {
+  readonly result: Result;
+  sendPart(part: Part): void;
+  /** Called after the last part, with the result without its key-values. */
+  finish(rest: Result): void;
+}
+
+/** Sends results one after the other. The bytes of a part occupy the window until `release`. */
+export class ResultWindow {
+  readonly #partBytes: number;
+  /** Oldest first. */
+  readonly #queue = new Map<ResultTransfer, Iterator<Part, void>>();
+  #left: number;
+
+  constructor(bytes: number) {
+    this.#left = bytes;
+    this.#partBytes = bytes / PARTS_PER_WINDOW;
+  }
+
+  send(transfer: ResultTransfer): void {
+    this.#queue.set(transfer, partsOf(transfer.result, this.#partBytes));
+    this.#sendNext();
+  }
+
+  release(bytes: number): void {
+    this.#left += bytes;
+    this.#sendNext();
+  }
+
+  #sendNext(): void {
+    for (const [transfer, parts] of this.#queue) {
+      for (;;) {
+        if (this.#left <= 0) return;
+        const { done, value: part } = parts.next();
+        if (done === true) break;
+        this.#left -= part.bytes.length;
+        transfer.sendPart(part);
+      }
+      this.#queue.delete(transfer);
+      transfer.finish(replaceKeyValues(transfer.result, () => []));
+    }
+  }
+}
+
+/** Collects the parts of one result. */
+export class ReceivedParts {
+  readonly #ranges: KeyValue[][] = [];
+
+  add({ range, bytes }: Part): void {
+    decodeKeyValues(bytes, (this.#ranges[range] ??= []));
+  }
+
+  /** Returns `rest` with all its key-values. */
+  complete(rest: Result): Result {
+    let range = 0;
+    return replaceKeyValues(rest, () => this.#ranges[range++] ?? []);
+  }
+}
+
+/** Whether the result of a read is too large to cross the port at once. */
+export function needsParts(result: Result): boolean {
+  let bytes = 0;
+  for (const range of rangesOf(result)) {
+    for (const record of recordsOf(range)) if ((bytes += encodedSizeOf(record)) > UNSPLIT_BYTES_MAX) return true;
+  }
+  return false;
+}
+
+function* partsOf(result: Result, partBytes: number): Generator<Part, void> {
+  for (const [range, each] of rangesOf(result).entries()) {
+    const records = recordsOf(each);
+    for (let start = 0, end = 0; start < records.length; start = end) {
+      for (let bytes = 0; end < records.length && bytes < partBytes; end++) bytes += encodedSizeOf(records[end]!);
+      yield { range, bytes: encodeKeyValues(records.slice(start, end)) };
+    }
+  }
+}
+
+function rangesOf(result: Result): readonly RangeResult[] {
+  if (result.kind === "range") return [result];
+  return result.kind === "txn" ? result.results.flatMap(rangesOf) : [];
+}
+
+/** Calls `next` for each range, in the order of `rangesOf`. */
+function replaceKeyValues(result: Result, next: () => readonly KeyValue[]): Result {
+  if (result.kind === "txn") {
+    return { ...result, results: result.results.map((each) => replaceKeyValues(each, next) as OpResult) };
+  }
+  if (result.kind !== "range") return result;
+  const { revision, count, more } = result;
+  return { kind: "range", revision, count, more, kvs: next() };
+}
