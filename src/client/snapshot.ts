@@ -73,8 +73,8 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   /**
    * Reads the next chunk. Rejects with `TOO_MANY_REQUESTS` if other clients are taking snapshots of that member, with
    * `CONNECTION_LOST` or `STOPPED` if the member is lost midway, with `UNAVAILABLE` if it installs a snapshot from the
-   * leader in the meantime, and with `STATE_CORRUPT` if it finds its own state corrupt. After an error, the chunks read
-   * so far are not a valid snapshot.
+   * leader in the meantime or must free disk space, and with `STATE_CORRUPT` if it finds its own state corrupt. After
+   * an error, the chunks read so far are not a valid snapshot.
    */
   async next(): Promise<IteratorResult<Uint8Array, undefined>> {
     if (this.#reading) throw malformedRequest("a snapshot has one reader at a time");

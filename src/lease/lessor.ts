@@ -107,7 +107,7 @@ export class Lessor {
   }
 
   /** An estimate of the heap that the leases and their attachments take. It is the same on all members. */
-  get memoryBytes(): number {
+  get leaseBytes(): number {
     return LEASE_BYTES * this.size + ATTACHMENT_BYTES * this.attached;
   }
 

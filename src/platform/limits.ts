@@ -40,6 +40,8 @@ export interface Limits {
   readonly quotas: Quotas;
   /** The memory for old revisions and tombstones. More history is compacted early. */
   readonly historyBytes: number;
+  /** The dead records that readers of the state may keep on the disk. As much as a disk quota that the volume sets. */
+  readonly pinnedBytes: number;
   /** The retained log, which is both in memory and in the WAL. */
   readonly logBytes: number;
   /**
@@ -92,16 +94,20 @@ export function limitsOf(resources: Resources): Limits {
   const diskLogBytes = between(LOG_MIN, walReserve / WAL_PER_LOG);
   const logBytes = between(LOG_MIN, memory / 8, diskLogBytes);
   const diskSegmentBytes = Math.floor(SEGMENT_SHARE * (resources.isDiskInMemory === true ? logBytes : diskLogBytes));
+  // The state may take three times its records: until compacted records are reclaimed, and while a snapshot replaces it.
+  const recordBytes = between(QUOTA_MIN, (volumeBytes - walReserve) / 3);
+  // A quarter leaves room for a second index, for deleting all keys, and for the application. A large process gets
+  // up to half, which it reaches at 8 GiB.
+  const memoryQuota = between(QUOTA_MIN, Math.max((memory - BASE_MEMORY) / 4, Math.min(memory / 2, memory - 4 * GIB)));
   return {
     quotas: {
-      // The state may take three times its records: until compacted records are reclaimed, and while a snapshot replaces it.
-      diskBytes: between(QUOTA_MIN, (volumeBytes - walReserve) / 3, DISK_QUOTA_MAX),
-      // A quarter leaves room for a second index, for deleting all keys, and for the application. A large process gets
-      // up to half, which it reaches at 8 GiB.
-      memoryBytes: between(QUOTA_MIN, Math.max((memory - BASE_MEMORY) / 4, Math.min(memory / 2, memory - 4 * GIB))),
+      diskBytes: Math.min(recordBytes, DISK_QUOTA_MAX),
+      memoryBytes: memoryQuota,
       heapBytes: between(QUOTA_MIN, heap * HEAP_SHARE),
     },
     historyBytes: Math.floor(memory / 16),
+    // In memory, each record counts twice against the quota.
+    pinnedBytes: resources.isDiskInMemory === true ? Math.floor(memoryQuota / 2) : recordBytes,
     logBytes,
     segmentBytes: between(MIB, memory / 64, diskSegmentBytes),
     diskSegmentBytes,

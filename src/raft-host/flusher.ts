@@ -28,6 +28,8 @@ export interface FlusherOptions {
   readonly observe: (seconds: number) => void;
   /** Called after each flush. */
   readonly flushed: () => void;
+  /** Called after each interval in which there was nothing to flush. */
+  readonly idle?: () => void;
   /**
    * Makes the WAL write a record although nothing waits for one, so that segments with only compacted entries can be
    * removed.
@@ -171,6 +173,7 @@ export class Flusher {
     // Since the last flush, log compaction may have released segments with large values. Remove those that are no
     // longer in use.
     void this.#state.sweep();
+    this.#options.idle?.();
   }
 
   /** Entries were applied since the last flush, a compaction has removed records, or large values must be relocated. */

@@ -33,6 +33,7 @@ import { Reads } from "./reads.ts";
 import { CatchUp } from "./snapshot/catch-up.ts";
 import type { LoadedCheckpoint } from "./state/checkpoint.ts";
 import { Checkpointer } from "./state/checkpointer.ts";
+import { PinnedSpace } from "./state/pinned-space.ts";
 import { SpaceReclaimer } from "./state/reclaimer.ts";
 
 /** The revoke of a lease with at most this many keys is batched with other commands. */
@@ -74,6 +75,7 @@ export class Parts {
   readonly removal: Removal;
   readonly compaction: CompactionRunner;
   readonly space: SpaceReclaimer;
+  readonly pinned: PinnedSpace;
   readonly secondCluster: SecondClusterGuard;
   /** An installed snapshot replaces the state and its checkpointer. */
   state: StateBackend;
@@ -148,12 +150,22 @@ export class Parts {
       this.#driverHost(),
     );
     this.flusher = this.#makeFlusher();
+    this.space = new SpaceReclaimer(() => this.state, world.log, this.#limits.diskSegmentBytes);
+    this.pinned = new PinnedSpace({
+      state: () => this.state,
+      space: this.space,
+      limitBytes: this.#limits.pinnedBytes,
+      onOverLimit: () => {
+        for (const observer of this.#events.observers()) observer.onTooMuchPinned?.();
+      },
+    });
     this.catchUp = new CatchUp({
       ...core,
       world,
       driver: this.driver,
       stallTimeoutMs: 10 * electionTimeoutMs,
       state: () => this.state,
+      pinned: this.pinned,
       checkpoint: () => this.checkpointer.stream(),
       applied: () => this.applier.machine.applied.index,
       isOver: () => this.#owner.isStopped,
@@ -163,7 +175,6 @@ export class Parts {
     });
     this.calls = this.#makeCalls();
     this.compaction = new CompactionRunner({ ...core, flusher: this.flusher });
-    this.space = new SpaceReclaimer(() => this.state, world.log, this.#limits.diskSegmentBytes);
     this.checkpointer = this.makeCheckpointer(checkpoint);
     this.secondCluster = new SecondClusterGuard({ ...common, raftHost: owner });
     this.removal = new Removal({
@@ -318,6 +329,7 @@ export class Parts {
       state: this.state,
       machine: this.applier.machine,
       loaded,
+      pinned: this.pinned,
       isOver: () => this.removal.isRemoved || this.#owner.isStopped,
       onFailure: (error) => this.#owner.fail(error),
     });
@@ -339,8 +351,10 @@ export class Parts {
       observe: this.#timings.stateFlush,
       flushed: () => {
         this.space.flushed();
+        this.pinned.check();
         this.checkpointer.check();
       },
+      idle: () => this.pinned.check(),
       writeRecord: () => void this.driver.written().catch(() => {}), // The member stops.
       onFailure: (error) => this.#owner.fail(error),
     });

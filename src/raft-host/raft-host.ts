@@ -37,6 +37,7 @@ import { bestTransferee } from "./driver.ts";
 import { checkPeerUrls } from "./membership/membership.ts";
 import type { RaftHostMetrics, RaftHostObserver, Timings } from "./observer.ts";
 import { type CheckedRaftHostOptions, Parts, type Serve } from "./parts.ts";
+import type { PinnedSpace } from "./state/pinned-space.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
@@ -169,6 +170,10 @@ export class RaftHost {
   /** Bytes of the records that are not revisions, such as leases and client sessions, as of the last flush. */
   get otherRecordBytes(): number {
     return this.#parts.state.namedBytes;
+  }
+
+  get pinned(): Pick<PinnedSpace, "bytes" | "isOverLimit" | "blocker"> {
+    return this.#parts.pinned;
   }
 
   status(): RaftStatus {
@@ -388,15 +393,18 @@ export class RaftHost {
     return this.#parts.state.readAhead(main, sub).catch(() => 0);
   }
 
-  /** A point-in-time copy of the state, with everything that this member has applied by now. See `flush`. */
-  async snapshot(): Promise<StateSnapshot> {
+  /**
+   * A point-in-time copy of the state, with everything that this member has applied by now. See `flush`. If writes may
+   * follow, check `pinned.isOverLimit` first.
+   */
+  async snapshot(reader?: "backup"): Promise<StateSnapshot> {
     // If an entry is half applied, callers may already have responses to its first requests. The snapshot must include
     // these requests, so wait for the end of the entry.
     await new Promise<void>((resolve) => this.atBoundary(resolve));
     const { index } = this.machine.applied;
     await this.flush();
     if (this.#parts.state.appliedIndex < index) throw installingSnapshot();
-    return this.#parts.state.snapshot();
+    return this.#parts.pinned.open(reader);
   }
 
   /** Reclaims the disk space of compacted revisions. Throws `UNAVAILABLE` while the member installs a snapshot. */

@@ -160,6 +160,10 @@ export class StateBackend {
   droppedBytes: number = 0;
   /** The number of open snapshots and scrubs. Each holds a `Pin`. No segment of the value log is removed under them. */
   #readers = 0;
+  /** Bytes of the records that were removed or overwritten under readers. The caller of `reclaim` lowers it. */
+  pinnedRecordBytes: number = 0;
+  /** Bytes of the value log's segments that the last `sweep` had to leave for readers. */
+  #pinnedValueBytes = 0;
 
   /** Once it is set, no flush begins. */
   #closed: Promise<void> | undefined;
@@ -249,6 +253,15 @@ export class StateBackend {
   get keptBytes(): number {
     const { bytes = 0, liveBytes = 0 } = this.#values ?? {};
     return this.recordBytes + this.#inventory.deadBytes + bytes - liveBytes;
+  }
+
+  get hasReaders(): boolean {
+    return this.#readers > 0;
+  }
+
+  /** The dead bytes that readers have kept on the disk, and that are not freed yet. */
+  get pinnedBytes(): number {
+    return this.pinnedRecordBytes + this.#pinnedValueBytes;
   }
 
   /** The number and the bytes of the flushed revisions, and the highest one that was ever flushed. */
@@ -568,7 +581,7 @@ export class StateBackend {
    * nothing: retry later. One call at a time.
    */
   async reclaim(): Promise<boolean> {
-    const shouldContinue = (): boolean => this.#closed === undefined && this.#readers === 0;
+    const shouldContinue = (): boolean => this.#closed === undefined && !this.hasReaders;
     if (!shouldContinue()) return false;
     this.droppedBytes = 0;
     await this.sweep();
@@ -659,8 +672,13 @@ export class StateBackend {
   async sweep(): Promise<void> {
     // During a flush, values are counted for the new state, which is not on disk yet.
     if (this.#closed !== undefined || !this.#hasInventory) return;
-    if (this.#flushing !== undefined || this.#readers > 0) return;
-    await this.#values?.sweep();
+    if (this.#flushing !== undefined || this.#values === undefined) return;
+    if (this.hasReaders) {
+      this.#pinnedValueBytes = this.#values.emptyBytes;
+      return;
+    }
+    await this.#values.sweep();
+    this.#pinnedValueBytes = this.hasReaders ? this.#values.emptyBytes : 0;
   }
 
   /** Pins the last flushed state, also while the next flush is in flight. */
@@ -685,6 +703,7 @@ export class StateBackend {
     this.#meta = meta;
     flush.commit();
     this.droppedBytes += flush.freedBytes;
+    if (this.hasReaders) this.pinnedRecordBytes += flush.freedBytes + flush.replacedBytes;
     this.#flushing = undefined;
     // The log may be compacted from now on, but the cache and the history keep these records.
     releaseEntries(revisions.largeRecords);

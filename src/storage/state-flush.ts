@@ -50,6 +50,8 @@ export class Flush {
   readonly #grown = { revisions: 0, revisionBytes: 0, namedBytes: 0 };
   /** Bytes of dropped revisions that the database no longer holds. */
   freedBytes: number = 0;
+  /** Bytes of the other records that this flush has overwritten or deleted. */
+  replacedBytes: number = 0;
   #sliceBytes = 0;
 
   /** The flush updates `tally` with each record that it writes or deletes. */
@@ -197,6 +199,7 @@ export class Flush {
       if (old === known) writeRecordCrc(key, old, this.#reader.checksum);
       this.#tally.subtract(key, old);
       this.#grown.namedBytes -= key.length + old.length;
+      this.replacedBytes += key.length + old.length;
     }
     if (record === ABSENT) {
       // Delete the key even if no record was found. If LevelDB has lost the record, the key space checksums still count

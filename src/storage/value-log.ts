@@ -266,6 +266,11 @@ export class ValueLog implements SegmentObserver {
     return this.#sum(({ isNeededByWal, liveBytes }) => (isNeededByWal ? 0 : liveBytes));
   }
 
+  /** Bytes of the segments that `sweep` would remove. */
+  get emptyBytes(): number {
+    return this.#sum((segment) => (isEmpty(segment) ? segment.bytes : 0));
+  }
+
   /** `undefined` if the value is missing or corrupt. Throws `DISK_FAILED` if it cannot be read now. */
   read({ segment, record, at, length, crc }: ValuePointer): Uint8Array | undefined {
     let value: Uint8Array | undefined;
@@ -384,7 +389,6 @@ export class ValueLog implements SegmentObserver {
   sweep(): Promise<void> {
     const current = this.#current;
     // Choose all segments now. The next flush lowers the counts before the new state is on disk.
-    const isEmpty = (one: ValueSegment): boolean => one.liveBytes === 0 && !one.isNeededByWal;
     if (![...this.#segments.values()].some((one) => one.hasTables && one.liveBytes > 0)) this.#recovered = new Map();
     const empty = this.#isCounted ? [...this.#segments.values()].filter(isEmpty) : [];
     for (const segment of empty) {
@@ -439,6 +443,10 @@ export class ValueLog implements SegmentObserver {
     for (const segment of this.#segments.values()) sum += of(segment);
     return sum;
   }
+}
+
+function isEmpty(segment: ValueSegment): boolean {
+  return segment.liveBytes === 0 && !segment.isNeededByWal;
 }
 
 const emptySegment = (name: number): ValueSegment => ({

@@ -70,6 +70,14 @@ const concurrency = (id: string, what: string, edit: Edit, file: string, name: s
   probe: { kind: "rule", file: `test/unit/concurrency/${file}.test.ts`, name },
 });
 
+/** Breaks a rule for the space that readers of the state pin. */
+const pinned = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `pinned-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/server/pinned-space.test.ts", name },
+});
+
 /** Breaks a rule of the quotas, or of the early compaction. */
 const quota = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `quota-${id}`,
@@ -900,7 +908,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-segment-goes-under-a-snapshot",
     what: "a segment is removed although an open snapshot refers to it",
-    edits: [{ in: "StateBackend.sweep", find: "|| this.#readers > 0", replace: "" }],
+    edits: [{ in: "StateBackend.sweep", find: "if (this.hasReaders)", replace: "if (false)" }],
     probe: {
       kind: "rule",
       file: "test/unit/storage/value-log.test.ts",
@@ -928,7 +936,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "s-segment-goes-too-early",
     what: "a segment is removed as soon as half of it is dead",
-    edits: [{ in: "ValueLog.sweep", find: "one.liveBytes === 0 &&", replace: "2 * one.liveBytes < one.bytes &&" }],
+    edits: [{ in: "isEmpty", find: "segment.liveBytes === 0 &&", replace: "2 * segment.liveBytes < segment.bytes &&" }],
     probe: KV_CRASH,
   },
   {
@@ -2883,6 +2891,84 @@ export const MUTANTS: readonly Mutant[] = [
     ],
     probe: { kind: "rule", file: "test/unit/server/early-compaction.test.ts", name: "keeps its place" },
   },
+  pinned(
+    "client",
+    "a client's snapshot fills the volume",
+    { in: "SnapshotSessions.onTooMuchPinned", find: "this.#sessions.size === 0", replace: "true" },
+    "ends before the volume is full",
+  ),
+  pinned(
+    "records",
+    "dead records in the database do not count as pinned",
+    { in: "StateBackend.#flush", find: "if (this.hasReaders)", replace: "if (false)" },
+    "pins records of the database",
+  ),
+  pinned(
+    "idle",
+    "pinned space is freed only after a write",
+    { in: "Flusher.#maybeFlush", find: "this.#options.idle?.()", replace: "undefined" },
+    "pins records of the database",
+  ),
+  pinned(
+    "writes",
+    "writes go on while a follower's snapshot fills the volume",
+    { in: "PinnedSpace.open", find: "reader !== undefined", replace: "false" },
+    "no new reader is admitted",
+  ),
+  pinned(
+    "ordinary",
+    "an ordinary backup rejects writes",
+    { in: "PinnedSpace.blocker", find: "state().recordBytes + this.bytes <= 2 * limitBytes", replace: "false" },
+    "rejects no write",
+  ),
+  pinned(
+    "new-client",
+    "a client opens a snapshot before the pinned space is freed",
+    { in: "SnapshotSessions.#open", find: "this.#host.raftHost.pinned.isOverLimit", replace: "false" },
+    "no new reader is admitted",
+  ),
+  pinned(
+    "new-follower",
+    "a follower's snapshot begins before the pinned space is freed",
+    { in: "CatchUp.send", find: "|| pinned.isOverLimit", replace: "" },
+    "begins only when",
+  ),
+  pinned(
+    "new-backup",
+    "a backup begins before the pinned space is freed",
+    { in: "Shipping.#uploadSnapshot", find: "raftHost.pinned.isOverLimit", replace: "false" },
+    "waits until the pinned space",
+  ),
+  pinned(
+    "hanging",
+    "a follower whose disk hangs stops the writes for ever",
+    { in: "SnapshotSender.#stream", find: "this.#host.isTooMuchPinned()", replace: "false" },
+    "makes no progress",
+  ),
+  pinned(
+    "alarm-stays",
+    "the alarm for a snapshot outlasts it in a nearly full store",
+    { in: "QuotaEnforcer.#mayClearAlarm", find: 'this.#alarmCause === "pinned"', replace: "false" },
+    "nearly full store",
+  ),
+  {
+    id: "pinned-scrub",
+    what: "the scrub fills the volume",
+    edits: [{ in: "Checkpointer.#scrub", find: "if (pinned.isOverLimit)", replace: "if (false)" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "pin too much space" },
+  },
+  {
+    id: "quota-stale-alarm",
+    what: "a member raises the alarm from a state that it is replaying",
+    edits: [{ in: "QuotaEnforcer.#shortageFor", find: "this.#isCurrent", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/server/quota.test.ts", name: "a member that catches up" },
+  },
+  {
+    id: "quota-no-alarm-after-catch-up",
+    what: "a member that is still full after its catch-up raises no alarm",
+    edits: [{ in: "QuotaEnforcer.#catchUp", find: 'shortage?.kind === "full"', replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/server/quota.test.ts", name: "if the store is still full" },
+  },
   {
     id: "quota-absent-alarm",
     what: "the leader clears the alarm of a member that is down, although the store is still full",
@@ -3186,7 +3272,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "history-fills-small-machine",
     "history fills the store of a small machine",
-    { in: "QuotaEnforcer.seekRoom", find: "!this.compactor.canMakeRoom(quota, recordBytes)", replace: "true" },
+    { in: "QuotaEnforcer.#shortageFor", find: "this.compactor.canMakeRoom(quota, recordBytes)", replace: "false" },
     "never takes a small machine down",
     "small-machines",
   ),

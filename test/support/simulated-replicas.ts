@@ -1,6 +1,7 @@
 /** Replicas with the autopilot in a simulated world. Each is what `Node.open({ autopilot })` starts. */
 
 import { type AutopilotSettings, jobWaitMsOf } from "../../src/autopilot/options.ts";
+import { positionOf } from "../../src/backup/names.ts";
 import { messageOf, StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Router } from "../../src/client/router.ts";
@@ -13,6 +14,8 @@ import {
   type LocalReplica,
   throughStages,
 } from "../../src/lifecycle/local-replica.ts";
+import type { BackupTarget } from "../../src/platform/backup-target.ts";
+import { type Clock, sleep } from "../../src/platform/clock.ts";
 import { type Logger, silent } from "../../src/platform/log.ts";
 import type { StaticMember } from "../../src/raft-host/options.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
@@ -46,6 +49,10 @@ export class SimulatedReplicas {
   readonly platform: AutopilotSettings = {
     discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
   };
+  /** How long the world's backup target takes for each chunk of a snapshot. */
+  snapshotChunkMs = 0;
+  /** How many uploads of snapshots have begun while that was above 0. */
+  snapshotUploads = 0;
   #starts = 0;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
@@ -65,8 +72,7 @@ export class SimulatedReplicas {
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
     const process = this.world.host(host).boot(this.#log(host));
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
-    const target =
-      all.backup?.target ?? this.world.backupTarget.through(process.clock, () => this.withoutTarget.has(host));
+    const target = all.backup?.target ?? this.#targetOf(host, process.clock);
     const own = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };
     const isFirst = this.#starts++ === 0;
     const started = await Lifecycle.start(process, own, undefined, () => this.wanted.has(host));
@@ -96,6 +102,26 @@ export class SimulatedReplicas {
       });
     }
     return replica;
+  }
+
+  #targetOf(host: string, clock: Clock): BackupTarget {
+    const target = this.world.backupTarget.through(clock, () => this.withoutTarget.has(host));
+    return {
+      ...target,
+      put: (name, source, signal) => {
+        const { snapshotChunkMs } = this;
+        const backup = snapshotChunkMs === 0 ? undefined : positionOf(name);
+        if (backup === undefined || backup.log !== undefined) return target.put(name, source, signal);
+        this.snapshotUploads += 1;
+        async function* slowly(): AsyncGenerator<Uint8Array, void, undefined> {
+          for await (const chunk of source) {
+            yield chunk;
+            await sleep(clock, snapshotChunkMs);
+          }
+        }
+        return target.put(name, slowly(), signal);
+      },
+    };
   }
 
   /** As `node.handover()`. */

@@ -117,7 +117,7 @@ interface Size {
 }
 
 function sizeOf({ recordBytes }: StateBackend, { store, lessor }: StateMachine): Size {
-  return { memoryBytes: store.indexBytes + lessor.memoryBytes, diskBytes: recordBytes };
+  return { memoryBytes: store.indexBytes + lessor.leaseBytes, diskBytes: recordBytes };
 }
 
 function hasGrown(before: Size, now: Size): boolean {

@@ -17,6 +17,7 @@ import type { PeerMesh } from "../../transport/peers.ts";
 import type { Driver } from "../driver.ts";
 import type { LoadedMachine } from "../state/checkpoint.ts";
 import { CONF_KEY, confOf, decodeConf } from "../state/loading.ts";
+import type { PinnedSpace } from "../state/pinned-space.ts";
 import type { SnapshotLoader } from "./loader.ts";
 import { SnapshotAcceptor, SnapshotSender } from "./transfer.ts";
 
@@ -29,6 +30,7 @@ export interface CatchUpOptions {
   readonly raft: Raft;
   readonly driver: Driver;
   readonly state: () => StateBackend;
+  readonly pinned: Pick<PinnedSpace, "open" | "isOverLimit">;
   /** The file of the key index's checkpoint, for a follower that gets a snapshot. It ends early if there is none. */
   readonly checkpoint: () => AsyncIterable<Uint8Array>;
   readonly applied: () => LogIndex;
@@ -68,7 +70,8 @@ export class CatchUp {
     if (mesh === undefined) return;
     this.#sender = new SnapshotSender(mesh, world.clock, world.log, stallTimeoutMs, {
       term: () => driver.soft.term,
-      snapshot: () => state().snapshot(),
+      snapshot: () => options.pinned.open("follower"),
+      isTooMuchPinned: () => options.pinned.isOverLimit,
       checkpoint: options.checkpoint,
       confOf: async (snapshot) => decodeConf(await snapshot.read(CONF_KEY)),
       done: (to, session, status) => {
@@ -96,8 +99,9 @@ export class CatchUp {
   /** Starts and aborts snapshots as the Raft core requests. */
   send(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void {
     for (const { to, session } of abort) this.#sender?.abort(to, session);
+    const { raft, pinned } = this.#options;
     for (const { to, session } of send) {
-      if (this.#sender === undefined) this.#options.raft.snapshotSent(to, session, "failed");
+      if (this.#sender === undefined || pinned.isOverLimit) raft.snapshotSent(to, session, "failed");
       else this.#sender.start(to, session);
     }
   }

@@ -50,6 +50,8 @@ export interface SenderHost {
   readonly term: () => Term;
   /** The last flushed state. */
   readonly snapshot: () => StateSnapshot;
+  /** Open snapshots keep so much space from being freed that writes may have to stop. */
+  readonly isTooMuchPinned: () => boolean;
   /** The file of that state's checkpoint, in chunks. It may be empty or incomplete. */
   readonly checkpoint: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
   /** The configuration at the index of this state. It may be older than the current configuration (N1, B35). */
@@ -192,9 +194,15 @@ export class SnapshotSender {
     let acknowledged = 0;
     let finished: string | undefined;
     let end = Infinity;
+    /** The receiver's keep-alives since its last progress. */
+    let keepAlives = 0;
     connection.onFrame = (frame) => {
       if (frame[0] !== WORKING[0]) acknowledged += 1;
-      if (frame[0] !== WORKING[0] || acknowledged >= end) sending.chunks += 1;
+      const isProgress = frame[0] !== WORKING[0] || acknowledged >= end;
+      if (isProgress) sending.chunks += 1;
+      keepAlives = isProgress ? 0 : keepAlives + 1;
+      // A receiver whose disk hangs sends keep-alives for ever. It must not stop the writes of the cluster.
+      if (keepAlives >= KEEPALIVES_PER_TIMEOUT && this.#host.isTooMuchPinned()) finished ??= "only keep-alives";
       sending.wake();
     };
     connection.onClose = (reason) => {
@@ -225,6 +233,8 @@ export class SnapshotSender {
         connection.send(frame);
         sent += 1;
       }
+      // The receiver may need long to load the state.
+      state.close().catch(() => {});
       connection.send(framed(FRAME.end, new Uint8Array(0)));
       end = sent;
       sent += 1;

@@ -18,6 +18,7 @@ import {
 import { CHUNK_BYTES } from "../../storage/snapshot-format.ts";
 import type { StateBackend } from "../../storage/state-backend.ts";
 import { type CheckpointWorld, checkpointOf, type LoadedCheckpoint, weightOf } from "./checkpoint.ts";
+import { type PinnedSpace, tooMuchPinned } from "./pinned-space.ts";
 
 const CHECK_INTERVAL_MS = 1_000;
 /**
@@ -47,6 +48,7 @@ export interface CheckpointerOptions {
   readonly machine: StateMachine;
   /** The checkpoint from which the key index was loaded, if any. */
   readonly loaded: LoadedCheckpoint | undefined;
+  readonly pinned: Pick<PinnedSpace, "isOverLimit">;
   /** A removed member never starts again, and a failed one releases its directory. Neither writes a checkpoint. */
   readonly isOver: () => boolean;
   readonly onFailure: (error: unknown) => void;
@@ -82,10 +84,10 @@ export class Checkpointer {
 
   /** Starts the work that is due. Call this after each flush: under load, there is no other time between two flushes. */
   check(): void {
-    const { world, state, machine } = this.#options;
+    const { world, state, machine, pinned } = this.#options;
     if (this.#timer === undefined || this.#isStopped || this.#writing !== undefined) return;
     const now = world.clock.now();
-    if (now >= this.#retryScrubAt) this.scrubbed = this.#scrub(undefined);
+    if (now >= this.#retryScrubAt && !pinned.isOverLimit) this.scrubbed = this.#scrub(undefined);
     const revisions = Math.max(state.flushed.revisions, INTERVAL_MIN_MULTIPLE * world.checkpointRevisions!);
     const hasWaited = now >= this.#waitsSince + INTERVAL_MS_PER_REVISION * revisions;
     let work: Promise<void> | undefined;
@@ -182,7 +184,7 @@ export class Checkpointer {
 
   /** `totals` are those of the flushed state, if they are known. Never rejects. */
   async #scrub(totals: string | undefined): Promise<void> {
-    const { world, state, machine, onFailure } = this.#options;
+    const { world, state, machine, pinned, onFailure } = this.#options;
     const { clock, log } = world;
     const { rewrites } = state;
     const startedAt = clock.now();
@@ -200,6 +202,7 @@ export class Checkpointer {
       sliceBytes = 0;
       await sleep(clock, PAUSE_MS);
       if (this.#isStopped) throw new StoreError("CANCELLED");
+      if (pinned.isOverLimit) throw tooMuchPinned();
     };
     try {
       const found = await state.scrub(visit, (bytes) =>
@@ -213,8 +216,8 @@ export class Checkpointer {
       log.info({ ms: Math.round(clock.now() - startedAt) }, "the scrub has verified all records");
     } catch (error) {
       if (this.#isStopped) return;
-      if (!StoreError.is(error, "DISK_FAILED")) return onFailure(error);
-      // For example, the process has too many open files for a while.
+      // Neither says anything about the data. For example, the process has too many open files for a while.
+      if (!StoreError.is(error, "DISK_FAILED") && !StoreError.is(error, "UNAVAILABLE")) return onFailure(error);
       this.#retryScrubAt = clock.now() + RETRY_MS;
       log.warn({ error: messageOf(error) }, "could not complete the scrub: the member retries");
     }

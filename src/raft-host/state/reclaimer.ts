@@ -38,6 +38,14 @@ export class SpaceReclaimer {
     if (this.#state().droppedBytes >= this.#thresholdBytes) void this.#reclaim();
   }
 
+  /** Frees the records that readers have pinned, once the last reader is gone. A few wait for the next ordinary run. */
+  freePinned(): void {
+    const state = this.#state();
+    if (state.hasReaders) return;
+    if (state.pinnedRecordBytes >= this.#thresholdBytes) void this.#run();
+    else state.pinnedRecordBytes = 0;
+  }
+
   measured(diskBytes: number): void {
     if (!isWasteful(diskBytes, this.#state().keptBytes)) {
       this.#ignoring = 0;
@@ -68,9 +76,16 @@ export class SpaceReclaimer {
 
   async #attempt(): Promise<boolean> {
     if (this.#stopped) return false;
+    const state = this.#state();
+    // A reader may come and go during the run, and pin records in ranges that the run has passed.
+    const { pinnedRecordBytes: before } = state;
     try {
-      return await this.#state().reclaim();
+      const isDone = await state.reclaim();
+      if (isDone) state.pinnedRecordBytes = Math.max(0, state.pinnedRecordBytes - before);
+      return isDone;
     } catch (error) {
+      // Otherwise no follower could get a snapshot while the runs fail.
+      state.pinnedRecordBytes = 0;
       // Continue. If the disk is broken, the next WAL write fails too, and stops the member.
       if (!this.#stopped)
         this.#log.warn({ error: String(error) }, "could not reclaim the space of compacted revisions");

@@ -8,6 +8,7 @@ import { fail } from "../../base/assert.ts";
 
 import { StoreError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
+import { sleep } from "../../platform/clock.ts";
 import { decodeConfChange } from "../../raft/codec.ts";
 import type { Entry } from "../../raft/entry.ts";
 import { entryAfter, type Origin } from "../../raft-host/data-dir/new-generation.ts";
@@ -21,6 +22,7 @@ import { targetNotUsed } from "./target-guard.ts";
 
 /** Once this much log is waiting, it is uploaded before the interval is over. No object is much larger. */
 const OBJECT_BYTES = 4 << 20;
+const PINNED_POLL_MS = 100;
 
 export class Shipping {
   readonly #context: BackupContext;
@@ -172,9 +174,14 @@ export class Shipping {
   }
 
   async #uploadSnapshot(marker: Marker): Promise<Backup> {
-    const { clock, guard, raftHost, intervalMs, ownsSeal, onChange } = this.#context;
+    const { clock, guard, raftHost, intervalMs, ownsSeal, isResponsible, onChange } = this.#context;
     const isAfterSeal = ownsSeal();
-    const state = await raftHost.snapshot();
+    // No write follows a seal, and a stop has no time to wait.
+    while (raftHost.pinned.isOverLimit && !ownsSeal()) {
+      await sleep(clock, PINNED_POLL_MS);
+      if (!isResponsible()) throw new StoreError("CANCELLED");
+    }
+    const state = await raftHost.snapshot("backup");
     // Not earlier, because the state must have no write from after its time.
     const time = Math.ceil(clock.wallNow());
     try {

@@ -114,7 +114,7 @@ const SAMPLED: Table<keyof Sample> = {
   indexBytes: gauge(
     "quorate_index_memory_bytes",
     "memory that grows with the data: the key index, the leases, and the values of a store without a directory",
-    ({ quota }) => quota.memoryBytes,
+    ({ quota }) => quota.memoryUsedBytes,
   ),
   walSizeBytes: gauge("quorate_wal_size_bytes", "size of the WAL on disk", ({ status }) => status.walBytes),
   proposalsPending: gauge("etcd_server_proposals_pending", "proposals waiting to be applied", "proposalsPending"),

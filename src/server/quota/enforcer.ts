@@ -33,12 +33,33 @@ const WARN_AGAIN_BELOW = 0.7;
 const PROPOSE_TIMEOUT_MS = 5_000;
 /** A member that is only restarting keeps its alarm. */
 const ABSENT_MS = 30_000;
+/** A follower that has caught up trusts its state for this long. */
+const CURRENT_MS = 1_000;
+/** A follower that lags by more than this raises no alarm. */
+const CATCH_UP_TIMEOUT_MS = 60_000;
+
+/** The write is rejected, and raises the alarm. */
+type LastingShortage =
+  /** No compaction can make room in this quota. */
+  | { readonly kind: "full"; readonly quota: Quota }
+  /** A snapshot that must go on keeps the disk from freeing space. */
+  | { readonly kind: "pinned" };
+
+/** For the other kinds, the write waits. */
+type Shortage =
+  | LastingShortage
+  /** A compaction can make room in this quota. */
+  | { readonly kind: "history"; readonly quota: Quota }
+  /** This member has room again, but its alarm is still active. */
+  | { readonly kind: "alarm" }
+  /** This member's state is full, but may be out of date. */
+  | { readonly kind: "stale" };
 
 export interface QuotaEnforcerOptions extends Resources, Omit<EarlyCompactorOptions, "quotas" | "raftHost"> {
   /** 0: the defaults. Below 0: no quotas. */
   readonly quotaBackendBytes: number;
   readonly raftHost: EarlyCompactorOptions["raftHost"] &
-    Pick<RaftHost, "otherRecordBytes" | "atBoundary" | "connectedSince">;
+    Pick<RaftHost, "otherRecordBytes" | "atBoundary" | "connectedSince" | "pinned" | "linearizable" | "compacted">;
 }
 
 export class QuotaEnforcer implements RaftHostObserver {
@@ -51,6 +72,10 @@ export class QuotaEnforcer implements RaftHostObserver {
   #timer: Timer | undefined;
   /** An alarm proposal is in flight. */
   #proposing = false;
+  /** Why this member has last raised its alarm. */
+  #alarmCause: LastingShortage["kind"] = "full";
+  #isCatchingUp = false;
+  #caughtUpAt = -Infinity;
   #stopped = false;
 
   constructor(options: QuotaEnforcerOptions) {
@@ -76,7 +101,8 @@ export class QuotaEnforcer implements RaftHostObserver {
     return orZero(this.#quotas[1].bytes);
   }
 
-  get memoryBytes(): number {
+  /** What counts against the memory quota. */
+  get memoryUsedBytes(): number {
     return this.#quotas[1].usedBytes;
   }
 
@@ -107,48 +133,42 @@ export class QuotaEnforcer implements RaftHostObserver {
    */
   admit(request: Request): boolean {
     const bytes = ruleOf(request, "adds");
-    const room = bytes === 0 ? "now" : this.seekRoom(bytes);
-    if (typeof room === "string") return room === "now";
-    this.#raiseAlarm(room, bytes);
-    throw noSpace(this.#describe(room, bytes), room);
+    const shortage = bytes === 0 ? undefined : this.#shortageFor(bytes);
+    if (shortage === undefined) return true;
+    this.#respondTo(shortage, bytes);
+    if (shortage.kind === "full") throw noSpace(this.#describe(shortage.quota, bytes), shortage.quota);
+    if (shortage.kind === "pinned") throw noSpace(this.#describePinned());
+    return false;
   }
 
-  /** Whether `seekRoom` may make such a write wait. It starts nothing, so it is safe before the caller is authorized. */
+  /** Whether `admit` may hold or reject such a write. It starts nothing, so it is safe before the caller is authorized. */
   isShortOfRoom(recordBytes: number): boolean {
-    return this.isFull || this.#quotas.some((quota) => !quota.fits(recordBytes));
+    return this.isFull || this.#shortageFor(recordBytes) !== undefined;
   }
 
-  /**
-   * When a write that adds `recordBytes` can be proposed, or the quota that it exceeds for good. For "soon", this has
-   * begun to make room.
-   */
-  seekRoom(recordBytes: number): "now" | "soon" | Quota {
-    let lacking: Quota | undefined;
-    for (const quota of this.#quotas) {
-      if (quota.fits(recordBytes)) continue;
-      if (!this.compactor.canMakeRoom(quota, recordBytes)) return quota;
-      lacking = quota;
-    }
-    // If the alarm stays, the state machine rejects the write.
-    if (this.isFull) return this.#clearAlarmIfRoom() ? "soon" : "now";
-    if (lacking === undefined) return "now";
-    this.compactor.makeRoom(lacking);
-    return "soon";
+  /** Whether a write that adds `recordBytes` can be neither proposed nor rejected yet. */
+  mustWait(recordBytes: number): boolean {
+    const kind = this.#shortageFor(recordBytes)?.kind;
+    return kind !== undefined && kind !== "full" && kind !== "pinned";
+  }
+
+  /** Starts the work for which such a write must wait. */
+  makeRoom(recordBytes: number): void {
+    this.#respondTo(this.#shortageFor(recordBytes), recordBytes);
   }
 
   /** A write that takes the state above a quota succeeds. But it may raise the alarm, so later writes are rejected. */
   onApplied({ envelope, outcome }: Applied): void {
     if (envelope === undefined || !outcome.ok) return;
     const { command } = envelope;
-    if (addedBy(command) > 0) {
-      const room = this.seekRoom(0);
-      if (typeof room !== "string") this.#raiseAlarm(room, 0);
-    } else if (this.isFull && command.kind !== "alarm") this.#clearAlarmIfRoom();
+    if (addedBy(command) > 0) this.#respondTo(this.#shortageFor(0), 0);
+    else if (this.#mayClearAlarm && command.kind !== "alarm") this.#propose("deactivate");
   }
 
   /** The state machine rejects a write during an alarm, but knows no member's limits. This error has them. */
   explainAlarm(): StoreError {
     const { machine } = this.#options.raftHost;
+    if (this.isFull && this.#alarmCause === "pinned") return noSpace(this.#describePinned());
     if (this.isFull) {
       const fullest = this.#quotas.reduce((a, b) => (this.#shareOf(a) >= this.#shareOf(b) ? a : b));
       return noSpace(this.#describe(fullest, 0), fullest);
@@ -157,7 +177,71 @@ export class QuotaEnforcer implements RaftHostObserver {
     // A retry gets the cached result of its first attempt, also after the alarm.
     if (!machine.alarms.noSpace) return noSpace("the store was full, and has room again");
     const names = machine.alarms.list.map(({ member }) => nameOf(member)).join(", ");
-    return noSpace(`the member ${names} has reached a quota, which its log names. Delete keys, or raise its limits`);
+    return noSpace(
+      `the member ${names} has reached a quota, or cannot free space while it sends a snapshot. Its log says which. ` +
+        "For a quota, delete keys or raise its limits. For a snapshot, retry when it has ended",
+    );
+  }
+
+  /** Why a write that adds `recordBytes` cannot be proposed now. It changes nothing. */
+  #shortageFor(recordBytes: number): Shortage | undefined {
+    let lacking: Quota | undefined;
+    for (const quota of this.#quotas) {
+      if (quota.fits(recordBytes)) continue;
+      if (this.compactor.canMakeRoom(quota, recordBytes)) lacking = quota;
+      else return this.#isCurrent ? { kind: "full", quota } : { kind: "stale" };
+    }
+    if (this.#options.raftHost.pinned.blocker !== undefined) return { kind: "pinned" };
+    // If the alarm stays, the state machine rejects the write.
+    if (this.isFull) return this.#mayClearAlarm ? { kind: "alarm" } : undefined;
+    return lacking && { kind: "history", quota: lacking };
+  }
+
+  #respondTo(shortage: Shortage | undefined, recordBytes: number): void {
+    switch (shortage?.kind) {
+      case "history":
+        this.compactor.makeRoom(shortage.quota);
+        break;
+      case "alarm":
+        this.#propose("deactivate");
+        break;
+      case "stale":
+        if (!this.#isCatchingUp) void this.#catchUp();
+        break;
+      case "full":
+      case "pinned":
+        this.#raiseAlarm(shortage, recordBytes);
+        break;
+      case undefined:
+        break;
+    }
+  }
+
+  /** Otherwise this member may be replaying a time at which the store was full. */
+  get #isCurrent(): boolean {
+    const { clock, raftHost } = this.#options;
+    const { role, term } = raftHost.soft;
+    if (role === "leader") return raftHost.machine.applied.term === term;
+    return clock.now() - this.#caughtUpAt < CURRENT_MS;
+  }
+
+  /** Raises the alarm if the store is still full when this member has applied all that is committed now. */
+  async #catchUp(): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    this.#isCatchingUp = true;
+    try {
+      await raftHost.linearizable(clock.now() + CATCH_UP_TIMEOUT_MS);
+      // The others had time to remove these records before the next write.
+      if (raftHost.machine.compactionPending) await raftHost.compacted();
+    } catch {
+      // The next write that does not fit tries again.
+      return;
+    } finally {
+      this.#isCatchingUp = false;
+    }
+    this.#caughtUpAt = clock.now();
+    const shortage = this.#shortageFor(0);
+    if (shortage?.kind === "full") this.#raiseAlarm(shortage, 0);
   }
 
   /** History counts only if it does not yield. */
@@ -183,18 +267,27 @@ export class QuotaEnforcer implements RaftHostObserver {
     return `${live}, and ${history}${write}. Compact, after deleting keys if needed, or ${limit}`;
   }
 
+  #describePinned(): string {
+    const { bytes, blocker } = this.#options.raftHost.pinned;
+    const dead = `${formatBytes(bytes)} of compacted revisions`;
+    if (blocker === undefined) return `a snapshot has ended, and the member is freeing ${dead}. Retry`;
+    const reader = blocker === "backup" ? "the upload of a backup" : "the snapshot for a follower";
+    return `${reader} keeps ${dead} on the disk. Retry when it has ended, or use a larger volume`;
+  }
+
   /** If the proposal is lost, the next write that does not fit raises the alarm again. */
-  #raiseAlarm(quota: Quota, recordBytes: number): void {
+  #raiseAlarm(shortage: LastingShortage, recordBytes: number): void {
     if (this.isFull || this.#proposing || this.#stopped) return;
-    this.#warn(QUOTA_EXCEEDED, quota, recordBytes);
+    this.#alarmCause = shortage.kind;
+    if (shortage.kind === "full") this.#warn(QUOTA_EXCEEDED, shortage.quota, recordBytes);
+    else this.#options.log.warn({ reason: this.#describePinned() }, QUOTA_EXCEEDED);
     this.#propose("activate");
   }
 
-  /** Returns false if the alarm must stay. */
-  #clearAlarmIfRoom(): boolean {
-    const hasRoom = this.#hasRoom;
-    if (hasRoom) this.#propose("deactivate");
-    return hasRoom;
+  /** A store that took writes before a snapshot also takes them after it, however near it is to a quota. */
+  get #mayClearAlarm(): boolean {
+    if (!this.isFull) return false;
+    return this.#alarmCause === "pinned" ? !this.#options.raftHost.pinned.isOverLimit : this.#hasRoom;
   }
 
   get #hasRoom(): boolean {
@@ -220,13 +313,13 @@ export class QuotaEnforcer implements RaftHostObserver {
   #check(): void {
     if (this.#stopped) return;
     this.compactor.check();
-    if (this.isFull) this.#clearAlarmIfRoom();
+    if (this.#mayClearAlarm) this.#propose("deactivate");
     this.#clearAlarmsOfAbsent();
     for (const quota of this.#quotas) {
       const share = this.#shareOf(quota);
       if (share < WARN_AGAIN_BELOW) this.#warned.delete(quota);
       else if (share >= WARN_AT && !this.#warned.has(quota))
-        this.#warn(this.isFull ? QUOTA_EXCEEDED : QUOTA_NEAR, quota, 0);
+        this.#warn(this.isFull && this.#alarmCause === "full" ? QUOTA_EXCEEDED : QUOTA_NEAR, quota, 0);
     }
   }
 

@@ -68,7 +68,7 @@ export class Quota {
 
   /** All but the keys. */
   #otherBytes({ lessor }: Source["machine"]): number {
-    return this.#weights.records * this.#source.otherRecordBytes + this.#weights.leases * lessor.memoryBytes;
+    return this.#weights.records * this.#source.otherRecordBytes + this.#weights.leases * lessor.leaseBytes;
   }
 
   #weigh({ indexBytes, recordBytes }: Size): number {
@@ -79,12 +79,12 @@ export class Quota {
 export type MemberQuotas = readonly [disk: Quota, memory: Quota, heap: Quota];
 
 export function memberQuotas(resources: Resources, quotaBackendBytes: number, source: Source): MemberQuotas {
-  const { diskBytes, memoryBytes, heapBytes } = quotasOf(resources, quotaBackendBytes);
+  const quotas = quotasOf(resources, quotaBackendBytes);
   // A disk in memory keeps up to one dead byte for each live one, and has an object for the record of each lease.
   const [records, leases] = resources.isDiskInMemory === true ? [2, 2] : [0, 1];
   return [
-    new Quota("disk", diskBytes, { index: 0, records: 1, leases: 0 }, source),
-    new Quota("memory", memoryBytes, { index: 1, records, leases }, source),
-    new Quota("heap", heapBytes, { index: 0, records: 0, leases }, source),
+    new Quota("disk", quotas.diskBytes, { index: 0, records: 1, leases: 0 }, source),
+    new Quota("memory", quotas.memoryBytes, { index: 1, records, leases }, source),
+    new Quota("heap", quotas.heapBytes, { index: 0, records: 0, leases }, source),
   ];
 }

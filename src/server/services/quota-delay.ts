@@ -1,4 +1,7 @@
-/** Holds the writes that lack room only because of history, until a compaction has made room (decision 65). */
+/**
+ * Holds the writes that lack room only because of history, until a compaction has made room (decision 65). On a member
+ * that may be catching up, it also holds them until the member knows that the store is really full.
+ */
 import type { Waiter } from "../../base/deferred.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
@@ -7,7 +10,7 @@ import type { QuotaEnforcer } from "../quota/enforcer.ts";
 import type { Call } from "./handlers.ts";
 import { type Delay, HeldRequests, type HeldRequestsOptions } from "./held-requests.ts";
 
-const DELAYED = "quorate: the store is full of history, and the compaction has not made room yet: retry";
+const DELAYED = "quorate: this member lacks room, and has not finished compacting or catching up yet: retry";
 
 export class QuotaDelay implements Delay, RaftHostObserver {
   readonly #quota: QuotaEnforcer;
@@ -32,13 +35,15 @@ export class QuotaDelay implements Delay, RaftHostObserver {
     return this.#held.size > 0 || this.#quota.isShortOfRoom(ruleOf(request, "adds"));
   }
 
-  #awaitsRoom(request: Request): boolean {
-    const bytes = ruleOf(request, "adds");
-    return bytes > 0 && this.#quota.seekRoom(bytes) === "soon";
-  }
-
   hold(request: Request, call: Call, waiter: Waiter<void>): void {
-    this.#held.hold(call, () => !this.#awaitsRoom(request), {
+    const bytes = ruleOf(request, "adds");
+    // One compaction may not be enough, so each poll goes on.
+    const poll = (): boolean => {
+      if (bytes === 0 || !this.#quota.mustWait(bytes)) return true;
+      this.#quota.makeRoom(bytes);
+      return false;
+    };
+    this.#held.hold(call, poll, {
       resolve: () => {
         this.#isReleasing = true;
         waiter.resolve();

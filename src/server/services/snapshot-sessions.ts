@@ -1,6 +1,6 @@
 /**
  * Snapshots for backups: streams a copy of this member's state to clients, one part per request. While a session is
- * open, LevelDB retains data that it would otherwise drop. So a session expires if its client is too slow, and after an
+ * open, the disk frees nothing. So a session ends if its client is too slow, if it pins too much space, and after an
  * hour in any case.
  */
 import { onceAborted } from "../../base/abort.ts";
@@ -15,6 +15,7 @@ import type { SnapshotPartResult } from "../../protocol/responses.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { snapshotHeadOf } from "../../raft-host/snapshot/head.ts";
+import { tooMuchPinned } from "../../raft-host/state/pinned-space.ts";
 import { snapshotPieces } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
 
@@ -27,7 +28,7 @@ const LIFETIME_MS = 3_600_000;
 export interface SnapshotSessionsHost {
   readonly clock: Clock;
   readonly random: Random;
-  readonly raftHost: Pick<RaftHost, "id" | "peerClusterId" | "snapshot" | "soft" | "stateBytes">;
+  readonly raftHost: Pick<RaftHost, "id" | "peerClusterId" | "pinned" | "snapshot" | "soft" | "stateBytes">;
   /** The maximum lifetime of a session. Default: an hour. */
   readonly lifetimeMs?: number | undefined;
 }
@@ -54,6 +55,8 @@ export class SnapshotSessions implements RaftHostObserver {
    * started. A snapshot does not count if this member has no leader, because it may lack newer writes.
    */
   lastBackupAt = 0;
+  /** The sessions that `onTooMuchPinned` has ended last. Their clients learn the reason with their next request. */
+  #evicted: readonly number[] = [];
   #opening = 0;
   #stopped = false;
 
@@ -68,7 +71,8 @@ export class SnapshotSessions implements RaftHostObserver {
 
   /**
    * Returns the next part. If the signal aborts, the session is closed. Throws `TOO_MANY_REQUESTS` if four sessions are
-   * open, and `INVALID_REQUEST` if the session is closed or the part is out of order.
+   * open, `UNAVAILABLE` if readers pin too much space, and `INVALID_REQUEST` if the session is closed or the part is out
+   * of order.
    */
   async handle(request: SnapshotRequest, signal: AbortSignal | undefined): Promise<SnapshotPartResult> {
     if (request.session === undefined) return this.#part(await this.#open(), signal);
@@ -77,11 +81,17 @@ export class SnapshotSessions implements RaftHostObserver {
       if (session !== undefined) this.#close(session);
       return this.#result(session, EMPTY, true);
     }
-    if (session === undefined) throw invalid("this snapshot session has timed out, or was closed");
+    if (session === undefined) throw this.#endOf(request.session, "this snapshot session has timed out, or was closed");
     if (session.busy || request.part !== session.part) {
       throw invalid("the chunks of a snapshot must be requested in order, one at a time");
     }
     return this.#part(session, signal);
+  }
+
+  onTooMuchPinned(): void {
+    if (this.#sessions.size === 0) return;
+    this.#evicted = [...this.#sessions.keys()];
+    for (const session of [...this.#sessions.values()]) this.#close(session);
   }
 
   stop(): void {
@@ -91,6 +101,7 @@ export class SnapshotSessions implements RaftHostObserver {
 
   async #open(): Promise<SnapshotSession> {
     if (this.#sessions.size + this.#opening >= SESSIONS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    if (this.#host.raftHost.pinned.isOverLimit) throw tooMuchPinned();
     this.#opening += 1;
     try {
       return await this.#begin(await this.#host.raftHost.snapshot());
@@ -137,7 +148,7 @@ export class SnapshotSessions implements RaftHostObserver {
       if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
       const next = await session.pieces.next();
       if (this.#stopped) throw new StoreError("STOPPED");
-      if (session.closed) throw invalid("this snapshot took too long, or was cancelled");
+      if (session.closed) throw this.#endOf(session.id, "this snapshot took too long, or was cancelled");
       session.part += 1;
       session.busy = false;
       session.idle = this.#idle(session.id);
@@ -153,6 +164,10 @@ export class SnapshotSessions implements RaftHostObserver {
     } finally {
       forget();
     }
+  }
+
+  #endOf(id: number, otherwise: string): StoreError {
+    return this.#evicted.includes(id) ? tooMuchPinned() : invalid(otherwise);
   }
 
   #result(session: SnapshotSession | undefined, bytes: Uint8Array, isLast: boolean): SnapshotPartResult {

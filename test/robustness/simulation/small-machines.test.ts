@@ -1,17 +1,20 @@
 /**
- * Random sequences of loads, crashes and deploys, on machines with small and unequal memory limits and volumes (decision 65).
- * Only live data can fill the store. A full store warns first, rejects writes, keeps its processes alive, starts again on the
- * same machines, and heals when keys are deleted.
+ * Random sequences of loads, crashes, deploys, slow readers of snapshots and network faults, on machines with small and unequal
+ * memory limits and volumes (decision 65). Only live data can fill the store. A full store warns first, rejects writes, keeps
+ * its processes alive, starts again on the same machines, and heals when keys are deleted. Under steady writes, each backup and
+ * each join ends.
  */
 import { expect, test } from "vitest";
+import { BACKUPS } from "../../../src/backup/names.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { quotasOf } from "../../../src/platform/limits.ts";
 import { QUOTA_NEAR } from "../../../src/platform/log.ts";
-import { withBackup } from "../../support/backup-scenario.ts";
+import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
-import { type Rig, setUp } from "../../support/replica-scenario.ts";
+import { partition, type Rig, setUp } from "../../support/replica-scenario.ts";
 
 const MIB = 1 << 20;
 /** The quotas of these are 4, 6, about 8 and 16 MiB. */
@@ -22,6 +25,14 @@ const WRITE_BYTES = 64 << 10;
 const PAUSE_MS = 200;
 const LIMIT_MS = 60_000;
 const STEPS = ["overwrite", "fill", "delete", "crash", "crash of all", "restart", "deploy", "deploy"] as const;
+/** These run under steady writes. That is costly, so a run has half of them. */
+const SLOW_STEPS = ["slow client", "slow backup", "slow join", "partition"] as const;
+/** About 2 MB a second. */
+const STEADY_PAUSE_MS = 25;
+const STEADY_LIMIT_MS = 300_000;
+const WRITE_ERRORS = ["NO_SPACE", "DEADLINE_EXCEEDED", "TIMEOUT", "NO_LEADER", "UNAVAILABLE"] as const;
+
+type Step = (typeof STEPS)[number] | (typeof SLOW_STEPS)[number];
 
 class Run {
   readonly #rig: Rig;
@@ -36,14 +47,15 @@ class Run {
     this.#random = this.#rig.world.random("steps");
   }
 
-  async run(steps: number): Promise<void> {
+  async run(steps: number, slowSteps: readonly Step[]): Promise<void> {
     const { world, replicas } = this.#rig;
     await this.#rig.start(Array.from({ length: randomInt(this.#random, 3, 4) }, () => this.#newHost()));
     await this.#rig.until(() => replicas.areReady && replicas.voters.length === 3, LIMIT_MS);
     const timer = world.clock.every(100, () => this.#checkMemory());
-    const drawn = Array.from({ length: steps }, () => this.#pick(STEPS));
-    // Each run has a full store at some step, and heals at its end.
-    for (const step of [...drawn.toSpliced(randomInt(this.#random, 0, steps - 1), 0, "fill"), "delete"] as const) {
+    const drawn: Step[] = Array.from({ length: steps }, () => this.#pick(STEPS));
+    // Each run has these steps somewhere, and heals at its end.
+    for (const step of ["fill", ...slowSteps] as const) drawn.splice(randomInt(this.#random, 0, drawn.length), 0, step);
+    for (const step of [...drawn, "delete"] as const) {
       await this.#steps[step]();
       await this.#rig.until(() => replicas.areReady && replicas.voters.length === 3, LIMIT_MS);
       expect(replicas.failures, `after "${step}"`).toEqual([]);
@@ -53,7 +65,7 @@ class Run {
     timer.cancel();
   }
 
-  readonly #steps: Readonly<Record<(typeof STEPS)[number], () => Promise<void>>> = {
+  readonly #steps: Readonly<Record<Step, () => Promise<void>>> = {
     // More history than a quota has room for.
     overwrite: async () => {
       if (this.#liveShare > 0.6) await this.#steps.delete();
@@ -109,7 +121,115 @@ class Run {
       await this.#rig.until(() => stateOf(host).isReady || isRefused(), LIMIT_MS);
       await world.settle(replicas.close(isRefused() ? host : old), LIMIT_MS);
     },
+    "slow client": async () => {
+      await this.#halfFill();
+      const { clock } = this.#rig.world;
+      const read = async (): Promise<void> => {
+        for await (const _ of this.#client.snapshot()) await sleep(clock, 2_000);
+      };
+      let end: { readonly error: unknown } | undefined;
+      read().then(
+        () => (end = { error: undefined }),
+        (error: unknown) => (end = { error }),
+      );
+      await this.#writeUntil("the client's snapshot", this.#running, () => end !== undefined);
+      if (end?.error !== undefined) expect(String(end.error)).toContain("must free the space");
+    },
+    "slow backup": async () => {
+      await this.#halfFill();
+      const { world, replicas } = this.#rig;
+      const { objects } = world.backupTarget;
+      const { snapshotUploads } = replicas;
+      replicas.snapshotChunkMs = this.#pick([200, 1_000]);
+      // The leader's next check of the target then begins a snapshot.
+      for (const name of objects.keys()) if (name.startsWith(BACKUPS)) objects.delete(name);
+      const isUploaded = (): boolean => backupsOf(this.#rig).some(({ log }) => log === undefined);
+      await this.#rig.until(() => replicas.snapshotUploads > snapshotUploads || isUploaded(), 2 * LIMIT_MS);
+      const heal = this.#disturb(this.#pick(this.#running), this.#pick([0, 20]));
+      await this.#writeUntil("the backup", this.#running, isUploaded);
+      heal();
+      replicas.snapshotChunkMs = 0;
+    },
+    // A voter is lost with its disk, and its successor is far away.
+    "slow join": async () => {
+      await this.#halfFill();
+      const { replicas, stateOf } = this.#rig;
+      const lost = this.#pick(replicas.voters);
+      replicas.kill(lost);
+      const others = this.#running;
+      const host = this.#newHost(lost);
+      const heal = this.#disturb(host, this.#pick([100, 300]));
+      await this.#rig.start([host]);
+      const hasJoined = (): boolean =>
+        stateOf(host).isReady && replicas.voters.length === 3 && !replicas.voters.includes(lost);
+      await this.#writeUntil("the join", others, hasJoined);
+      heal();
+    },
+    // The replica then needs a snapshot, or has been replaced.
+    partition: async () => {
+      await this.#halfFill();
+      const { world, replicas } = this.#rig;
+      const away = this.#pick(this.#running);
+      const others = this.#running.filter((host) => host !== away);
+      const heal = partition(this.#rig, [away], others);
+      const healsAt = world.clock.now() + this.#pick([2_000, 15_000]);
+      await this.#writeUntil("the partition", others, () => world.clock.now() >= healsAt);
+      heal();
+      const revisionOf = (host: string) => replicas.get(host).autopilot.member?.raftHost.machine.revision;
+      const missed = Math.max(...others.map((host) => revisionOf(host) ?? 0));
+      await this.#writeUntil("the catch-up", others, () => replicas.areReady && (revisionOf(away) ?? missed) >= missed);
+    },
   };
+
+  /** So that a snapshot takes a while, and history has room. */
+  async #halfFill(): Promise<void> {
+    await this.#steps.delete();
+    while (this.#liveShare < 0.4) {
+      const key = `live/${this.#keys++}`;
+      expect(await this.#put(key, 0), "only live data fills the store").toBe(true);
+      this.#live.add(key);
+    }
+  }
+
+  /** Delays, duplicates, reorders and loses the frames between one host and the others. Returns a function that ends it. */
+  #disturb(host: string, delayMs: number): () => void {
+    const { network } = this.#rig.world;
+    const others = this.#running.filter((other) => other !== host);
+    const set = (ms: number, chance: number): void => {
+      for (const [from, to] of others.flatMap((other) => [[host, other] as const, [other, host] as const])) {
+        network.delay(from, to, ms);
+        network.duplicate(from, to, chance);
+        network.reorder(from, to, chance);
+        network.loss(from, to, chance);
+      }
+    };
+    set(delayMs, this.#pick([0, 0.002]));
+    return () => set(0, 0);
+  }
+
+  /** Overwrites one key through these hosts. A write may be rejected or time out, but afterwards writes must succeed. */
+  async #writeUntil(what: string, hosts: readonly string[], hasEnded: () => boolean): Promise<void> {
+    const { world, replicas } = this.#rig;
+    const write = async (): Promise<boolean> => {
+      await world.runFor(STEADY_PAUSE_MS);
+      expect(replicas.failures, `during ${what}`).toEqual([]);
+      const put = replicas.get(this.#pick(hosts)).client.put("passing/", new Uint8Array(WRITE_BYTES));
+      const error = await world.settle(put, LIMIT_MS).then(
+        () => undefined,
+        (thrown: unknown) => thrown,
+      );
+      if (error !== undefined && !WRITE_ERRORS.some((code) => StoreError.is(error, code))) throw error;
+      // An application backs off.
+      if (error !== undefined) await world.runFor(PAUSE_MS);
+      return error === undefined;
+    };
+    const deadline = world.clock.now() + STEADY_LIMIT_MS;
+    while (!hasEnded()) {
+      if (world.clock.now() > deadline) expect.fail(`${what} has not ended`);
+      await write();
+    }
+    while (!(await write())) if (world.clock.now() > deadline) expect.fail(`writes still fail after ${what}`);
+  }
 
   async #crash(hosts: readonly string[]): Promise<void> {
     for (const host of hosts) this.#rig.replicas.kill(host, this.#pick(["process", "power loss"] as const));
@@ -173,5 +293,9 @@ class Run {
 
 test.for(Array.from({ length: budget(2, 40) }, (_, i) => i + 1))(
   "the store never takes a small machine down (seed %i)",
-  (seed) => new Run(seed).run(6),
+  (seed) =>
+    new Run(seed).run(
+      6,
+      SLOW_STEPS.filter((_, i) => i % 2 === seed % 2),
+    ),
 );

@@ -23,18 +23,18 @@ function filled(keysPerLease: number): Lessor {
   return lessor;
 }
 
-describe("Lessor.memoryBytes", () => {
+describe("Lessor.leaseBytes", () => {
   test.each([1, 2, 10, KEYS])("is near the heap of leases with %i keys each", (keysPerLease) => {
     const { value: lessor, bytes } = retainedBy(() => filled(keysPerLease));
-    expect(bytes / lessor.memoryBytes).toBeGreaterThan(0.5);
-    expect(bytes / lessor.memoryBytes).toBeLessThan(keysPerLease === 1 ? 1 : 1.3);
+    expect(bytes / lessor.leaseBytes).toBeGreaterThan(0.5);
+    expect(bytes / lessor.leaseBytes).toBeLessThan(keysPerLease === 1 ? 1 : 1.3);
   });
 
   test("falls when leases go", () => {
     const lessor = filled(2);
-    const full = lessor.memoryBytes;
+    const full = lessor.leaseBytes;
     for (const id of lessor.list().filter((id) => id % 2n === 0n)) lessor.revoke(id);
-    expect(lessor.memoryBytes).toBe(full / 2);
+    expect(lessor.leaseBytes).toBe(full / 2);
   });
 });
 
@@ -58,6 +58,6 @@ describe("LessorLoader", () => {
       return { loader, lessor: loader.finish(NO_RECORDS) };
     });
     expect(value.lessor.attached).toBe(KEYS);
-    expect(bytes).toBeLessThan(value.lessor.memoryBytes);
+    expect(bytes).toBeLessThan(value.lessor.leaseBytes);
   });
 });

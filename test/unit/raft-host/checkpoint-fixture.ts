@@ -40,6 +40,7 @@ export class CheckpointedStore {
   readonly isFromCheckpoint: boolean;
   readonly logged: string[];
   readonly failures: unknown[] = [];
+  readonly pinned = { isOverLimit: false };
   isRemoved = false;
 
   /** Without `checkpointRevisions`, it ignores the checkpoint. */
@@ -73,6 +74,7 @@ export class CheckpointedStore {
       state: dir.state,
       machine,
       loaded: checkpoint,
+      pinned: this.pinned,
       isOver: () => this.isRemoved,
       onFailure: (error) => this.failures.push(error),
     });
@@ -180,7 +182,8 @@ export async function expectReceivedEqualsRebuilt(from: CheckpointedStore, file:
   const { machine, checkpoint: loaded } = await loader.finish(state);
   const failures: unknown[] = [];
   const onFailure = (error: unknown) => void failures.push(error);
-  const checkpointer = new Checkpointer({ world, state, machine, loaded, isOver: () => false, onFailure });
+  const pinned = { isOverLimit: false };
+  const checkpointer = new Checkpointer({ world, state, machine, loaded, pinned, isOver: () => false, onFailure });
   checkpointer.start();
   await checkpointer.scrubbed;
   expect(failures).toEqual([]);

@@ -332,6 +332,15 @@ describe("the scrub", () => {
     return store.failures;
   }
 
+  test("ends if readers pin too much space, and that is no corruption", async () => {
+    const store = await CheckpointedStore.open(await checkpointed(), 1);
+    store.pinned.isOverLimit = true;
+    await store.checkpointer.scrubbed;
+    expect([store.failures, store.dir.state.hasReaders]).toEqual([[], false]);
+    expect(store.logged.at(-1)).toMatch(/could not complete the scrub: the member retries.*must free the space/);
+    await store.abandon();
+  });
+
   /** Changes or deletes the first block. */
   async function corruptBlock(disk: MemoryDisk, how: "put" | "del"): Promise<void> {
     const database = await disk.openDatabase("state-1", { create: false });

@@ -92,6 +92,7 @@ async function rig(
           },
         };
       },
+      isTooMuchPinned: () => false,
       checkpoint: () => [],
       confOf: async () => ({ ...conf, voters: [A, B] }),
       done: (_to, session, status) => ends.push(`${session} ${status}`),

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { StoreError } from "../../../src/base/errors.ts";
-import { memberId, revision, term } from "../../../src/base/ids.ts";
+import { memberId, revision } from "../../../src/base/ids.ts";
 import { limitsOf } from "../../../src/platform/limits.ts";
 import { silent } from "../../../src/platform/log.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
@@ -45,6 +45,13 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}) {
         }
       }
       return expect.fail("nothing was rejected");
+    },
+    /** Takes the state above the quota: all these writes are admitted before any is applied. Returns the leader. */
+    async overfill() {
+      const leader = cluster.server(cluster.leader!)!;
+      const writes = Array.from({ length: 60 }, (_, i) => put(`k${i}`, "v".repeat(500)));
+      await world.settle(Promise.all(writes.map((write) => leader.handle(write, { timeoutMs: 5_000 }))));
+      return leader;
     },
     async alarms(): Promise<string[]> {
       const { result } = await this.ask({ kind: "alarm", action: "get" });
@@ -229,6 +236,47 @@ describe("a member beyond its quota", () => {
   });
 });
 
+describe("a member that catches up", () => {
+  /** A follower is down while the store is full, and until it has room again. */
+  async function afterOutage(stops: "before" | "after", server: Partial<ServerOptions> = {}) {
+    const c = await members(3, server);
+    const away = c.cluster.names.find((name) => name !== c.cluster.leader)!;
+    if (stops === "before") c.cluster.kill(away, "process");
+    const leader = await c.overfill();
+    await c.world.runFor(1_000);
+    c.cluster.kill(away, "process");
+    await c.free();
+    await c.world.runFor(35_000);
+    await c.ask(put("a"));
+    c.cluster.start(away);
+    await c.world.until(() => c.cluster.server(away) !== undefined, 5_000);
+    const raisesAlarm = () => c.world.until(() => leader.alarms().length > 0, 5_000);
+    return { ...c, away, raisesAlarm };
+  }
+
+  test.each([undefined, 0])("raises no alarm from the entries that it has missed (retention %s)", async (retention) => {
+    const c = await afterOutage("before", { autoCompactionRetention: retention });
+    expect(await c.raisesAlarm()).toBe(false);
+    expect(c.cluster.converged).toBe(true);
+  });
+
+  test("rejects no write because its old state is full", async () => {
+    const c = await afterOutage("after");
+    await c.ask(put("b"), c.away);
+    expect(await c.raisesAlarm()).toBe(false);
+  });
+
+  test("raises the alarm if the store is still full", async () => {
+    const c = await members(3);
+    const away = c.cluster.names.find((name) => name !== c.cluster.leader)!;
+    const { id } = c.cluster.server(away)!;
+    c.cluster.kill(away, "process");
+    const leader = await c.overfill();
+    c.cluster.start(away);
+    expect(await c.world.until(() => leader.raftHost.machine.alarms.isActive(id, "nospace"), 5_000)).toBe(true);
+  });
+});
+
 describe("an alarm request", () => {
   test("selects all alarms, one type, or none", async () => {
     const c = await members(1, { quotaBackendBytes: -1 });
@@ -290,7 +338,10 @@ describe("QuotaEnforcer", () => {
       quotaBackendBytes: 1_000,
       notifyWatchers() {},
       raftHost: {
-        soft: { role: "follower", term: term(1), leader: undefined },
+        soft: { role: "leader", term: member.machine.applied.term, leader: memberId(7) },
+        pinned: { bytes: 0, isOverLimit: false, blocker: undefined },
+        linearizable: () => expect.fail("the leader is current"),
+        compacted: () => expect.fail("the leader is current"),
         callPeer: () => expect.fail("no compaction can help"),
         hurryCompaction() {},
         connectedSince: () => undefined,

@@ -1,0 +1,210 @@
+/**
+ * No reader of the state makes its member run out of disk (decision 65). Complete members on small volumes, in the simulator.
+ * @module-tag slow
+ */
+import { describe, expect, onTestFinished, test } from "vitest";
+import { BACKUPS } from "../../../src/backup/names.ts";
+import { StoreError } from "../../../src/base/errors.ts";
+import type { Client } from "../../../src/client/client.ts";
+import type { SnapshotStream } from "../../../src/client/snapshot.ts";
+import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
+import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
+import { failure } from "../../support/failure.ts";
+import { setUp } from "../../support/replica-scenario.ts";
+import { testSeed } from "../../support/seed.ts";
+
+const MIB = 1 << 20;
+/** Its disk quota, and its limit for pinned space, are 4 MiB. */
+const VOLUME_BYTES = 24 * MIB;
+const VALUE_BYTES = 64 << 10;
+const ENDED = { code: "UNAVAILABLE", message: expect.stringContaining("must free the space") };
+
+async function readAll(snapshot: SnapshotStream): Promise<void> {
+  while ((await snapshot.next()).done !== true) {}
+}
+
+async function fill(world: SimulatedWorld, client: Client, bytes: number): Promise<void> {
+  for (let i = 0; i < bytes / VALUE_BYTES; i++) await world.settle(client.put(`k${i}`, new Uint8Array(VALUE_BYTES)));
+}
+
+/** Overwrites one key, by default with 3 MB a second. Returns the first error, which must be `NO_SPACE`. */
+async function overwrite(
+  world: SimulatedWorld,
+  client: Client,
+  bytes: number,
+  pauseMs = 20,
+): Promise<StoreError | undefined> {
+  for (let i = 0; i < bytes / VALUE_BYTES; i++) {
+    try {
+      await world.settle(client.put("k0", new Uint8Array(VALUE_BYTES)));
+    } catch (error) {
+      if (StoreError.is(error, "NO_SPACE")) return error;
+      throw error;
+    }
+    await world.runFor(pauseMs);
+  }
+  return undefined;
+}
+
+async function start(nodes: number, { volumeBytes = VOLUME_BYTES, quotaBackendBytes = 4 * MIB } = {}) {
+  const world = new SimulatedWorld({ seed: testSeed() });
+  // A revision that is compacted before its flush is never pinned.
+  const cluster = new SimulatedCluster(world, { nodes, server: { quotaBackendBytes, flushIntervalMs: 20 } });
+  for (const name of cluster.names) {
+    world.host(name).volumeBytes = volumeBytes;
+    cluster.start(name);
+  }
+  onTestFinished(() => {
+    for (const name of cluster.names) cluster.kill(name, "process");
+    expect(cluster.failures).toEqual([]);
+  });
+  expect(await cluster.ready()).toBe(true);
+  const client = await world.settle(cluster.client("app"));
+  await fill(world, client, 0.75 * quotaBackendBytes);
+  return { world, cluster, client, raftHost: cluster.server(cluster.leader!)!.raftHost };
+}
+
+describe("a client's snapshot", () => {
+  test("ends before the volume is full, and no write is rejected", async () => {
+    const { world, client, raftHost } = await start(1);
+    const snapshot = client.snapshot();
+    await world.settle(snapshot.next());
+    expect(await overwrite(world, client, 1.5 * VOLUME_BYTES)).toBeUndefined();
+    expect(await failure(world.settle(readAll(snapshot)))).toMatchObject(ENDED);
+    expect(raftHost.pinned.bytes).toBe(0);
+    await world.settle(readAll(client.snapshot()));
+  });
+
+  test("goes on if the volume has room, whatever the quota is", async () => {
+    const { world, client } = await start(1, { volumeBytes: 1_000 * MIB });
+    const snapshot = client.snapshot();
+    await world.settle(snapshot.next());
+    expect(await overwrite(world, client, 20 * MIB)).toBeUndefined();
+    await world.settle(readAll(snapshot));
+  });
+
+  test("also ends if it pins records of the database, which are then freed without further writes", async () => {
+    const { world, client, raftHost } = await start(1);
+    const snapshot = client.snapshot();
+    await world.settle(snapshot.next());
+    const other = await world.settle(raftHost.snapshot());
+    // The value log holds no keys.
+    const key = "k".repeat(VALUE_BYTES);
+    for (let i = 0; i < 100; i++) await world.settle(client.put(key, ""));
+    expect(await failure(world.settle(readAll(snapshot)))).toMatchObject(ENDED);
+    await world.runFor(5_000);
+    expect(raftHost.pinned.isOverLimit).toBe(true);
+    await other.close();
+    expect(await world.until(() => raftHost.pinned.bytes === 0, 5_000)).toBe(true);
+  });
+});
+
+describe("a follower's snapshot", () => {
+  /** A follower that needs a snapshot has begun to receive it, and its disk stalls. */
+  async function stalled() {
+    // The receiver and the connection buffer 4 MiB.
+    const c = await start(3, { volumeBytes: 36 * MIB, quotaBackendBytes: 6 * MIB });
+    const { world, cluster, client, raftHost } = c;
+    const slow = cluster.names.find((name) => name !== cluster.leader)!;
+    const { id } = cluster.server(slow)!;
+    cluster.kill(slow, "process");
+    await overwrite(world, client, 6 * MIB);
+    await world.runFor(2_000);
+    cluster.start(slow);
+    expect(await world.until(() => raftHost.snapshotChunksOf(id) > 0, 10_000)).toBe(true);
+    cluster.stallDisk(slow, true);
+    const other = cluster.names.find((name) => name !== cluster.leader && name !== slow)!;
+    return { ...c, slow, other };
+  }
+
+  test("goes on, while writes are rejected with the reason, and no new reader is admitted", async () => {
+    const { world, cluster, client, raftHost, slow, other } = await stalled();
+    const write = (name: string) => {
+      const request = { kind: "put", key: Uint8Array.of(1), value: new Uint8Array(VALUE_BYTES) } as const;
+      return world.settle(cluster.server(name)!.handle(request, { timeoutMs: 5_000 }));
+    };
+    // These writes never pass the leader's own check.
+    const untilRejected = async (): Promise<void> => {
+      for (let bytes = 0; bytes < 36 * MIB; bytes += VALUE_BYTES) await write(other);
+    };
+    expect(await failure(untilRejected())).toMatchObject({
+      code: "NO_SPACE",
+      message: expect.stringContaining("while it sends a snapshot"),
+    });
+    expect((await failure(write(cluster.leader!))).message).toContain("the snapshot for a follower keeps");
+    const opened = cluster.server(cluster.leader!)!.handle({ kind: "snapshot" }, { timeoutMs: 5_000 });
+    expect(await failure(world.settle(opened))).toMatchObject(ENDED);
+
+    cluster.stallDisk(slow, false);
+    expect(await world.until(() => raftHost.metrics().snapshotsSent === 1, 1_000)).toBe(true);
+    expect(await world.until(() => !raftHost.machine.alarms.noSpace, 5_000)).toBe(true);
+    expect(await overwrite(world, client, MIB)).toBeUndefined();
+  });
+
+  test("ends if it makes no progress, so that writes go on", async () => {
+    const { world, client, raftHost } = await stalled();
+    expect(await overwrite(world, client, 36 * MIB, 0)).toBeDefined();
+    expect(await world.until(() => !raftHost.machine.alarms.noSpace, 20_000)).toBe(true);
+    expect(await overwrite(world, client, MIB)).toBeUndefined();
+  });
+
+  test("begins only when the pinned space is freed", async () => {
+    const { world, cluster, client, raftHost } = await start(3);
+    const away = cluster.names.find((name) => name !== cluster.leader)!;
+    cluster.kill(away, "process");
+    const reader = await world.settle(raftHost.snapshot("backup"));
+    await overwrite(world, client, VOLUME_BYTES);
+    cluster.start(away);
+    await world.runFor(10_000);
+    expect(raftHost.metrics().snapshotsSent).toBe(0);
+    await reader.close();
+    expect(await world.until(() => raftHost.metrics().snapshotsSent === 1, 10_000)).toBe(true);
+  });
+});
+
+describe("the automatic backup", () => {
+  /** One replica, whose next check of the target finds no snapshot. */
+  async function withoutSnapshot(liveBytes: number) {
+    const rig = setUp(testSeed(), withBackup());
+    const { world, replicas } = rig;
+    world.host("a").volumeBytes = VOLUME_BYTES;
+    await rig.start(["a"]);
+    await rig.ready(10_000);
+    const { client, autopilot } = replicas.get("a");
+    await fill(world, client, liveBytes);
+    await world.runFor(10_000);
+    const { objects } = world.backupTarget;
+    for (const name of objects.keys()) if (name.startsWith(BACKUPS)) objects.delete(name);
+    const hasSnapshot = (): boolean => backupsOf(rig).some(({ log }) => log === undefined);
+    return { ...rig, client, raftHost: autopilot.member!.raftHost, hasSnapshot };
+  }
+
+  test("goes on while writes are rejected with the reason, and afterwards even a nearly full store takes writes", async () => {
+    const { world, replicas, client, raftHost, until, hasSnapshot } = await withoutSnapshot(3.625 * MIB);
+    replicas.snapshotChunkMs = 1_000;
+    await until(() => replicas.snapshotUploads > 0, 120_000);
+    expect((await overwrite(world, client, VOLUME_BYTES))?.message).toContain("the upload of a backup keeps");
+    await until(hasSnapshot, 120_000);
+    await until(() => !raftHost.machine.alarms.noSpace, 5_000);
+    await world.settle(client.put("a", "1"));
+    expect(replicas.failures).toEqual([]);
+  });
+
+  test("rejects no write if it pins only a whole history", async () => {
+    const { world, replicas, client, until, hasSnapshot } = await withoutSnapshot(MIB);
+    replicas.snapshotChunkMs = 2_000;
+    await until(() => replicas.snapshotUploads > 0, 120_000);
+    expect(await overwrite(world, client, 5 * MIB)).toBeUndefined();
+    expect(hasSnapshot()).toBe(false);
+  });
+
+  test("waits until the pinned space is freed", async () => {
+    const { world, client, raftHost, until, hasSnapshot } = await withoutSnapshot(MIB);
+    const reader = await world.settle(raftHost.snapshot());
+    await overwrite(world, client, 12 * MIB);
+    await world.runFor(120_000);
+    expect(hasSnapshot()).toBe(false);
+    await reader.close();
+    await until(hasSnapshot, 5_000);
+  });
+});
