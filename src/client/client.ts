@@ -47,6 +47,8 @@ import { type Call, RetryLoop, withCallNamed } from "./retry-loop.ts";
 import type { Route } from "./route.ts";
 import type { SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import type { TtlWrites } from "./ttl-writes.ts";
+import type { WaitingLocks } from "./waiting-locks.ts";
+import { WarningThrottle, withOmitted } from "./warnings.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
 interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOnce"> {
@@ -65,6 +67,10 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly jobWaitMs?: (() => number) | undefined;
   /** Lower limits for the writes in flight. An embedded member needs memory for them in this process. */
   readonly writeLimits?: AdmissionLimits | undefined;
+  /** The budget that lock calls share with those of other clients. Default: no limit. */
+  readonly waitingLocks?: WaitingLocks | undefined;
+  /** Set if the listener throttles its own warnings with it. The client closes it. */
+  readonly warnings?: WarningThrottle | undefined;
   /** Without them, the client has only its fixed limits, as in a browser. */
   readonly limits?: Pick<Limits, "clientQueueBytes" | "queueViewsBytes"> | undefined;
 }
@@ -164,6 +170,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #registrations: Registrations | undefined;
   readonly #metrics = new ClientCallMetrics();
   readonly #listener: ClientObserver | undefined;
+  readonly #warnings: WarningThrottle;
   readonly #writes: Admission;
   readonly #reads: Admission;
   readonly #ttlWrites: TtlWrites | undefined;
@@ -181,7 +188,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#timeoutMs = options.timeoutMs ?? TIMEOUT_MS;
     this.#awaitsCleanups = options.awaitsCleanups ?? true;
     this.#jobWaitMs = options.jobWaitMs ?? (() => JOB_WAIT_MS);
-    const warn = (message: string): void => this.#listener?.notify({ kind: "warning", message: `quorate: ${message}` });
+    this.#warnings = options.warnings ?? new WarningThrottle(options.clock);
+    const warn: ClientHost["warn"] = (message, kind) => {
+      const print = (omitted: number): void =>
+        this.#listener?.notify({ kind: "warning", message: `quorate: ${withOmitted(message, omitted)}` });
+      if (kind === undefined) print(0);
+      else this.#warnings.add(kind, print);
+    };
     this.host = {
       clock: options.clock,
       random: options.random,
@@ -194,6 +207,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       closed: this.#closing,
       sessions: new OpenSessions(options.clock, warn),
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
+      waitingLocks: options.waitingLocks,
       warn,
     };
     this.#retries = new RetryLoop({
@@ -558,6 +572,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     for (const watch of [...this.#watches]) watch.cancel();
     this.#route.close();
     this.#closing.abort(closedError);
+    this.#warnings.close();
     this.#onClosed?.();
   }
 
@@ -606,13 +621,15 @@ export function openClient(
   options: ConnectionOptions,
   world: Pick<
     ClientOptions,
-    "clock" | "random" | "holder" | "dial" | "listener" | "limits" | "SnapshotStream" | "TtlWrites"
+    "clock" | "random" | "holder" | "dial" | "listener" | "limits" | "waitingLocks" | "SnapshotStream" | "TtlWrites"
   >,
 ): Promise<Client> {
   const { exactlyOnce, preferLeader, timeoutMs, dialTimeoutMs } = options;
+  const warnings = new WarningThrottle(world.clock);
   return Client.open({
     ...world,
-    listener: withLog(options.log, world.listener),
+    warnings,
+    listener: withLog(options.log, warnings, world.listener),
     endpoints: endpointsOf(options),
     exactlyOnce,
     preferLeader,

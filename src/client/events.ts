@@ -5,6 +5,7 @@
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Request } from "../protocol/requests.ts";
+import { type WarningThrottle, withOmitted } from "./warnings.ts";
 
 /**
  * The kind of a request, such as "put", "range", "txn" or "leaseGrant".
@@ -63,31 +64,42 @@ export interface ClientObserver {
 /** Calls that take at least this long are logged as slow. */
 export const SLOW_MS = 1_000;
 
-/** Returns a listener that logs the events to `log`, except those of fast calls, and forwards all events to `other`. */
-export function withLog(log: Logger | undefined, other: ClientObserver | undefined): ClientObserver | undefined {
+/**
+ * Returns a listener that logs the events to `log`, except those of fast calls, and forwards all events to `other`. Each
+ * call can cause a retry or be slow, so these warnings are throttled.
+ */
+export function withLog(
+  log: Logger | undefined,
+  warnings: WarningThrottle,
+  other: ClientObserver | undefined,
+): ClientObserver | undefined {
   if (log === undefined) return other;
   return {
     tracer: other?.tracer,
     notify(event) {
       other?.notify(event);
-      try {
-        write(log, event);
-      } catch {
-        // Ignore errors of the logger. Otherwise an acknowledged write would appear to have failed.
-      }
+      if (event.kind === "call" && event.ms < SLOW_MS) return;
+      const print = (omitted: number): void => {
+        try {
+          write(log, event, omitted);
+        } catch {
+          // Ignore errors of the logger. Otherwise an acknowledged write would appear to have failed.
+        }
+      };
+      if (event.kind === "call" || event.kind === "retry") warnings.add(event.kind, print);
+      else print(0);
     },
   };
 }
 
-function write(log: Logger, event: ClientEvent): void {
+function write(log: Logger, event: ClientEvent, omitted: number): void {
   const { kind, ...rest } = event;
   const fields = "error" in rest ? { ...rest, error: messageOf(rest.error) } : rest;
   if (event.kind === "connected") log.info(fields, "quorate: connected to a member");
   else if (event.kind === "disconnected") log.warn(fields, "quorate: a connection to a member was lost");
   else if (event.kind === "warning") log.warn({}, event.message);
-  else if (event.kind === "retry") log.warn(fields, "quorate: request failed, retrying");
-  else if (event.kind === "call") {
-    if (event.ms >= SLOW_MS) log.warn(fields, "quorate: slow request");
-  } else if (event.leader === undefined) log.warn(fields, "quorate: no leader is known");
+  else if (event.kind === "retry") log.warn(fields, withOmitted("quorate: request failed, retrying", omitted));
+  else if (event.kind === "call") log.warn(fields, withOmitted("quorate: slow request", omitted));
+  else if (event.leader === undefined) log.warn(fields, "quorate: no leader is known");
   else log.info(fields, "quorate: the cluster has a leader");
 }

@@ -46,6 +46,7 @@ import { iterate } from "./loops.ts";
 import type { OpenSessions } from "./open-sessions.ts";
 import { Txn } from "./txn.ts";
 import { reader, type Validator } from "./value-schema.ts";
+import type { WaitingLocks } from "./waiting-locks.ts";
 import {
   GET_AND_WATCH_OPTIONS,
   type GetAndWatchOptions,
@@ -74,8 +75,13 @@ export interface ClientHost {
   readonly sessions: OpenSessions;
   /** Whether a put with a `ttl` has found that the cluster is an etcd. */
   readonly isFallingBack: () => boolean;
-  /** Reports a problem that no call can report: to the client's log, or else as a warning of the process. */
-  readonly warn: (message: string) => void;
+  /** Undefined if lock calls have no budget, as in a browser. */
+  readonly waitingLocks?: WaitingLocks | undefined;
+  /**
+   * Reports a problem that no call can report: to the client's log, or else as a warning of the process. A problem that
+   * can occur often needs a constant `kind`. Only one warning of a kind is reported in ten seconds.
+   */
+  readonly warn: (message: string, kind?: string) => void;
   /** Set by `simulate`, which needs to know who holds which lock. */
   readonly onAcquired?: ((lock: AcquiredLock) => void) | undefined;
 }

@@ -19,6 +19,7 @@ import type { ClientObserver } from "./events.ts";
 import { NodeRoute, type RouteHost, type Routing } from "./node-route.ts";
 import { JOB_WAIT_MS } from "./open-sessions.ts";
 import { SnapshotStream } from "./snapshot.ts";
+import type { WaitingLocks } from "./waiting-locks.ts";
 
 /** What the router needs of the member in this process. */
 export interface RoutedMember {
@@ -52,6 +53,8 @@ export interface RouterOptions {
   readonly isPrivate?: boolean | undefined;
   /** Without them, each client has only its fixed limits. */
   readonly limits?: Pick<Limits, "clientWriteBytes" | "clientQueueBytes" | "queueViewsBytes"> | undefined;
+  /** The budget for the lock calls of all clients. */
+  readonly waitingLocks?: WaitingLocks | undefined;
 }
 
 export interface RouterClientOptions {
@@ -104,7 +107,7 @@ export class Router {
   }
 
   client({ exactlyOnce, user }: RouterClientOptions = {}): Client {
-    const { clock, random, listener, holder, limits } = this.#options;
+    const { clock, random, listener, holder, limits, waitingLocks } = this.#options;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
     const client: Client = new Client(route, {
@@ -116,6 +119,7 @@ export class Router {
       onClosed,
       SnapshotStream,
       limits,
+      waitingLocks,
       writeLimits: { ...ADMISSION, bytes: Math.min(ADMISSION.bytes, limits?.clientWriteBytes ?? Infinity) },
       jobWaitMs: () => this.#jobWaitMs(),
     });

@@ -287,13 +287,19 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     const name = JSON.stringify(this.#only ?? decodeUtf8(this.key) + key);
     this.#client.host.warn(
       `the value of ${name} at revision ${revision} is invalid, so the ConfigWatcher ignores it. updates() reports why`,
+      "invalid value",
     );
   }
 
   #finish(error: unknown): void {
     if (this.#end !== undefined) return;
     this.#end = { error };
-    warnOfFailure(this.#client, `the ConfigWatcher of "${decodeUtf8(this.key)}" gets no more updates`, error);
+    warnOfFailure(
+      this.#client,
+      "watcher stopped",
+      `the ConfigWatcher of "${decodeUtf8(this.key)}" gets no more updates`,
+      error,
+    );
     for (const reader of [...this.#readers]) reader.end(error);
     this.#readers.clear();
   }

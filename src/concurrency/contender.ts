@@ -4,6 +4,7 @@ import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { bytesOf } from "../client/kv.ts";
+import { rejectYielding } from "../client/loops.ts";
 import {
   isQueueKeyLost,
   NAMED,
@@ -131,6 +132,11 @@ export class Contender {
   async enter(value: Uint8Array, options: WaitOptions, waits: boolean): Promise<boolean> {
     const { session, queueKey } = this;
     session.assertHeld();
+    const { clock, waitingLocks } = session.client.host;
+    // A process has few candidates, and a burst of lock calls must not end them.
+    const admitted = queueKey.kind === "lock" ? waitingLocks?.admit([nameOf(queueKey)]) : undefined;
+    if (StoreError.is(admitted)) return await rejectYielding(clock, admitted);
+    using _ = admitted;
     const what = (): string => `the wait for ${this.#text}`;
     const timeoutMs = timeoutOf(session.client, options, waits);
     using context = new ClientCallContext(session.client, { ...options, timeoutMs, what }, session.ended);
@@ -154,6 +160,7 @@ export class Contender {
       if (!isStillHeld) this.#hold(token, header.revision, sentAt);
       return true;
     } catch (error) {
+      if (waiter.left !== undefined) waitingLocks?.addCleanup(waiter.left);
       if (entering.isResigned && StoreError.is(error)) throw resigned(error);
       if (isQueueKeyLost(error)) this.lose();
       if (StoreError.is(error, "LEASE_NOT_FOUND")) throw sessionLost(queueKey.kind, queueKey.lease, error);

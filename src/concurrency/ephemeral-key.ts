@@ -95,7 +95,8 @@ export class EphemeralKey implements AsyncDisposable {
     // The loop also visits the changes that are added meanwhile.
     for (const change of this.#changes) {
       await this.#change(change.value).then(change.written.resolve, (error: unknown) => {
-        if (change.isAbandoned) warnOfFailure(this.#client, `${this.#text} did not get its new value`, error);
+        if (change.isAbandoned)
+          warnOfFailure(this.#client, "set failed", `${this.#text} did not get its new value`, error);
         else change.written.reject(error);
       });
       this.#changes.delete(change);
@@ -189,7 +190,7 @@ export class EphemeralKey implements AsyncDisposable {
     } catch (error) {
       if (this.#closed.signal.aborted) return;
       this.#lost.abort(error);
-      warnOfFailure(this.#client, `${this.#text} is no longer registered`, error);
+      warnOfFailure(this.#client, "not registered", `${this.#text} is no longer registered`, error);
     }
   }
 
@@ -202,7 +203,10 @@ export class EphemeralKey implements AsyncDisposable {
       context.throwIfEnded();
       if (!StoreError.is(error, "SESSION_LOST")) throw error;
       this.#lost.abort(error);
-      this.#client.host.warn(`another process has registered ${this.#text}. This one waits until that key is gone`);
+      this.#client.host.warn(
+        `another process has registered ${this.#text}. This one waits until that key is gone`,
+        "displaced",
+      );
       return false;
     }
   }

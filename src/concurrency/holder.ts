@@ -79,6 +79,7 @@ export class ClientLockHost implements LockHost {
     warn(
       `a call has waited ${SELF_WAIT_MS / 1_000} s for the ${queueKey.kind} "${decodeUtf8(nameOf(queueKey))}", which the same client ` +
         "holds. If the holder awaits this call, it waits for itself forever: locks are not reentrant",
+      "self wait",
     );
   }
 

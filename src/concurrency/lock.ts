@@ -4,6 +4,7 @@ import { forCaller, messageOf, StoreError, throwForCaller } from "../base/errors
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
+import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { createdAt, nameOf, type QueueKind } from "../lock-queue/queue.ts";
 import type { CallContext, ContextOptions } from "../lock-queue/retry.ts";
@@ -240,6 +241,9 @@ export async function acquireHolder(
   check(clientSchema, client, "client");
   check(LOCK_OPTIONS, options);
   const names = namesOf(name);
+  const admitted = client.host.waitingLocks?.admit(names);
+  if (StoreError.is(admitted)) return await rejectYielding(client.host.clock, admitted);
+  using _ = admitted;
   const timeoutMs = timeoutOf(client, options, waits);
   using context = new ClientCallContext(client, waitOf({ signal: options.signal, timeoutMs }, "lock", names));
   const value = unshared(queueValueOf(client.host.holder, permits));
@@ -266,7 +270,8 @@ export async function acquireHolder(
  *
  * Throws `INVALID_REQUEST` if the name is empty, or if the queue under `<name>/` contains data or a lock
  * `<name>/<more>`. Throws `CANCELLED` if `signal` aborts, `DEADLINE_EXCEEDED` after `timeoutMs`, and the errors of a
- * write.
+ * write. In Node.js, throws `TOO_MANY_REQUESTS` at once if the waiting lock calls of this process already take an eighth
+ * of its memory limit (docs/reference/limits.md).
  *
  * @example
  * await using lock = await acquireLock(client, "locks/nightly");
@@ -362,7 +367,7 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
  * limits each wait, for the leadership or for space.
  *
  * Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the other errors of
- * `acquireLock`. If `fn` has run before, their outcome is "unknown", and a timeout has the code `SESSION_LOST`.
+ * `acquireLock`, except `TOO_MANY_REQUESTS`. If `fn` has run before, their outcome is "unknown", and a timeout has the code `SESSION_LOST`.
  *
  * `close()` waits for `fn`, as with `withLock`. If `fn` then throws, this call throws `CANCELLED`, with that error as its `cause`.
  *
@@ -434,7 +439,7 @@ async function runAsLeader<T>(
     const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
     if (!mayRunAgain) throw error;
     if (!isAbortBy(leadership.signal, error)) {
-      client.host.warn(`${who} campaigns again, because its function has failed: ${messageOf(error)}`);
+      client.host.warn(`${who} campaigns again, because its function has failed: ${messageOf(error)}`, "rerun");
     }
     // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
     using context = new ClientCallContext(client, { signal });

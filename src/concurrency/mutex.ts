@@ -85,7 +85,7 @@ export class Mutex extends Printable {
    * deletes `key`. The session is then still alive, so you can lock again. Throws `CANCELLED` if `signal` aborts, and
    * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. If that takes more than 200 ms, it goes on
    * in the background, and the outcome is "unknown". Throws `INVALID_REQUEST` if a key under `<name>/` is data and not a
-   * lock, or if it belongs to a lock `<name>/<more>`.
+   * lock, or if it belongs to a lock `<name>/<more>`. Throws `TOO_MANY_REQUESTS` like `acquireLock`.
    */
   async lock(options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);

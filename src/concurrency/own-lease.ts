@@ -80,6 +80,7 @@ export async function acquireOnOwnLease(
       if (holder.isHeld) return holder;
       await awaitCleanup(client.host, holder.close(), context.cancellation);
     } catch (error) {
+      if (waiter.left !== undefined) client.host.waitingLocks?.addCleanup(waiter.left);
       context.throwIfEnded();
       if (waiter.yieldedFor !== undefined && ++yields < YIELDS_MAX) {
         // Let the callers ahead finish, without blocking the other names. That also shows how long a wait without a
@@ -218,7 +219,12 @@ async function keepRevoking(client: ClientView, lease: LeaseId, ttl: number): Pr
     .retry((call) => client.lease.revoke(lease, call))
     .catch((error: unknown) => {
       if (StoreError.is(error, "LEASE_NOT_FOUND")) return;
-      warnOfFailure(client, "the lease of a lock was not revoked, and blocks its queue until it expires", error);
+      warnOfFailure(
+        client,
+        "not revoked",
+        "the lease of a lock was not revoked, and blocks its queue until it expires",
+        error,
+      );
     });
 }
 

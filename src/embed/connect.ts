@@ -24,6 +24,7 @@ import { isNotHttp1 } from "../transport/node/dial.ts";
 import type { Tls } from "../transport/node/tls.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
+import { processWaitingLocks } from "./waiting-locks.ts";
 
 /** Options of `connect()`. */
 export interface ConnectOptions extends ConnectionOptions {
@@ -72,7 +73,11 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   if (speaksEtcd) await checkForEtcd(endpoints, options);
   const listener = options.log === undefined ? diagnosticsAndWarning : diagnostics;
   const world = { clock, random, holder: processName(), listener, limits: processLimits(), SnapshotStream, TtlWrites };
-  return openClient(options, { ...world, dial: dialler(options, clock, tls, speaksEtcd) });
+  return openClient(options, {
+    ...world,
+    waitingLocks: processWaitingLocks(),
+    dial: dialler(options, clock, tls, speaksEtcd),
+  });
 }
 
 async function checkForEtcd(endpoints: readonly string[], options: ConnectOptions): Promise<void> {

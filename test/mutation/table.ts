@@ -1919,6 +1919,41 @@ export const MUTANTS: readonly Mutant[] = [
     "lock",
     "warns of each error",
   ),
+  ...(
+    [
+      [
+        "unlimited",
+        "lock calls have no budget",
+        { in: "acquireHolder", find: "using _ = admitted;", replace: "using _ = void admitted?.[Symbol.dispose]();" },
+        "fails at once",
+      ],
+      [
+        "leak",
+        "a Mutex never returns its share of the budget",
+        { in: "Contender.enter", find: "using _ = admitted;", replace: "" },
+        "no second holder",
+      ],
+      [
+        "campaign",
+        "a full budget rejects a candidate",
+        { in: "Contender.enter", find: 'queueKey.kind === "lock"', replace: "true" },
+        "are exempt",
+      ],
+      [
+        "cleanup",
+        "the cleanups of failed calls pile up in an outage",
+        { in: "acquireOnOwnLease", find: "waiter.left !== undefined", replace: "false" },
+        "until it has left",
+      ],
+    ] as const
+  ).map(
+    ([id, what, edit, name]): Mutant => ({
+      id: `app-waiting-${id}`,
+      what,
+      edits: [edit],
+      probe: { kind: "rule", file: "test/robustness/simulation/waiting-locks.test.ts", name },
+    }),
+  ),
   concurrency(
     "present-denied",
     "a later registration takes a lease that it may not renew for a dead one",

@@ -28,7 +28,7 @@ describe("a ConfigWatcher", () => {
     await client.put("config/limits", "secret");
     await client.put("config/limits", '{"max":1}');
     await vi.waitUntil(() => config.revision === 5, { timeout: 30_000 });
-    expect(warn.mock.calls.flat()).toEqual(
+    expect(warn.mock.calls.map(([message]) => message)).toEqual(
       [3, 4].map(
         (revision) =>
           `the value of "config/limits" at revision ${revision} is invalid, so the ConfigWatcher ignores it. updates() reports why`,

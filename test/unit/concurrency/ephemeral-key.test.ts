@@ -233,7 +233,9 @@ test.each(["grant", "put"])("a full store at the %s delays a later registration,
   const { kvs } = await stage.settle(client.get("services/", { prefix: true }));
   expect([kvs.map((kv) => kv.keyText()), kept.signal.aborted]).toEqual([["services/7"], false]);
   expect((await stage.settle(client.lease.list())).leases).toHaveLength(1);
-  expect(warn.mock.calls).toEqual([1, 2].map(() => [expect.stringContaining("waits until the store has space")]));
+  expect(warn.mock.calls).toEqual(
+    [1, 2].map(() => [expect.stringContaining("waits until the store has space"), "no space"]),
+  );
 });
 
 test.each(["closes", "crashes"])("a displaced process registers again when the other one %s", async (end) => {
@@ -299,5 +301,5 @@ test("a value that is rejected after its caller has stopped waiting is logged", 
   await stage.fill(client);
   expect(await stage.failure(here.set("draining", { timeoutMs: 0.001 }))).toMatchObject({ outcome: "unknown" });
   await stage.world.runFor(1_000);
-  expect(warn.mock.calls.map((call) => call.at(-1))).toEqual([expect.stringContaining("did not get its new value")]);
+  expect(warn.mock.calls.map(([message]) => message)).toEqual([expect.stringContaining("did not get its new value")]);
 });

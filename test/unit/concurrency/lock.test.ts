@@ -226,7 +226,7 @@ describe("withLeadership", () => {
       async () => "done",
     ];
     expect(await stage.settle(withLeadership(client, "job", (leadership) => runs.shift()!(leadership)))).toBe("done");
-    expect(warn.mock.calls.map((call) => call.at(-1))).toEqual([
+    expect(warn.mock.calls.map(([message]) => message)).toEqual([
       expect.stringMatching(/"job" campaigns again.*"busy" has timed out/),
       expect.stringMatching(/"job" campaigns again.*the mail server is down/),
     ]);
@@ -388,7 +388,9 @@ describe("withLeadership in a full store", () => {
     expect(send.mock.calls.length).toBeLessThan(70);
     await free();
     expect(await stage.world.settle(leading, 1_100)).toBe("done");
-    expect(warn.mock.calls).toEqual([[expect.stringContaining('election "job" waits until the store has space')]]);
+    expect(warn.mock.calls).toEqual([
+      [expect.stringContaining('election "job" waits until the store has space'), "no space"],
+    ]);
   });
 
   test("reruns a function that has found the store full, with a new timeout each time that it fills", async () => {

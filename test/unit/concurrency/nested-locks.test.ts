@@ -145,7 +145,9 @@ describe("a lock that waits for itself", () => {
     await stage.world.runFor(9_000);
     expect(warn).not.toHaveBeenCalled();
     await stage.world.runFor(20_000);
-    expect(warn.mock.calls).toEqual([[expect.stringMatching(/lock "(app\/)?jobs", which the same client holds/)]]);
+    expect(warn.mock.calls).toEqual([
+      [expect.stringMatching(/lock "(app\/)?jobs", which the same client holds/), "self wait"],
+    ]);
     await stage.settle(Promise.all([holder.release(), waiting]));
   });
 

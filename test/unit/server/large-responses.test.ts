@@ -48,8 +48,7 @@ test("an oversized response is an error, and the connection stays open", async (
   const halves = reader.txn().then(op.get("b/", half), op.get("b/5", { rangeEnd: "c" }));
   await expect(halves.commit()).rejects.toMatchObject(rejection);
   expect((await reader.get("b/", { prefix: true, keysOnly: true })).kvs).toHaveLength(LONG);
-  warnings.delete("quorate: slow request");
-  expect([...warnings]).toEqual([]);
+  expect([...warnings].filter((warning) => !warning.startsWith("quorate: slow request"))).toEqual([]);
 });
 
 test("etcd's clients get the same error", async () => {
