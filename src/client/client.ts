@@ -47,6 +47,7 @@ import { type Call, RetryLoop, withCallNamed } from "./retry-loop.ts";
 import type { Route } from "./route.ts";
 import type { SnapshotOptions, SnapshotStream } from "./snapshot.ts";
 import type { TtlWrites } from "./ttl-writes.ts";
+import type { UnreadEvents } from "./unread-events.ts";
 import type { WaitingLocks } from "./waiting-locks.ts";
 import { WarningThrottle, withOmitted } from "./warnings.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
@@ -73,6 +74,8 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly warnings?: WarningThrottle | undefined;
   /** Without them, the client has only its fixed limits, as in a browser. */
   readonly limits?: Pick<Limits, "clientQueueBytes" | "queueViewsBytes"> | undefined;
+  /** The budget that the watches share with those of other clients. Without it, each watch may buffer its whole window. */
+  readonly unreadEvents?: UnreadEvents | undefined;
 }
 
 export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "dialTimeoutMs" | "preferLeader"> {
@@ -166,6 +169,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #closing = new Cancellation();
   readonly #retries: RetryLoop;
   readonly #watches = new Set<Watch>();
+  readonly #unreadEvents: UnreadEvents | undefined;
   readonly #onClosed: (() => void) | undefined;
   readonly #registrations: Registrations | undefined;
   readonly #metrics = new ClientCallMetrics();
@@ -221,6 +225,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       onOtherCluster: (error) => this.host.sessions.loseAll(error),
     });
     this.#onClosed = options.onClosed;
+    this.#unreadEvents = options.unreadEvents;
     this.#listener = options.listener;
     this.#SnapshotStream = options.SnapshotStream;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
@@ -287,6 +292,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         findAnother: () => this.#route.findAnother(),
         ended: () => this.#watches.delete(watch),
         prefix,
+        unreadEvents: this.#unreadEvents,
       },
       key,
       options,
@@ -621,7 +627,16 @@ export function openClient(
   options: ConnectionOptions,
   world: Pick<
     ClientOptions,
-    "clock" | "random" | "holder" | "dial" | "listener" | "limits" | "waitingLocks" | "SnapshotStream" | "TtlWrites"
+    | "clock"
+    | "random"
+    | "holder"
+    | "dial"
+    | "listener"
+    | "limits"
+    | "waitingLocks"
+    | "unreadEvents"
+    | "SnapshotStream"
+    | "TtlWrites"
   >,
 ): Promise<Client> {
   const { exactlyOnce, preferLeader, timeoutMs, dialTimeoutMs } = options;

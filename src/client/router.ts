@@ -19,6 +19,7 @@ import type { ClientObserver } from "./events.ts";
 import { NodeRoute, type RouteHost, type Routing } from "./node-route.ts";
 import { JOB_WAIT_MS } from "./open-sessions.ts";
 import { SnapshotStream } from "./snapshot.ts";
+import type { UnreadEvents } from "./unread-events.ts";
 import type { WaitingLocks } from "./waiting-locks.ts";
 
 /** What the router needs of the member in this process. */
@@ -55,6 +56,8 @@ export interface RouterOptions {
   readonly limits?: Pick<Limits, "clientWriteBytes" | "clientQueueBytes" | "queueViewsBytes"> | undefined;
   /** The budget for the lock calls of all clients. */
   readonly waitingLocks?: WaitingLocks | undefined;
+  /** The budget for the watches of all clients. */
+  readonly unreadEvents?: UnreadEvents | undefined;
 }
 
 export interface RouterClientOptions {
@@ -107,7 +110,7 @@ export class Router {
   }
 
   client({ exactlyOnce, user }: RouterClientOptions = {}): Client {
-    const { clock, random, listener, holder, limits, waitingLocks } = this.#options;
+    const { clock, random, listener, holder, limits, waitingLocks, unreadEvents } = this.#options;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
     const client: Client = new Client(route, {
@@ -120,6 +123,7 @@ export class Router {
       SnapshotStream,
       limits,
       waitingLocks,
+      unreadEvents,
       writeLimits: { ...ADMISSION, bytes: Math.min(ADMISSION.bytes, limits?.clientWriteBytes ?? Infinity) },
       jobWaitMs: () => this.#jobWaitMs(),
     });

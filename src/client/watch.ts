@@ -8,7 +8,7 @@ import { count, type Fields, flag, object, type Schema, signal } from "../base/v
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
-import { type Channel, CLOSED, type WatchStream } from "../protocol/channel.ts";
+import { type Channel, CLOSED, WATCH_WINDOW_BYTES, type WatchStream } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ZERO } from "../protocol/range.ts";
 import type { WatchCreate, WireEvent, WireWatchResponse } from "../protocol/watch.ts";
@@ -24,6 +24,7 @@ import {
 } from "./kv.ts";
 import { prefixed, strippedEvent } from "./prefix.ts";
 import { backoffMs, isWrongMember, shouldFailOver } from "./retry.ts";
+import type { UnreadAccount, UnreadEvents } from "./unread-events.ts";
 
 /** Options of `client.watch()`. */
 export interface WatchOptions extends RangeSelection {
@@ -118,6 +119,7 @@ export interface WatchHost {
   readonly ended: () => void;
   /** The namespace prefix: added to the keys of the request, and stripped from the keys of events. */
   readonly prefix?: Uint8Array | undefined;
+  readonly unreadEvents?: UnreadEvents | undefined;
 }
 
 /**
@@ -127,9 +129,14 @@ export interface WatchHost {
 const PROGRESS_RETRY_MS = 1_000;
 const PROGRESS_RETRY_MAX_MS = 30_000;
 
+/** Each time that a watch drops its events, its window shrinks to a quarter, but not below this. */
+const WINDOW_BYTES_MIN = 16 << 10;
+
 interface Queued {
   readonly batch: WatchResponse;
   readonly bytes: number;
+  /** The response to a `requestProgress()`. */
+  readonly isRequested: boolean;
 }
 
 /**
@@ -144,6 +151,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   readonly #unsubscribe: () => void;
   readonly #opened: Deferred<ResponseHeader> = deferred();
   #queue: Queued[] = [];
+  /** Undefined without a budget, and once the watch has ended. */
+  #account: UnreadAccount | undefined;
+  #windowBytes = WATCH_WINDOW_BYTES;
   #reading: Deferred<IteratorResult<WatchResponse, undefined>> | undefined;
   readonly #slice: TimeSlice;
   /** True while a `next()` waits for the next time slice. */
@@ -192,6 +202,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       this.#finish(new StoreError("CANCELLED", { cause: signal?.reason }), true),
     );
     this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
+    this.#account = host.unreadEvents?.open({ drop: () => this.#drop(), resume: () => this.#reopen() });
     this.#open();
   }
 
@@ -251,11 +262,14 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   #read(): Promise<IteratorResult<WatchResponse, undefined>> {
     const first = this.#queue.shift();
     if (first !== undefined) {
+      this.#account?.read(first.batch.events);
       this.#stream?.consumed(first.bytes);
       if (this.#queue.length === 0 && this.#mustReopen) this.#reopen();
       return Promise.resolve({ done: false, value: first.batch });
     }
     if (this.#end !== undefined) return this.#result(this.#end.error);
+    if (this.#mustReopen) this.#reopen();
+    if (this.#fragments.length > 0) this.#account?.awaited();
     this.#reading = deferred();
     return this.#reading.promise.catch(throwForCaller);
   }
@@ -318,7 +332,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
           if (this.#end === undefined) this.#streamEnded(channel, error);
         },
       },
-      { requireLeader: this.#requireLeader },
+      { requireLeader: this.#requireLeader, windowBytes: this.#windowBytes },
     );
     this.#stream = stream;
     const resumed = this.#isCompacted;
@@ -349,10 +363,11 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       // The reader gets only complete revisions, so this fragment is buffered. Count it as consumed, or flow control
       // may stop the member from sending the next fragment.
       stream.consumed(bytes);
+      this.#account?.fragment(response.events, this.#reading !== undefined);
       return;
     }
     const events = this.#fragments.length > 0 ? this.#fragments.concat(response.events) : response.events;
-    this.#fragments = [];
+    this.#clearFragments();
     const last = events.at(-1);
     const at = last === undefined ? header.revision : last.kv.modRevision;
     this.#next = Math.max(this.#next, at + 1);
@@ -363,12 +378,35 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     const batch: WatchResponse = { header, revision: revision(at), events: events.map((event) => this.#event(event)) };
     const reading = this.#reading;
     if (reading === undefined) {
-      this.#queue.push({ batch, bytes });
+      this.#queue.push({ batch, bytes, isRequested: response.watchId === -1 });
+      this.#account?.queued(batch.events);
       return;
     }
     this.#reading = undefined;
     stream.consumed(bytes);
     reading.resolve({ done: false, value: batch });
+  }
+
+  #clearFragments(): void {
+    if (this.#fragments.length === 0) return;
+    this.#fragments = [];
+    this.#account?.fragmentsCleared();
+  }
+
+  /** Frees the unread events, because their budget is exceeded. The member sends them again when the watch reopens. */
+  #drop(): void {
+    const queue = this.#queue;
+    this.#queue = [];
+    this.#fragments = [];
+    const first = queue.find(({ batch }) => batch.events.length > 0);
+    if (first !== undefined) this.#next = first.batch.events[0]!.kv.modRevision;
+    // With the same window, slow readers would make each other drop most of what they get, again and again.
+    this.#windowBytes = Math.max(WINDOW_BYTES_MIN, this.#windowBytes / 4);
+    // Without a stream, the watch is already going to reopen.
+    if (this.#stream !== undefined) this.#mustReopen = true;
+    this.#stream?.close();
+    this.#stream = undefined;
+    for (const { isRequested } of queue) if (isRequested) this.requestProgress();
   }
 
   #canceled(error: StoreError): void {
@@ -381,7 +419,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     }
     this.#isCompacted = true;
     this.#stream = undefined;
-    this.#fragments = [];
+    this.#clearFragments();
     this.#reopenWhenDrained();
   }
 
@@ -393,7 +431,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   #streamEnded(channel: Channel, error: StoreError): void {
     this.#stream = undefined;
     // The next stream resends a fragmented response from its start.
-    this.#fragments = [];
+    this.#clearFragments();
     const members = this.#host.members();
     this.#attempts += 1;
     if (isWrongMember(error)) this.#rejectedBy.add(channel);
@@ -447,6 +485,8 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#stream?.close();
     this.#stream = undefined;
     this.#fragments = [];
+    this.#account?.close();
+    this.#account = undefined;
     this.#backoffTimer?.cancel();
     this.#progressRetryTimer?.cancel();
     this.#unsubscribe();

@@ -24,6 +24,7 @@ import { isNotHttp1 } from "../transport/node/dial.ts";
 import type { Tls } from "../transport/node/tls.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
+import { processUnreadEvents } from "./unread-events.ts";
 import { processWaitingLocks } from "./waiting-locks.ts";
 
 /** Options of `connect()`. */
@@ -76,6 +77,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   return openClient(options, {
     ...world,
     waitingLocks: processWaitingLocks(),
+    unreadEvents: processUnreadEvents(),
     dial: dialler(options, clock, tls, speaksEtcd),
   });
 }

@@ -14,6 +14,7 @@ import { type PeerDial, peerClientDialer } from "../transport/peer-client.ts";
 import type { MemberOptions } from "./member.ts";
 import { readReplicaFile, replicaFileOf } from "./replica-file.ts";
 import { openMemberTls } from "./tls.ts";
+import { processUnreadEvents } from "./unread-events.ts";
 import { processWaitingLocks } from "./waiting-locks.ts";
 
 /** Opens no connection yet. Throws `BAD_CONFIG`. */
@@ -44,5 +45,6 @@ export async function openRouter(
     isPrivate: (dir ?? backup ?? listenClientUrl ?? listenPeerUrl ?? peers) === undefined,
     limits: processLimits(),
     waitingLocks: processWaitingLocks(),
+    unreadEvents: processUnreadEvents(),
   });
 }

@@ -101,6 +101,13 @@ const skip = (id: string, what: string, edit: Edit, name: string, file = "unit/s
   probe: { kind: "rule", file: `test/${file}.test.ts`, name },
 });
 
+const unread = (id: string, what: string, edit: Edit, name: string, folder = "unit/client"): Mutant => ({
+  id: `e-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/${folder}/unread-events.test.ts`, name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -4353,6 +4360,31 @@ export const MUTANTS: readonly Mutant[] = [
     "a stop of a sealed replica hides that the seal is in no backup",
     { in: "stoppingOf", find: "missingSeal(facts)", replace: "undefined" },
     "says so again",
+  ),
+  unread(
+    "drop-skips",
+    "a watch resumes after the events that it has dropped",
+    { in: "Watch.#drop", find: "batch.events.length > 0", replace: "false" },
+    "no watch has a gap",
+    "robustness/simulation",
+  ),
+  unread(
+    "postponed-for-ever",
+    "a watch that was dropped while its reader waited never resumes",
+    { in: "UnreadEvents.#postpone", find: "this.#postponed.add(entry);", replace: "" },
+    "the fragments of a revision count",
+  ),
+  unread(
+    "drop-opens-twice",
+    "a watch that is dropped during its backoff opens two streams",
+    { in: "Watch.#drop", find: "this.#stream !== undefined", replace: "true" },
+    "opens only one stream",
+  ),
+  unread(
+    "drop-loses-progress",
+    "a requested progress notification is lost with the dropped events",
+    { in: "Watch.#drop", find: "this.requestProgress();", replace: "{}" },
+    "requested again",
   ),
   sharedWindow(
     "no-shared-window",

@@ -143,11 +143,6 @@ export class EtcdWatch implements WatchStream {
    * respond to that too early, before it has sent the watcher's events.
    */
   async #create(create: Create): Promise<void> {
-    if (create.resumed === true) {
-      // etcd has no `resumed` option.
-      this.#failAsync(new StoreError("INVALID_REQUEST"));
-      return;
-    }
     this.#isBusy = true;
     this.#createdHeader = undefined;
     let { startRevision = 0 } = create;
@@ -161,16 +156,12 @@ export class EtcdWatch implements WatchStream {
       startRevision = this.#createdHeader.revision + 1;
     }
     this.#maxStartRevision = Math.max(this.#maxStartRevision, startRevision);
-    if (!this.#isClosed) this.#send({ ...create, startRevision });
+    // etcd has no `resumed` option, so it reports the compaction again.
+    if (!this.#isClosed) this.#send({ ...create, startRevision, resumed: undefined });
   }
 
   #failed(error: unknown): void {
     this.end(StoreError.is(error) ? error : new StoreError("INTERNAL", { cause: error }));
-  }
-
-  #failAsync(error: StoreError): void {
-    this.#isBusy = true;
-    void Promise.resolve().then(() => this.end(error));
   }
 
   #send(request: WatchRequest): void {
@@ -189,7 +180,8 @@ export class EtcdWatch implements WatchStream {
         this.#host.observeHeader(received.header);
         this.#unreadBytes += message.length;
         this.#receiver.receive(received, message.length);
-        if (this.#isPaused || this.#unreadBytes < this.#windowBytes) return;
+        // The receiver may have closed the stream. A paused call would then never end.
+        if (this.#isClosed || this.#isPaused || this.#unreadBytes < this.#windowBytes) return;
         this.#isPaused = true;
         call.pause();
       };

@@ -4,6 +4,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { mayReconnect } from "../../../src/client/endpoints.ts";
 import { openEtcdChannel } from "../../../src/client/etcd/channel.ts";
+import { EtcdWatch } from "../../../src/client/etcd/watch.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
@@ -239,4 +240,30 @@ test("rejects kine for good, but waits for a new member of quorate", async () =>
   expect(kine).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("kine is not supported") });
   expect(newMember).toMatchObject({ code: "UNAVAILABLE", message: expect.stringContaining("the member is new") });
   expect([kine, newMember].map(mayReconnect)).toEqual([false, true]);
+});
+
+test("a watch that its receiver closes does not pause its cancelled call, which could then never end", () => {
+  const steps: string[] = [];
+  const step = (name: string) => () => void steps.push(name);
+  const ignore = (): void => {};
+  const call: HttpCall = {
+    ...{ onData: ignore, onEnd: ignore, onAbort: ignore, write: ignore, end: ignore },
+    ...{ cancel: step("cancel"), pause: step("pause"), resume: step("resume") },
+  };
+  const watch: EtcdWatch = new EtcdWatch(
+    { receive: () => watch.close(), ended: step("ended") },
+    { windowBytes: 1 },
+    {
+      version: "3.6.0",
+      request: () => call,
+      noteActivity: ignore,
+      observeHeader: ignore,
+      currentHeader: () => expect.fail("the watch has a start revision"),
+      authenticate: () => expect.fail("the watch is not rejected"),
+      ended: ignore,
+    },
+  );
+  watch.request({ kind: "create", key, startRevision: 1 });
+  call.onData(message(LEADERLESS.slice(0, 10)));
+  expect(steps).toEqual(["cancel"]);
 });
