@@ -351,9 +351,12 @@ export function encodedSizeOf(record: ResultRecord): number {
   return KEY_VALUE_BYTES + ("key" in record ? record.key.length + record.value.length : record.length);
 }
 
-/** The returned bytes have a buffer of their own. */
-export function encodeKeyValues(records: readonly ResultRecord[]): Uint8Array<ArrayBuffer> {
-  const bytes = new Uint8Array(records.reduce((sum, record) => sum + encodedSizeOf(record), HEAD_BYTES));
+/** Returns a view of the buffer from `allocate`, which must have at least the given size. */
+export function encodeKeyValues(
+  records: readonly ResultRecord[],
+  allocate: (bytes: number) => ArrayBuffer,
+): Uint8Array<ArrayBuffer> {
+  const bytes = new Uint8Array(allocate(records.reduce((sum, record) => sum + encodedSizeOf(record), HEAD_BYTES)));
   responses.beginIn(bytes);
   responses.array(records.length);
   for (const record of records) {
@@ -363,9 +366,9 @@ export function encodeKeyValues(records: readonly ResultRecord[]): Uint8Array<Ar
   return bytes.subarray(0, responses.end().length);
 }
 
-/** Appends the key-values to `kvs`. Short keys and values are views of `source`. */
+/** Appends copies of the key-values to `kvs`. */
 export function decodeKeyValues(source: Uint8Array, kvs: KeyValue[]): void {
-  const from = new MsgpackReader(source, 0, "short key-values");
+  const from = new MsgpackReader(source, 0);
   for (let left = from.array(); left > 0; left--) kvs.push(readKeyValue(from));
   from.end();
 }

@@ -89,8 +89,8 @@ export type ToListener =
   | readonly ["unwatch", number, number]
   /** Credit for the shared window: events have arrived, whether or not they are read. */
   | readonly ["arrived", bytes: number]
-  /** Credit for a window of results, also if the caller has given up. */
-  | readonly ["partArrived", ReadSize, bytes: number];
+  /** Returns the buffer of a part to its window, also if the caller has given up. */
+  | readonly ["partArrived", ReadSize, ArrayBuffer];
 
 export type FromListener =
   | readonly ["response", number, number, requestBytes: number, response: Uint8Array]
@@ -154,7 +154,7 @@ export class PortChannels {
   #last = 0;
   /** The bytes of the shared window for which no credit is returned yet. */
   #arrivedBytes = 0;
-  readonly #arrivedPartBytes = { small: 0, large: 0 };
+  readonly #arrivedParts: Extract<ToListener, { 0: "partArrived" }>[] = [];
   #isStopped = false;
 
   constructor(options: PortChannelsOptions) {
@@ -172,7 +172,7 @@ export class PortChannels {
       this.#port.calls -= 1;
       this.#port.bytes -= message[3];
     } else if (message[0] === "events") this.#arrived(message[3]);
-    else if (message[0] === "part") this.#partArrived(message[3], message[4].bytes.length);
+    else if (message[0] === "part") this.#partArrived(message[3], message[4]);
     this.#port.channels.get(message[1])?.receive(message);
   }
 
@@ -189,17 +189,13 @@ export class PortChannels {
     });
   }
 
-  /** Not at once, as in `#arrived`. */
-  #partArrived(size: ReadSize, bytes: number): void {
+  /** Not at once, as in `#arrived`. The channel has decoded the part by then. */
+  #partArrived(size: ReadSize, { bytes: { buffer } }: Part): void {
     const { clock, send } = this.#port;
-    const arrived = this.#arrivedPartBytes;
-    if (arrived[size] === 0) {
-      clock.defer(() => {
-        send(["partArrived", size, arrived[size]]);
-        arrived[size] = 0;
-      });
-    }
-    arrived[size] += bytes;
+    if (this.#arrivedParts.push(["partArrived", size, buffer]) > 1) return;
+    clock.defer(() => {
+      for (const message of this.#arrivedParts.splice(0)) send(message, message[2]);
+    });
   }
 
   /** The member has stopped. All calls and watches fail with `STOPPED`, now and later. */
@@ -477,7 +473,7 @@ export class PortListener {
     const size = release === undefined ? "small" : "large";
     this.#results[size].send({
       result,
-      sendPart: (part) => this.#send(["part", call[1], call[2], size, part], transferOf(part.bytes)),
+      sendPart: (part) => this.#send(["part", call[1], call[2], size, part], part.bytes.buffer),
       finish: (rest) => {
         this.#respond(call, { header, result: rest });
         release?.();

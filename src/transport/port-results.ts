@@ -25,27 +25,38 @@ export interface ResultTransfer {
   finish(rest: Result): void;
 }
 
-/** Sends results one after the other. The bytes of a part occupy the window until `release`. */
+/** Sends results one after the other. The buffer of a part occupies the window until it comes back. */
 export class ResultWindow {
+  readonly #bytes: number;
   readonly #partBytes: number;
+  /** The buffers of whole parts that have come back. V8 frees buffers late, so new ones would double a read's garbage. */
+  #free: ArrayBuffer[] = [];
   /** Oldest first. */
   readonly #queue = new Map<ResultTransfer, Iterator<Part, void>>();
   #left: number;
 
   constructor(bytes: number) {
+    this.#bytes = bytes;
     this.#left = bytes;
     this.#partBytes = bytes / PARTS_PER_WINDOW;
   }
 
   send(transfer: ResultTransfer): void {
-    this.#queue.set(transfer, partsOf(transfer.result, this.#partBytes));
+    this.#queue.set(transfer, partsOf(transfer.result, this.#partBytes, this.#allocate));
     this.#sendNext();
   }
 
-  release(bytes: number): void {
-    this.#left += bytes;
+  release(buffer: ArrayBuffer): void {
+    this.#left += buffer.byteLength;
+    if (buffer.byteLength >= this.#partBytes) this.#free.push(buffer);
     this.#sendNext();
+    if (this.#left === this.#bytes) this.#free = [];
   }
+
+  readonly #allocate = (bytes: number): ArrayBuffer => {
+    const free = bytes >= this.#partBytes ? this.#free.pop() : undefined;
+    return free !== undefined && free.byteLength >= bytes ? free : new ArrayBuffer(bytes);
+  };
 
   #sendNext(): void {
     for (const [transfer, parts] of this.#queue) {
@@ -53,7 +64,7 @@ export class ResultWindow {
         if (this.#left <= 0) return;
         const { done, value: part } = parts.next();
         if (done === true) break;
-        this.#left -= part.bytes.length;
+        this.#left -= part.bytes.buffer.byteLength;
         transfer.sendPart(part);
       }
       this.#queue.delete(transfer);
@@ -86,12 +97,12 @@ export function needsParts(result: Result): boolean {
   return false;
 }
 
-function* partsOf(result: Result, partBytes: number): Generator<Part, void> {
+function* partsOf(result: Result, partBytes: number, allocate: (bytes: number) => ArrayBuffer): Generator<Part, void> {
   for (const [range, each] of rangesOf(result).entries()) {
     const records = recordsOf(each);
     for (let start = 0, end = 0; start < records.length; start = end) {
       for (let bytes = 0; end < records.length && bytes < partBytes; end++) bytes += encodedSizeOf(records[end]!);
-      yield { range, bytes: encodeKeyValues(records.slice(start, end)) };
+      yield { range, bytes: encodeKeyValues(records.slice(start, end), allocate) };
     }
   }
 }

@@ -108,6 +108,14 @@ const unread = (id: string, what: string, edit: Edit, name: string, folder = "un
   probe: { kind: "rule", file: `test/${folder}/unread-events.test.ts`, name },
 });
 
+/** Breaks a rule of the budget of reads. `file` is below `test/unit`. */
+const reads = (id: string, what: string, edit: Edit, name: string, file: string = "server/read-budget"): Mutant => ({
+  id: `reads-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: `test/unit/${file}.test.ts`, name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -2831,6 +2839,61 @@ export const MUTANTS: readonly Mutant[] = [
     "one read takes more memory than the pod has",
     { in: "ResultLimit.take", find: "this.#memoryLeft -= bytes + OVERHEAD", replace: "this.#memoryLeft -= 0" },
     "is rejected, and the keys can be read in pages",
+  ),
+  reads(
+    "no-budget",
+    "large reads never wait",
+    { in: "ReadBudget.#grow", find: "this.bytes <= this.#limitBytes", replace: "true" },
+    "stay in the budget",
+  ),
+  reads(
+    "oldest-gives-way",
+    "younger reads make the oldest start over",
+    { in: "ReadBudget.#grow", find: "read === this.#oldest", replace: "false" },
+    "never starts over",
+  ),
+  reads(
+    "overtaken",
+    "new reads overtake one that waits for room",
+    { in: "ReadBudget.#wouldOvertake", find: "this.#waiting.size > 0", replace: "false" },
+    "large ones do not",
+  ),
+  reads(
+    "leak",
+    "a read that fails stays charged",
+    {
+      in: "ReadBudget.run",
+      find: "this.#charge(read, 0)",
+      replace: "if (!call.signal?.aborted) this.#charge(read, 0)",
+    },
+    "stay in the budget",
+  ),
+  reads(
+    "no-wake",
+    "reads wait on although the results before them are sent",
+    { in: "ReadBudget.retain", find: "this.#wakeOldest()", replace: "undefined" },
+    "waits without a result",
+  ),
+  reads(
+    "no-window",
+    "all results are queued on the port at once",
+    { in: "ResultWindow.#sendNext", find: "this.#left <= 0", replace: "false" },
+    "gets one window",
+    "transport/port-results",
+  ),
+  reads(
+    "one-window",
+    "a read of one key waits behind large results",
+    { in: "PortListener.#sendInParts", find: "release === undefined", replace: "false" },
+    "gets one window",
+    "transport/port-results",
+  ),
+  reads(
+    "unsent-is-free",
+    "results that wait for the port do not count",
+    { in: "PortListener.#sendInParts", find: "const size =", replace: "release?.(); const size =" },
+    "count in the budget",
+    "transport/port-results",
   ),
   quota(
     "large-sort",

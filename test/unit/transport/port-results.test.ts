@@ -1,9 +1,11 @@
 /** The results of reads on the port to a member's thread, on virtual time. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { NO_LEASE, revision } from "../../../src/base/ids.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
+import { ResultWindow } from "../../../src/transport/port-results.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { SimulatedPort } from "../../support/simulated-port.ts";
@@ -82,6 +84,28 @@ test("a blocked application gets one window of large results, and other calls do
   port.unblock();
   await world.settle(Promise.all(calls));
   for (const { result } of await world.settle(Promise.all(reads))) expect(result.kvs).toHaveLength(KEYS);
+});
+
+test("the buffers of parts are used again, and dropped when the window is idle", () => {
+  const kv = {
+    key: key(0),
+    value: new Uint8Array(VALUE_BYTES),
+    createRevision: revision(1),
+    modRevision: revision(1),
+    version: 1,
+    lease: NO_LEASE,
+  };
+  const result = { kind: "range", revision: revision(1), count: KEYS, more: false, kvs: Array(KEYS).fill(kv) } as const;
+  const window = new ResultWindow(WINDOW_BYTES);
+  const send = (): Set<ArrayBuffer> => {
+    const sent: ArrayBuffer[] = [];
+    window.send({ result, sendPart: ({ bytes }) => void sent.push(bytes.buffer), finish() {} });
+    for (const buffer of sent) window.release(buffer);
+    expect(sent).toHaveLength(KEYS);
+    return new Set(sent);
+  };
+  const [first, second] = [send(), send()];
+  expect([first.size, new Set([...first, ...second]).size]).toEqual([4, 8]);
 });
 
 test("results that wait for the port count in the budget of all listeners, until they are sent", async () => {
