@@ -3069,6 +3069,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/quota.test.ts", name: "a member that catches up" },
   },
   {
+    id: "quota-alarm-before-compaction",
+    what: "a member raises the alarm for records whose compaction it has only just replayed",
+    edits: [{ in: "QuotaEnforcer.#catchUp", find: "raftHost.machine.compactionPending", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/server/quota.test.ts", name: "that it has missed" },
+  },
+  {
     id: "quota-no-alarm-after-catch-up",
     what: "a member that is still full after its catch-up raises no alarm",
     edits: [{ in: "QuotaEnforcer.#catchUp", find: 'shortage?.kind === "full"', replace: "false" }],

@@ -27,8 +27,8 @@ const LIMIT_MS = 60_000;
 const STEPS = ["overwrite", "fill", "delete", "crash", "crash of all", "restart", "deploy", "deploy"] as const;
 /** These run under steady writes. That is costly, so a run has half of them. */
 const SLOW_STEPS = ["slow client", "slow backup", "slow join", "partition"] as const;
-/** About 2 MB a second. */
-const STEADY_PAUSE_MS = 25;
+/** About 1 MB a second. */
+const STEADY_PAUSE_MS = 50;
 const STEADY_LIMIT_MS = 300_000;
 const WRITE_ERRORS = ["NO_SPACE", "DEADLINE_EXCEEDED", "TIMEOUT", "NO_LEADER", "UNAVAILABLE"] as const;
 

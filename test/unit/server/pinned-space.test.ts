@@ -39,7 +39,7 @@ async function overwrite(
       await world.settle(client.put("k0", new Uint8Array(VALUE_BYTES)));
     } catch (error) {
       if (StoreError.is(error, "NO_SPACE")) return error;
-      throw error;
+      expect.fail(String(error));
     }
     await world.runFor(pauseMs);
   }
@@ -190,11 +190,17 @@ describe("the automatic backup", () => {
     expect(replicas.failures).toEqual([]);
   });
 
-  test("rejects no write if it pins only a whole history", async () => {
-    const { world, replicas, client, until, hasSnapshot } = await withoutSnapshot(MIB);
-    replicas.snapshotChunkMs = 2_000;
+  test("rejects no write while the records leave room for what it pins", async () => {
+    const { world, replicas, client, raftHost, until, hasSnapshot } = await withoutSnapshot(MIB);
+    replicas.snapshotChunkMs = 5_000;
     await until(() => replicas.snapshotUploads > 0, 120_000);
-    expect(await overwrite(world, client, 5 * MIB)).toBeUndefined();
+    while (!raftHost.pinned.isOverLimit && !hasSnapshot()) {
+      expect(await overwrite(world, client, MIB)).toBeUndefined();
+      await world.settle(raftHost.flush());
+      await world.settle(client.compact(raftHost.machine.revision));
+      await world.runFor(1_000);
+    }
+    expect(await overwrite(world, client, MIB / 4)).toBeUndefined();
     expect(hasSnapshot()).toBe(false);
   });
 

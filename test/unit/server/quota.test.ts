@@ -49,8 +49,12 @@ async function members(nodes: number, server: Partial<ServerOptions> = {}) {
     /** Takes the state above the quota: all these writes are admitted before any is applied. Returns the leader. */
     async overfill() {
       const leader = cluster.server(cluster.leader!)!;
-      const writes = Array.from({ length: 60 }, (_, i) => put(`k${i}`, "v".repeat(500)));
-      await world.settle(Promise.all(writes.map((write) => leader.handle(write, { timeoutMs: 5_000 }))));
+      // So many records that their compaction takes several steps.
+      const writes = Array.from({ length: 40 }, (_, i) => {
+        const success = Array.from({ length: 50 }, (_, j) => put(`k${i}/${j}`));
+        return leader.handle({ kind: "txn", compare: [], success, failure: [] }, { timeoutMs: 5_000 });
+      });
+      await world.settle(Promise.all(writes));
       return leader;
     },
     async alarms(): Promise<string[]> {
