@@ -23,9 +23,8 @@ import { connectChannel } from "../transport/client-channel.ts";
 import { isNotHttp1 } from "../transport/node/dial.ts";
 import type { Tls } from "../transport/node/tls.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
+import { processBudgets } from "./budgets.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
-import { processUnreadEvents } from "./unread-events.ts";
-import { processWaitingLocks } from "./waiting-locks.ts";
 
 /** Options of `connect()`. */
 export interface ConnectOptions extends ConnectionOptions {
@@ -76,8 +75,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   const world = { clock, random, holder: processName(), listener, limits: processLimits(), SnapshotStream, TtlWrites };
   return openClient(options, {
     ...world,
-    waitingLocks: processWaitingLocks(),
-    unreadEvents: processUnreadEvents(),
+    ...processBudgets(),
     dial: dialler(options, clock, tls, speaksEtcd),
   });
 }

@@ -11,11 +11,10 @@ import { processLimits } from "../platform/node/resources.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { type PeerDial, peerClientDialer } from "../transport/peer-client.ts";
+import { processBudgets } from "./budgets.ts";
 import type { MemberOptions } from "./member.ts";
 import { readReplicaFile, replicaFileOf } from "./replica-file.ts";
 import { openMemberTls } from "./tls.ts";
-import { processUnreadEvents } from "./unread-events.ts";
-import { processWaitingLocks } from "./waiting-locks.ts";
 
 /** Opens no connection yet. Throws `BAD_CONFIG`. */
 export async function openRouter(
@@ -44,7 +43,6 @@ export async function openRouter(
     jobWaitMs: autopilot && jobWaitMsOf(autopilot),
     isPrivate: (dir ?? backup ?? listenClientUrl ?? listenPeerUrl ?? peers) === undefined,
     limits: processLimits(),
-    waitingLocks: processWaitingLocks(),
-    unreadEvents: processUnreadEvents(),
+    ...processBudgets(),
   });
 }

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import type { Watch, WatchOptions } from "../../../src/client/watch.ts";
-import { processUnreadEvents } from "../../../src/embed/unread-events.ts";
+import { processBudgets } from "../../../src/embed/budgets.ts";
 import { budgetedClients, CHANNELS } from "../../support/budgeted-watches.ts";
 import { failure } from "../../support/failure.ts";
 import { openClient, openNode } from "../../support/node.ts";
@@ -166,7 +166,7 @@ test("a slow reader with a backlog stops dropping, because its window shrinks", 
 
 test("the clients of a node, and those of connect, share the budget of their process", async () => {
   const node = await openNode();
-  const budget = processUnreadEvents();
+  const budget = processBudgets().unreadEvents;
   for (const client of [node.client(), await openClient({ endpoints: [node.clientUrl!] })]) {
     const before = budget.bytes;
     const [stalled, reading] = [client.watch("a"), client.watch("a")];
