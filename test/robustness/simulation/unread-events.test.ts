@@ -96,8 +96,8 @@ test.each(seeds)("no watch has a gap or a duplicate, and each reaches the end: s
   for (const { seen, isWhole } of results) {
     expect(seen).toEqual(isWhole || !compacts ? written : written.slice(0, seen.length));
   }
-  // The fragments of one revision are outside the budget.
-  expect(peak).toBeLessThanOrEqual(maxBytes + 3 * LARGE);
+  // The fragments of one revision are outside the budget. The first may begin with earlier revisions.
+  expect(peak).toBeLessThanOrEqual(maxBytes + 4 * LARGE);
   expect(unreadEvents.bytes).toBe(0);
   await story.settle(writer.close());
 });

@@ -1,13 +1,20 @@
 /** The budget for the unread events of all watches, against a complete member on virtual time. */
 import { expect, test } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
+import { NO_LEASE } from "../../../src/base/ids.ts";
 import { op } from "../../../src/client/txn.ts";
+import { UnreadEvents } from "../../../src/client/unread-events.ts";
 import type { Watch, WatchOptions } from "../../../src/client/watch.ts";
 import { processBudgets } from "../../../src/embed/budgets.ts";
+import type { WatchReceiver } from "../../../src/protocol/channel.ts";
+import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
+import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { budgetedClients, CHANNELS } from "../../support/budgeted-watches.ts";
 import { failure } from "../../support/failure.ts";
 import { openClient, openNode } from "../../support/node.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
+import { PUT, Script } from "./scripted.ts";
 
 /** With its overhead, one event of this value takes about 11,000 bytes. */
 const VALUE = new Uint8Array(10_000);
@@ -95,23 +102,41 @@ test("a requested progress notification that was dropped is requested again", as
   watch.requestProgress();
   await at.story.world.runFor(50);
   expect(at.watchers()).toBe(0);
-  expect((await at.story.settle(watch.next())).value).toMatchObject({ revision, events: [] });
+  const next = watch.next();
+  await at.story.world.runFor(1_000);
+  await watch.close();
+  expect(await next).toMatchObject({ value: { revision, events: [] } });
 });
 
 test("a watch that is dropped while it waits to reconnect opens only one stream", async () => {
-  const at = await scene(15_000);
-  const watch = await at.open("a");
-  const other = at.writer.watch("b");
-  const first = await at.put("a");
-  const { network } = at.story.world;
-  network.crash("app");
-  await at.story.world.until(() => at.watchers() === 1, 1_000);
-  await at.story.settle(at.writer.put("b", VALUE));
-  await at.story.world.until(() => at.unreadEvents.bytes < 15_000, 1_000);
-  expect(await at.read(watch, 1)).toEqual([first]);
-  await other.close();
-  await at.story.world.runFor(10_000);
-  expect(at.watchers()).toBe(1);
+  const unreadEvents = new UnreadEvents(new SimulatedWorld({ seed: 1 }).clock, 15_000);
+  const script = await Script.open(1, { unreadEvents });
+  const receivers: WatchReceiver[] = [];
+  script.member(1).watching = (receiver) => {
+    receivers.push(receiver);
+    return { request() {}, consumed() {}, close() {} };
+  };
+  const watch = script.client.watch("a");
+  script.client.watch("b");
+  await script.world.runFor(10);
+  const { header } = PUT;
+  const { revision } = header;
+  const kv = { key: VALUE.slice(0, 1), value: VALUE, createRevision: revision, modRevision: revision, version: 1 };
+  const flags = { created: false, canceled: false, fragment: false, compactRevision: 0, cancelReason: "" };
+  const response: WireWatchResponse = {
+    ...flags,
+    header,
+    watchId: 0,
+    events: [{ type: "put", kv: { ...kv, lease: NO_LEASE } }],
+  };
+  receivers[0]!.receive(response, 1);
+  receivers[0]!.ended(new StoreError("NO_LEADER"));
+  receivers[1]!.receive(response, 1);
+  const next = watch.next();
+  await script.world.runFor(10_000);
+  expect(receivers).toHaveLength(3);
+  await watch.close();
+  await next;
 });
 
 test("the fragments of a revision count, and one that exceeds the whole budget reaches each waiting reader", async () => {

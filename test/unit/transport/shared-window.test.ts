@@ -95,14 +95,17 @@ test("a replay gets its turn while new events keep the window full", async () =>
 });
 
 test("a watch is served after the many that waited before it have closed", async () => {
-  const { story, port, direct, threaded, watches } = await embedded(1);
+  const { story, port, direct, threaded, watches } = await embedded(100_000);
   const all = await watches(threaded, 600, "key");
   port.blocked = [];
-  await story.settle(direct.put("key", "a"));
+  await story.settle(direct.put("key", new Uint8Array(100_000)));
   await story.world.runFor(10);
   const last = all.pop()!;
   for (const watch of all) await watch.close();
   await story.world.runFor(10);
   port.unblock();
-  expect(await story.settle(nextValue(last))).toHaveLength(1);
+  const next = last.next();
+  await story.world.runFor(100);
+  await last.close();
+  expect((await next).value?.events.length).toBe(1);
 });
