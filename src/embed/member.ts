@@ -43,6 +43,7 @@ export interface MemberHooks {
   readonly isForSnapshot?: boolean;
   /** The memory limit of the process, as the application's thread sees it. Default: as this thread sees it. */
   readonly memoryLimitBytes?: number;
+  readonly isInThread?: boolean;
 }
 
 /** What `Node` needs of its member. The member may run in another thread, so only plain data crosses this interface. */
@@ -60,7 +61,10 @@ export interface Assembled {
 }
 
 /** Opens nothing that must be closed. Throws `BAD_CONFIG`. */
-export async function assemble(options: MemberOptions, { log, memoryLimitBytes }: MemberHooks): Promise<Assembled> {
+export async function assemble(
+  options: MemberOptions,
+  { log, memoryLimitBytes, isInThread }: MemberHooks,
+): Promise<Assembled> {
   const {
     dir,
     name = "default",
@@ -87,6 +91,7 @@ export async function assemble(options: MemberOptions, { log, memoryLimitBytes }
     ...base,
     volumeBytes: dir === undefined ? undefined : await volumeSize(dir),
     isDiskInMemory: dir === undefined,
+    isInThread,
     readJwt,
     backupUrl: givenBackup?.url,
     recoverCommand: dir === undefined ? undefined : `quorate recover --data-dir ${quoted(absolutePath(dir))}`,

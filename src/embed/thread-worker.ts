@@ -102,10 +102,10 @@ class MemberWorker {
 
   async #open(plan: Plan): Promise<Running> {
     const log = forwardingLogger((message) => this.#outbox.send(message), this.#data.shared);
-    const { memoryLimitBytes } = this.#data;
+    const hooks = { log, memoryLimitBytes: this.#data.memoryLimitBytes, isInThread: true };
     if (plan.kind === "member") {
       const { openMember } = await import("./member.ts");
-      const server = await openMember(plan.options, { log, memoryLimitBytes, signal: this.#opening.signal });
+      const server = await openMember(plan.options, { ...hooks, signal: this.#opening.signal });
       server.onFailure(this.#fail);
       this.#sendState(undefined, server);
       return {
@@ -118,11 +118,7 @@ class MemberWorker {
     const { options, settings, hasDiscoveryFunction } = plan;
     const discovery = hasDiscoveryFunction ? () => this.#discover() : settings.discovery;
     const { openReplica } = await import("./autopilot.ts");
-    const replica = await openReplica(
-      options,
-      { ...settings, discovery },
-      { log, memoryLimitBytes, onFailure: this.#fail },
-    );
+    const replica = await openReplica(options, { ...settings, discovery }, { ...hooks, onFailure: this.#fail });
     const send = (): void => this.#sendState(replica.state, replica.server);
     replica.onChange(send);
     send();

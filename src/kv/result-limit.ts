@@ -23,7 +23,7 @@ export class ResultLimit {
   exceeded: boolean = false;
   /** The memory held by the result so far, and by sorting. */
   heldBytes: number = 0;
-  readonly #limit: number;
+  readonly bytes: number;
   #memoryLeft: number;
 
   /**
@@ -33,7 +33,7 @@ export class ResultLimit {
   constructor(bytes: number, isPacked: boolean = false, heldBytesMax: number = Infinity) {
     this.isPacked = isPacked;
     this.#left = bytes;
-    this.#limit = bytes;
+    this.bytes = bytes;
     this.#memoryLeft = heldBytesMax;
   }
 
@@ -70,7 +70,7 @@ export class ResultLimit {
 
   /** Like `mayHold`, for the keys and values of a sort. They must also fit into a response. */
   maySort(bytes: number): boolean {
-    return this.mayHold(bytes) && (bytes <= this.#limit || this.#exceed());
+    return this.mayHold(bytes) && (bytes <= this.bytes || this.#exceed());
   }
 
   #exceed(): false {

@@ -14,6 +14,8 @@ const DISK_QUOTA_MAX = 2 * GIB;
 const QUOTA_MIN = 4 * MIB;
 /** What Node.js and a member without data need. */
 export const BASE_MEMORY: number = 96 * MIB;
+/** What a process with a worker thread takes during large reads, besides their results. V8 frees buffers late in both threads. */
+const THREAD_READS_MEMORY = 192 * MIB;
 /** The application and the garbage collector need the rest of the heap. */
 const HEAP_SHARE = 1 / 3;
 
@@ -75,6 +77,8 @@ export interface Limits {
   readonly backupPrefetchBytes: number;
   /** The result of one read. A page of a `list` always fits. */
   readonly readBytes: number;
+  /** The keys and values in that result. It is less only in a small pod with a worker thread. */
+  readonly responseBytes: number;
   /** The results of all reads in progress. */
   readonly readsInProgressBytes: number;
 
@@ -99,6 +103,7 @@ export function limitsOf(resources: Resources): Limits {
   // A quarter leaves room for a second index, for deleting all keys, and for the application. A large process gets
   // up to half, which it reaches at 8 GiB.
   const memoryQuota = between(QUOTA_MIN, Math.max((memory - BASE_MEMORY) / 4, Math.min(memory / 2, memory - 4 * GIB)));
+  const readBytes = between(16 * MIB, memory / 8);
   return {
     quotas: {
       diskBytes: Math.min(recordBytes, DISK_QUOTA_MAX),
@@ -121,7 +126,9 @@ export function limitsOf(resources: Resources): Limits {
     queueViewsBytes: between(MIB, memory / 64, 64 * MIB),
     backupTailBytes: between(16 * MIB, memory / 16, 32 * MIB),
     backupPrefetchBytes: between(MIB, memory / 32, 16 * MIB),
-    readBytes: between(16 * MIB, memory / 8),
+    readBytes,
+    responseBytes:
+      resources.isInThread === true ? between(16 * MIB, (memory - THREAD_READS_MEMORY) / 4, readBytes) : readBytes,
     readsInProgressBytes: between(16 * MIB, memory / 8),
 
     clientWriteBytes: between(MIB, memory / 64),

@@ -25,6 +25,8 @@ export interface Resources {
   readonly volumeBytes?: number | undefined;
   /** The member has no data directory, so its values are in memory too. */
   readonly isDiskInMemory?: boolean | undefined;
+  /** The member runs in a worker thread. */
+  readonly isInThread?: boolean | undefined;
 }
 
 export interface World extends Resources {

@@ -596,14 +596,14 @@ export class StateMachine {
   /**
    * Starts a range read. Its revision stays pinned until the result or `close`. Throws `COMPACTED` (details:
    * `compactRevision`) or `FUTURE_REVISION` at once. `step` throws `RESPONSE_TOO_LARGE`, also if the result needs more
-   * than `heldBytesMax`.
+   * than `heldBytesMax`, or has more keys and values than `responseBytes`.
    */
-  startRange(request: RangeRequest, heldBytesMax: number = Infinity): RangeRead {
+  startRange(request: RangeRequest, heldBytesMax: number = Infinity, responseBytes: number = Infinity): RangeRead {
     const store = this.store;
     const current = store.revision;
     const at = store.readRevision(request.revision, current);
     this.#counts.ranges += 1;
-    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, true, heldBytesMax);
+    const resultLimit = new ResultLimit(Math.min(RESPONSE_BYTES_MAX, responseBytes), true, heldBytesMax);
     return slicedRead(
       store.pin(at),
       (budget) => requireComplete(resultLimit, readRange(store, request, { at, current, resultLimit, budget })),
@@ -625,13 +625,13 @@ export class StateMachine {
   }
 
   /** Starts a read-only transaction at the current revision. `step` throws its errors. */
-  startTxnRead(request: TxnRequest, heldBytesMax: number = Infinity): TxnRead {
+  startTxnRead(request: TxnRequest, heldBytesMax: number = Infinity, responseBytes: number = Infinity): TxnRead {
     const store = this.store;
     const at = store.revision;
     this.#counts.txns += 1;
     const lowest = Math.max(lowestRevision(request, at), store.compactRevision);
     const leases = new CommandLeases(this.#context, { user: ANONYMOUS, clientId: 0 });
-    const resultLimit = new ResultLimit(RESPONSE_BYTES_MAX, false, heldBytesMax);
+    const resultLimit = new ResultLimit(Math.min(RESPONSE_BYTES_MAX, responseBytes), false, heldBytesMax);
     const start = (budget: Budget): Slices<TxnResult> =>
       runTxn(store, request, { kind: "read", at }, leases, budget, resultLimit);
     return slicedRead(store.pin(lowest), (budget) => requireComplete(resultLimit, start(budget)), resultLimit);
@@ -808,9 +808,10 @@ function lowestRevision(txn: TxnRequest, current: number): number {
 function* requireComplete<R>(resultLimit: ResultLimit, slices: Slices<R>): Slices<R> {
   const result = yield* slices;
   if (!resultLimit.exceeded) return result;
-  const limit = resultLimit.lacksMemory
-    ? "the memory limit of this member allows. Read in pages, with list() or a limit"
-    : `${RESPONSE_BYTES_MAX >>> 20} MiB, the maximum that a member sends`;
+  const limit =
+    resultLimit.lacksMemory || resultLimit.bytes < RESPONSE_BYTES_MAX
+      ? "the memory limit of this member allows. Read in pages, with list() or a limit"
+      : `${RESPONSE_BYTES_MAX >>> 20} MiB, the maximum that a member sends`;
   throw new StoreError("RESPONSE_TOO_LARGE", { message: `quorate: the response is larger than ${limit}` });
 }
 

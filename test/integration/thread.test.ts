@@ -6,7 +6,7 @@
 import { spawnSync } from "node:child_process";
 import { readFileSync, renameSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { fixedReplica } from "../../src/embed/fixed-replica.ts";
 import { openMember } from "../../src/embed/member.ts";
 import { type FromWorker, forwardingLogger } from "../../src/embed/thread-messages.ts";
@@ -19,6 +19,21 @@ import { freeBlock } from "../support/ports.ts";
 import { run } from "../support/program.ts";
 
 const OPEN_DATABASE = `new (require("level").Level)(process.argv[1]).open().catch(({ cause }) => console.log(cause.code))`;
+
+test("with a thread, a read may have fewer bytes, and arrives whole", async () => {
+  const limit = vi.spyOn(process, "constrainedMemory").mockReturnValue(192 << 20);
+  onTestFinished(() => limit.mockRestore());
+  await using node = await Node.open({ thread: true, quotaBackendBytes: -1 });
+  const client = node.client();
+  const all = { prefix: true, timeoutMs: 60_000 };
+  const filled = (i: number): Uint8Array => new Uint8Array(1 << 20).fill(i);
+  // More than 16 MiB, and less than an eighth of the limit.
+  for (let i = 10; i < 27; i++) await client.put(`a/${i}`, filled(i), { timeoutMs: all.timeoutMs });
+  const rejection = { code: "RESPONSE_TOO_LARGE", message: expect.stringContaining("memory limit of this member") };
+  expect(await failure(client.get("a/", all))).toMatchObject(rejection);
+  const { kvs } = await client.get("a/", { ...all, limit: 15 });
+  expect(kvs.map(({ value }, i) => Buffer.compare(value, filled(10 + i)))).toEqual(Array(15).fill(0));
+});
 
 test("serves calls, watches and locks, and keeps errors, logs and the member list as they are", async () => {
   const logged: string[] = [];

@@ -6,6 +6,7 @@ import { mayExceed } from "../../kv/txn-keys.ts";
 import { checkChildren, checkKey, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock } from "../../platform/clock.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { Random } from "../../platform/random.ts";
 import { isOneKey } from "../../protocol/range.ts";
 import { isReadOnlyTxn } from "../../protocol/request-table.ts";
@@ -29,6 +30,7 @@ export interface KvOptions {
   readonly metrics: { range(seconds: number, isRead: boolean): void };
   readonly random: Random;
   readonly reads: ReadBudget;
+  readonly limits: Pick<Limits, "responseBytes">;
 }
 
 export function kvHandlers({
@@ -41,6 +43,7 @@ export function kvHandlers({
   metrics,
   random,
   reads,
+  limits: { responseBytes },
 }: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await raftHost.linearizable(call.deadline);
@@ -49,7 +52,8 @@ export function kvHandlers({
     const startedAt = clock.now();
     let isRead = false;
     try {
-      const read = await reads.run((heldBytesMax) => raftHost.machine.startRange(request, heldBytesMax), call);
+      const start = (heldBytesMax: number) => raftHost.machine.startRange(request, heldBytesMax, responseBytes);
+      const read = await reads.run(start, call);
       isRead = true;
       return responder.respond(read);
     } finally {
@@ -58,9 +62,8 @@ export function kvHandlers({
   }
   async function readTxn(request: TxnRequest, call: Call): Promise<Response> {
     if (!isSerializableTxn(request)) await raftHost.linearizable(call.deadline);
-    return responder.respond(
-      await reads.run((heldBytesMax) => raftHost.machine.startTxnRead(request, heldBytesMax), call),
-    );
+    const start = (heldBytesMax: number) => raftHost.machine.startTxnRead(request, heldBytesMax, responseBytes);
+    return responder.respond(await reads.run(start, call));
   }
   /** Raises TTLs that are too short, so that the effect of the entry does not depend on the members' options. */
   function withTtls(command: PutRequest | TxnCommand): Command {
