@@ -337,11 +337,11 @@ export class Node implements AsyncDisposable {
    *
    * A standby takes over. If there are too few, and the exits would take the quorum, the replicas that stay become the
    * only voters. Otherwise, without a successor, the replica keeps its vote and its data. Resolves when the cluster does
-   * not need this replica any more, and after `closeTimeoutMs` at the latest. `close()` shares that time. Throws `BAD_CONFIG` without the autopilot.
+   * not need this replica any more, and after `closeTimeoutMs` at the latest. `close()` shares that time.
+   * Without the autopilot, it does nothing and resolves at once, so the same shutdown code works in tests.
    */
   async handover(): Promise<void> {
-    if (!this.#hasAutopilot) throw badConfig("handover() needs the autopilot");
-    await handOver(this.#router, this.#replica);
+    if (this.#hasAutopilot) await handOver(this.#router, this.#replica);
   }
 
   /**

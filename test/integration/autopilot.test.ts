@@ -144,8 +144,11 @@ test("a signal that aborts while another node has the directory cancels the open
   await expect(open({ dir, autopilot: true, signal: controller.signal })).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
-test("handover() needs the autopilot", async () => {
-  await expect((await open({})).handover()).rejects.toMatchObject({ code: "BAD_CONFIG" });
+test("without the autopilot, handover() resolves at once, and the node goes on serving", async () => {
+  const node = await open({});
+  await node.handover();
+  expect(node.isReady).toBe(true);
+  await node.client().put("a", "1");
 });
 
 test.for(["with", "without"])(
