@@ -1,5 +1,6 @@
 /** The global flags of all client commands, and how these commands open a client. */
 import { setMaxListeners } from "node:events";
+import { resolve } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { StoreError } from "../base/errors.ts";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
@@ -8,6 +9,7 @@ import type { ConnectOptions } from "../embed/connect.ts";
 import type { ClientTls } from "../embed/tls.ts";
 import { silent } from "../platform/log.ts";
 import { MAX_TIMER_MS } from "../platform/node/clock.ts";
+import { quoted } from "../platform/node/own-command.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
@@ -177,6 +179,26 @@ export function globalsOf(command: Command): Globals {
     user: userOf(all),
     token: all.authJwtToken || undefined,
   };
+}
+
+/**
+ * The flags for TLS and authentication that a suggested command needs, quoted for a shell. They hold no secret: that command
+ * prompts for the password. Paths are absolute, because it may run in another directory.
+ */
+export function connectionFlags({ tls, user, token }: Globals): readonly string[] {
+  const pathOf = (file: string | undefined): string | undefined => file && resolve(file);
+  const values = {
+    cacert: pathOf(tls?.trustedCaFile),
+    cert: pathOf(tls?.certFile),
+    key: pathOf(tls?.keyFile),
+    user: user?.name,
+    // The placeholder must not override a token in the environment.
+    "auth-jwt-token": token === undefined || token === process.env[envName("AUTH_JWT_TOKEN")] ? undefined : "TOKEN",
+  };
+  const flags = Object.entries(values).flatMap(([name, value]) =>
+    value === undefined ? [] : [`--${name}`, quoted(value)],
+  );
+  return tls?.insecureSkipVerify === true ? [...flags, "--insecure-skip-tls-verify"] : flags;
 }
 
 /**

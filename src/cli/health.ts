@@ -1,12 +1,13 @@
 /** `doctor` and `top`: fetch the members' stats, run the health checks, and print the issues. */
 import { setTimeout as delay } from "node:timers/promises";
 import { StoreError } from "../base/errors.ts";
-import { endpointUrl } from "../client/addresses.ts";
+import { DEFAULT_ENDPOINTS, endpointUrl } from "../client/addresses.ts";
 import { checkHealth, type HealthIssue } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
+import { quoted } from "../platform/node/own-command.ts";
 import { parseAddress } from "../transport/address.ts";
 import { EXIT, fail, SilentExit, withRunnableCommands } from "./exit.ts";
-import { type Globals, requireRunning, withClient } from "./globals.ts";
+import { connectionFlags, type Globals, requireRunning, withClient } from "./globals.ts";
 
 /** Long enough for two samples of each member. `top` computes rates per second from their difference. */
 const HISTORY_MS = 20_000;
@@ -15,15 +16,20 @@ const CLEAR = "\u001b[H\u001b[J";
 export async function runDoctor(globals: Globals): Promise<void> {
   const members = await bestView(globals);
   const queriedHosts = globals.endpoints.map((endpoint) => parseAddress(endpointUrl(endpoint)).host);
-  const issues = healthIssues(members, queriedHosts);
+  const issues = healthIssues(members, globals, queriedHosts);
   const { formatHealthIssues } = await import("./output/responses.ts");
   process.stdout.write(formatHealthIssues(issues, members, globals));
   if (issues.length > 0) throw new SilentExit(EXIT.error);
 }
 
 /** The health issues, with commands that the user can run as shown. */
-function healthIssues(members: readonly MemberStats[], queriedHosts?: readonly string[]): readonly HealthIssue[] {
-  return checkHealth(members, queriedHosts).map((issue) => ({
+function healthIssues(
+  members: readonly MemberStats[],
+  globals: Globals,
+  queriedHosts?: readonly string[],
+): readonly HealthIssue[] {
+  const endpoints = globals.endpoints.join() === DEFAULT_ENDPOINTS ? [] : globals.endpoints.map(quoted);
+  return checkHealth(members, queriedHosts, endpoints, connectionFlags(globals)).map((issue) => ({
     ...issue,
     action: withRunnableCommands(issue.action),
     command: issue.on === undefined ? withRunnableCommands(issue.command) : issue.command,
@@ -77,7 +83,7 @@ export async function runTop(globals: Globals, count: number): Promise<void> {
       const ended = AbortSignal.any([call.signal, quit.signal]);
       for (let times = 1; ; times++) {
         const { members } = await client.stats({ ...call, pastMs: HISTORY_MS });
-        const text = formatTop(members, healthIssues(members), stdout.columns);
+        const text = formatTop(members, healthIssues(members, globals), stdout.columns);
         stdout.write(isScreen ? `${CLEAR}${text}` : text);
         if (times >= count) return;
         await delay(1_000, undefined, { signal: ended }).catch(() => {});

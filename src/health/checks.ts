@@ -452,12 +452,14 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
 /**
  * Runs the health checks. Returns the issues, worst first, or an empty list if the cluster is healthy. `members` is the
  * result of `client.stats()`. If no member has responded, `members` is empty, and `triedHosts` lists the hosts that the
- * caller tried. With `endpoints`, each suggested command that calls the cluster passes them as `--endpoints`.
+ * caller tried. With `endpoints`, each suggested command that calls the cluster passes them as `--endpoints`,
+ * followed by `flags`.
  */
 export function checkHealth(
   members: readonly MemberStats[],
   triedHosts: readonly string[] = [],
   endpoints: readonly string[] = [],
+  flags: readonly string[] = [],
 ): HealthIssue[] {
   const responding = members.filter((one): one is Responding => one.now !== undefined);
   const revision = Math.max(0, ...responding.map(({ now }) => now.revision));
@@ -472,7 +474,8 @@ export function checkHealth(
         const { command, runOnMember }: Case = isAutomatic ? { command: STATUS } : found;
         const name = member === undefined ? undefined : nameOf(member);
         const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...placeholders };
-        const complete = withEndpoints(isLocal ? withoutSystemd(command, name, responding) : command, endpoints);
+        const bare = isLocal ? withoutSystemd(command, name, responding) : command;
+        const complete = withConnection(bare, endpoints, flags, responding);
         return {
           id,
           severity,
@@ -532,9 +535,18 @@ function withoutSystemd(command: string, name: string | undefined, responding: r
   return first.includes("systemctl") ? "quorate top" : first;
 }
 
-function withEndpoints(command: string, endpoints: readonly string[]): string {
-  const callsCluster = /^quorate (status|top|compaction|member|snapshot)\b/.test(command);
-  return callsCluster && endpoints.length > 0 ? `${command} --endpoints ${endpoints.join()}` : command;
+function withConnection(
+  command: string,
+  endpoints: readonly string[],
+  flags: readonly string[],
+  responding: readonly Responding[],
+): string {
+  if (!/^quorate (status|top|compaction|member|snapshot)\b/.test(command)) return command;
+  if (endpoints.length === 0) return [command, ...flags].join(" ");
+  // `snapshot save` takes only one endpoint.
+  const urls = responding.flatMap(({ member }) => member.clientUrls);
+  const one = endpoints.find((endpoint) => urls.some((url) => url.endsWith(endpoint))) ?? endpoints[0]!;
+  return [command, "--endpoints", command.startsWith("quorate snapshot") ? one : endpoints.join(), ...flags].join(" ");
 }
 
 /** Replaces `quorate` with the command by which it is invoked on the members' machine. */

@@ -66,7 +66,7 @@ describe("quorate doctor", () => {
         "warning: n3 does not respond\n" +
         "  Start the member. If its data is lost, replace it. If it is no longer needed, remove it.\n" +
         // The members are embedded in this process, so the command that starts them is unknown.
-        `  ${runnableAnywhere("quorate status")}\n`,
+        `  ${runnableAnywhere(`quorate status --endpoints ${env.QUORATE_ENDPOINTS}`)}\n`,
     });
     const { stdout: json } = await quorate(["doctor", "-w", "json"], { env });
     expect(JSON.parse(json)).toMatchObject({

@@ -392,3 +392,11 @@ test("each health check that Prometheus can see has an alert with the same thres
     expect(expr.match(/[\d.]+(e\d+)?/g)!.map(Number), id).toContain(limit);
   }
 });
+
+test("a command that calls the cluster gets the endpoints and the flags, and a snapshot gets one endpoint", () => {
+  const commandOf = (id: HealthCheckId): string | undefined =>
+    checkHealth(CASES[id][0], [], ["a:1", "b:2"], ["--user", "ada"]).find((issue) => issue.id === id)?.command;
+  expect(commandOf("LeaderChanges")).toBe("quorate top --endpoints a:1,b:2 --user ada");
+  expect(commandOf("NoBackup")).toBe("quorate snapshot save backup.snap --endpoints a:1 --user ada");
+  expect(commandOf("CertificateExpiring")).not.toContain("--user");
+});
