@@ -15,6 +15,10 @@ interface Issue {
 
 export interface Schema<out T> {
   readonly validate: (value: unknown) => Issue | undefined;
+  /** The unit of a number whose name does not say it, for hints. */
+  readonly unit?: string;
+  /** The field names of an object, for hints. */
+  readonly names?: readonly string[] | undefined;
   /** Never set. The compiler infers `T` from it. */
   readonly type?: T;
 }
@@ -53,6 +57,11 @@ export const count: Schema<number> = schema("a non-negative integer", (n) => Num
 export const positive: Schema<number> = schema("a positive integer", (n) => Number.isSafeInteger(n) && Number(n) > 0);
 /** Milliseconds or bytes. `Infinity` means no limit. */
 export const aboveZero: Schema<number> = schema("above 0", (value) => typeof value === "number" && value > 0);
+/** A TTL. Other durations are in milliseconds, and their names say so. */
+export const seconds: Schema<number> = {
+  ...schema("a positive integer number of seconds", (n) => Number.isSafeInteger(n) && Number(n) > 0),
+  unit: "seconds",
+};
 /** Checks only the type. `bytesOf` in client/kv.ts rejects malformed strings. */
 export const textOrBytes: Schema<string | Uint8Array> = schema(
   "a string or bytes",
@@ -73,21 +82,33 @@ export function func<T extends (...args: never) => unknown>(): Schema<T> {
   return schema("a function", (value) => typeof value === "function");
 }
 
-/** Recognizes a class instance by its methods (duck typing). */
+/** An object that the application may have written itself. So the error names the methods that it lacks. */
 export function withMethods<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Schema<T> {
-  return schema(what, (value) => isObject(value) && methods.every((name) => typeof value[name] === "function"));
+  return {
+    validate: (value) => {
+      const missing = missingMethods(value, methods);
+      if (missing.length === 0) return undefined;
+      const wanted = `${what} with the methods ${methods.join(", ")}`;
+      if (missing.length === methods.length) return mustBe(wanted, value);
+      return { at: "", why: (place) => `${place} must be ${wanted}, but it lacks ${missing.join(", ")}` };
+    },
+  };
+}
+
+function missingMethods(value: unknown, methods: readonly string[]): readonly string[] {
+  return methods.filter((name) => !isObject(value) || typeof value[name] !== "function");
 }
 
 /**
- * The first argument of a call. If the caller omitted it, a string or a function takes its position, and the error says
- * so.
+ * The first argument of a call, which is recognized by its methods (duck typing). If the caller omitted it, a string or a
+ * function takes its position, and the error says so.
  */
 export function firstArgument<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Schema<T> {
-  const own = withMethods<T>(what, ...methods);
   return {
     validate: (value) => {
+      if (isObject(value) && methods.every((name) => typeof value[name] === "function")) return undefined;
       const isNext = typeof value === "string" || typeof value === "function" || isBytes(value);
-      if (!isNext) return own.validate(value);
+      if (!isNext) return mustBe(what, value);
       return { at: "", why: (place) => `the ${place} is missing: it comes before ${describe(value)}` };
     },
   };
@@ -130,6 +151,7 @@ export function recordOf<T>(each: Schema<T>): Schema<Readonly<Record<string, T>>
 export function object<T extends object>(fields: Fields<T>, ...required: readonly (keyof T & string)[]): Schema<T> {
   const schemas = new Map(Object.entries<Schema<unknown>>(fields));
   return {
+    names: [...schemas.keys()],
     validate: (value) => {
       if (!isObject(value) || Array.isArray(value)) return mustBe("an object", value);
       // Options may inherit from other objects, so check inherited fields too.
@@ -138,7 +160,7 @@ export function object<T extends object>(fields: Fields<T>, ...required: readonl
         if (given === undefined) continue;
         const issue = schemas.get(name)?.validate(given);
         if (issue !== undefined) return { ...issue, at: `.${name}${issue.at}` };
-        if (!schemas.has(name) && Object.hasOwn(value, name)) return unknown(name, [...schemas.keys()]);
+        if (!schemas.has(name) && Object.hasOwn(value, name)) return unknown(name, schemas);
       }
       for (const name of required) {
         if (value[name] === undefined) return { at: `.${name}`, why: (place) => `${place} is missing` };
@@ -148,10 +170,17 @@ export function object<T extends object>(fields: Fields<T>, ...required: readonl
   };
 }
 
-function unknown(name: string, known: readonly string[]): Issue {
-  const near = nearest(name, known);
-  const advice = near === undefined ? `there are ${known.join(", ")}` : `did you mean ${near}?`;
-  return { at: `.${name}`, why: (place) => `unknown option ${place}: ${advice}` };
+function unknown(name: string, known: ReadonlyMap<string, Schema<unknown>>): Issue {
+  return { at: `.${name}`, why: (place) => `unknown option ${place}: ${adviceFor(name, known)}` };
+}
+
+function adviceFor(name: string, known: ReadonlyMap<string, Schema<unknown>>): string {
+  for (const [outer, { names }] of known) if (names?.includes(name)) return `did you mean ${outer}.${name}?`;
+  const all = [...known.keys()];
+  const near = nearest(name, all);
+  if (near === undefined) return `there are ${all.join(", ")}`;
+  const { unit } = known.get(near)!;
+  return `did you mean ${near}${unit === undefined ? "" : `, in ${unit}`}?`;
 }
 
 export function isObject(value: unknown): value is Record<string, unknown> {
@@ -169,6 +198,9 @@ function describe(value: unknown): string {
   if (isBytes(value)) return "bytes";
   if (Array.isArray(value)) return "a list";
   if (isObject(value) && typeof value.then === "function") return "a promise (is an `await` missing?)";
+  if (isObject(value) && typeof value.client === "function" && typeof value.handover === "function") {
+    return "a node (is `.client()` missing?)";
+  }
   return isObject(value) ? "an object" : String(value);
 }
 

@@ -199,6 +199,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       if (kind === undefined) print(0);
       else this.#warnings.add(kind, print);
     };
+    const warned = new Set<string>();
     this.host = {
       clock: options.clock,
       random: options.random,
@@ -213,6 +214,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
       waitingLocks: options.waitingLocks,
       warn,
+      warnOnce(message, kind) {
+        if (warned.has(kind)) return;
+        warned.add(kind);
+        warn(message);
+      },
     };
     this.#retries = new RetryLoop({
       route,

@@ -82,6 +82,8 @@ export interface ClientHost {
    * can occur often needs a constant `kind`. Only one warning of a kind is reported in ten seconds.
    */
   readonly warn: (message: string, kind?: string) => void;
+  /** Like `warn`, for a mistake in the application's code. The client reports only the first warning of each `kind`. */
+  readonly warnOnce: (message: string, kind: string) => void;
   /** Set by `simulate`, which needs to know who holds which lock. */
   readonly onAcquired?: ((lock: AcquiredLock) => void) | undefined;
 }

@@ -13,9 +13,9 @@ import {
   id,
   integer,
   object,
-  positive,
   type Schema,
   schema,
+  seconds,
   signal,
   textOrBytes,
 } from "../base/validate.ts";
@@ -167,7 +167,7 @@ const PUT: Fields<PutOptions> = {
   prevKv: flag,
   ignoreValue: flag,
   ignoreLease: flag,
-  ttl: positive,
+  ttl: seconds,
 };
 export const PUT_OPTIONS: Schema<PutOptions & RequestOptions> = object({ ...PUT, ...CALL });
 export const PUT_OP_OPTIONS: Schema<PutOptions> = object(PUT);

@@ -3,7 +3,7 @@ import { concatBytes, encodeUtf8, toByteString, unshared } from "../base/bytes.t
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
-import { check, func, object, positive, type Schema, textOrBytes } from "../base/validate.ts";
+import { check, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, type Op, op } from "../client/txn.ts";
@@ -34,7 +34,7 @@ export interface InitializeOptions extends LockOptions {
 
 const OPTIONS: Schema<InitializeOptions> = object({
   ...LOCK_FIELDS,
-  expireAfter: positive,
+  expireAfter: seconds,
   skipIfRunning: textOrBytes,
 });
 /** Remaining TTLs are whole seconds. After this time, the TTL of a lease is lower, unless it was renewed. */

@@ -2,7 +2,7 @@ import { Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
 import { forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
-import { check, type Fields, func, object, type Schema, textOrBytes } from "../base/validate.ts";
+import { check, type Fields, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
@@ -21,7 +21,7 @@ import {
 } from "./call-context.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
 import { acquireOnOwnLease, type OwnLeaseHolder, type OwnLeaseRequest } from "./own-lease.ts";
-import { closing, type Session, ttlSchema } from "./session.ts";
+import { closing, type Session } from "./session.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
@@ -31,7 +31,7 @@ import { closing, type Session, ttlSchema } from "./session.ts";
 export interface LockOptions extends WaitOptions {
   /**
    * The session's TTL in seconds. If this process crashes or is partitioned from the cluster, another one takes over
-   * after this time. Default 10.
+   * after this time. Default 10. From 1,000 on, the client warns once, because that looks like milliseconds.
    */
   readonly ttl?: number | undefined;
 }
@@ -41,7 +41,7 @@ export interface LeadershipOptions extends LockOptions {
   readonly value?: string | Uint8Array | undefined;
 }
 
-export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: ttlSchema };
+export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: seconds };
 export const LOCK_OPTIONS: Schema<LockOptions> = object(LOCK_FIELDS);
 const LEAD_OPTIONS: Schema<LeadershipOptions> = object({ ...LOCK_FIELDS, value: textOrBytes });
 export const TTL = 10;

@@ -32,7 +32,7 @@ import {
 } from "../lock-queue/waiter.ts";
 import { ClientCallContext, queueText, warnOfFailure } from "./call-context.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
-import { closing, Session } from "./session.ts";
+import { closing, Session, warnOfLongTtl } from "./session.ts";
 
 const REVOKE_MS_MAX = 60_000;
 /** A caller with several names fails when it has to yield this often. */
@@ -59,6 +59,7 @@ export async function acquireOnOwnLease(
   request: OwnLeaseRequest,
 ): Promise<OwnLeaseHolder | undefined> {
   const { clock, sessions, closed } = client.host;
+  warnOfLongTtl(client, request.ttl);
   let seen: QueuesRead | undefined;
   let deadlockTimeoutMs = DEADLOCK_TIMEOUT_MS;
   for (let failures = 0, yields = 0; ; ) {

@@ -3,7 +3,7 @@ import { toHex } from "../base/bytes.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
-import { check, firstArgument, object, type Schema, schema } from "../base/validate.ts";
+import { check, firstArgument, object, type Schema, seconds } from "../base/validate.ts";
 import { CALL, leaseSchema, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
 import { rejectYielding } from "../client/loops.ts";
@@ -16,7 +16,7 @@ import { clientSchema } from "./call-context.ts";
 export interface SessionOptions extends RequestOptions {
   /**
    * The TTL in seconds. If the process crashes or is partitioned from the cluster, the session expires after this time.
-   * Default 60, as in etcd. The server raises a TTL that is too short.
+   * Default 60, as in etcd. The server raises a TTL that is too short. From 1,000 on, the client warns once.
    */
   readonly ttl?: number | undefined;
   /**
@@ -26,14 +26,22 @@ export interface SessionOptions extends RequestOptions {
   readonly lease?: LeaseId | undefined;
 }
 
-export const ttlSchema: Schema<number> = schema(
-  "a positive integer number of seconds",
-  (ttl) => Number.isSafeInteger(ttl) && Number(ttl) > 0,
-);
-const OPTIONS: Schema<SessionOptions> = object({ ...CALL, ttl: ttlSchema, lease: leaseSchema });
+const OPTIONS: Schema<SessionOptions> = object({ ...CALL, ttl: seconds, lease: leaseSchema });
 export const sessionSchema: Schema<Session> = firstArgument("a session", "assertHeld", "orphan");
 
 const TTL = 60;
+/** From this TTL on, the caller has probably meant milliseconds. */
+const LONG_TTL = 1_000;
+
+/** Without a warning, the mistake would show only after a crash. */
+export function warnOfLongTtl(client: ClientView, ttl: number): void {
+  if (ttl < LONG_TTL) return;
+  const time = ttl < 7_200 ? `${Math.round(ttl / 60)} minutes` : `${Math.round(ttl / 3_600)} hours`;
+  client.host.warnOnce(
+    `ttl is in seconds, not milliseconds: with ttl ${ttl}, a lock, a leadership or an ephemeral key outlives a crashed process by up to ${time}`,
+    "long ttl",
+  );
+}
 
 type SessionLease = Pick<LeaseKeepAliveResponse, "id" | "ttl" | "deadline">;
 
@@ -132,6 +140,7 @@ export class Session implements AsyncDisposable {
     const { clock, sessions } = client.host;
     if (sessions.isClosing) return await rejectYielding(clock, closing());
     if (lease === undefined) {
+      warnOfLongTtl(client, ttl);
       const sentAt = clock.now();
       const granted = await client.lease.grant(ttl, call);
       return new Session(client, { ...granted, deadline: sentAt + granted.ttl * 1000 }, true);

@@ -116,7 +116,10 @@ export const NODE_OPTIONS: Schema<NodeOptions> = object<Omit<NodeOptions, TestOp
   dir: schema<string>("a path", (value) => typeof value === "string" && value !== ""),
   name: text,
   peers: STATIC_MEMBERS,
-  autopilot: { validate: (value) => (typeof value === "boolean" ? undefined : AUTOPILOT_OPTIONS.validate(value)) },
+  autopilot: {
+    names: AUTOPILOT_OPTIONS.names,
+    validate: (value) => (typeof value === "boolean" ? undefined : AUTOPILOT_OPTIONS.validate(value)),
+  },
   clusterToken: text,
   skipWaitForPeers: flag,
   join: object<NonNullable<NodeOptions["join"]>>({ endpoints: ENDPOINTS, username: text, password: text }, "endpoints"),

@@ -206,7 +206,7 @@ describe("an unknown option", () => {
     ["delete", { timeout: 100 }, "timeoutMs"],
     ["watch", { startRevison: 1 }, "startRevision"],
     ["connect", { endpoint: "127.0.0.1:7400" }, "endpoints"],
-    ["Session.open", { tll: 5 }, "ttl"],
+    ["Session.open", { tll: 5 }, "ttl, in seconds"],
     ["stm", { isolationLevel: "Serializable" }, "isolation"],
   ])("of %s (%o) is rejected with the suggestion %s", async (name, options, meant) => {
     const [call, given] = calls(client)[name]!;

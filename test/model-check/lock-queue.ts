@@ -480,6 +480,7 @@ class LiveProgram implements Live<ToProgram, View> {
           sessions: new OpenSessions(clock),
           isFallingBack: () => isOnEtcd,
           warn: () => {},
+          warnOnce: () => {},
         },
         request,
         watch: (key, options, prefix) =>

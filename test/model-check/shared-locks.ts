@@ -212,6 +212,7 @@ class LiveClient implements Live<ToClient, ClientState> {
           isFallingBack: () => isEtcd,
           canFailOver: () => true,
           warn: () => {},
+          warnOnce: () => {},
         },
         request: this.#request,
         watch: (key, options, prefix) =>
