@@ -17,7 +17,15 @@ const SECTIONS = [
   [
     "Guide",
     "docs/guide",
-    ordered("docs/guide", ["getting-started", "keys", "transactions", "watches", "leases", "locks-and-elections"]),
+    ordered("docs/guide", [
+      "getting-started",
+      "keys",
+      "transactions",
+      "watches",
+      "leases",
+      "locks-and-elections",
+      "configuration-and-stm",
+    ]),
   ],
   ["Operations", "docs/operations", ordered("docs/operations", ["deployment", "configuration"])],
   ["Reference", "docs/reference", [...ordered("docs/reference", ["api", "guarantees"]), "CHANGELOG.md", "SECURITY.md"]],

@@ -291,7 +291,7 @@ export class Node implements AsyncDisposable {
    *
    * With `backup`, it first asks in the backup target whether a leader is alive, which takes ten seconds.
    *
-   * With `to`, it takes the cluster back to that moment instead, also while the cluster runs.
+   * With `to`, it takes the cluster back to that moment instead, also while the cluster runs. That undoes all later writes.
    *
    * Throws `BAD_CONFIG` while the cluster has a quorum, if no data is left, or if no backup has the moment; `UNAVAILABLE` if the
    * backup target fails; `CLUSTER_MISMATCH` or `CANCELLED` if another call was first; and `STOPPED` if the node closes.

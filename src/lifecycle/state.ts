@@ -1,5 +1,6 @@
 /**
- * The states of a replica with the autopilot. ARCHITECTURE.md has the diagram, and `TRANSITIONS` below has its arrows.
+ * The states of a replica with the autopilot. docs/internals/replica-lifecycle.md has the diagram, and `TRANSITIONS`
+ * below has its arrows.
  *
  * A replica *rests* in a state until `nextState` (transitions.ts) sees a reason to leave it. In each other state, the
  * shell (lifecycle.ts) does one piece of slow work, and its result is the next state.

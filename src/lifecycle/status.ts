@@ -35,7 +35,8 @@ export interface NodeStatus {
 export interface RecoverOptions {
   /**
    * Goes back to this moment, also while the cluster runs: a revision, or a time with its zone, as from `toISOString()`. It needs
-   * the option `backup`. Users, passwords and whether authentication is on go back too. Default: the newest state.
+   * the option `backup`. It undoes all later writes. Users, passwords and whether authentication is on go back too.
+   * Default: the newest state.
    */
   readonly to?: number | string | undefined;
   /** Changes nothing, and only says what a recovery would do now. Default false. */

@@ -748,7 +748,7 @@ export class LockQueueModel implements Model {
       const may = (event: number, argument = 0): void => {
         if (event >= KINDS.length || this.#has(world, event)) events.push(eventOf(event, i, argument));
       };
-      // If a program unlocks, the others with its lease lose the lock too (docs/guide/locks-and-elections.md).
+      // If a program unlocks, the others with its lease lose the lock too (docs/reference/locks.md).
       const others = programs.filter((_, j) => j !== i && leases[j] === leases[i]);
       if (waitsFor === undefined && token === 0 && isAlive && others.every((other) => other.waitsFor !== "unlock")) {
         may(LOCK!);

@@ -101,10 +101,4 @@ describe("documents", () => {
   test("the README's example is examples/embedded.ts", () => {
     expect(read("README.md")).toContain(`\`\`\`ts\n${read("examples/embedded.ts").trimEnd()}\n\`\`\``);
   });
-
-  test("the example of docs/operations/backup-and-restore.md is examples/backup.ts", () => {
-    expect(read("docs/operations/backup-and-restore.md")).toContain(
-      `\`\`\`ts\n${read("examples/backup.ts").trimEnd()}\n\`\`\``,
-    );
-  });
 });

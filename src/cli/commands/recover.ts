@@ -30,7 +30,10 @@ export function registerRecover(program: QuorateCommand): void {
       "--dir, --data-dir <dir>",
       "instead of a URL: the sealed directory of a stopped replica, to go on without its backup target",
     )
-    .option("--to <moment>", "go back to this revision, or time such as 2026-12-28T09:30:00Z; the cluster may run")
+    .option(
+      "--to <moment>",
+      "undo all writes after this revision, or time such as 2026-12-28T09:30:00Z; the cluster may run",
+    )
     .option("--yes", "with --to: do not ask for a confirmation")
     .option("--dry-run", "only say which state would be used, and what may be lost")
     .option("--lock-delay <duration>", "for how long no lock is granted afterwards (15s)", parseDuration)
@@ -49,7 +52,7 @@ export function registerRecover(program: QuorateCommand): void {
         if (dataDir !== undefined) fail("badArguments", "--to needs the backup URL or a peer address");
         (await import("../../backup/moment.ts")).parseMoment(to);
         if (asks && !process.stdin.isTTY)
-          fail("badArguments", "--to discards all later writes: look with --dry-run, and confirm with --yes");
+          fail("badArguments", "--to undoes all later writes: look with --dry-run, and confirm with --yes");
       }
       const recover = await recoverFor(address, flags, tls);
       const request = { ...(to === undefined ? {} : { to }), lockDelayMs: lockDelay && Math.ceil(lockDelay) };
@@ -116,7 +119,10 @@ async function confirm(plan: readonly string[]): Promise<void> {
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   const answer = await new Promise<string>((resolve) => {
     lines.once("close", () => resolve(""));
-    lines.question("Go back to this state? All sessions and locks end. [y/N] ", resolve);
+    lines.question(
+      "Go back to this state? This undoes all later writes, and ends all sessions and locks. [y/N] ",
+      resolve,
+    );
   });
   lines.close();
   if (!/^y(es)?$/i.test(answer.trim())) fail("interrupted", "nothing was changed");

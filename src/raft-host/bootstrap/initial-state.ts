@@ -155,7 +155,7 @@ export const DIVERGED_MARKER = "other-data";
 /** The name of a file in the data directory. It names the cluster in which the autopilot has used this directory. */
 export const CLUSTER_MARKER = "cluster";
 const KEEP_DIR_HINT =
-  "Keep this directory, because its data may be the newest. docs/operations/backup-and-restore.md#stale-data-directories explains how to proceed";
+  "Keep this directory, because its data may be the newest. docs/reference/backups.md#stale-data-directories explains how to proceed";
 
 export function divergedError(): StoreError {
   return mismatch(

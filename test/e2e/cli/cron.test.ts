@@ -27,11 +27,10 @@ describe("a job that several servers start at the same time", () => {
     expect((await stage.settle(servers[0]!.client.get("", { prefix: true }))).count).toBe(0);
   });
 
-  it("runs once with cron too, as docs/guide/locks-and-elections.md shows", async () => {
+  it("runs once with cron too, as docs/reference/locks.md shows", async () => {
     const node = await openNode();
     const dir = temporaryDir();
-    const [, script] =
-      /^(export DAY=[\s\S]*?)```$/m.exec(readFileSync("docs/guide/locks-and-elections.md", "utf8")) ?? [];
+    const [, script] = /^(export DAY=[\s\S]*?)```$/m.exec(readFileSync("docs/reference/locks.md", "utf8")) ?? [];
     writeFileSync(join(dir, "job.sh"), script ?? "./backup.sh");
     writeFileSync(join(dir, "backup.sh"), "#!/bin/sh\necho one >>runs\n");
     writeFileSync(join(dir, "quorate"), `#!/bin/sh\nexec "${process.execPath}" "${MAIN}" "$@"\n`);

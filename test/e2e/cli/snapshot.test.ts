@@ -13,9 +13,10 @@ import { MAIN, quorate, start, startCluster, temporaryDir } from "../../support/
 import { openClient, openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
 
-/** The commands in the guide's code blocks, without `quorate`. */
 const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").replaceAll(/ \\\n +/g, " ");
-const COMMANDS = [...PAGE.matchAll(/^quorate (.+)$/gm)].map(([, line]) => line!.split(" "));
+/** The commands in the guide's code blocks from this heading on, without `quorate`. */
+const commandsFrom = (heading: string): string[][] =>
+  [...PAGE.split(`## ${heading}\n`)[1]!.matchAll(/^quorate (.+)$/gm)].map(([, line]) => line!.split(" "));
 
 test.each([
   ["seals its last write", 0],
@@ -57,8 +58,7 @@ test("automatic backups are listed, inspected and restored by their URL", async 
   await expect.poll(() => listBackups(url), { timeout: 60_000 }).toHaveLength(2);
   const { revision } = (await first.client().put("key", "kept")).header;
   await first.close();
-  const list = COMMANDS[0]!.map((word) => word.replace(/^s3:.*/, url));
-  expect((await quorate(list)).stdout).toContain(`${url}/`);
+  expect((await quorate(["snapshot", "list", url, "-w", "table"])).stdout).toContain(`${url}/`);
   const [newest] = JSON.parse((await quorate(["snapshot", "list", url, "-w", "json"])).stdout);
   expect(newest).toMatchObject({ revision, sealed: true });
   const status = await quorate(["snapshot", "status", newest.url, "-w", "json"]);
@@ -73,6 +73,35 @@ test("automatic backups are listed, inspected and restored by their URL", async 
   expect(restore).toMatchObject({ code: 0, stderr: expect.stringContaining(`skipped: ${part} is corrupt\n`) });
   const restored = await openNode({ dir: join(cwd, "restored") });
   expect((await restored.client().get("key")).kvs[0]?.text()).toBe("kept");
+});
+
+test("the guide's recipe brings deleted keys back into a running replica, and keeps its later writes", async () => {
+  const cwd = temporaryDir();
+  const url = `file:${join(cwd, "backups")}`;
+  const live = await openNode({ dir: join(cwd, "data"), backup: { url, intervalMs: 1_000 } });
+  const client = live.client();
+  await expect.poll(() => listBackups(url), { timeout: 60_000 }).toHaveLength(2);
+  const { revision } = await client.put("shop/1", "kept");
+  await client.delete("shop/1");
+  const later = await client.put("shop/2", "later");
+  await expect.poll(async () => (await listBackups(url))[0]?.revision, { timeout: 60_000 }).toBe(later.revision);
+  const port = await freeBlock(1);
+  const [restore, serve, mirror] = commandsFrom("Only some keys").map((words) =>
+    words.map((word) =>
+      word
+        .replace(/^s3:.*/, url)
+        .replace(/^2026-.*/, `${revision}`)
+        .replace(/:7900$/, `:${port}`)
+        .replace(/^127.0.0.1:7400$/, live.clientUrl!),
+    ),
+  );
+
+  expect(await quorate(restore!, { cwd })).toMatchObject({ code: 0 });
+  const server = start([...serve!, "--json"], { cwd });
+  onTestFinished(() => server.kill("SIGKILL"));
+  await server.until(({ stdout }) => stdout.includes('"ready"'));
+  expect(await quorate(mirror!, { cwd })).toMatchObject({ code: 0 });
+  expect((await client.get("shop/", { prefix: true })).kvs.map((kv) => kv.text())).toEqual(["kept", "later"]);
 });
 
 test("restore --to goes back to a revision or a time, and begins above all revisions in the target", async () => {
@@ -127,7 +156,7 @@ test("a snapshot saved under load is inspected, restored as three members, and h
       words.map((word) => word.replace("127.0.0.1:7400", leaderUrl)),
       { cwd: dir },
     );
-  const [, saveWords, statusWords, restoreWords, clusterWords, oneWords, aloneWords] = COMMANDS;
+  const [saveWords, statusWords, restoreWords, clusterWords, oneWords, aloneWords] = commandsFrom("Save a snapshot");
   const before = [...acknowledged];
   const saved = await run(saveWords!);
   expect(saved).toMatchObject({ code: 0, stderr: "" });
