@@ -52,13 +52,15 @@ export class Cancellation {
 
 export type Abortable = AbortSignal | Cancellation;
 
+const nothing = (): void => {};
+
 /**
  * Runs `callback` once the signal aborts, or at once if it already has. Returns a function that removes the callback.
  */
 export function onceAborted(signal: Abortable | undefined, callback: () => void): () => void {
   if (signal === undefined || signal.aborted) {
     if (signal !== undefined) callback();
-    return () => {};
+    return nothing;
   }
   if (signal instanceof Cancellation) return signal.subscribe(callback);
   const { callbacks, listener } = callbacksBySignal.get(signal) ?? listenTo(signal);

@@ -3,7 +3,7 @@
  * the member would work on thousands of requests that time out before their responses arrive.
  */
 
-import { onceAborted } from "../base/abort.ts";
+import { type Abortable, onceAborted } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Request } from "../protocol/requests.ts";
@@ -92,7 +92,7 @@ export class Admission {
    * The timeout starts after this iteration of the event loop. Otherwise the first of many calls could time out while
    * the application is still issuing the others.
    */
-  wait(size: number, deadline: number, signal: AbortSignal | undefined): Promise<number> {
+  wait(size: number, deadline: number, signal: Abortable | undefined): Promise<number> {
     return new Promise((resolve, reject) => {
       const queuedAt = this.#clock.now();
       const waiting: QueuedCall = {

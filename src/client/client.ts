@@ -35,7 +35,7 @@ import { closedError, type Dial, Endpoints } from "./endpoints.ts";
 import { type ClientObserver, type RequestTrace, withLog } from "./events.ts";
 import { Registrations } from "./exactly-once.ts";
 import { type ClientHost, Keys } from "./keys.ts";
-import { CALL, CALL_OPTIONS, type RequestOptions } from "./kv.ts";
+import { CALL, CALL_OPTIONS, type RequestOptions, type SendOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
 import { rejectYielding } from "./loops.ts";
 import { Members, memberSchema } from "./members.ts";
@@ -442,11 +442,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   #leases(send: LeaseHost["send"]): Leases {
-    return new Leases({
-      clock: this.#clock,
-      send,
-      pause: (ms, signal) => this.#retries.backoff({ kind: "leaseList" }, ms, this.#clock.now() + 2 * ms + 1, signal),
-    });
+    return new Leases({ clock: this.#clock, send, closed: this.#closing });
   }
 
   /**
@@ -464,25 +460,21 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /** Sends a copy, because the caller may still modify parts of the request, such as operations or conditions. */
-  #sendCopy<Q extends Request>(
-    request: Q,
-    options: RequestOptions,
-    priority?: Priority,
-  ): Promise<Response<ResultOf<Q>>> {
+  #sendCopy<Q extends Request>(request: Q, options: SendOptions, priority?: Priority): Promise<Response<ResultOf<Q>>> {
     return this.send(cloneRequest(request), options, priority);
   }
 
   /** @internal Throws `CANCELLED` synchronously if the signal has aborted. */
   override send<Q extends Request>(
     request: Q,
-    options: RequestOptions,
+    options: SendOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
     if (this.#ttlWrites === undefined || !hasTtlPut(request)) return this.#send(request, options, priority);
     return this.#ttlWrites.send(request, options, priority) as Promise<Response<ResultOf<Q>>>;
   }
 
-  #send<Q extends Request>(request: Q, options: RequestOptions, priority: Priority): Promise<Response<ResultOf<Q>>> {
+  #send<Q extends Request>(request: Q, options: SendOptions, priority: Priority): Promise<Response<ResultOf<Q>>> {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
     const startedAt = this.#startCall(options);
     const tracer = this.#listener?.tracer;
@@ -499,7 +491,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   #admit<Q extends Request>(
     request: Q,
     startedAt: number,
-    { signal, timeoutMs = this.#timeoutMs }: RequestOptions,
+    { signal, timeoutMs = this.#timeoutMs }: SendOptions,
     priority: Priority | undefined,
     trace: RequestTrace | undefined,
   ): Promise<Response<ResultOf<Q>>> {
@@ -621,7 +613,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   }
 
   /** Throws if the client is closed or the signal has aborted. Otherwise returns the call's start time. */
-  #startCall({ signal }: RequestOptions): number {
+  #startCall({ signal }: SendOptions): number {
     if (this.#closed) throw closedError();
     if (signal?.aborted === true) throw new StoreError("CANCELLED", { cause: signal.reason });
     return this.#clock.now();

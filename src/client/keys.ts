@@ -37,6 +37,7 @@ import {
   type ReadOptions,
   type RequestOptions,
   rangeRequest,
+  type SendOptions,
   type StoredKeyValue,
   selection,
   storedKeyValues,
@@ -111,7 +112,7 @@ export abstract class Keys {
   ): Promise<Response<ResultOf<Q>>>;
 
   /** @internal Like `request`, but does not copy the request, so it must not be modified afterwards. */
-  abstract send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>>;
+  abstract send<Q extends Request>(request: Q, options: SendOptions): Promise<Response<ResultOf<Q>>>;
 
   /** @internal */
   protected abstract openWatch(key: string | Uint8Array, options: WatchOptions): Watch;

@@ -2,6 +2,7 @@
  * Key-value options and responses. Builds requests from the caller's arguments, and public objects from the results.
  */
 
+import type { Abortable } from "../base/abort.ts";
 import { decodeUtf8, EMPTY, encodeUtf8, isBytes, ownBytes, unshared } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
@@ -39,6 +40,15 @@ export interface RequestOptions {
    * which defaults to 5,000. On timeout, the call fails with `DEADLINE_EXCEEDED` or `TIMEOUT`.
    */
   readonly timeoutMs?: number | undefined;
+}
+
+/**
+ * `RequestOptions` for the client's own requests. Their signal may be a `Cancellation`, which is much cheaper.
+ *
+ * @internal
+ */
+export interface SendOptions extends Pick<RequestOptions, "timeoutMs"> {
+  readonly signal?: Abortable | undefined;
 }
 
 export const CALL: Fields<RequestOptions> = { signal, timeoutMs: aboveZero };

@@ -1,4 +1,4 @@
-import { onceAborted } from "../base/abort.ts";
+import { type Abortable, Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { type Status, StoreError, throwForCaller } from "../base/errors.ts";
@@ -9,7 +9,7 @@ import type { Clock, Timer } from "../platform/clock.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { LeaseDetails, Response, ResultOf } from "../protocol/responses.ts";
-import { CALL, CALL_OPTIONS, leaseSchema, type RequestOptions } from "./kv.ts";
+import { CALL, CALL_OPTIONS, leaseSchema, type RequestOptions, type SendOptions } from "./kv.ts";
 
 /** The response of `client.lease.grant()`. */
 export interface LeaseGrantResponse {
@@ -95,9 +95,9 @@ const DETAILS_OPTIONS: Schema<LeaseDetailsOptions & RequestOptions> = object({
 /** The parts of a client that leases use. */
 export interface LeaseHost {
   readonly clock: Clock;
-  readonly send: <Q extends Request>(request: Q, options: RequestOptions) => Promise<Response<ResultOf<Q>>>;
-  /** Resolves after `ms`. Rejects with `CANCELLED` when the signal aborts or the client is closed. */
-  readonly pause: (ms: number, signal: AbortSignal) => Promise<void>;
+  readonly send: <Q extends Request>(request: Q, options: SendOptions) => Promise<Response<ResultOf<Q>>>;
+  /** Aborts when the client closes, with a `StoreError` as the reason. */
+  readonly closed: Abortable;
 }
 
 /**
@@ -233,39 +233,36 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
    */
   readonly ended: Promise<unknown>;
   readonly #host: LeaseHost;
-  readonly #stop = new AbortController();
+  readonly #ended = deferred<unknown>();
+  /** Aborts when the renewals stop. The reason is that of `ended`. */
+  readonly #stop = new Cancellation();
+  readonly #unsubscribeClient: (() => void) | undefined;
   #deadline: number | undefined;
-  /** Fires at the deadline. */
-  #deadlineTimer: Timer | undefined;
+  #attemptMs: number;
+  /**
+   * Starts the next renewal. While a renewal is in flight, it fires at the deadline. This is no loop, because each
+   * waiting lock call has a keep-alive, and a paused loop takes much more memory.
+   */
+  #timer: Timer | undefined;
   /** The latest response, until `next()` returns it. */
   #latest: LeaseKeepAliveResponse | undefined;
   readonly #readers: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>[] = [];
-  #end: { readonly reason: unknown } | undefined;
   #reported = false;
 
   /** @internal */
   constructor(host: LeaseHost, id: LeaseId, { signal, since }: KeepAliveOptions) {
     this.#host = host;
     this.id = id;
-    if (since !== undefined) this.#renewed(since.deadline);
-    const unsubscribe = onceAborted(signal, () =>
-      this.#stop.abort(new StoreError("CANCELLED", { cause: signal?.reason })),
-    );
-    const stopped = new Promise<unknown>((resolve) => {
-      const { signal: stop } = this.#stop;
-      onceAborted(stop, () => resolve(reasonOf(stop)));
-    });
-    // `ended` resolves immediately, even if a renewal is still in flight.
-    this.ended = Promise.race([stopped, this.#run(since === undefined ? FIRST_ATTEMPT_MS : attemptMs(since.ttl))]).then(
-      (reason) => {
-        unsubscribe();
-        this.#deadlineTimer?.cancel();
-        this.#stop.abort();
-        this.#end = { reason };
-        for (const reader of this.#readers.splice(0)) this.#notifyEnd(reader);
-        return reason;
-      },
-    );
+    this.ended = this.#ended.promise;
+    this.#deadline = since?.deadline;
+    this.#attemptMs = since === undefined ? FIRST_ATTEMPT_MS : attemptMs(since.ttl);
+    if (signal !== undefined) {
+      const cancel = (): void => this.#end(new StoreError("CANCELLED", { cause: signal.reason }));
+      onceAborted(this.#stop, onceAborted(signal, cancel));
+    }
+    this.#unsubscribeClient = onceAborted(host.closed, () => this.#end(host.closed.reason));
+    if (this.#stop.aborted) this.#unsubscribeClient();
+    else void this.#renew();
   }
 
   /**
@@ -282,15 +279,14 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     const value = this.#latest;
     this.#latest = undefined;
     if (value !== undefined) reader.resolve({ done: false, value });
-    else if (this.#end !== undefined) this.#notifyEnd(reader);
+    else if (this.#stop.aborted) this.#notifyEnd(reader);
     else this.#readers.push(reader);
     return reader.promise.catch(throwForCaller);
   }
 
   /** Called when a `for await` loop exits. Stops the renewals. */
   async return(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
-    this.#stop.abort();
-    await this.ended;
+    this.#end(undefined);
     this.#reported = true;
     this.#latest = undefined;
     return { done: true, value: undefined };
@@ -313,7 +309,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
 
   /** The first `next()` after the renewals stop rejects with the error. Later calls return `done`. */
   #notifyEnd(reader: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>): void {
-    const reason = this.#end?.reason;
+    const { reason } = this.#stop;
     if (this.#reported || reason === undefined) {
       reader.resolve({ done: true, value: undefined });
       return;
@@ -328,49 +324,48 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     else reader.resolve({ done: false, value: response });
   }
 
-  #renewed(deadline: number): void {
-    const { clock } = this.#host;
-    this.#deadline = deadline;
-    this.#deadlineTimer?.cancel();
-    this.#deadlineTimer = clock.after(deadline - clock.now(), () => this.#stop.abort(deadlineMissed()));
+  /** Only the first call has an effect. It does not wait for a renewal in flight. */
+  #end(reason: unknown): void {
+    if (this.#stop.aborted) return;
+    this.#stop.abort(() => reason);
+    this.#timer?.cancel();
+    this.#unsubscribeClient?.();
+    this.#ended.resolve(reason);
+    for (const reader of this.#readers.splice(0)) this.#notifyEnd(reader);
   }
 
-  /** The keep-alive loop. Resolves with the reason why it stopped. Never rejects. */
-  async #run(firstMs: number): Promise<unknown> {
-    const { clock, send, pause } = this.#host;
-    const { signal } = this.#stop;
-    const request = { kind: "leaseKeepAlive", id: this.id } as const;
-    let attemptTimeoutMs = firstMs;
-    for (;;) {
-      let wait: number;
-      const sentAt = clock.now();
-      try {
-        const left = this.#deadline === undefined ? FIRST_ATTEMPT_MS : Math.max(1, this.#deadline - sentAt);
-        const { header, result } = await send(request, { signal, timeoutMs: Math.min(attemptTimeoutMs, left) });
-        const { ttl } = result;
-        if (signal.aborted) return reasonOf(signal);
-        if (ttl <= 0) return notFound(this.id);
-        const deadline = sentAt + ttl * 1000;
-        const now = clock.now();
-        // The response was handled after the deadline, for example because this process was paused.
-        if (deadline <= now) return deadlineMissed();
-        this.#renewed(deadline);
-        this.#deliver(printable({ header, id: this.id, ttl, deadline }));
-        attemptTimeoutMs = attemptMs(ttl);
-        wait = Math.max(0, sentAt + (ttl * 1000) / 3 - now);
-      } catch (error) {
-        if (signal.aborted) return reasonOf(signal);
-        if (this.#deadline === undefined || !StoreError.is(error) || isNonRetryable(error)) return error;
-        wait = RETRY_MS;
-      }
-      try {
-        if (!signal.aborted) await pause(wait, signal);
-      } catch (error) {
-        if (!signal.aborted) return error;
-      }
-      if (signal.aborted) return reasonOf(signal);
-      // After a process pause, this code may run before the deadline timer fires.
-      if (this.#deadline !== undefined && this.#deadline <= clock.now()) return deadlineMissed();
+  #setTimer(at: number, callback: () => void): void {
+    const { clock } = this.#host;
+    this.#timer?.cancel();
+    this.#timer = clock.after(Math.max(0, at - clock.now()), callback);
+  }
+
+  #renewAt(at: number): void {
+    this.#setTimer(Math.min(at, this.#deadline!), () => void this.#renew());
+  }
+
+  /** Sends one renewal, and schedules the next. Never rejects. */
+  async #renew(): Promise<void> {
+    const { clock, send } = this.#host;
+    const [id, before, sentAt] = [this.id, this.#deadline, clock.now()];
+    if (before !== undefined && before <= sentAt) return this.#end(deadlineMissed());
+    if (before !== undefined) this.#setTimer(before, () => this.#end(deadlineMissed()));
+    try {
+      const timeoutMs = Math.min(this.#attemptMs, Math.max(1, (before ?? Infinity) - sentAt));
+      const { header, result } = await send({ kind: "leaseKeepAlive", id } as const, { signal: this.#stop, timeoutMs });
+      const { ttl } = result;
+      if (this.#stop.aborted) return;
+      if (ttl <= 0) return this.#end(notFound(id));
+      const deadline = sentAt + ttl * 1000;
+      // The response was handled after the deadline, for example because this process was paused.
+      if (deadline <= clock.now()) return this.#end(deadlineMissed());
+      this.#deadline = deadline;
+      this.#attemptMs = attemptMs(ttl);
+      this.#deliver(printable({ header, id, ttl, deadline }));
+      this.#renewAt(sentAt + (ttl * 1000) / 3);
+    } catch (error) {
+      if (before === undefined || !StoreError.is(error) || isNonRetryable(error)) this.#end(error);
+      else if (!this.#stop.aborted) this.#renewAt(clock.now() + RETRY_MS);
     }
   }
 }
@@ -394,11 +389,6 @@ function attemptMs(ttl: number): number {
 
 function notFound(id: LeaseId): StoreError {
   return new StoreError("LEASE_NOT_FOUND", { details: { leaseId: id } });
-}
-
-/** Undefined if the caller left the iteration. */
-function reasonOf(stop: AbortSignal): unknown {
-  return stop.reason instanceof StoreError ? stop.reason : undefined;
 }
 
 function deadlineMissed(): StoreError {

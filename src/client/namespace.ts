@@ -14,6 +14,7 @@ import {
   type PutResponse,
   type ReadOptions,
   type RequestOptions,
+  type SendOptions,
   type StoredKeyValue,
 } from "./kv.ts";
 import type { LeaseHost, Leases } from "./lease.ts";
@@ -59,7 +60,7 @@ export interface ClientView {
   /** @internal Sends any request. */
   request<Q extends Request>(request: Q, options?: RequestOptions, priority?: Priority): Promise<Response<ResultOf<Q>>>;
   /** @internal Like `request`, but the request must be valid, and must not be modified afterwards. */
-  send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>>;
+  send<Q extends Request>(request: Q, options: SendOptions): Promise<Response<ResultOf<Q>>>;
   /** @internal */
   readonly host: ClientHost;
 }
@@ -69,7 +70,7 @@ export interface NamespaceHost {
   readonly host: ClientHost;
   readonly request: <Q extends Request>(
     request: Q,
-    options: RequestOptions,
+    options: SendOptions,
     priority: Priority,
   ) => Promise<Response<ResultOf<Q>>>;
   readonly watch: (key: string | Uint8Array, options: WatchOptions, prefix: Uint8Array) => Watch;
@@ -111,14 +112,14 @@ export class Namespace extends Keys implements ClientView {
   }
 
   /** @internal */
-  override send<Q extends Request>(request: Q, options: RequestOptions): Promise<Response<ResultOf<Q>>> {
+  override send<Q extends Request>(request: Q, options: SendOptions): Promise<Response<ResultOf<Q>>> {
     return this.request(request, options);
   }
 
   /** @internal */
   override async request<Q extends Request>(
     request: Q,
-    options: RequestOptions = {},
+    options: SendOptions = {},
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
     const { header, result } = await this.#client.request(prefixedRequest(this.#prefix, request), options, priority);

@@ -1,5 +1,5 @@
 /** Carries one call of a client through connecting, failover and backoff. retry.ts has the policy that it follows. */
-import { onceAborted } from "../base/abort.ts";
+import { type Abortable, onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { ERRORS, forCaller, StoreError, timedOut } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
@@ -53,7 +53,7 @@ export interface Call<Q extends Request = Request> {
   readonly request: Q;
   readonly startedAt: number;
   readonly deadline: number;
-  readonly signal?: AbortSignal | undefined;
+  readonly signal?: Abortable | undefined;
   /** Only for a write. It gets a sequence number, so the cluster deduplicates it, and it is safe to retry. */
   readonly registrations?: Registrations | undefined;
   /** The limit of calls in flight that counts this call. `run` leaves it when the call ends. */
@@ -255,7 +255,7 @@ export class RetryLoop {
   async connect(
     request: Request,
     deadline: number,
-    signal: AbortSignal | undefined,
+    signal: Abortable | undefined,
     last: unknown,
     endpoint?: string,
   ): Promise<Channel> {
@@ -291,7 +291,7 @@ export class RetryLoop {
     request: Request,
     ms: number,
     deadline: number,
-    signal: AbortSignal | undefined,
+    signal: Abortable | undefined,
     cause?: unknown,
   ): Promise<void> {
     const over = deferred<void>();
@@ -311,7 +311,7 @@ export class RetryLoop {
     request: Request,
     promise: Promise<T>,
     deadline: number,
-    signal: AbortSignal | undefined,
+    signal: Abortable | undefined,
     cause?: unknown,
   ): Promise<T> {
     return new Promise((resolve, reject) => {

@@ -2,6 +2,7 @@
  * Writes that have a put with a `ttl`. A member grants the lease in the same command. etcd cannot, so
  * there the client grants the leases first, and revokes those that stay unused (decision 45).
  */
+import type { Abortable } from "../base/abort.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -18,7 +19,7 @@ import {
   ttlPutsOf,
 } from "../protocol/ttl-puts.ts";
 import { Admission, type AdmissionLimits, type Priority, sizeOf } from "./admission.ts";
-import type { RequestOptions } from "./kv.ts";
+import type { SendOptions } from "./kv.ts";
 import { isUnsupported } from "./retry.ts";
 
 /** If all writes granted their leases at once, the leases could expire before the keys are written. */
@@ -29,7 +30,7 @@ export interface TtlWritesHost {
   readonly random: Random;
   readonly timeoutMs: number;
   /** Sends the request as it is. */
-  send<Q extends Request>(request: Q, options: RequestOptions, priority: Priority): Promise<Response<ResultOf<Q>>>;
+  send<Q extends Request>(request: Q, options: SendOptions, priority: Priority): Promise<Response<ResultOf<Q>>>;
 }
 
 type Write = PutRequest | TxnRequest;
@@ -48,7 +49,7 @@ export class TtlWrites {
     return this.#isFallingBack;
   }
 
-  send(request: Write, options: RequestOptions, priority: Priority): Promise<Response> {
+  send(request: Write, options: SendOptions, priority: Priority): Promise<Response> {
     const { clock, timeoutMs } = this.#host;
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     const { signal } = options;
@@ -64,12 +65,7 @@ export class TtlWrites {
     this.#admission.close(message);
   }
 
-  async #fallBack(
-    request: Write,
-    until: number,
-    signal: AbortSignal | undefined,
-    priority: Priority,
-  ): Promise<Response> {
+  async #fallBack(request: Write, until: number, signal: Abortable | undefined, priority: Priority): Promise<Response> {
     if (priority === "urgent") return this.#grantFirst(request, until, signal, priority);
     const size = sizeOf(request);
     const entered = this.#admission.enter(size);
@@ -85,7 +81,7 @@ export class TtlWrites {
   async #grantFirst(
     request: Write,
     deadline: number,
-    signal: AbortSignal | undefined,
+    signal: Abortable | undefined,
     priority: Priority,
   ): Promise<Response> {
     const { clock, random } = this.#host;

@@ -7,7 +7,8 @@ import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { shouldFailOver } from "../client/retry.ts";
 import type { QueueKind } from "../lock-queue/queue.ts";
-import { CallContext, type ContextOptions, type WaitOptions } from "../lock-queue/retry.ts";
+import { CallContext, type ContextOptions, type RetryPolicy, type WaitOptions } from "../lock-queue/retry.ts";
+import type { Clock } from "../platform/clock.ts";
 
 export type { WaitOptions };
 
@@ -21,6 +22,24 @@ export function queueText(kind: QueueKind, names: readonly Uint8Array[]): string
 
 const MAX_BACKOFF_MS = 1_000;
 
+class ClientRetryPolicy implements RetryPolicy {
+  readonly clock: Clock;
+  readonly #client: ClientView;
+
+  constructor(client: ClientView) {
+    this.clock = client.host.clock;
+    this.#client = client;
+  }
+
+  isRetryable(error: unknown): boolean {
+    return isRetryable(error, this.#client);
+  }
+
+  backoffMs(attempts: number): number {
+    return Math.min(MAX_BACKOFF_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + this.#client.host.random.next() / 2);
+  }
+}
+
 export class ClientCallContext extends CallContext {
   readonly #client: ClientView;
   #noSpaceErrors = 0;
@@ -30,10 +49,7 @@ export class ClientCallContext extends CallContext {
    * call fails with `CANCELLED`.
    */
   constructor(client: ClientView, options: ContextOptions, ...owners: (Abortable | undefined)[]) {
-    const { clock, random, closed } = client.host;
-    const backoffMs = (attempts: number): number =>
-      Math.min(MAX_BACKOFF_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + random.next() / 2);
-    super({ clock, isRetryable: (error) => isRetryable(error, client), backoffMs }, options, ...owners, closed);
+    super(new ClientRetryPolicy(client), options, ...owners, client.host.closed);
     this.#client = client;
   }
 

@@ -1,5 +1,5 @@
 /** The client's part of the lock engine (lock-queue/waiter.ts): how a key learns that it is its turn, and how it is held. */
-import { Cancellation, onceAborted } from "../base/abort.ts";
+import { type Abortable, Cancellation, onceAborted } from "../base/abort.ts";
 import { decodeUtf8, toByteString } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -50,24 +50,23 @@ export class ClientLockHost implements LockHost {
     this.#ttlMs = ttl * 1_000;
   }
 
-  async awaitTurn(turn: Turn, signal: AbortSignal): Promise<TurnNews> {
-    const { queueKey, token, permits } = turn;
+  awaitTurn(turn: Turn, signal: Abortable): Promise<TurnNews> {
     const { clock, sessions } = this.#client.host;
-    const { locks } = sessions;
     if (clock.now() >= turn.enqueuedAt + SELF_WAIT_MS) this.#warnOfSelfWait(turn);
-    try {
-      if (permits === undefined && !locks.isOnEtcd) return await this.#poll(turn, signal);
-    } catch (error) {
-      if (!isUnsupported(error)) throw error;
-      locks.isOnEtcd = true;
-    }
+    return turn.permits === undefined && !sessions.locks.isOnEtcd
+      ? this.#poll(turn, signal)
+      : this.#waitInView(turn, signal);
+  }
+
+  #waitInView(turn: Turn, signal: Abortable): Promise<TurnNews> {
+    const { queueKey, token, permits } = turn;
     // Only a new waiter is checked. A caller with a wrong number must not evict those that were waiting before it.
     const checkOldest = (value: Uint8Array): void => {
       if (turn.isNew) requireSamePermits(queueKey.prefix, permits, value);
       turn.isNew = false;
     };
     const { isForeign } = this;
-    return await viewsOf(this.#client).wait({ queueKey, token, permits, user: 0, isForeign, checkOldest, signal });
+    return viewsOf(this.#client).wait({ queueKey, token, permits, user: 0, isForeign, checkOldest, signal });
   }
 
   /** Only a warning, because another task of the process may rightly wait (docs/internals/decisions/0039). */
@@ -87,7 +86,7 @@ export class ClientLockHost implements LockHost {
    * The state "first" shows that no older key is left. It does not show that the waiter's own key still exists, because
    * the member may be stale. So the polls also confirm the key with a linearizable read, as often as a holder does.
    */
-  async #poll(turn: Turn, signal: AbortSignal): Promise<TurnNews> {
+  async #poll(turn: Turn, signal: Abortable): Promise<TurnNews> {
     const { queueKey, token } = turn;
     const { clock, timeoutMs, sessions } = this.#client.host;
     const { locks } = sessions;
@@ -109,6 +108,11 @@ export class ClientLockHost implements LockHost {
       // After a late response, the holder would have no time to confirm its key again.
       const isRecent = clock.now() < turn.confirmedAt + (2 * this.#ttlMs) / 3;
       return { state, foreign, confirmation: isRecent ? { header, sentAt: turn.confirmedAt } : undefined };
+    } catch (error) {
+      if (!isUnsupported(error)) throw error;
+      locks.isOnEtcd = true;
+      // The waiter asks again, and then waits in the client's view.
+      return { state: "waiting" };
     } finally {
       locks.longPolls -= Number(isLong);
     }

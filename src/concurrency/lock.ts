@@ -45,6 +45,7 @@ export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: seconds };
 export const LOCK_OPTIONS: Schema<LockOptions> = object(LOCK_FIELDS);
 const LEAD_OPTIONS: Schema<LeadershipOptions> = object({ ...LOCK_FIELDS, value: textOrBytes });
 export const TTL = 10;
+const EXCLUSIVE = { permits: undefined, waits: true } as const;
 /** The backoff before `withLeadership` reruns a job that has failed. */
 const RERUN_BACKOFF_MS = 100;
 /** If a leader's function runs this long before a `NO_SPACE`, the store has had space in between. */
@@ -243,16 +244,19 @@ export async function acquireHolder(
   const names = namesOf(name);
   const admitted = client.host.waitingLocks?.admit(names);
   if (StoreError.is(admitted)) return await rejectYielding(client.host.clock, admitted);
-  using _ = admitted;
   const timeoutMs = timeoutOf(client, options, waits);
-  using context = new ClientCallContext(client, waitOf({ signal: options.signal, timeoutMs }, "lock", names));
-  const value = unshared(queueValueOf(client.host.holder, permits));
-  const request = { kind: "lock", names, value, ttl: options.ttl ?? TTL, permits, waits } as const;
+  const context = new ClientCallContext(client, waitOf({ signal: options.signal, timeoutMs }, "lock", names));
   try {
+    const value = unshared(queueValueOf(client.host.holder, permits));
+    const request = { kind: "lock", names, value, ttl: options.ttl ?? TTL, permits, waits } as const;
     return await acquireOnOwnLease(client, context, request);
   } catch (error) {
     // A stack has only 10 frames, and those of the engine would push the caller out.
     throw forCaller(error);
+  } finally {
+    // Not `using`, which would take more memory while the call waits.
+    context[Symbol.dispose]();
+    admitted?.[Symbol.dispose]();
   }
 }
 
@@ -282,7 +286,7 @@ export async function acquireLock<N extends LockNames>(
   name: N,
   options: LockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>>> {
-  const held = await acquireHolder(client, name, { permits: undefined, waits: true }, options);
+  const held = await acquireHolder(client, name, EXCLUSIVE, options);
   return new LockHandle(held!, options.signal, Array.isArray(name));
 }
 
@@ -330,7 +334,8 @@ export async function withLock<T, N extends LockNames = string | Uint8Array>(
 ): Promise<T> {
   check(clientSchema, client, "client");
   check(func(), fn, "the lock callback");
-  return await runHolding(await acquireLock(client, name, options), fn);
+  const held = await acquireHolder(client, name, EXCLUSIVE, options);
+  return await runHolding(new LockHandle<OwnerCondition<N>>(held!, options.signal, Array.isArray(name)), fn);
 }
 
 /** Runs `fn`, and releases the lock. Throws `SESSION_LOST` if the lock was lost before that. */

@@ -150,6 +150,7 @@ class OwnLeaseWaiter extends Waiter {
     const deadline = grantedTtl === undefined ? startedAt + this.#ttl * 1_000 : sentAt + grantedTtl * 1_000;
     this.session = Session.granted(this.#client, { id: lease, ttl: grantedTtl ?? this.#ttl, deadline });
     this.#unregister!();
+    this.#unregister = undefined;
     return entry;
   }
 
@@ -197,7 +198,7 @@ class OwnLeaseWaiter extends Waiter {
       await this.#entering!.catch(() => {});
       if (this.session !== undefined) await closeSession(this.session);
       else if (this.#mayExist) await keepRevoking(this.#client, this.lease, this.#ttl);
-      this.#unregister!();
+      this.#unregister?.();
       return true;
     };
     return (this.#leaving ??= leave());

@@ -84,7 +84,7 @@ export class Session implements AsyncDisposable {
   /** The deadline until the first renewal. */
   readonly #firstDeadline: number;
   /** Starts the keep-alives after a third of the TTL. Most locks are released sooner, and never need one. */
-  readonly #firstRenewal: Timer;
+  #firstRenewal: Timer | undefined;
   #keepAlive: KeepAlive | undefined;
   readonly #unsubscribeClient: (() => void) | undefined;
   /** Removes the session from the open sessions of its client. */
@@ -111,6 +111,7 @@ export class Session implements AsyncDisposable {
     });
     this.#firstDeadline = deadline;
     this.#firstRenewal = clock.after(Math.max(0, deadline - (2 * ttl * 1000) / 3 - clock.now()), () => {
+      this.#firstRenewal = undefined;
       if (!this.isAlive) return;
       this.#keepAlive = client.lease.keepAlive(lease, { since: { ttl, deadline } });
       void this.#keepAlive.ended.then((reason) => this.#lose(reason));
@@ -272,7 +273,7 @@ export class Session implements AsyncDisposable {
 
   #end(message: string | undefined, cause?: unknown): void {
     if (this.ended.aborted) return;
-    this.#firstRenewal.cancel();
+    this.#firstRenewal?.cancel();
     this.#unsubscribeClient?.();
     this.ended.abort(() => new StoreError("SESSION_LOST", { details: { leaseId: this.lease }, message, cause }));
     void this.#keepAlive?.return();

@@ -15,7 +15,8 @@ export interface WaitOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-export interface ContextOptions extends WaitOptions {
+export interface ContextOptions extends Pick<WaitOptions, "timeoutMs"> {
+  readonly signal?: Abortable | undefined;
   /** Names the call in the error of its timeout, such as `the wait for the lock "a"`. */
   readonly what?: (() => string) | undefined;
 }
@@ -23,9 +24,9 @@ export interface ContextOptions extends WaitOptions {
 export interface RetryPolicy {
   readonly clock: Clock;
   /** True if a retry of the same step may succeed. */
-  readonly isRetryable: (error: unknown) => boolean;
+  isRetryable(error: unknown): boolean;
   /** The backoff in milliseconds after this many failed attempts. */
-  readonly backoffMs: (attempts: number) => number;
+  backoffMs(attempts: number): number;
   /** A step is no longer retried after this many milliseconds. Default: no limit. */
   readonly retryTimeoutMs?: number | undefined;
 }
@@ -50,16 +51,16 @@ export class CallContext implements Disposable {
    */
   constructor(policy: RetryPolicy, { signal, timeoutMs, what }: ContextOptions, ...owners: (Abortable | undefined)[]) {
     this.#policy = policy;
-    const cancel = (cause: unknown): void => this.end(new StoreError("CANCELLED", { cause }));
-    this.#unsubscribers = [
-      ...owners.map((owner) =>
-        onceAborted(owner, () => (StoreError.is(owner?.reason) ? this.end(owner.reason) : cancel(owner?.reason))),
-      ),
-      onceAborted(signal, () => cancel(signal?.reason)),
-    ];
+    this.#unsubscribers = [...owners, signal]
+      .filter((one) => one !== undefined)
+      .map((one) => onceAborted(one, () => this.#cancel(one.reason, one !== signal)));
     if (timeoutMs !== undefined) {
       this.#timer = policy.clock.after(timeoutMs, () => this.end(this.#timeoutError(what, timeoutMs)));
     }
+  }
+
+  #cancel(reason: unknown, isByOwner: boolean): void {
+    this.end(isByOwner && StoreError.is(reason) ? reason : new StoreError("CANCELLED", { cause: reason }));
   }
 
   /** Without the last failure, an unreachable cluster would look like a busy lock. */
@@ -113,8 +114,8 @@ export class CallContext implements Disposable {
 
   /** Like `retry`, but an attempt in flight is not cancelled. That saves the cost of a signal, on both ends. */
   async retryWithoutSignal<T>(attempt: () => Promise<T>): Promise<T> {
-    const { clock, isRetryable, backoffMs, retryTimeoutMs = Infinity } = this.#policy;
-    const giveUpAt = clock.now() + retryTimeoutMs;
+    const policy = this.#policy;
+    const giveUpAt = policy.clock.now() + (policy.retryTimeoutMs ?? Infinity);
     let isUncertain = false;
     for (let attempts = 1; ; attempts++) {
       if (this.ended !== undefined) throw asUnknown(this.ended, isUncertain);
@@ -127,12 +128,12 @@ export class CallContext implements Disposable {
       } catch (error) {
         this.#failure = error;
         if (StoreError.is(error) && error.outcome !== "rejected") isUncertain = true;
-        if (this.ended === undefined && (!isRetryable(error) || clock.now() >= giveUpAt)) {
+        if (this.ended === undefined && (!policy.isRetryable(error) || policy.clock.now() >= giveUpAt)) {
           throw asUnknown(error, isUncertain);
         }
         if (this.ended !== undefined) continue;
       }
-      await this.pause(backoffMs(attempts));
+      await this.pause(policy.backoffMs(attempts));
     }
   }
 

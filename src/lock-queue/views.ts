@@ -6,7 +6,7 @@
  * A view may be stale. That is safe: a new key is never older than an existing one, so a key that may hold the lock may
  * do so until it is deleted.
  */
-import { onceAborted } from "../base/abort.ts";
+import { type Abortable, onceAborted } from "../base/abort.ts";
 import { EMPTY, fromByteString, toByteString, unshared } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
@@ -57,7 +57,7 @@ export interface TurnWait {
   readonly checkOldest?: ((value: Uint8Array) => void) | undefined;
   /** Default: no limit. */
   readonly waitMs?: number | undefined;
-  readonly signal: AbortSignal | undefined;
+  readonly signal: Abortable | undefined;
 }
 
 /** A key in a view. */

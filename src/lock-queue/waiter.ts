@@ -55,7 +55,7 @@ export interface LockHost extends Omit<CleanupHost, "clock"> {
   readonly send: Send;
   readonly isForeign: IsForeign;
   /** Waits for news of the key. The waiter retries it after an error, and repeats it while the key is waiting. */
-  awaitTurn(turn: Turn, signal: AbortSignal): Promise<TurnNews>;
+  awaitTurn(turn: Turn, signal: Abortable): Promise<TurnNews>;
 }
 
 export interface LockRequest {
@@ -148,7 +148,16 @@ export abstract class Waiter {
         const ended = token === undefined ? undefined : this.entered(token);
         if (token !== undefined && !holds.includes(false)) return { kind: "acquired", token, header, sentAt };
         if (queues !== undefined) this.#checkQueues(queues);
-        if (token !== undefined && this.request.waits) return await this.#wait(token, entry, context.child(ended));
+        if (token !== undefined && this.request.waits) {
+          // Not `using`: its substitute for older versions of Node.js takes 600 bytes while the call waits.
+          const waiting = context.child(ended);
+          try {
+            const confirmed = (await this.#wait(token, entry, waiting)) ?? (await this.#confirm(token, waiting));
+            return { kind: "acquired", token, header: confirmed.header, sentAt: confirmed.sentAt };
+          } finally {
+            waiting[Symbol.dispose]();
+          }
+        }
         const seen = queues && { revision: header.revision, queues };
         // Otherwise a key that the lease had before has just become first, and was kept.
         if (await context.until(this.leave())) return { kind: "refused", seen };
@@ -209,31 +218,29 @@ export abstract class Waiter {
     }
   }
 
-  async #wait(token: Revision, entry: Entry, waiting: CallContext): Promise<Outcome> {
-    using context = waiting;
-    const { queueKeys, permits } = this.request;
-    const turnOf = (queueKey: QueueKey, context: CallContext): Turn => {
-      return { queueKey, token, permits, context, enqueuedAt: entry.sentAt, confirmedAt: entry.sentAt, isNew: true };
-    };
-    let confirmation: Confirmation | undefined;
-    if (queueKeys.length === 1) confirmation = await this.#awaitTurn(turnOf(queueKeys[0]!, context));
-    else {
-      using all = context.child();
-      const pending = new Set(queueKeys.filter((_, i) => !entry.holds[i]));
-      const turns = [...pending].map((one) => this.#awaitTurn(turnOf(one, all)).then(() => pending.delete(one)));
-      const firstTurn = entry.holds.includes(true) ? Promise.resolve() : Promise.race(turns);
-      const yielded = firstTurn.then(() => this.#yieldIfBlocking(pending, all));
-      await Promise.race([Promise.all(turns), yielded]).finally(() => all.end(new StoreError("CANCELLED")));
-      // Each key has had its turn. The read below shows only that the keys exist.
-      if (pending.size > 0) throw violated("lock-names");
-    }
-    if (confirmation === undefined) {
-      // If a key has been deleted since its turn came, the next waiter may already hold the lock.
-      const send = withRetries(context, this.#host.send);
-      const confirmed = await confirmKeys(queueKeys, token, send);
-      confirmation = confirmed ?? (await throwKeyLost(queueKeys[0]!, send));
-    }
-    return { kind: "acquired", token, header: confirmation.header, sentAt: confirmation.sentAt };
+  /** Waits until each key has had its turn. Resolves with `undefined` if no recent response has confirmed the keys. */
+  #wait(token: Revision, entry: Entry, context: CallContext): Promise<Confirmation | undefined> {
+    const { queueKeys } = this.request;
+    if (queueKeys.length > 1) return this.#awaitAllTurns(token, entry, context);
+    return this.#awaitTurn(queueKeys[0]!, token, entry, context);
+  }
+
+  /** If a key has been deleted since its turn came, the next waiter may already hold the lock. */
+  async #confirm(token: Revision, context: CallContext): Promise<Confirmation> {
+    const { queueKeys } = this.request;
+    const send = withRetries(context, this.#host.send);
+    return (await confirmKeys(queueKeys, token, send)) ?? (await throwKeyLost(queueKeys[0]!, send));
+  }
+
+  async #awaitAllTurns(token: Revision, entry: Entry, context: CallContext): Promise<undefined> {
+    using all = context.child();
+    const pending = new Set(this.request.queueKeys.filter((_, i) => !entry.holds[i]));
+    const turns = [...pending].map((one) => this.#awaitTurn(one, token, entry, all).then(() => pending.delete(one)));
+    const firstTurn = entry.holds.includes(true) ? Promise.resolve() : Promise.race(turns);
+    const yielded = firstTurn.then(() => this.#yieldIfBlocking(pending, all));
+    await Promise.race([Promise.all(turns), yielded]).finally(() => all.end(new StoreError("CANCELLED")));
+    // Each key has had its turn. `#confirm` shows only that the keys exist.
+    if (pending.size > 0) throw violated("lock-names");
   }
 
   /**
@@ -271,10 +278,17 @@ export abstract class Waiter {
     }
   }
 
-  async #awaitTurn(turn: Turn): Promise<Confirmation | undefined> {
-    const { queueKey, context } = turn;
+  async #awaitTurn(
+    queueKey: QueueKey,
+    token: Revision,
+    { sentAt }: Entry,
+    context: CallContext,
+  ): Promise<Confirmation | undefined> {
+    const { permits } = this.request;
+    const turn: Turn = { queueKey, token, permits, context, enqueuedAt: sentAt, confirmedAt: sentAt, isNew: true };
+    const attempt = (): Promise<TurnNews> => this.#host.awaitTurn(turn, context.cancellation);
     for (;;) {
-      const { state, foreign, confirmation } = await context.retry(({ signal }) => this.#host.awaitTurn(turn, signal));
+      const { state, foreign, confirmation } = await context.retryWithoutSignal(attempt);
       if (state === "first") return confirmation;
       if (state === "deleted") await throwKeyLost(queueKey, withRetries(context, this.#host.send));
       if (foreign !== undefined) throw foreignKey(queueKey, foreign);

@@ -1,4 +1,5 @@
 /** A channel: a client's connection to one server, over a socket or in process. */
+import type { Abortable } from "../base/abort.ts";
 import type { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { RangeRequest, Request } from "./requests.ts";
@@ -28,7 +29,7 @@ export interface LeaderChange {
 export interface CallOptions {
   /** The server-side timeout in milliseconds. After it, the server responds with an error. */
   readonly timeoutMs: number;
-  readonly signal?: AbortSignal | undefined;
+  readonly signal?: Abortable | undefined;
   /** Set for an exactly-once write. Without it, each attempt may be applied, as in etcd. */
   readonly operation?: OperationId | undefined;
   /**

@@ -3,7 +3,9 @@
  * the proposal table and the state machine are real code. The log, the leader and the messages between members are
  * modelled.
  */
+
 import { createHash } from "node:crypto";
+import { onceAborted } from "../../src/base/abort.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { clusterId, logIndex, memberId, revision, term } from "../../src/base/ids.ts";
 import { Client } from "../../src/client/client.ts";
@@ -125,7 +127,7 @@ class LiveClient implements Live<ToClient, FromClient> {
             else resolve({ header: HEADER, result: reply.outcome.result } as Response<ResultOf<Q>>);
           });
           const gone = (): void => reject(new StoreError("CANCELLED", { outcome: "unknown" }));
-          signal?.addEventListener("abort", gone, { once: true });
+          onceAborted(signal, gone);
         });
       },
     };

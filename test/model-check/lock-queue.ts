@@ -4,7 +4,8 @@
  * state machine. Each client has a member of its own for its notices: a real lock service, whose reads and watches
  * may be stale.
  */
-import { onceAborted } from "../../src/base/abort.ts";
+
+import { type Abortable, onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, logIndex, memberId, revision, term } from "../../src/base/ids.ts";
@@ -396,7 +397,7 @@ class LiveProgram implements Live<ToProgram, View> {
 
   readonly #ask = <Q extends Request>(
     request: Q,
-    { signal }: { readonly signal?: AbortSignal | undefined },
+    { signal }: { readonly signal?: Abortable | undefined },
   ): Promise<Response<ResultOf<Q>>> =>
     new Promise((resolve, reject) => {
       const id = this.#sent++;
@@ -432,7 +433,7 @@ class LiveProgram implements Live<ToProgram, View> {
     const member = this.#member();
     const request = async <Q extends Request>(
       one: Q,
-      call: { readonly signal?: AbortSignal | undefined },
+      call: { readonly signal?: Abortable | undefined },
     ): Promise<Response<ResultOf<Q>>> => {
       const sent: Request = one;
       if (sent.kind !== "enqueue" && sent.kind !== "awaitTurn") return send(one, call);
@@ -464,7 +465,7 @@ class LiveProgram implements Live<ToProgram, View> {
         if (one.kind !== "leaseKeepAlive") return send(one, call);
         return renewals++ === 0 && send === this.#ask ? (renewed as never) : new Promise<never>(() => {});
       },
-      pause: () => new Promise(() => {}),
+      closed: new AbortController().signal,
     });
     return new Namespace(
       {

@@ -2,7 +2,8 @@
  * Model checking of semaphores, read-write locks and locks with several names. Clients run the real code against a real
  * state machine. Their watches may lag by any number of revisions. Lost responses are the subject of lock-queue.ts.
  */
-import { onceAborted } from "../../src/base/abort.ts";
+
+import { type Abortable, onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids.ts";
@@ -193,7 +194,7 @@ class LiveClient implements Live<ToClient, ClientState> {
     const never = () => new Promise<never>(() => {});
     const leases = new Leases({
       clock,
-      pause: never,
+      closed: new AbortController().signal,
       send: (request, options) => (request.kind === "leaseKeepAlive" ? never() : this.#request(request, options)),
     });
     const sessions = new OpenSessions(clock);
@@ -225,7 +226,7 @@ class LiveClient implements Live<ToClient, ClientState> {
 
   readonly #request = <Q extends Request>(
     request: Q,
-    { signal }: { readonly signal?: AbortSignal | undefined } = {},
+    { signal }: { readonly signal?: Abortable | undefined } = {},
   ): Promise<Response<ResultOf<Q>>> =>
     new Promise((resolve, reject) => {
       const settle = (reply: Reply): void => {

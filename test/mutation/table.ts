@@ -1939,7 +1939,7 @@ export const MUTANTS: readonly Mutant[] = [
       [
         "unlimited",
         "lock calls have no budget",
-        { in: "acquireHolder", find: "using _ = admitted;", replace: "using _ = void admitted?.[Symbol.dispose]();" },
+        { in: "acquireHolder", find: "client.host.waitingLocks?.admit(names)", replace: "undefined" },
         "fails at once",
       ],
       [
@@ -2244,7 +2244,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   }),
   shared("several-names", "names-first-only", "a caller waits only for the first of its names", {
-    in: "Waiter.#wait",
+    in: "Waiter.#awaitAllTurns",
     find: "!entry.holds[i]",
     replace: "!entry.holds[i] && i === 0",
   }),
@@ -2294,7 +2294,7 @@ export const MUTANTS: readonly Mutant[] = [
   concurrency(
     "lock-names",
     "a caller with several names stops waiting at its first turn",
-    { in: "Waiter.#wait", find: "Promise.all(turns)", replace: "firstTurn" },
+    { in: "Waiter.#awaitAllTurns", find: "Promise.all(turns)", replace: "firstTurn" },
     "nested-locks",
     "while it blocks nobody",
   ),

@@ -3,7 +3,7 @@
  * other calls, or rejects the request if the result would not be exact (docs/reference/etcd-compatibility.md).
  */
 
-import { onceAborted } from "../../base/abort.ts";
+import { type Abortable, onceAborted } from "../../base/abort.ts";
 import { badConfig, forCaller, StoreError, tooLarge } from "../../base/errors.ts";
 import { type ClusterId, type MemberId, NO_CLUSTER, revision, term } from "../../base/ids.ts";
 import type { Timer } from "../../platform/clock.ts";
@@ -413,7 +413,7 @@ class EtcdChannel implements ClientChannel {
    * Waits for authentication. Rejects with `TIMEOUT` at the deadline, and with `CANCELLED` if the signal aborts. The
    * authentication itself continues, and later calls can use its token.
    */
-  #awaitAuthentication(deadline: number, signal: AbortSignal | undefined): Promise<void> {
+  #awaitAuthentication(deadline: number, signal: Abortable | undefined): Promise<void> {
     const { clock } = this.#options;
     return new Promise((resolve, reject) => {
       const timer = clock.after(Math.max(0, deadline - clock.now()), () => reject(new StoreError("TIMEOUT")));

@@ -3,6 +3,7 @@
  * copy of each response, so client and member share no bytes. As over a socket, a call fails at its deadline or when
  * its signal aborts, and `close` fails all calls.
  */
+import { Cancellation } from "../../base/abort.ts";
 import { copyBytes } from "../../base/bytes.ts";
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -37,10 +38,10 @@ export class InProcessChannel implements RetirableChannel {
   readonly #identity: Identity;
   readonly #window: SharedWindow;
   /**
-   * The controller signals to the member that the caller has given up. Only requests that wait for other clients have
+   * The cancellation signals to the member that the caller has given up. Only requests that wait for other clients have
    * one.
    */
-  readonly #calls: PendingCalls<AbortController | undefined>;
+  readonly #calls: PendingCalls<Cancellation | undefined>;
   readonly #watching = new Map<WatchFlow, WatchReceiver>();
   readonly #closed = deferred<void>();
   /** Many requests need no I/O here. A polling loop must not starve the member. */
@@ -58,7 +59,7 @@ export class InProcessChannel implements RetirableChannel {
       clock: service.clock,
       maxCalls: CALLS_MAX,
       maxBytes: Infinity,
-      givenUp: ({ more }) => more?.abort(),
+      givenUp: ({ more }) => more?.abort(() => new StoreError("CANCELLED")),
     });
   }
 
@@ -70,10 +71,10 @@ export class InProcessChannel implements RetirableChannel {
   call<Q extends Request>(request: Q, options: CallOptions): Promise<Response<ResultOf<Q>>> {
     return new Promise<Response>((resolve, reject) => {
       if (this.#rejection !== undefined) throw this.#rejection();
-      const cancel = ruleOf(request, "waits") ? new AbortController() : undefined;
+      const cancel = ruleOf(request, "waits") ? new Cancellation() : undefined;
       const call = this.#calls.add(request, options, 0, cancel, resolve, reject);
       this.#calls.sent(call);
-      const given = cancel === undefined ? options : { ...options, signal: cancel.signal };
+      const given = cancel === undefined ? options : { ...options, signal: cancel };
       this.#service.dispatch(request, given, this.#identity, {
         resolve: (response) => {
           if (!this.#calls.end(call)) return;

@@ -55,7 +55,7 @@ export class Dispatcher {
   dispatch(request: Request, options: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
       const { timeoutMs, signal, operation, encoded, asEtcd } = options;
-      signal?.throwIfAborted();
+      if (signal?.aborted === true) throw signal.reason;
       const handler = this.#handlers.get(request.kind);
       if (handler === undefined) throw new StoreError("INVALID_REQUEST");
       const now = this.#clock.now();

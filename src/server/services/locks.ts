@@ -25,7 +25,7 @@ import {
   queueKeyOf,
   queueOf,
 } from "../../lock-queue/queue.ts";
-import { CallContext, type WaitOptions } from "../../lock-queue/retry.ts";
+import { CallContext, type ContextOptions } from "../../lock-queue/retry.ts";
 import { SharedKeys, type SharedLease, SharedLeaseWaiter } from "../../lock-queue/shared-lease.ts";
 import { type QueueReceiver, QueueViews } from "../../lock-queue/views.ts";
 import { CLEANUP_TIMEOUT_MS, type LockHost } from "../../lock-queue/waiter.ts";
@@ -167,13 +167,10 @@ export class LockService implements RaftHostObserver {
     }
     if (this.#isStopped) throw stopped();
     const waitMs = Math.min(request.waitMs, timeoutMs);
-    const turn = await this.#views.wait({ queueKey, token, user, isForeign: hasOtherName, waitMs, signal });
-    // The view may be behind the read. The key existed at both revisions, unless the view says otherwise.
-    const at = revision(Math.max(turn.revision, header.revision));
-    return {
-      header: new Header(header.clusterId, header.memberId, at, header.raftTerm),
-      result: { ...turn, revision: at },
-    };
+    // Not `await`, which would keep the read in memory during the wait.
+    return this.#views
+      .wait({ queueKey, token, user, isForeign: hasOtherName, waitMs, signal })
+      .then((turn) => turnResponse(header, turn));
   }
 
   async handle(request: QueueRequest, options: AuthorizedCallOptions): Promise<QueueServiceResponse> {
@@ -373,7 +370,7 @@ export class LockService implements RaftHostObserver {
     return 3 * this.#options.requestTimeoutMs;
   }
 
-  #newContext(among: Set<CallContext>, options: WaitOptions): CallContext {
+  #newContext(among: Set<CallContext>, options: ContextOptions): CallContext {
     const { clock } = this.#options;
     // Each call that is entering a queue is in `#detached`, so no call needs these entries any more.
     if (this.#detached.size === 0) {
@@ -453,4 +450,13 @@ function isRetryable(error: unknown): boolean {
     default:
       return false;
   }
+}
+
+/** The view may be behind the read that has this header. The key existed at both revisions, unless the view says otherwise. */
+function turnResponse(header: ResponseHeader, turn: AwaitTurnResult): Response<AwaitTurnResult> {
+  const at = revision(Math.max(turn.revision, header.revision));
+  return {
+    header: new Header(header.clusterId, header.memberId, at, header.raftTerm),
+    result: { ...turn, revision: at },
+  };
 }

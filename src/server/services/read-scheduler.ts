@@ -2,6 +2,7 @@
  * The scheduler for long reads: runs them in slices. Limits their total time per event loop iteration, and their total
  * memory.
  */
+import type { Abortable } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
@@ -23,7 +24,7 @@ export interface Steps<R> {
 /** The fields of a call that abort a long read. */
 export interface ReadCall {
   readonly callerDeadline: number;
-  readonly signal?: AbortSignal | undefined;
+  readonly signal?: Abortable | undefined;
 }
 
 export class ReadScheduler {

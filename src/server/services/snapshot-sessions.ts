@@ -3,7 +3,7 @@
  * open, the disk frees nothing. So a session ends if its client is too slow, if it pins too much space, and after an
  * hour in any case.
  */
-import { onceAborted } from "../../base/abort.ts";
+import { type Abortable, onceAborted } from "../../base/abort.ts";
 import { EMPTY, viewOf } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
@@ -74,7 +74,7 @@ export class SnapshotSessions implements RaftHostObserver {
    * open, `UNAVAILABLE` if readers pin too much space, and `INVALID_REQUEST` if the session is closed or the part is out
    * of order.
    */
-  async handle(request: SnapshotRequest, signal: AbortSignal | undefined): Promise<SnapshotPartResult> {
+  async handle(request: SnapshotRequest, signal: Abortable | undefined): Promise<SnapshotPartResult> {
     if (request.session === undefined) return this.#part(await this.#open(), signal);
     const session = this.#sessions.get(request.session);
     if (request.close === true) {
@@ -140,7 +140,7 @@ export class SnapshotSessions implements RaftHostObserver {
     }
   }
 
-  async #part(session: SnapshotSession, signal: AbortSignal | undefined): Promise<SnapshotPartResult> {
+  async #part(session: SnapshotSession, signal: Abortable | undefined): Promise<SnapshotPartResult> {
     session.busy = true;
     session.idle.cancel();
     const forget = onceAborted(signal, () => this.#close(session));
