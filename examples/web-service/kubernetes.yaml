@@ -57,6 +57,8 @@ spec:
   template:
     metadata:
       labels: { app: web }
+      # For the job quorate-replicas in deploy/prometheus/prometheus.yml, and for other jobs that read these annotations.
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "8080" }
     spec:
       terminationGracePeriodSeconds: 30
       securityContext:

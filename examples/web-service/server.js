@@ -81,6 +81,8 @@ async function respond(request) {
       const status = { name: node.name, role, isLeader: node.leader === node.id, reason };
       return [isReady && flags !== undefined ? 200 : 503, status];
     }
+    case "GET /metrics":
+      return [200, `${await node.metrics()}${client.metrics()}`];
     case "GET /flags":
       return flags === undefined ? [503, {}] : [200, Object.fromEntries(flags.current)];
     case "PUT /flags/:name":
@@ -102,7 +104,8 @@ const server = createServer(async (request, response) => {
   ]);
   // A busy keep-alive connection would keep the server from closing.
   if (stop.signal.aborted) response.setHeader("connection", "close");
-  response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
+  if (typeof body === "string") response.writeHead(status, { "content-type": "text/plain; version=0.0.4" }).end(body);
+  else response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
 });
 server.listen(Number(env.PORT ?? 8080), env.HOST, () => log("listening", { port: server.address().port }));
 void openFlags();

@@ -31,6 +31,7 @@ export function fixedReplica(member: LocalMember): LocalReplica {
     onChange: listeners.add,
     bootstrap: () => Promise.reject(badConfig("bootstrap() needs the autopilot")),
     recover: () => Promise.reject(badConfig("recover() needs the autopilot")),
+    memberMetrics: () => member.memberMetrics(),
     handover() {},
     setHasJobs() {},
     close({ transferLeadership = true }) {

@@ -49,7 +49,7 @@ export interface MemberHooks {
 /** What `Node` needs of its member. The member may run in another thread, so only plain data crosses this interface. */
 export type LocalMember = Pick<
   Server,
-  "id" | "name" | "clientUrl" | "peerUrl" | "leader" | "members" | "onFailure" | "stopped" | "close"
+  "id" | "name" | "clientUrl" | "peerUrl" | "leader" | "members" | "memberMetrics" | "onFailure" | "stopped" | "close"
 > &
   RoutedMember;
 

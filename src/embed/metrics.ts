@@ -68,7 +68,7 @@ export class NodeMetrics extends MetricsSink {
       () => (this.#processMetrics = undefined),
     );
     const more = await this.#processMetrics;
-    return [more?.text() ?? "", stats(), ...this.histograms.map((histogram) => histogram.text())].join("");
+    return [more?.text() ?? "", stats(), this.histogramsText()].join("");
   }
 
   close(): void {

@@ -5,7 +5,13 @@ import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import type { Router } from "../client/router.ts";
-import { closeReplica, followReplica, handOver, type LocalReplica } from "../lifecycle/local-replica.ts";
+import {
+  closeReplica,
+  followReplica,
+  handOver,
+  type LocalReplica,
+  metricsWithoutMember,
+} from "../lifecycle/local-replica.ts";
 import { simulatedNodes } from "../lifecycle/simulated.ts";
 import {
   type NodeStatus,
@@ -329,6 +335,20 @@ export class Node implements AsyncDisposable {
   client(options: { readonly exactlyOnce?: boolean | undefined; readonly user?: string | undefined } = {}): Client {
     check(CLIENT_OPTIONS, options);
     return this.#router.client(options);
+  }
+
+  /**
+   * Resolves with the metrics of this member in the Prometheus text format, for your application's `/metrics` endpoint. It
+   * has none of prom-client's default metrics, whose names begin with `process_` or `nodejs_`. It needs no quorum and no
+   * permission. A replica on which no member runs, such as a spare or a closed node, has only `etcd_server_has_leader`
+   * and `etcd_server_is_leader`.
+   *
+   * @example
+   * const body = `${await registry.metrics()}\n${await node.metrics()}${client.metrics()}`;
+   */
+  async metrics(): Promise<string> {
+    const text = await this.#replica.memberMetrics();
+    return text ?? metricsWithoutMember(!this.#stopped.signal.aborted && this.leader !== undefined);
   }
 
   /**

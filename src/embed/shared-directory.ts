@@ -100,6 +100,8 @@ class DirectoryWaiter implements Stage {
     throw badConfig("cannot recover the cluster: another process has the data directory, so recover there");
   }
 
+  async memberMetrics(): Promise<undefined> {}
+
   /** This process has no vote. If it gets the directory later, the next stage hands that one over. */
   handover(): void {
     this.#handoverAt ??= this.#clock.now();

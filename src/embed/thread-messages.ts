@@ -56,6 +56,7 @@ export type ToWorker =
   | readonly ["handover" | "close", CloseOptions]
   | readonly ["jobs", hasJobs: boolean]
   | readonly ["command", call: number, Command]
+  | readonly ["metrics"]
   /** Closes as fast as possible, or cancels the opening. */
   | readonly ["stop"];
 
@@ -68,6 +69,7 @@ export type FromWorker =
   | readonly ["state", ReplicaState | undefined, member: number | undefined]
   | readonly ["discover", call: number]
   | readonly ["result", call: number, Recovery | undefined, PlainError | undefined]
+  | readonly ["metrics", text: string | undefined, PlainError | undefined]
   | readonly ["log", keyof Logger, fields: object, message: string]
   /** A fatal error. The worker begins its stop only after it has sent this. */
   | readonly ["failed", PlainError]

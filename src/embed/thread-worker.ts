@@ -28,7 +28,7 @@ import {
 export const workerUrl: string = import.meta.url;
 
 /** A member, or a replica with the autopilot. */
-type Running = Pick<Stage, "stopped" | "close" | "stopNow"> &
+type Running = Pick<Stage, "stopped" | "close" | "stopNow" | "memberMetrics"> &
   Partial<Pick<Stage, "handover" | "setHasJobs" | "bootstrap" | "recover">>;
 
 /** A discovery function may hang for ever, so the oldest of more calls is forgotten. */
@@ -110,6 +110,7 @@ class MemberWorker {
       this.#sendState(undefined, server);
       return {
         stopped: server.stopped,
+        memberMetrics: () => server.memberMetrics(),
         close: ({ transferLeadership = true }) => server.close({ transferLeadership }),
         stopNow: (error) =>
           error === undefined ? void server.close({ transferLeadership: false }) : server.fail(error),
@@ -196,6 +197,12 @@ class MemberWorker {
         this.#obey(message[2]).then(
           (result) => this.#outbox.send(["result", message[1], result, undefined]),
           (error) => this.#outbox.send(["result", message[1], undefined, plain(error)]),
+        );
+        break;
+      case "metrics":
+        this.#running!.memberMetrics().then(
+          (text) => this.#outbox.send(["metrics", text, undefined]),
+          (error) => this.#outbox.send(["metrics", undefined, plain(error)]),
         );
         break;
       case "close":

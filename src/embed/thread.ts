@@ -161,6 +161,8 @@ class MemberThread implements LocalReplica {
   readonly #members = new Map<number, MemberProxy>();
   readonly #commands = new Map<number, Deferred<Recovery | undefined>>();
   #lastCall = 0;
+  /** The request for the metrics in flight. Callers share it, so that a hanging thread gets no pile of messages. */
+  #metrics: Deferred<string | undefined> | undefined;
   /** The worker's fatal error, and the end of the wait for its stop. */
   #failure: { readonly error: StoreError; readonly timer: Timer } | undefined;
   readonly #listeners = new Listeners();
@@ -215,6 +217,15 @@ class MemberThread implements LocalReplica {
     this.#commands.set(++this.#lastCall, result);
     this.#outbox.send(["command", this.#lastCall, command]);
     return result.promise;
+  }
+
+  async memberMetrics(): Promise<string | undefined> {
+    if (!running.has(this)) return undefined;
+    if (this.#metrics === undefined) {
+      this.#metrics = deferred();
+      this.#outbox.send(["metrics"]);
+    }
+    return this.#metrics.promise;
   }
 
   handover({ transferLeadership, leave }: CloseOptions): void {
@@ -272,6 +283,11 @@ class MemberThread implements LocalReplica {
         this.#commands.delete(call);
         break;
       }
+      case "metrics":
+        if (message[2] === undefined) this.#metrics?.resolve(message[1]);
+        else this.#metrics?.reject(fromPlainError(message[2]));
+        this.#metrics = undefined;
+        break;
       case "log":
         Atomics.sub(this.shared, SLOT.unreadLogs, 1);
         // If the logger throws, the other messages of this batch must still be handled.
@@ -300,6 +316,7 @@ class MemberThread implements LocalReplica {
       stopped: stopped.promise,
       leader: () => proxy.view.leader,
       members: () => proxy.view.members,
+      memberMetrics: () => this.memberMetrics(),
       onLeader: (changed) => void listeners.add(changed),
       onMembers: (changed) => void listeners.add(changed),
       onFailure: (failed) => void failureListeners.add(failed),
@@ -358,5 +375,6 @@ class MemberThread implements LocalReplica {
     for (const call of this.#commands.values())
       call.reject(new StoreError("STOPPED", { outcome: "unknown", cause: error }));
     this.#stopped.resolve(error as StoreError | undefined);
+    this.#metrics?.resolve(undefined);
   }
 }

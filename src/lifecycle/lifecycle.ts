@@ -267,6 +267,10 @@ export class Lifecycle implements Stage {
     return promise;
   }
 
+  async memberMetrics(): Promise<string | undefined> {
+    return this.member?.memberMetrics();
+  }
+
   handover(options: CloseOptions): void {
     this.#beginExit("handover", options);
   }

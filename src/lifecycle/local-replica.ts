@@ -1,6 +1,7 @@
 /** The replica in this process, as a node and its clients see it. */
 import { deferred } from "../base/deferred.ts";
 import type { StoreError } from "../base/errors.ts";
+import { metric } from "../base/exposition.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import type { RoutedMember, Router } from "../client/router.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -46,6 +47,8 @@ export interface LocalReplica {
   bootstrap(): Promise<void>;
   /** Implements `Node.recover`: starts the next generation after a quorum loss, or goes back in time. */
   recover(request: RecoveryRequest): Promise<Recovery>;
+  /** The metrics of its member, as Prometheus text. Undefined while no member runs. */
+  memberMetrics(): Promise<string | undefined>;
   /** Begins to give the vote away. `state.isHandedOver` says when that is over. */
   handover(options: CloseOptions): void;
   /** During a shutdown: whether a function of this process runs under a lock. The cluster then goes on serving for a while. */
@@ -109,6 +112,7 @@ export function throughStages(first: Stage): Stage {
     onChange: listeners.add,
     bootstrap: () => current.bootstrap(),
     recover: (options) => current.recover(options),
+    memberMetrics: () => current.memberMetrics(),
     handover(options) {
       if (handingOver === undefined) current.handover((handingOver = options));
     },
@@ -138,6 +142,17 @@ export function followReplica(router: Router, replica: LocalReplica): void {
   replica.onChange(update);
   update();
   void replica.stopped.then((error) => (error === undefined ? undefined : router.stop()));
+}
+
+/**
+ * The metrics of a replica on which no member runs. If all voters and standbys are lost, only such replicas are left to
+ * raise the alert for a lost quorum.
+ */
+export function metricsWithoutMember(hasLeader: boolean): string {
+  return (
+    metric("gauge", "etcd_server_has_leader", "1 if a leader is known", Number(hasLeader)) +
+    metric("gauge", "etcd_server_is_leader", "1 if this member is the leader", 0)
+  );
 }
 
 function beginExit(router: Router, replica: LocalReplica, options: CloseOptions): void {

@@ -524,6 +524,11 @@ export class Server implements Service {
     return this.#stats.metricsText();
   }
 
+  /** The text of `node.metrics()`. Undefined if the member does not run. */
+  async memberMetrics(): Promise<string | undefined> {
+    return this.isRunning ? this.#stats.memberMetricsText() : undefined;
+  }
+
   /**
    * The channel for clients in this process. By default they have all permissions: the application has the data anyway.
    */

@@ -38,6 +38,9 @@ test("the web service runs alone, without configuration", async () => {
   await Promise.all([call("PUT", "/flags/dark", "true"), call("POST", "/balances/ada"), call("POST", "/balances/ada")]);
   expect(await call("GET", "/balances/ada")).toEqual({ balance: 2 });
   await expect.poll(() => call("GET", "/flags"), { timeout: 60_000 }).toEqual({ dark: true });
+  const metrics = await fetch(`http://127.0.0.1:${env.PORT}/metrics`);
+  expect(metrics.headers.get("content-type")).toBe("text/plain; version=0.0.4");
+  expect(await metrics.text()).toMatch(/^etcd_server_has_leader 1$.*^quorate_client_request_duration_seconds_count/ms);
   service.child.kill("SIGTERM");
   expect(await service.ended).toMatchObject({ code: 0, stderr: "" });
 });

@@ -40,6 +40,10 @@ export class MetricsSink implements Timings {
     this.#range.observe(seconds, String(isRead));
   }
 
+  histogramsText(): string {
+    return this.histograms.map((histogram) => histogram.text()).join("");
+  }
+
   /** The p99 latencies since the last call, in seconds. */
   recentP99(): RecentP99 {
     return { write: this.#write.recentQuantile(0.99), fsync: this.#fsync.recentQuantile(0.99) };

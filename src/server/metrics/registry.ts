@@ -402,9 +402,14 @@ export const METRICS: readonly MetricDefinition<Value>[] = [
   ...PROMETHEUS_ONLY,
 ];
 
+/** For an application's endpoint, whose library exports the metrics of the process. A scrape must have each name only once. */
+export const MEMBER_METRICS: readonly MetricDefinition<Value>[] = METRICS.filter(
+  ({ metric }) => !metric?.[1].startsWith("process_"),
+);
+
 /** Renders the metrics in the Prometheus text format. */
-export function renderMetrics(member: MetricSources): string {
-  return METRICS.map((definition) => text(definition, member)).join("") + member.listeners.handling.text();
+export function renderMetrics(member: MetricSources, definitions: typeof METRICS = METRICS): string {
+  return definitions.map((definition) => text(definition, member)).join("") + member.listeners.handling.text();
 }
 
 function text({ metric, read, unit = 1 }: MetricDefinition<Value>, member: MetricSources): string {

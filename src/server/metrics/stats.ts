@@ -16,7 +16,7 @@ import { isLoopback } from "../../transport/address.ts";
 import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
 import { HealthLog } from "./health-log.ts";
 import { MetricsSink, type ProcessStats, type RecentP99 } from "./histograms.ts";
-import { currentStatsOf, type MetricSources, renderMetrics, sampleOf } from "./registry.ts";
+import { currentStatsOf, MEMBER_METRICS, type MetricSources, renderMetrics, sampleOf } from "./registry.ts";
 
 const SAMPLE_MS = 10_000;
 /** The number of samples in an hour. */
@@ -91,6 +91,11 @@ export class StatsCollector implements RaftHostObserver {
   /** The body of `/metrics`. */
   metricsText(): Promise<string> {
     return this.#options.metrics.render(() => renderMetrics(this.sources()));
+  }
+
+  /** `metricsText` without the metrics of the process. */
+  memberMetricsText(): string {
+    return renderMetrics(this.sources(), MEMBER_METRICS) + this.#options.metrics.histogramsText();
   }
 
   /** Returns the stats of this member only. */

@@ -85,6 +85,7 @@ export function embeddedNode(
     onChange: (listener) => inner.onChange(() => process.run(listener)),
     async bootstrap() {},
     recover: (options) => inner.recover(options),
+    memberMetrics: () => inner.memberMetrics(),
     handover() {},
     setHasJobs() {},
     async close() {
