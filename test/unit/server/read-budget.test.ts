@@ -69,7 +69,7 @@ test("a large read waits without a result and a pin, and then reads the current 
   expect([reads.bytes, isPinned()]).toEqual([full, false]);
   member.dropAll();
   release();
-  for (const { revision } of await world.settle(Promise.all(waiting))) expect(revision).toBe(old + 1);
+  await expect(world.settle(Promise.all(waiting))).resolves.toMatchObject(waiting.map(() => ({ revision: old + 1 })));
   expect(await world.settle(atOld)).toMatchObject({ code: "COMPACTED" });
 });
 
