@@ -82,6 +82,15 @@ class Pod {
   }
 }
 
+async function allVote(pods: readonly Pod[]): Promise<void> {
+  for (const pod of pods) await expect.poll(() => pod.call("role"), { timeout: TIMEOUT_MS }).toBe("voter");
+}
+
+function tooLarge(pods: readonly Pod[]): string[] {
+  const above = pods.filter(({ peakMib }) => peakMib > LIMIT_MIB);
+  return above.map(({ options, peakMib }) => `${options.name}: ${Math.round(peakMib)} MiB`);
+}
+
 /** Three pods, and those of two deploys. */
 const PORTS = 9;
 
@@ -97,9 +106,6 @@ async function fillAndDeploy(load: string, calls: number, code: string | undefin
     all.push(pod);
     await pod.call("ready");
     return pod;
-  };
-  const allVote = async (pods: readonly Pod[]): Promise<void> => {
-    for (const pod of pods) await expect.poll(() => pod.call("role"), { timeout: TIMEOUT_MS }).toBe("voter");
   };
   const startThree = async (): Promise<Pod[]> => {
     const pods = await Promise.all([start(), start(), start()]);
@@ -131,8 +137,7 @@ async function fillAndDeploy(load: string, calls: number, code: string | undefin
   expect(await last[0]!.call("deleteAll")).toBe(keys);
   for (const pod of last) await expect.poll(() => pod.call("lock")).toBe("held");
 
-  const tooLarge = all.filter(({ peakMib }) => peakMib > LIMIT_MIB);
-  expect(tooLarge.map(({ options, peakMib }) => `${options.name}: ${Math.round(peakMib)} MiB`)).toEqual([]);
+  expect(tooLarge(all)).toEqual([]);
 }
 
 test.skipIf(!isLinux).each([
@@ -149,4 +154,43 @@ test.skipIf(!canMount)(
   "replicas whose history outgrows their volumes go on, and can be deployed (needs unshare)",
   { timeout: TIMEOUT_MS },
   () => fillAndDeploy("overwrites", 20_000, undefined, true),
+);
+
+const BURSTS = ["puts", "gets", "transactions", "locks", "semaphores", "mutexes"];
+const BURST_CALLS = 20_000;
+const OUTAGE_CODES = ["NO_LEADER", "UNAVAILABLE", "TIMEOUT", "SESSION_LOST"];
+
+test.skipIf(!isLinux).each(["with", "without"])(
+  "a replica that makes 20,000 unawaited calls of each kind %s a quorum stays within its memory (needs Linux)",
+  { timeout: TIMEOUT_MS },
+  async (quorum) => {
+    const firstPort = await freeBlock(3);
+    const discovery = [0, 1, 2].map((i) => `ws://127.0.0.1:${firstPort + i}`);
+    const shared = { autopilot: { discovery }, backup: { url: pathToFileURL(temporaryDir()).href } };
+    const pods = discovery.map(
+      (listenPeerUrl, i) => new Pod({ ...shared, name: `web-${i}`, dir: temporaryDir(), listenPeerUrl }, false),
+    );
+    await allVote(pods);
+    const all = [...pods];
+    const [caller, ...rest] = pods as [Pod, ...Pod[]];
+    let others = rest;
+    await caller.call("openSession");
+
+    for (const kind of BURSTS) {
+      if (quorum === "without") await Promise.all(others.map((pod) => pod.stop("SIGKILL")));
+      await caller.call("startBurst", kind, BURST_CALLS);
+      if (quorum === "without") {
+        expect(await caller.call("probe")).toBe("failed");
+        others = others.map((pod) => new Pod(pod.options, false));
+        all.push(...others);
+        await allVote(others);
+      }
+      const outcomes = (await caller.call("endBurst")) as string[];
+      const expected = ["ok", "TOO_MANY_REQUESTS", "DEADLINE_EXCEEDED", ...(quorum === "with" ? [] : OUTAGE_CODES)];
+      expect(expected, kind).toEqual(expect.arrayContaining(outcomes));
+      if (quorum === "with") expect(outcomes, kind).toContain("ok");
+      expect(await caller.call("lock"), `after the ${kind}`).toBe("held");
+      expect(tooLarge(all), `after the ${kind}`).toEqual([]);
+    }
+  },
 );

@@ -1,0 +1,72 @@
+/** A replica in a pod whose memory limit is imitated, as in test/e2e/deploy/small-pods.test.ts. */
+import type { ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { anonymousMb } from "../../test/support/process-stats.ts";
+import { type Scratch, stop } from "./scratch.ts";
+
+const SAMPLE_MS = 10;
+
+export interface PodOptions {
+  /** It runs the commands that it gets over IPC. */
+  readonly program: URL;
+  /** The directory of a build. */
+  readonly dist: string;
+  readonly limitMib: number;
+  readonly thread: boolean;
+}
+
+export class Pod implements AsyncDisposable {
+  /** The highest anonymous memory since the start, or since `resetPeak`. */
+  peakMib = 0;
+  readonly #child: ChildProcess;
+  readonly #exited = new AbortController();
+
+  private constructor(scratch: Scratch, { program, dist, limitMib, thread }: PodOptions) {
+    const options = { dir: join(scratch.dir, "data"), backup: { url: `file:${join(scratch.dir, "backups")}` }, thread };
+    // The sizes that Node.js 24 chooses under such a limit.
+    const v8 = [
+      `--max-old-space-size=${Math.max(256, limitMib / 2)}`,
+      `--max-semi-space-size=${limitMib > 512 ? 16 : 1}`,
+    ];
+    const module = pathToFileURL(join(dist, "index.mjs")).href;
+    const settings = JSON.stringify({ module, memoryLimitBytes: limitMib * 2 ** 20, options });
+    const child = scratch.run(process.execPath, [...v8, "--expose-gc", fileURLToPath(program), settings], {
+      stdio: ["ignore", "inherit", "inherit", "ipc"],
+    });
+    this.#child = child;
+    const sampling = setInterval(() => (this.peakMib = Math.max(this.peakMib, this.#nowMib())), SAMPLE_MS);
+    child.once("exit", (code, signal) => {
+      clearInterval(sampling);
+      this.#exited.abort(new Error(`the replica has ended with ${code ?? signal}`));
+    });
+  }
+
+  /** Resolves when the replica is ready. */
+  static async start(scratch: Scratch, options: PodOptions): Promise<Pod> {
+    const pod = new Pod(scratch, options);
+    await once(pod.#child, "message", pod.#exited);
+    await pod.call("ready");
+    return pod;
+  }
+
+  async call(command: string, ...args: readonly unknown[]): Promise<unknown> {
+    this.#child.send({ command, args });
+    return (await once(this.#child, "message", this.#exited))[0].result;
+  }
+
+  /** Returns the memory that the process has now. */
+  resetPeak(): number {
+    this.peakMib = this.#nowMib();
+    return this.peakMib;
+  }
+
+  #nowMib(): number {
+    return Math.round(anonymousMb(this.#child.pid!));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await stop(this.#child, "SIGKILL");
+  }
+}
