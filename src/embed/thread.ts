@@ -16,7 +16,7 @@ import type { Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
-import { memoryLimit } from "../platform/node/resources.ts";
+import { memoryLimit, processLimits } from "../platform/node/resources.ts";
 import { fromPlainError, PortChannels, type Send, type ToListener, toPlainError } from "../transport/port-channel.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
 import type { ResolvedOptions } from "./resolved-options.ts";
@@ -304,7 +304,7 @@ class MemberThread implements LocalReplica {
 
   #addMember(number: number, facts: MemberFacts, view: MemberView): void {
     const send: Send<ToListener> = (message, transfer) => this.#outbox.send(["channel", number, message], transfer);
-    const channels = new PortChannels({ clock: new NodeClock(), send });
+    const channels = new PortChannels({ clock: new NodeClock(), send, maxBytes: processLimits().portRequestsBytes });
     const stopped = deferred<StoreError | undefined>();
     const listeners = new Set<() => void>();
     const failureListeners = new Set<(error: StoreError) => void>();

@@ -84,6 +84,8 @@ export interface Limits {
 
   /** The writes that an embedded client has in flight. Each costs several times its size. */
   readonly clientWriteBytes: number;
+  /** The requests that a member's thread has not responded to. They count even if their callers have given up. */
+  readonly portRequestsBytes: number;
   /** The reads and writes that wait in a client's queues, with their promises and timers. */
   readonly clientQueueBytes: number;
   /** The lock calls of a process that wait. They are on the heap. */
@@ -132,6 +134,7 @@ export function limitsOf(resources: Resources): Limits {
     readsInProgressBytes: between(16 * MIB, memory / 8),
 
     clientWriteBytes: between(MIB, memory / 64),
+    portRequestsBytes: between(16 * MIB, memory / 16, 256 * MIB),
     clientQueueBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     unreadEventsBytes: between(MIB, Math.min(memory / 16, heap / 8)),

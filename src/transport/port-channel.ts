@@ -7,9 +7,11 @@
  * A port queues without limit, and in order. So the events of all watches share one window (shared-window.ts), and the
  * results of reads have two (port-results.ts). A response is never behind more bytes than these hold.
  */
+
 import { deferred } from "../base/deferred.ts";
 import { isError, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
+import { LARGEST_LIMITS } from "../platform/limits.ts";
 import {
   type CallOptions,
   CLOSED,
@@ -50,7 +52,6 @@ import type { WatchFlow } from "./watch-flow.ts";
  * response. A request counts until the member responds, even if its caller has given up.
  */
 const PORT_CALLS_MAX = 1 << 16;
-const PORT_BYTES_MAX = 256 << 20;
 
 /** Smaller buffers are cheaper to copy than to transfer. */
 const TRANSFER_BYTES_MIN = 16 << 10;
@@ -239,7 +240,7 @@ class PortChannel implements RetirableChannel {
     return new Promise<Response>((resolve, reject) => {
       if (this.#endedWith !== undefined) throw endError(this.#endedWith);
       const port = this.#port;
-      const { maxCalls = PORT_CALLS_MAX, maxBytes = PORT_BYTES_MAX } = port;
+      const { maxCalls = PORT_CALLS_MAX, maxBytes = LARGEST_LIMITS.portRequestsBytes } = port;
       const body = encodeRequest(request);
       // A single oversized request passes, so that the member rejects it with its own limit.
       const isFull = port.calls >= maxCalls || (port.calls > 0 && port.bytes + body.length > maxBytes);

@@ -114,6 +114,13 @@ describe("the sum of the sizes", () => {
   const SITUATIONS: Record<string, Copies> = {
     // Nothing is committed. So there are no new events, the log does not grow, and linearizable reads hold no result.
     "an outage": { waitingLocksBytes: 1, clientQueueBytes: 1, clientWriteBytes: 3, queueViewsBytes: 1 },
+    // The same, but the writes pile up in the port, and the member makes no copies.
+    "a member's thread that hangs": {
+      waitingLocksBytes: 1,
+      clientQueueBytes: 1,
+      clientWriteBytes: 1,
+      portRequestsBytes: 1,
+    },
     // A write is in the request, in the port, in the log and in the WAL's record. A caller waits for a lock or for a write,
     // so the same callers do not fill both queues.
     "a burst of writes": { clientQueueBytes: 1, clientWriteBytes: 4, backupTailBytes: 1, unreadEventsBytes: 1 },
