@@ -3,11 +3,11 @@
  * `quorate doctor`, `quorate top`, the leader's log and the web UI use this table. The Prometheus alerts have the same
  * names and descriptions, and a test compares them with the table.
  */
-import { formatId, type MemberId } from "../base/ids.ts";
+import { formatId } from "../base/ids.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback } from "../transport/address.ts";
 import { autopilotOf } from "./autopilot.ts";
-import type { MemberStats, Stats } from "./stats.ts";
+import { hasSameState, type MemberStats, type Stats } from "./stats.ts";
 
 /** The Prometheus alert has this name with the prefix `Quorate`, such as `QuorateNoLeader`. */
 export type HealthCheckId =
@@ -159,8 +159,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       responding.flatMap((member) => {
         // As in Raft, learners have no vote.
         const voters = responding.filter((one) => !one.member.isLearner);
-        const peers = voters.filter(({ now }) => isSame(now, member.now) !== undefined);
-        const others = peers.filter(({ now }) => isSame(now, member.now) === false);
+        const peers = voters.filter(({ now }) => hasSameState(now, member.now) !== undefined);
+        const others = peers.filter(({ now }) => hasSameState(now, member.now) === false);
         // The majority's hash counts as correct. The leader breaks a tie.
         const isWrong = 2 * others.length - peers.length + (member.now.isLeader === 1 ? 0 : 0.5) > 0;
         return once(others.length > 0 && isWrong, `quorate member replace ${nameOf(member)}`, { member });
@@ -487,41 +487,6 @@ export function checkHealth(
         };
       }),
   );
-}
-
-/**
- * Finds a quorum of `voters` that share a state hash, and reports whether member `id` has it too. Undefined if there is
- * no such quorum, or if the member's hash cannot be compared with it.
- */
-export function agreeingQuorum(
-  id: MemberId,
-  members: readonly MemberStats[],
-  voters: readonly MemberId[],
-): { readonly voters: readonly MemberId[]; readonly isSame: boolean } | undefined {
-  const own = members.find(({ member }) => member.id === id)?.now;
-  if (own === undefined) return undefined;
-  const responding = members.filter(
-    (one): one is Responding => one.now !== undefined && voters.includes(one.member.id),
-  );
-  for (const verdict of [true, false]) {
-    const side = responding.filter(({ now }) => isSame(now, own) === verdict);
-    for (const one of side) {
-      const group = side.filter(({ now }) => isSame(now, one.now) === true).map(({ member }) => member.id);
-      if (2 * group.length > voters.length) return { voters: group, isSame: verdict };
-    }
-  }
-  return undefined;
-}
-
-/** Whether two members have the same state. Undefined if they have no hash at the same index. */
-function isSame(one: Partial<Stats>, other: Partial<Stats>): boolean | undefined {
-  const compare = (
-    index: "appliedIndex" | "checkpointIndex",
-    hash: "stateHash" | "checkpointHash",
-  ): boolean | undefined =>
-    // A member of another release may not report these stats. 0 means that the member has no hash yet.
-    one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
-  return compare("appliedIndex", "stateHash") ?? compare("checkpointIndex", "checkpointHash");
 }
 
 /** `quorate cluster` runs all members on one machine, without systemd. */

@@ -214,3 +214,38 @@ export function trendsOf(oldest: Sample | undefined, recent: readonly Sample[]):
     leaseRenewalFailures5m: isLasting ? since(recent[0], "leaseRenewalsFailed") : 0,
   };
 }
+
+/**
+ * Finds a quorum of `voters` that share a state hash, and reports whether member `id` has it too. Undefined if there is
+ * no such quorum, or if the member's hash cannot be compared with it.
+ */
+export function agreeingQuorum(
+  id: MemberId,
+  members: readonly MemberStats[],
+  voters: readonly MemberId[],
+): { readonly voters: readonly MemberId[]; readonly isSame: boolean } | undefined {
+  const own = members.find(({ member }) => member.id === id)?.now;
+  if (own === undefined) return undefined;
+  const responding = members.filter(
+    (one): one is MemberStats & { readonly now: Stats } => one.now !== undefined && voters.includes(one.member.id),
+  );
+  for (const verdict of [true, false]) {
+    const side = responding.filter(({ now }) => hasSameState(now, own) === verdict);
+    for (const one of side) {
+      const group = side.filter(({ now }) => hasSameState(now, one.now) === true).map(({ member }) => member.id);
+      if (2 * group.length > voters.length) return { voters: group, isSame: verdict };
+    }
+  }
+  return undefined;
+}
+
+/** Whether two members have the same state. Undefined if they have no hash at the same index. */
+export function hasSameState(one: Partial<Stats>, other: Partial<Stats>): boolean | undefined {
+  const compare = (
+    index: "appliedIndex" | "checkpointIndex",
+    hash: "stateHash" | "checkpointHash",
+  ): boolean | undefined =>
+    // A member of another release may not report these stats. 0 means that the member has no hash yet.
+    one[index] && one[index] === other[index] && one[hash] && other[hash] ? one[hash] === other[hash] : undefined;
+  return compare("appliedIndex", "stateHash") ?? compare("checkpointIndex", "checkpointHash");
+}

@@ -35,6 +35,7 @@ import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
 import { Backups } from "./background/backups.ts";
 import { AutoCompactor, parseRetention } from "./background/compactor.ts";
+import { CorruptionCheck } from "./background/corruption-check.ts";
 import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
 import { SessionExpirer } from "./background/session-expiry.ts";
@@ -114,6 +115,7 @@ export class Server implements Service {
   readonly #quotaDelay: QuotaDelay;
   readonly #members: MemberService;
   readonly #status: MemberStatus;
+  readonly #corruptionCheck: CorruptionCheck;
   readonly #stats: StatsCollector;
   readonly #listeners: Listeners;
   /** The observers of the Raft host's events. */
@@ -224,6 +226,12 @@ export class Server implements Service {
     const isLeaderless = (): boolean => this.isWithoutLeader;
     const lockDelay = (this.#lockDelay = new LockDelay({ raftHost, clock, isLeaderless }));
     const quotaDelay = (this.#quotaDelay = new QuotaDelay({ raftHost, clock, isLeaderless }, quota));
+    this.#corruptionCheck = new CorruptionCheck({
+      ...deps,
+      hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
+      stats: () => this.#stats.all({ kind: "stats" }),
+      onStats: (members) => this.#stats.healthLog.report(members),
+    });
     this.#stats = new StatsCollector({
       ...deps,
       metrics,
@@ -235,7 +243,7 @@ export class Server implements Service {
       isLeaderless,
       backups,
       listeners: this.#listeners.etcd.meter,
-      hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
+      corruptionCheck: this.#corruptionCheck,
     });
 
     const scheduler = new ReadScheduler(clock, deps.budget);
@@ -245,6 +253,7 @@ export class Server implements Service {
     this.#observers = [
       // Only counts leader changes and snapshots.
       this.#status,
+      this.#corruptionCheck,
       this.#stats,
       // A new leader becomes the primary lessor at the first entry of its term, before any client can request a lease.
       leases,
@@ -458,7 +467,7 @@ export class Server implements Service {
   }
 
   get hasStateHashMismatch(): boolean {
-    return this.#stats.consistency.hasMismatch;
+    return this.#corruptionCheck.hasMismatch;
   }
 
   onLeader(changed: () => void): void {

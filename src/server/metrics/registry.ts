@@ -36,7 +36,7 @@ export interface MetricSources {
   readonly passwords: Passwords;
   readonly snapshots: SnapshotSessions;
   readonly backups: Backups | undefined;
-  readonly consistency: { readonly hasMismatch: boolean };
+  readonly corruptionCheck: { readonly hasMismatch: boolean };
   /** The next two are from the last sample. */
   readonly process: ProcessStats;
   readonly recentP99: RecentP99;
@@ -256,7 +256,7 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     ofAutopilot(({ steps }) => [...new Map(steps.map(({ action, time }) => [`action="${action}"`, time / 1_000]))]),
   ),
   gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>
-    Number(member.consistency.hasMismatch),
+    Number(member.corruptionCheck.hasMismatch),
   ),
   gauge("etcd_server_proposals_committed_total", "last committed index", "proposalsCommitted"),
   gauge("quorate_state_unflushed_bytes", "changes of the state that are not flushed yet", "stateUnflushedBytes"),

@@ -13,7 +13,6 @@ import type { StatsRequest } from "../../protocol/requests.ts";
 import type { StatsResult, WireStats } from "../../protocol/responses.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { isLoopback } from "../../transport/address.ts";
-import { ConsistencyCheck, type ConsistencyOptions } from "./consistency.ts";
 import { HealthLog } from "./health-log.ts";
 import { MetricsSink, type ProcessStats, type RecentP99 } from "./histograms.ts";
 import { currentStatsOf, MEMBER_METRICS, type MetricSources, renderMetrics, sampleOf } from "./registry.ts";
@@ -25,9 +24,7 @@ const SAMPLES = 360;
 const RESPONSE_TIMEOUT_MS = 1_000;
 const RETRY_MS = 50;
 
-export interface StatsCollectorOptions
-  extends Omit<MetricSources, "counts" | "process" | "recentP99" | "consistency">,
-    ConsistencyOptions {
+export interface StatsCollectorOptions extends Omit<MetricSources, "counts" | "process" | "recentP99"> {
   readonly log: Logger;
   readonly metrics: MetricsSink;
   readonly backupUrl?: string | undefined;
@@ -39,26 +36,22 @@ export interface StatsCollectorOptions
 export { MetricsSink };
 
 export class StatsCollector implements RaftHostObserver {
-  readonly consistency: ConsistencyCheck;
+  readonly healthLog: HealthLog;
   readonly #options: StatsCollectorOptions;
   readonly #ring = new SampleRing();
   #process: ProcessStats;
   #recentP99: RecentP99;
   #trends: Trends = trendsOf(undefined, []);
-  readonly #log: HealthLog;
   #timer: Timer | undefined;
 
   constructor(options: StatsCollectorOptions) {
     this.#options = options;
-    const consistency = new ConsistencyCheck(options);
-    this.consistency = consistency;
-    this.#log = new HealthLog({ ...options, consistency, stats: () => this.all({ kind: "stats" }) });
+    this.healthLog = new HealthLog(options);
     this.#process = options.metrics.process();
     this.#recentP99 = options.metrics.recentP99();
   }
 
   start(): void {
-    this.#log.start();
     this.#timer = this.#options.clock.every(SAMPLE_MS, () => {
       this.#process = this.#options.metrics.process();
       this.#recentP99 = this.#options.metrics.recentP99();
@@ -71,8 +64,6 @@ export class StatsCollector implements RaftHostObserver {
   }
 
   stop(): void {
-    this.#log.stop();
-    this.consistency.stop();
     this.#timer?.cancel();
   }
 
@@ -82,7 +73,6 @@ export class StatsCollector implements RaftHostObserver {
     return {
       ...this.#options,
       counts,
-      consistency: this.consistency,
       process: this.#process,
       recentP99: this.#recentP99,
     };

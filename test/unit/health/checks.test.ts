@@ -2,8 +2,15 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
-import { agreeingQuorum, checkHealth, HEALTH_CHECKS, type HealthCheckId } from "../../../src/health/checks.ts";
-import { type MemberStats, type Sample, type Stats, trendsOf, withNames } from "../../../src/health/stats.ts";
+import { checkHealth, HEALTH_CHECKS, type HealthCheckId } from "../../../src/health/checks.ts";
+import {
+  agreeingQuorum,
+  type MemberStats,
+  type Sample,
+  type Stats,
+  trendsOf,
+  withNames,
+} from "../../../src/health/stats.ts";
 
 const DAY_MS = 86_400_000;
 const NOW = 1_700_000_000_000;

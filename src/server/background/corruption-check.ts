@@ -4,14 +4,15 @@
  * It stops only if the hash of its keys (`hashKv`) differs too.
  */
 import { formatId, type MemberId } from "../../base/ids.ts";
-import { agreeingQuorum } from "../../health/checks.ts";
-import type { MemberStats } from "../../health/stats.ts";
+import { agreeingQuorum, decodeMemberStats, type MemberStats } from "../../health/stats.ts";
 import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
-import type { HashKvResult } from "../../protocol/responses.ts";
+import type { HashKvResult, StatsResult } from "../../protocol/responses.ts";
+import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
+const ROUND_MS = 60_000;
 /** The timeout for `hashKv`, which reads all keys. */
 const HASH_KV_TIMEOUT_MS = 60_000;
 /** Backoff: each inconclusive `hashKv` doubles the number of skipped rounds, up to this limit. */
@@ -19,13 +20,17 @@ const SKIPPED_MAX = 32;
 /** A leader accepts no writes during a leadership transfer. So it tries only once in this many election timeouts. */
 const TRANSFER_TIMEOUTS = 3;
 
-export interface ConsistencyOptions {
+export interface CorruptionCheckOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly raftHost: RaftHost;
   readonly electionTimeoutMs: number;
   /** The hash of this member's keys. */
   readonly hashKv: (revision: number, deadline: number) => Promise<HashKvResult>;
+  /** Collects the stats of all members, which have their state hashes. */
+  readonly stats: () => Promise<StatsResult>;
+  /** Gets the stats of each round, so that the health checks need no requests of their own. */
+  readonly onStats: (members: readonly MemberStats[]) => void;
 }
 
 interface Mismatch {
@@ -38,12 +43,13 @@ interface Mismatch {
   skipNext: number;
 }
 
-export class ConsistencyCheck {
-  readonly #options: ConsistencyOptions;
+export class CorruptionCheck implements RaftHostObserver {
+  readonly #options: CorruptionCheckOptions;
   #mismatch: Mismatch | undefined;
+  #rounds: Timer | undefined;
   #transfers: Timer | undefined;
 
-  constructor(options: ConsistencyOptions) {
+  constructor(options: CorruptionCheckOptions) {
     this.#options = options;
   }
 
@@ -51,13 +57,25 @@ export class ConsistencyCheck {
     return this.#mismatch?.machine === this.#options.raftHost.machine;
   }
 
+  start(): void {
+    const { clock, log } = this.#options;
+    this.#rounds = clock.every(ROUND_MS, () => {
+      this.#round().catch((error) => log.warn({ error: String(error) }, "could not run the health checks"));
+    });
+  }
+
   stop(): void {
+    this.#rounds?.cancel();
     this.#transfers?.cancel();
   }
 
-  /** `members` are the current stats of all members. This member's stats were read from `machine`. */
-  async round(members: readonly MemberStats[], machine: StateMachine): Promise<void> {
-    const { raftHost } = this.#options;
+  async #round(): Promise<void> {
+    const { raftHost, stats, onStats } = this.#options;
+    const { machine } = raftHost;
+    const members = decodeMemberStats(await stats());
+    if (!raftHost.isRunning) return;
+    onStats(members);
+    // A snapshot has replaced the state from which this member's stats were read.
     if (machine !== raftHost.machine) return;
     const found = agreeingQuorum(raftHost.id, members, raftHost.conf.voters);
     // Without a comparable quorum, the round is inconclusive.
