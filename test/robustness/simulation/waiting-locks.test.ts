@@ -84,10 +84,14 @@ test("elections, initializations and ephemeral keys are exempt", async () => {
   const { stage, client } = await open(3, 1);
   const holder = await stage.settle(acquireLock(client, "held"));
   const waiting = withLock(client, "held", nothing);
-  await stage.settle(withLeadership(client, "a", nothing));
-  await stage.settle(new Election(await stage.settle(Session.open(client)), "b").campaign("me"));
-  await stage.settle(initializeOnce(client, "c", nothing));
-  await stage.settle(putEphemeral(client, "d", ""));
+  const session = await stage.settle(Session.open(client));
+  const calls = Promise.allSettled([
+    withLeadership(client, "a", nothing),
+    new Election(session, "b").campaign("me"),
+    initializeOnce(client, "c", nothing),
+    putEphemeral(client, "d", ""),
+  ]);
+  expect((await stage.settle(calls)).filter(({ status }) => status === "rejected")).toEqual([]);
   await stage.settle(Promise.all([holder.release(), waiting]));
 });
 
@@ -168,9 +172,9 @@ test.each(Array.from({ length: budget(4, 100) }, (_, i) => 100 + i))(
     expect(Math.min(counts.held, counts.rejected)).toBeGreaterThan(0);
     // The whole budget is free again, and no more than that.
     await stage.world.runFor(30_000);
-    const last = Array.from({ length: calls }, () => withLock(client, "a", nothing));
+    const last = Array.from({ length: calls }, () => withLock(client, "a", nothing).catch(String));
     const beyond = failure(withLock(client, "a", nothing));
-    await stage.settle(Promise.all(last));
+    expect(await stage.settle(Promise.all(last))).toEqual(last.map(nothing));
     expect(await beyond).toMatchObject(FULL);
   },
 );

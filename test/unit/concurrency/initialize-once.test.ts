@@ -49,7 +49,7 @@ describe("initializeOnce", () => {
     const oops = new Error("oops");
     const failing = initializeOnce(client, "tenants/42", () => setUp().then(() => Promise.reject(oops)));
     expect(await stage.settle(failing.catch((error: unknown) => error))).toBe(oops);
-    const calls = [1, 2].map(() => initializeOnce(client, "tenants/42", setUp));
+    const calls = [1, 2].map(() => initializeOnce(client, "tenants/42", setUp).catch(String));
     expect((await stage.settle(Promise.all(calls))).sort()).toEqual([false, true]);
   });
 
