@@ -5,7 +5,7 @@
  */
 import { formatId } from "../base/ids.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
-import { isLoopback } from "../transport/address.ts";
+import { isLoopback, isLoopbackUrl } from "../transport/address.ts";
 import { autopilotOf } from "./autopilot.ts";
 import { hasSameState, type MemberStats, type Stats } from "./stats.ts";
 
@@ -370,8 +370,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     hasNoAlert: true,
     find: ({ all }) =>
       all.flatMap((member, i) => {
-        const isSame = (other: MemberStats): boolean =>
-          other.member.clientUrls.some((url) => member.member.clientUrls.includes(url));
+        // An application's replicas each have the same loopback port, for the commands in their own container.
+        const urls = member.member.clientUrls.filter((url) => autopilotOf(all) === undefined || !isLoopbackUrl(url));
+        const isSame = (other: MemberStats): boolean => other.member.clientUrls.some((url) => urls.includes(url));
         const other = all.slice(0, i).find(isSame);
         const command = `quorate server --name ${member.member.name} --advertise-client-urls https://$(hostname -f):7400`;
         return other === undefined

@@ -407,3 +407,11 @@ test("a command that calls the cluster gets the endpoints and the flags, and a s
   expect(commandOf("NoBackup")).toBe("quorate snapshot save backup.snap --endpoints a:1 --user ada");
   expect(commandOf("CertificateExpiring")).not.toContain("--user");
 });
+
+test("members may have the same client URL on loopback only with the autopilot", () => {
+  const members = [1, 2, 3].map((n) =>
+    member(n, { member: { ...member(n).member, clientUrls: ["ws://127.0.0.1:7400"] } }),
+  );
+  expect(checkHealth(members).map(({ id }) => id)).toContain("DuplicateClientUrl");
+  expect(checkHealth(members.map((each) => ({ ...each, autopilot: AUTOPILOT })))).toEqual([]);
+});
