@@ -6,12 +6,7 @@ import { readFileSync } from "node:fs";
 const PASSAGES = [
   [" quorate is not published on npm yet. So clone this repository, and run in a\ndirectory beside it:", ""],
   ["npm install ../quorate", "npm install quorate"],
-  [
-    "In a clone of this repository, this command runs three members until you press Ctrl-C. (`npm ci && npm test` runs quorate's own tests.)\n\n```sh\nnpm ci && npm start\n```",
-    "In the same directory, this command runs three members until you press Ctrl-C:\n\n```sh\nnpx quorate cluster\n```",
-  ],
   ["Version 0.1.0 is not published on npm yet, and has no record", "quorate is new, and has no record"],
-  [" Anywhere else, `npx`\nsearches npm's registry, where quorate is not published yet.", ""],
 ];
 
 /** No page of a release may match this. */

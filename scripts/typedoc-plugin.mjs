@@ -19,6 +19,7 @@ const SECTIONS = [
     "docs/guide",
     ordered("docs/guide", [
       "getting-started",
+      "production",
       "keys",
       "transactions",
       "watches",

@@ -5,8 +5,8 @@ services:
   web:
     image: web-service
     build: { context: ../.., dockerfile: examples/web-service/Dockerfile }
-    # Three voters, and a standby that takes over the vote of a crashed one.
-    deploy: { replicas: 4 }
+    deploy: { replicas: 3 }
+    mem_limit: 512m
     restart: unless-stopped
     stop_grace_period: 30s
     environment:

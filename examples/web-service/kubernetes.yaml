@@ -40,8 +40,8 @@ metadata:
   name: web
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: web }
-  # Three voters and a standby, so that a crash is repaired at once.
-  minReplicas: 4
+  # Three voters, so that the cluster survives a crash.
+  minReplicas: 3
   maxReplicas: 12
   metrics:
     - type: Resource

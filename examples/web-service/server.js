@@ -7,18 +7,18 @@ import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigWatcher, Node, op, StoreError, withLeadership, withLock } from "quorate";
 
-const { env } = process;
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
 
 // Without these variables, the replica is a cluster of one.
+const { env } = process;
 const node = await Node.open({
   dir: env.DATA_DIR ?? "data",
-  listenPeerUrl: env.PEER_URL,
+  listenClientUrl: env.CLIENT_URL, // such as ws://127.0.0.1:7400
+  listenPeerUrl: env.PEER_URL, // such as ws://0.0.0.0:7401
   secret: env.QUORATE_SECRET,
   autopilot: { discovery: env.DISCOVERY, zone: env.ZONE },
-  // Without a backup target, replicas with a peer address wait until you run `quorate bootstrap` once.
-  backup: env.BACKUP_URL && { url: env.BACKUP_URL },
-  thread: true,
+  backup: { url: env.BACKUP_URL ?? "file:backups" },
+  thread: true, // a busy event loop does not slow down the cluster
 });
 const client = node.client();
 
@@ -113,12 +113,16 @@ void runCron();
 
 // nodemon restarts with SIGUSR2.
 for (const signal of ["SIGINT", "SIGTERM", "SIGUSR2"]) {
-  process.once(signal, () => {
+  process.once(signal, async () => {
     stop.abort();
-    // Give the vote away now, because an open request may outlast the grace period. The client keeps working.
-    void node.handover();
-    server.close(() => void node.close());
+    node.handover(); // gives the vote away, while the client keeps working
+    await new Promise((resolve) => server.close(resolve));
+    await node.close(); // releases the locks
+    process.exit();
   });
 }
-// After a fatal error, such as a full disk, exit and let the platform restart the replica.
-void node.closed.then((error) => process.exit(error === undefined ? 0 : 1));
+node.closed.then((error) => {
+  if (error === undefined) return;
+  console.error(error); // such as a full disk
+  process.exit(1);
+});

@@ -1,5 +1,6 @@
 /** Runs each example unmodified, in its own process, against a member that the test opens. */
 import { readdirSync, readFileSync } from "node:fs";
+import { resolve } from "node:path";
 import { expect, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { Client } from "../../src/client/client.ts";
@@ -22,16 +23,15 @@ const OUTPUT: Readonly<Record<string, string>> = {
 /** The long-running examples. Each has its own test below. */
 const LONG_RUNNING = ["config-watcher.ts", "growing.ts", "leader-election.ts"];
 
-test("every example is tested here, and is listed in the guide", () => {
+test("every example is tested here, and is listed in examples/README.md", () => {
   const names = readdirSync("examples").filter((name) => name.endsWith(".ts"));
   expect(names.toSorted()).toEqual([...Object.keys(OUTPUT), ...LONG_RUNNING].toSorted());
-  for (const name of names)
-    expect(readFileSync("docs/guide/getting-started.md", "utf8")).toContain(`/examples/${name})`);
+  for (const name of names) expect(readFileSync("examples/README.md", "utf8")).toContain(`](${name})`);
 });
 
 test("the web service runs alone, without configuration", async () => {
-  const env = { DATA_DIR: temporaryDir(), HOST: "127.0.0.1", PORT: String(await freeBlock(1)) };
-  const service = start([], { env, program: ["examples/web-service/server.js"] });
+  const env = { HOST: "127.0.0.1", PORT: String(await freeBlock(1)) };
+  const service = start([], { cwd: temporaryDir(), env, program: [resolve("examples/web-service/server.js")] });
   await service.until(({ stdout }) => stdout.includes("cron started"));
   const call = async (method: string, path: string, body: string | null = null): Promise<unknown> =>
     (await fetch(`http://127.0.0.1:${env.PORT}${path}`, { method, body })).json();

@@ -36,6 +36,40 @@ test("the replica is healthy, serves the web UI, and releases its locks at each 
   }
 });
 
+test("a second copy of the replica starts beside the first", async () => {
+  const cwd = project();
+  const copies = [1, 2].map(() => start([], { cwd, program: ["replica.mjs"] }));
+  for (const copy of copies) await copy.until(({ stdout }) => stdout === "ready\n");
+  for (const copy of copies.toReversed()) {
+    copy.kill("SIGTERM");
+    expect(await copy.ended).toMatchObject({ code: 0 });
+  }
+});
+
+test("the replica's process outlives a close of the node, and ends at SIGTERM even with a timer", async () => {
+  const cwd = project();
+  const rest = 'setInterval(() => {}, 1000); await node.close(); setImmediate(() => console.log("alive"));';
+  appendFileSync(join(cwd, "replica.mjs"), rest);
+  const replica = start([], { cwd, program: ["replica.mjs"] });
+  await replica.until(({ stdout }) => stdout.includes("alive"));
+  replica.kill("SIGTERM");
+  expect(await replica.ended).toMatchObject({ code: 0, stderr: "" });
+});
+
+test("the replica prints the error and exits with 1 if its last writes are in no backup", {
+  tags: ["nightly"],
+}, async () => {
+  const cwd = project();
+  const rest = `const fs = await import("node:fs");
+    fs.renameSync("backups", "gone");
+    fs.writeFileSync("backups", "");
+    await client.put("last", "write");
+    process.kill(process.pid, "SIGTERM");`;
+  appendFileSync(join(cwd, "replica.mjs"), rest);
+  const { code, stderr } = await start([], { cwd, program: ["replica.mjs"] }).ended;
+  expect([code, stderr]).toEqual([1, expect.stringContaining("BACKUP_INCOMPLETE")]);
+});
+
 test("the simulation finds the bug of the program", { timeout: 600_000 }, async () => {
   const { code, stderr } = await start([], { cwd: project(), program: ["simulation.mjs"] }).ended;
   const summary = /seed \d+: unfenced write: web\d writes balance\/ada after it has lost the lock "locks\/ada"/;

@@ -19,7 +19,7 @@ built();
 /** These need a browser or a database, and have their own tests in test/e2e. */
 const TESTED_ELSEWHERE = ["browsers.md", "fencing.md"];
 /** These have no code block that this file runs. */
-const WITHOUT_CODE = ["bundles.md", "getting-started.md", "logging-and-tracing.md"];
+const WITHOUT_CODE = ["bundles.md", "getting-started.md", "logging-and-tracing.md", "production.md"];
 const GUIDES = readdirSync("docs/guide").filter(
   (name) => name.endsWith(".md") && ![...TESTED_ELSEWHERE, ...WITHOUT_CODE].includes(name),
 );

@@ -98,6 +98,26 @@ describe("documents", () => {
     expect(read(METRICS_PAGE)).toBe(metricsText());
   });
 
+  test("the way from the README to production has at most 4,000 words, with its code", () => {
+    const wordsOf = (page: string): number => read(page).match(/\S+/g)!.length;
+    expect(wordsOf("README.md")).toBeLessThanOrEqual(1_300);
+    expect(wordsOf("docs/guide/production.md")).toBeLessThanOrEqual(900);
+    const pages = ["README.md", "docs/guide/getting-started.md", "docs/guide/production.md"];
+    expect(pages.reduce((sum, page) => sum + wordsOf(page), 0)).toBeLessThanOrEqual(4_000);
+  });
+
+  test("the README, the guides and the example open a replica in one way, and stop it in one way", () => {
+    const [readme, ...services] = ["README.md", "docs/guide/getting-started.md", "examples/web-service/server.js"];
+    const opening = (file: string) => /^const \{ env \}.*?node\.client\(\);$/ms.exec(read(file))![0];
+    for (const file of services) expect(opening(file), file).toBe(opening(readme));
+
+    // Only a service has requests and background work to end.
+    const OWN_WORK = /^.*(stop\.abort|server\.close|A web server).*\n/gm;
+    const shutdown = (file: string) =>
+      /^for \(const signal of.*?^\}\);$/ms.exec(read(file))![0].replaceAll(OWN_WORK, "");
+    for (const file of [...services, "docs/guide/embedding.md"]) expect(shutdown(file), file).toBe(shutdown(readme));
+  });
+
   test("the README's example is examples/embedded.ts", () => {
     expect(read("README.md")).toContain(`\`\`\`ts\n${read("examples/embedded.ts").trimEnd()}\n\`\`\``);
   });

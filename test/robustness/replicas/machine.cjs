@@ -35,7 +35,8 @@ if (isMainThread) {
   const { open } = Node;
   let opened;
   Node.open = (options) => {
-    const backup = options.backup && { ...options.backup, intervalMs: Number(REPLICA_BACKUP_MS) };
+    // The service always has a backup target, but some scenarios test a cluster without one.
+    const backup = REPLICA_BACKUP_MS && { ...options.backup, intervalMs: Number(REPLICA_BACKUP_MS) };
     opened = open({ ...options, backup, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) });
     return opened;
   };

@@ -1,0 +1,178 @@
+/** Runs the service of Getting started as it is printed, from the npm tarball, and follows Going to production with it. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { acquireLock, lockStatus } from "../../../src/index.ts";
+import { budget } from "../../support/budget.ts";
+import { type Running, start, temporaryDir } from "../../support/cli.ts";
+import { openClient } from "../../support/node.ts";
+import { installPacked, run } from "../../support/packages.ts";
+import { freeBlock } from "../../support/ports.ts";
+
+const GUIDE = readFileSync("docs/guide/getting-started.md", "utf8");
+const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
+const WAIT = { timeout: 90_000, interval: 100 };
+const LONG = { timeout: 300_000 };
+const project = temporaryDir(afterAll);
+
+beforeAll(async () => {
+  await installPacked(project);
+  for (const [, code, name] of GUIDE.matchAll(/^```js\n(\/\/ ([\w.]+\.mjs)\n.*?)^```$/gms))
+    writeFileSync(join(project, name!), code!);
+});
+
+interface Replica {
+  readonly process: Running;
+  readonly url: string;
+  readonly endpoint: string;
+}
+
+/** Returns a function that starts the replica with this number. All share one discovery and one backup target. */
+async function deployment(size: number) {
+  const [root, base] = [temporaryDir(), await freeBlock(3 * size)];
+  const address = (i: number, offset: number): string => `127.0.0.1:${base + 3 * i + offset}`;
+  const backupUrl = `file:${root}/backups`;
+  const startReplica = (i: number, { secret = "the first secret", file = "server.mjs" } = {}): Replica => {
+    const env = {
+      DISCOVERY: Array.from({ length: size }, (_, other) => address(other, 1)).join(),
+      BACKUP_URL: backupUrl,
+      QUORATE_SECRET: secret,
+      DATA_DIR: join(root, String(i)),
+      CLIENT_URL: `ws://${address(i, 0)}`,
+      PEER_URL: `ws://${address(i, 1)}`,
+      PORT: String(base + 3 * i + 2),
+    };
+    const process = start([], { cwd: project, env, program: [file] });
+    return { process, url: `http://${address(i, 2)}`, endpoint: address(i, 0) };
+  };
+  return { startReplica, backupUrl };
+}
+
+const get = async ({ url }: Replica, path: string): Promise<string> => (await fetch(url + path)).text();
+const deposit = async ({ url }: Replica, id: string): Promise<string> =>
+  (await fetch(`${url}/deposits/ada/${id}`, { method: "POST" })).text();
+const ready = (replica: Replica) => expect.poll(() => get(replica, "/readyz"), WAIT).toBe("ready\n");
+const quorate = (args: readonly string[]): Running =>
+  start(args, { cwd: project, program: ["node_modules/.bin/quorate"] });
+
+async function threeVoters(replicas: readonly Replica[]): Promise<void> {
+  for (const replica of replicas) await ready(replica);
+  await using client = await openClient({ endpoints: replicas.map(({ endpoint }) => endpoint) });
+  const tolerance = async () => (await client.stats()).members.map(({ autopilot }) => autopilot?.failureTolerance);
+  await expect.poll(tolerance, WAIT).toEqual([1, 1, 1]);
+}
+
+test("its test passes", async () => {
+  expect(await run(project, process.execPath, "--test", "--test-reporter=tap")).toMatch(/# pass 1\n# fail 0\n/);
+});
+
+test("three replicas answer a request that is open at SIGTERM, and survive a kill", LONG, async () => {
+  const { startReplica } = await deployment(3);
+  const [first, second, third] = [startReplica(0), startReplica(1), startReplica(2)];
+  await threeVoters([first, second, third]);
+  expect([await deposit(first, "a"), await deposit(second, "a")]).toEqual(["1\n", "1\n"]);
+
+  // The test holds the lock, so the request stays open until the server has stopped listening.
+  const client = await openClient({ endpoints: third.endpoint });
+  const lock = await acquireLock(client, "locks/users/ada");
+  const open = deposit(first, "open");
+  await expect.poll(async () => (await lockStatus(client, "locks/users/ada")).waiters, WAIT).toHaveLength(1);
+  first.process.kill("SIGTERM");
+  await expect.poll(() => get(first, "/readyz").catch(() => "refused"), WAIT).toBe("refused");
+  await lock[Symbol.asyncDispose]();
+  expect(await open).toBe("2\n");
+  expect(await first.process.ended).toMatchObject({ code: 0 });
+
+  await client.put("flags/bonus", "true");
+  // It has read the flag when it is ready.
+  const restarted = startReplica(0);
+  await threeVoters([restarted, second, third]);
+  expect(await deposit(restarted, "b")).toBe("12\n");
+
+  const all = [restarted, second, third];
+  const reports = ({ process }: Replica): number => process.stdout.split("accounts: 1\n").length - 1;
+  const holder = async (): Promise<Replica | undefined> => {
+    const { holders } = await lockStatus(client, "locks/report");
+    return all.find(({ process }) => process.child.pid === holders[0]?.pid);
+  };
+  const killed = await vi.waitUntil(holder, WAIT);
+  const others = all.filter((replica) => replica !== killed);
+  const before = others.map(reports);
+  killed.process.kill("SIGKILL");
+  await expect.poll(() => deposit(others[0]!, "c"), WAIT).toBe("22\n");
+  await expect.poll(() => others.map(reports), WAIT).not.toEqual(before);
+});
+
+test("a replica that waits for its cluster exits with 0 at SIGTERM", async () => {
+  const env = { PORT: String(await freeBlock(1)), PEER_URL: "ws://127.0.0.1:0", DATA_DIR: temporaryDir() };
+  const target = join(temporaryDir(), "not-a-directory");
+  writeFileSync(target, "");
+  const server = start([], { cwd: project, env: { ...env, BACKUP_URL: `file:${target}` }, program: ["server.mjs"] });
+  await expect.poll(async () => (await fetch(`http://127.0.0.1:${env.PORT}/readyz`)).status, WAIT).toBe(503);
+  server.kill("SIGTERM");
+  expect(await server.ended).toMatchObject({ code: 0 });
+});
+
+test("the line for metrics and the commands for a wrong delete work as printed", LONG, async () => {
+  const [line] = /^if \(url === "\/metrics"\).*$/m.exec(PRODUCTION)!;
+  const server = readFileSync(join(project, "server.mjs"), "utf8");
+  writeFileSync(join(project, "monitored.mjs"), server.replace(/^async function respond.*$/m, `$&\n${line}`));
+  const { startReplica, backupUrl } = await deployment(1);
+  const replica = startReplica(0, { file: "monitored.mjs" });
+  await ready(replica);
+  const metrics = await fetch(`${replica.url}/metrics`);
+  // Prometheus 3 rejects a response without a type.
+  expect(metrics.headers.get("content-type")).toBe("text/plain");
+  expect(await metrics.text()).toMatch(/^etcd_server_has_leader 1$.*^# TYPE quorate_client_/ms);
+
+  const client = await openClient({ endpoints: replica.endpoint });
+  const { header } = await client.put("balances/ada", "7");
+  await client.delete("balances/", { prefix: true });
+  await client.put("balances/bob", "1");
+
+  const [dir, port] = [join(temporaryDir(), "restored"), await freeBlock(1)];
+  const [, commands] = /### A wrong delete.*?```sh\n(.*?)\n```/s.exec(PRODUCTION)!;
+  const [restore, serve, mirror] = commands!
+    .replace('"$BACKUP_URL"', backupUrl)
+    .replace(/--to 2026\S+/, `--to ${header.revision}`)
+    .replaceAll("/tmp/old-keys", dir)
+    .replaceAll("127.0.0.1:7900", `127.0.0.1:${port}`)
+    .replaceAll("127.0.0.1:7400", replica.endpoint)
+    .split("\n")
+    .map((command) => command.replaceAll(/^npx quorate | &$/g, "").split(" "));
+  // The revision is in the target after the next upload.
+  await expect.poll(() => quorate(restore!).ended, { ...WAIT, interval: 1_000 }).toMatchObject({ code: 0 });
+  quorate(serve!);
+  await expect.poll(async () => (await fetch(`http://127.0.0.1:${port}/readyz`)).status, WAIT).toBe(200);
+  expect(await quorate(mirror!).ended).toMatchObject({ code: 0 });
+  expect([await client.getText("balances/ada"), await client.getText("balances/bob")]).toEqual(["7", "1"]);
+});
+
+test.for(["at once", "one by one"].slice(0, budget(1, 2)))(
+  "a new secret loses no deposit if the old replicas stop %s",
+  LONG,
+  async (how) => {
+    const { startReplica } = await deployment(6);
+    const old = [0, 1, 2].map((i) => startReplica(i));
+    await threeVoters(old);
+    const next = [3, 4, 5].map((i) => startReplica(i, { secret: "the second secret" }));
+    for (const replica of next)
+      await expect.poll(() => get(replica, "/readyz"), WAIT).toContain("wrong cluster secret");
+
+    let balance = 0;
+    const stop = async ({ process }: Replica): Promise<void> => {
+      process.kill("SIGTERM");
+      const { code, stderr } = await process.ended;
+      expect(code, stderr).toBe(0);
+    };
+    for (const replica of old) {
+      expect(await deposit(replica, `old-${++balance}`)).toBe(`${balance}\n`);
+      if (how === "one by one") await stop(replica);
+    }
+    if (how === "at once") await Promise.all(old.map(stop));
+
+    await threeVoters(next);
+    expect(await deposit(next[0]!, "old-1")).toBe("1\n");
+    for (const replica of next) expect(await deposit(replica, `new-${++balance}`)).toBe(`${balance}\n`);
+  },
+);
