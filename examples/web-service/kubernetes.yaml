@@ -57,7 +57,7 @@ spec:
   template:
     metadata:
       labels: { app: web }
-      # For the job quorate-replicas in deploy/prometheus/prometheus.yml, and for other jobs that read these annotations.
+      # For a Prometheus that reads these annotations. The alerts need a job of their own: see deploy/prometheus/prometheus.yml.
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "8080" }
     spec:
       terminationGracePeriodSeconds: 30
