@@ -22,7 +22,7 @@ function project(): string {
 test("the replica is healthy, serves the web UI, and releases its locks at each signal", async () => {
   const cwd = project();
   const lock = `const { tryAcquireLock } = await import("quorate");
-    console.log((await tryAcquireLock(node.client(), "job", { ttl: 3600 })) ? "acquired" : "busy");`;
+    console.log((await tryAcquireLock(node.client(), "job", { ttl: 900 })) ? "acquired" : "busy");`;
   appendFileSync(join(cwd, "replica.mjs"), lock);
   const endpoints = `127.0.0.1:${await freeBlock(1)}`;
   for (const signal of ["SIGUSR2", "SIGTERM", "SIGINT"] as const) {
