@@ -158,7 +158,9 @@ test.skipIf(!canMount)(
 
 const BURSTS = ["puts", "gets", "transactions", "locks", "semaphores", "mutexes"];
 const BURST_CALLS = 20_000;
-const OUTAGE_CODES = ["NO_LEADER", "UNAVAILABLE", "TIMEOUT", "SESSION_LOST"];
+/** A timeout has either code, depending on whether the client or the member notices it first. */
+const OVERLOAD_CODES = ["TOO_MANY_REQUESTS", "DEADLINE_EXCEEDED", "TIMEOUT"];
+const OUTAGE_CODES = ["NO_LEADER", "UNAVAILABLE", "SESSION_LOST"];
 
 test.skipIf(!isLinux).each(["with", "without"])(
   "a replica that makes 20,000 unawaited calls of each kind %s a quorum stays within its memory (needs Linux)",
@@ -186,7 +188,7 @@ test.skipIf(!isLinux).each(["with", "without"])(
         await allVote(others);
       }
       const outcomes = (await caller.call("endBurst")) as string[];
-      const expected = ["ok", "TOO_MANY_REQUESTS", "DEADLINE_EXCEEDED", ...(quorum === "with" ? [] : OUTAGE_CODES)];
+      const expected = ["ok", ...OVERLOAD_CODES, ...(quorum === "with" ? [] : OUTAGE_CODES)];
       expect(expected, kind).toEqual(expect.arrayContaining(outcomes));
       if (quorum === "with") expect(outcomes, kind).toContain("ok");
       expect(await caller.call("lock"), `after the ${kind}`).toBe("held");
