@@ -20,12 +20,15 @@ export interface PinnedSpaceOptions {
   readonly onOverLimit: () => void;
 }
 
+/** How to raise the limit. */
+export const MORE_SPACE = "use a larger volume (without a data directory: a higher memory limit)";
+
 /** The error for a reader that is ended or not admitted. */
 export function tooMuchPinned(): StoreError {
   return new StoreError("UNAVAILABLE", {
     message:
       "quorate: this member must free the space of compacted revisions, which it cannot do while its state is read: " +
-      "retry later, read faster, or use a larger volume",
+      `retry later, read faster, or ${MORE_SPACE}`,
   });
 }
 

@@ -14,6 +14,7 @@ import { addedBy, ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { MORE_SPACE } from "../../raft-host/state/pinned-space.ts";
 import type { AlarmCommand } from "../../state-machine/command.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import { EarlyCompactor, type EarlyCompactorOptions } from "./early-compactor.ts";
@@ -27,6 +28,11 @@ const CHECK_INTERVAL_MS = 1_000;
  * again.
  */
 const RELEASE_AT = 0.9;
+/**
+ * The same for an alarm from before this start, or of a member that is down. A snapshot may have caused it, and has
+ * ended since. Up to this share, a store takes writes.
+ */
+const UNKNOWN_CAUSE_RELEASE_AT = 0.95;
 /** A warning is logged at this share of a quota, and again only after it has fallen below `WARN_AGAIN_BELOW`. */
 const WARN_AT = 0.8;
 const WARN_AGAIN_BELOW = 0.7;
@@ -72,8 +78,8 @@ export class QuotaEnforcer implements RaftHostObserver {
   #timer: Timer | undefined;
   /** An alarm proposal is in flight. */
   #proposing = false;
-  /** Why this member has last raised its alarm. */
-  #alarmCause: LastingShortage["kind"] = "full";
+  /** Why this member has last raised its alarm. The log does not say, so it is unknown after a start. */
+  #alarmCause: LastingShortage["kind"] | "unknown" = "unknown";
   #isCatchingUp = false;
   #caughtUpAt = -Infinity;
   #stopped = false;
@@ -272,7 +278,7 @@ export class QuotaEnforcer implements RaftHostObserver {
     const dead = `${formatBytes(bytes)} of compacted revisions`;
     if (blocker === undefined) return `a snapshot has ended, and the member is freeing ${dead}. Retry`;
     const reader = blocker === "backup" ? "the upload of a backup" : "the snapshot for a follower";
-    return `${reader} keeps ${dead} on the disk. Retry when it has ended, or use a larger volume`;
+    return `${reader} keeps ${dead} from being freed. Retry when it has ended, or ${MORE_SPACE}`;
   }
 
   /** If the proposal is lost, the next write that does not fit raises the alarm again. */
@@ -287,11 +293,13 @@ export class QuotaEnforcer implements RaftHostObserver {
   /** A store that took writes before a snapshot also takes them after it, however near it is to a quota. */
   get #mayClearAlarm(): boolean {
     if (!this.isFull) return false;
-    return this.#alarmCause === "pinned" ? !this.#options.raftHost.pinned.isOverLimit : this.#hasRoom;
+    if (this.#alarmCause === "pinned") return !this.#options.raftHost.pinned.isOverLimit;
+    return this.#hasRoom(this.#alarmCause);
   }
 
-  get #hasRoom(): boolean {
-    return this.#quotas.every((quota) => this.#shareOf(quota) <= RELEASE_AT);
+  #hasRoom(cause: "full" | "unknown"): boolean {
+    const share = cause === "full" ? RELEASE_AT : UNKNOWN_CAUSE_RELEASE_AT;
+    return this.#quotas.every((quota) => this.#shareOf(quota) <= share);
   }
 
   /** A member that is down cannot see that keys have gone. If it returns and is still full, it raises its alarm again. */
@@ -306,7 +314,7 @@ export class QuotaEnforcer implements RaftHostObserver {
       if (isPresent || !machine.alarms.isActive(id, "nospace")) continue;
       const since = before.get(id) ?? clock.now();
       this.#absentSince.set(id, since);
-      if (clock.now() - since >= ABSENT_MS && this.#hasRoom) this.#propose("deactivate", id);
+      if (clock.now() - since >= ABSENT_MS && this.#hasRoom("unknown")) this.#propose("deactivate", id);
     }
   }
 
@@ -319,7 +327,7 @@ export class QuotaEnforcer implements RaftHostObserver {
       const share = this.#shareOf(quota);
       if (share < WARN_AGAIN_BELOW) this.#warned.delete(quota);
       else if (share >= WARN_AT && !this.#warned.has(quota))
-        this.#warn(this.isFull && this.#alarmCause === "full" ? QUOTA_EXCEEDED : QUOTA_NEAR, quota, 0);
+        this.#warn(this.isFull && this.#alarmCause !== "pinned" ? QUOTA_EXCEEDED : QUOTA_NEAR, quota, 0);
     }
   }
 

@@ -4,9 +4,12 @@
  */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { BACKUPS } from "../../../src/backup/names.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import type { Client } from "../../../src/client/client.ts";
 import type { SnapshotStream } from "../../../src/client/snapshot.ts";
+import type { SnapshotRequest } from "../../../src/protocol/requests.ts";
+import type { SnapshotPartResult } from "../../../src/protocol/responses.ts";
+import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { failure } from "../../support/failure.ts";
@@ -19,18 +22,22 @@ const VOLUME_BYTES = 24 * MIB;
 const VALUE_BYTES = 64 << 10;
 const ENDED = { code: "UNAVAILABLE", message: expect.stringContaining("must free the space") };
 
+interface Writer {
+  put(key: string, value: Uint8Array): Promise<unknown>;
+}
+
 async function readAll(snapshot: SnapshotStream): Promise<void> {
   while ((await snapshot.next()).done !== true) {}
 }
 
-async function fill(world: SimulatedWorld, client: Client, bytes: number): Promise<void> {
+async function fill(world: SimulatedWorld, client: Writer, bytes: number): Promise<void> {
   for (let i = 0; i < bytes / VALUE_BYTES; i++) await world.settle(client.put(`k${i}`, new Uint8Array(VALUE_BYTES)));
 }
 
 /** Overwrites one key, by default with 3 MB a second. Returns the first error, which must be `NO_SPACE`. */
 async function overwrite(
   world: SimulatedWorld,
-  client: Client,
+  client: Writer,
   bytes: number,
   pauseMs = 20,
 ): Promise<StoreError | undefined> {
@@ -159,6 +166,61 @@ describe("a follower's snapshot", () => {
     expect(raftHost.metrics().snapshotsSent).toBe(0);
     await reader.close();
     expect(await world.until(() => raftHost.metrics().snapshotsSent === 1, 10_000)).toBe(true);
+  });
+});
+
+describe("a member that crashes while a snapshot rejects writes", () => {
+  test.each([
+    ["starts again", 1],
+    ["stays down", 3],
+  ])("leaves no alarm if it %s, although less than a tenth is free", async (_, nodes) => {
+    const { world, cluster, client, raftHost } = await start(nodes);
+    await fill(world, client, 3.625 * MIB);
+    await world.settle(raftHost.snapshot("backup"));
+    expect((await overwrite(world, client, VOLUME_BYTES))?.message).toContain("when it has ended");
+    await world.runFor(1_000);
+    const crashed = cluster.leader!;
+    cluster.kill(crashed, "process");
+    if (nodes === 1) cluster.start(crashed);
+    await world.runFor(40_000);
+    expect(cluster.server(cluster.leader!)!.alarms()).toEqual([]);
+  });
+});
+
+describe("a store without a data directory", () => {
+  async function inMemory() {
+    const world = new SimulatedWorld({ seed: testSeed() });
+    // Its memory quota is 8 MiB, and its limit for pinned space 4 MiB.
+    const process = { ...world.host("a").boot(), memoryLimitBytes: 128 * MIB, isDiskInMemory: true };
+    const server = await world.settle(
+      Server.open(process, { name: "a", bootstrap: { kind: "alone" }, flushIntervalMs: 20 }),
+    );
+    onTestFinished(() => world.host("a").kill("process"));
+    const put = (key: string, value: Uint8Array) =>
+      server.handle({ kind: "put", key: encodeUtf8(key), value }, { timeoutMs: 5_000 });
+    await fill(world, { put }, 3 * MIB);
+    return { world, server, client: { put } };
+  }
+
+  test("ends a client's snapshot, rejects no write, and advises more memory", async () => {
+    const { world, server, client } = await inMemory();
+    const ask = (request: SnapshotRequest) => world.settle(server.handle(request, { timeoutMs: 5_000 }));
+    const { session } = (await ask({ kind: "snapshot" })).result as SnapshotPartResult;
+    expect(await overwrite(world, client, 16 * MIB)).toBeUndefined();
+    const error = await failure(ask({ kind: "snapshot", session, part: 1 }));
+    expect(error).toMatchObject(ENDED);
+    expect(error.message).toContain("memory limit");
+    expect(server.raftHost.pinned.bytes).toBe(0);
+  });
+
+  test("rejects writes while a backup pins too much, and advises more memory", async () => {
+    const { world, server, client } = await inMemory();
+    const reader = await world.settle(server.raftHost.snapshot("backup"));
+    expect((await overwrite(world, client, 16 * MIB))?.message).toMatch(/a backup keeps.*memory limit/);
+    await world.runFor(1_000);
+    await reader.close();
+    expect(await world.until(() => server.alarms().length === 0, 5_000)).toBe(true);
+    expect(await overwrite(world, client, MIB)).toBeUndefined();
   });
 });
 
