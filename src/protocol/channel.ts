@@ -39,6 +39,8 @@ export interface CallOptions {
   readonly encoded?: Uint8Array | undefined;
   /** Set if an etcd client has sent the request. It does not retry a lock, so the member holds it during a lock delay. */
   readonly asEtcd?: boolean | undefined;
+  /** Set only by the member, for its own reads of lock queues. They do not wait in the budget of reads. */
+  readonly isUrgent?: boolean | undefined;
 }
 
 export interface WatchStreamOptions {

@@ -2875,6 +2875,12 @@ export const MUTANTS: readonly Mutant[] = [
     "waits without a result",
   ),
   reads(
+    "lock-waits",
+    "the waiters of a long queue wait behind large reads",
+    { in: "ReadBudget.run", find: "call.isUrgent === true", replace: "false" },
+    "a long queue",
+  ),
+  reads(
     "no-window",
     "all results are queued on the port at once",
     { in: "ResultWindow.#sendNext", find: "this.#left <= 0", replace: "false" },
@@ -3056,6 +3062,12 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "QuotaEnforcer.#mayClearAlarm", find: 'this.#alarmCause === "pinned"', replace: "false" },
     "nearly full store",
   ),
+  pinned(
+    "alarm-after-crash",
+    "the alarm for a snapshot outlasts a crash of its member in a nearly full store",
+    { in: "QuotaEnforcer.#hasRoom", find: 'cause === "full"', replace: "true" },
+    "a member that crashes",
+  ),
   {
     id: "pinned-scrub",
     what: "the scrub fills the volume",
@@ -3083,7 +3095,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "quota-absent-alarm",
     what: "the leader clears the alarm of a member that is down, although the store is still full",
-    edits: [{ in: "QuotaEnforcer.#clearAlarmsOfAbsent", find: "&& this.#hasRoom", replace: "" }],
+    edits: [{ in: "QuotaEnforcer.#clearAlarmsOfAbsent", find: '&& this.#hasRoom("unknown")', replace: "" }],
     probe: { kind: "rule", file: "test/unit/server/quota.test.ts", name: "a member that is down" },
   },
   quota(

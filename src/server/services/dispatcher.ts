@@ -54,7 +54,7 @@ export class Dispatcher {
   /** Like `handle`, but without a promise. */
   dispatch(request: Request, options: CallOptions, identity: Identity, caller: Waiter<Response>): void {
     try {
-      const { timeoutMs, signal, operation, encoded, asEtcd } = options;
+      const { timeoutMs, signal, operation, encoded, asEtcd, isUrgent } = options;
       if (signal?.aborted === true) throw signal.reason;
       const handler = this.#handlers.get(request.kind);
       if (handler === undefined) throw new StoreError("INVALID_REQUEST");
@@ -63,7 +63,7 @@ export class Dispatcher {
       const admitted = this.#authorizer.admit(request, identity);
       if (typeof admitted !== "number") {
         // `encoded` is left out, because it is valid only in this iteration of the event loop.
-        const later = { timeoutMs, signal, operation, asEtcd, deadline, callerDeadline: now + timeoutMs };
+        const later = { timeoutMs, signal, operation, asEtcd, isUrgent, deadline, callerDeadline: now + timeoutMs };
         this.#authorizer.admitAfterRead(request, identity, admitted, deadline).then(
           (user) => this.#run(handler, request, { ...later, user }, caller),
           (error) => caller.reject(this.#responder.explainError(error)),
@@ -77,6 +77,7 @@ export class Dispatcher {
         operation,
         encoded,
         asEtcd,
+        isUrgent,
         deadline,
         callerDeadline: now + timeoutMs,
         user: admitted,

@@ -114,8 +114,11 @@ export class LockService implements RaftHostObserver {
     this.#views = new QueueViews({
       clock: options.clock,
       maxBytes: options.limits?.queueViewsBytes,
-      read: async (request, user) =>
-        (await this.#call({ ...request, keysOnly: true, serializable: true }, this.#attempt(user))).result,
+      read: async (request, user) => {
+        // A long queue is a large read, but no lock is granted without it.
+        const call = { ...this.#attempt(user), isUrgent: true };
+        return (await this.#call({ ...request, keysOnly: true, serializable: true }, call)).result;
+      },
       watch: (prefix, startRevision, user, receiver) =>
         this.#watch({ ...queueOf(prefix), startRevision }, user, receiver),
     });
@@ -401,10 +404,11 @@ export class LockService implements RaftHostObserver {
 
   #call<Q extends Request>(
     request: Q,
-    { timeoutMs, signal, user }: QueueCallOptions,
+    { timeoutMs, signal, isUrgent, user }: QueueCallOptions,
     operation?: CallOptions["operation"],
   ): Promise<Response<ResultOf<Q>>> {
-    return this.#options.call(request, { timeoutMs, signal, operation }, user) as Promise<Response<ResultOf<Q>>>;
+    const call = { timeoutMs, signal, operation, isUrgent };
+    return this.#options.call(request, call, user) as Promise<Response<ResultOf<Q>>>;
   }
 }
 

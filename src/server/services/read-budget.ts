@@ -7,10 +7,11 @@ import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Limits } from "../../platform/limits.ts";
+import type { CallOptions } from "../../protocol/channel.ts";
 import type { SlicedRead } from "../../state-machine/state-machine.ts";
 import type { ReadCall, ReadScheduler, Steps } from "./read-scheduler.ts";
 
-/** A read up to this size is not charged, and never waits. The reads of locks are smaller. */
+/** A read up to this size is not charged, and never waits. */
 export const SMALL_READ_BYTES: number = 256 << 10;
 
 const TIMED_OUT =
@@ -69,7 +70,8 @@ export class ReadBudget {
    * `start` may be called more than once. Throws its errors, those of `ReadScheduler.run`, `DEADLINE_EXCEEDED` or
    * `STOPPED`.
    */
-  async run<R extends object>(start: StartRead<R>, call: ReadCall): Promise<R> {
+  async run<R extends object>(start: StartRead<R>, call: ReadCall & Pick<CallOptions, "isUrgent">): Promise<R> {
+    if (call.isUrgent === true) return this.#scheduler.run(start(this.#readBytes), call);
     const read: Read = { bytes: 0, neededBytes: this.#smallBytes };
     try {
       for (;;) {

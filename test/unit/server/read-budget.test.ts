@@ -1,9 +1,11 @@
 /** The budget of reads in progress, with a real state machine and tiny sizes, on virtual time. */
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import { prng } from "../../../src/base/prng.ts";
-import type { RangeRequest, TxnRequest } from "../../../src/protocol/requests.ts";
-import type { RangeResult, TxnResult } from "../../../src/protocol/responses.ts";
+import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/requests.ts";
+import type { RangeResult, Response, ResultOf, TxnResult } from "../../../src/protocol/responses.ts";
+import { Server } from "../../../src/server/server.ts";
 import { ReadBudget, type StartRead } from "../../../src/server/services/read-budget.ts";
 import { ReadScheduler } from "../../../src/server/services/read-scheduler.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
@@ -115,6 +117,30 @@ test("a wait ends at the deadline, by the signal, and when the member stops", as
   ]);
   release();
   expect(reads.bytes).toBe(0);
+});
+
+test("a waiter of a long queue gets its turn while large reads wait", async () => {
+  const world = new SimulatedWorld({ seed: testSeed() });
+  // The budget is 16 MiB.
+  const process = { ...world.host("a").boot(), memoryLimitBytes: 128 << 20 };
+  const server = await world.settle(Server.open(process, { name: "a", bootstrap: { kind: "alone" } }));
+  onTestFinished(() => world.host("a").kill("process"));
+  const ask = <Q extends Request>(request: Q) =>
+    server.handle(request, { timeoutMs: 60_000 }) as Promise<Response<ResultOf<Q>>>;
+  const lock = { name: bytes("lock"), lease: leaseId(1n) };
+  const { header } = await world.settle(ask({ kind: "enqueue", ...lock, ttl: 600, value: bytes("") }));
+  await world.settle(Promise.all(Array.from({ length: 1_000 }, (_, i) => ask(put(`lock/${i + 2}`, "")))));
+  await world.settle(ask({ kind: "put", key: bytes(name(0)), value: new Uint8Array(1 << 20) }));
+  const large: TxnRequest = { kind: "txn", compare: [], success: Array(9).fill(first(1)), failure: [] };
+  const release = await world.settle(ask(large).then(({ result }) => server.retain(result)!));
+  let isRead = false;
+  const waiting = ask(large).then(() => (isRead = true));
+  await world.runFor(100);
+
+  const turn = await world.settle(ask({ kind: "awaitTurn", ...lock, token: header.revision, waitMs: 1_000 }));
+  expect([turn.result.state, isRead]).toEqual(["first", false]);
+  release();
+  await world.settle(waiting);
 });
 
 function contentOf(result: ReadResult): string {
