@@ -29,8 +29,10 @@ export class WarningThrottle {
     if (kind.pending !== undefined) {
       kind.pending.count += 1;
       kind.pending.print = print;
-    } else if (waitMs > 0 && !this.#isClosed) {
-      kind.pending = { count: 1, print, timer: this.#clock.after(waitMs, () => this.#flush(kind)) };
+    } else if (waitMs > 0) {
+      // The calls that `close` cancels fail after it, all at once. One warning stands for them, without a long timer.
+      const timer = this.#clock.after(this.#isClosed ? 0 : waitMs, () => this.#flush(kind));
+      kind.pending = { count: 1, print, timer };
     } else {
       kind.printedAt = this.#clock.now();
       print(0);

@@ -48,3 +48,18 @@ test("locks that fail in an outage do not flood the log", async () => {
   expect(lines.length).toBeLessThan(20);
   await stage.settle(client.close());
 });
+
+test("the calls that close() cancels do not flood the log", async () => {
+  const { stage, client, lines } = await open();
+  await stage.settle(client.put("a", "1"));
+  for (const name of stage.cluster.names) stage.world.host(name).pause();
+  const calls = Promise.allSettled(Array.from({ length: 100 }, () => client.get("a")));
+  await stage.world.runFor(1_100);
+  await stage.settle(client.close());
+  await stage.settle(calls);
+  await stage.world.runFor(1);
+  expect(lines.filter((line) => line.includes("slow request"))).toEqual([
+    "quorate: slow request",
+    "quorate: slow request (and 98 more of this kind)",
+  ]);
+});
