@@ -21,6 +21,8 @@ interface Change {
   readonly written: Deferred<void>;
   /** True once the caller has stopped waiting. */
   isAbandoned: boolean;
+  /** True once an attempt may have been applied. No later error may then say "rejected". */
+  isUncertain: boolean;
 }
 
 /** An ephemeral key: it exists while its process is running. `putEphemeral` creates it, and `close` deletes it. */
@@ -69,7 +71,8 @@ export class EphemeralKey implements AsyncDisposable {
    */
   async set(value: string | Uint8Array, options: RequestOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
-    const change: Change = { value: unshared(bytesOf(value, "value")), written: deferred(), isAbandoned: false };
+    const bytes = unshared(bytesOf(value, "value"));
+    const change: Change = { value: bytes, written: deferred(), isAbandoned: false, isUncertain: false };
     const { signal, timeoutMs = this.#client.host.timeoutMs } = options;
     const what = (): string => `the change of ${this.#text}`;
     using context = new ClientCallContext(this.#client, { signal, timeoutMs, what });
@@ -82,7 +85,7 @@ export class EphemeralKey implements AsyncDisposable {
     try {
       await context.until(change.written.promise);
     } catch (error) {
-      if (error !== context.ended) throw forCaller(error);
+      if (error !== context.ended) throw forCaller(error, change.isUncertain ? "unknown" : undefined);
       change.isAbandoned = true;
       if (change !== this.#newest) this.#changes.delete(change);
       throw forCaller(error, "unknown");
@@ -94,7 +97,7 @@ export class EphemeralKey implements AsyncDisposable {
     this.#isWriting = true;
     // The loop also visits the changes that are added meanwhile.
     for (const change of this.#changes) {
-      await this.#change(change.value).then(change.written.resolve, (error: unknown) => {
+      await this.#change(change).then(change.written.resolve, (error: unknown) => {
         if (change.isAbandoned)
           warnOfFailure(this.#client, "set failed", `${this.#text} did not get its new value`, error);
         else change.written.reject(error);
@@ -104,7 +107,12 @@ export class EphemeralKey implements AsyncDisposable {
     this.#isWriting = false;
   }
 
-  async #change(value: Uint8Array): Promise<void> {
+  async #change(change: Change): Promise<void> {
+    const { value } = change;
+    const noteFailure = (error: unknown): never => {
+      change.isUncertain ||= StoreError.is(error) && error.outcome !== "rejected";
+      throw error;
+    };
     using closing = new ClientCallContext(this.#client, {}, this.#closed.signal);
     for (;;) {
       const session = await closing.until(this.#registered!);
@@ -113,8 +121,8 @@ export class EphemeralKey implements AsyncDisposable {
       try {
         const isOurs = compare.lease(this.#key, "=", session.lease);
         const put = op.put(this.#key, value, { lease: session.lease });
-        const change = (call: WaitOptions) => this.#client.txn(call).if(isOurs).then(put).commit();
-        if ((await context.retry(change)).succeeded) {
+        const attempt = (call: WaitOptions) => this.#client.txn(call).if(isOurs).then(put).commit().catch(noteFailure);
+        if ((await context.retry(attempt)).succeeded) {
           this.#value = value;
           return;
         }

@@ -1914,6 +1914,13 @@ export const MUTANTS: readonly Mutant[] = [
     "ends on time",
   ),
   concurrency(
+    "present-wrong-outcome",
+    "a value of an ephemeral key that was written is reported as rejected",
+    { in: "EphemeralKey.set", find: 'change.isUncertain ? "unknown" : undefined', replace: "undefined" },
+    "ephemeral-key",
+    "not reported as rejected",
+  ),
+  concurrency(
     "follow-compacted",
     "a holder waits for its next read after its watch has missed events",
     { in: "followKey", find: 'StoreError.is(error, "COMPACTED")', replace: "false" },

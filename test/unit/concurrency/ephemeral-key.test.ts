@@ -303,3 +303,18 @@ test("a value that is rejected after its caller has stopped waiting is logged", 
   await stage.world.runFor(1_000);
   expect(warn.mock.calls.map(([message]) => message)).toEqual([expect.stringContaining("did not get its new value")]);
 });
+
+test("a value that was written before another process took the key is not reported as rejected", async () => {
+  const stage = await Stage.open(467);
+  const [one, two] = [await stage.client(), await stage.client()];
+  const first = await stage.settle(putEphemeral(one.client, "services/7", "up"));
+  const request = one.client.request.bind(one.client);
+  vi.spyOn(one.client, "request").mockImplementationOnce(async (sent, options) => {
+    await request(sent, options);
+    expect(await two.client.getText("services/7")).toBe("draining");
+    await putEphemeral(two.client, "services/7", "second");
+    // The response is lost.
+    throw new StoreError("TIMEOUT", { outcome: "unknown" });
+  });
+  expect(await stage.failure(first.set("draining"))).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
+});
