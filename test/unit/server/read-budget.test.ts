@@ -137,8 +137,9 @@ test("a waiter of a long queue gets its turn while large reads wait", async () =
   const waiting = ask(large).then(() => (isRead = true));
   await world.runFor(100);
 
-  const turn = await world.settle(ask({ kind: "awaitTurn", ...lock, token: header.revision, waitMs: 1_000 }));
-  expect([turn.result.state, isRead]).toEqual(["first", false]);
+  const turn = ask({ kind: "awaitTurn", ...lock, token: header.revision, waitMs: 1_000 });
+  await expect(world.settle(turn)).resolves.toMatchObject({ result: { state: "first" } });
+  expect(isRead).toBe(false);
   release();
   await world.settle(waiting);
 });
