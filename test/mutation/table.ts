@@ -3072,7 +3072,7 @@ export const MUTANTS: readonly Mutant[] = [
   pinned(
     "alarm-after-crash",
     "the alarm for a snapshot outlasts a crash of its member in a nearly full store",
-    { in: "QuotaEnforcer.#hasRoom", find: 'cause === "full"', replace: "true" },
+    { in: "QuotaEnforcer.#hasRoom", find: 'cause === "unknown"', replace: "false" },
     "a member that crashes",
   ),
   {

@@ -298,7 +298,7 @@ export class QuotaEnforcer implements RaftHostObserver {
   }
 
   #hasRoom(cause: "full" | "unknown"): boolean {
-    const share = cause === "full" ? RELEASE_AT : UNKNOWN_CAUSE_RELEASE_AT;
+    const share = cause === "unknown" ? UNKNOWN_CAUSE_RELEASE_AT : RELEASE_AT;
     return this.#quotas.every((quota) => this.#shareOf(quota) <= share);
   }
 
