@@ -7,7 +7,7 @@ import type { KeyValue } from "../protocol/key-value.ts";
 import type { OpResult, RangeResult, Result } from "../protocol/responses.ts";
 
 /** A result up to this size crosses the port at once, in its response. */
-export const UNSPLIT_BYTES_MAX: number = 16 << 10;
+const UNSPLIT_BYTES_MAX = 16 << 10;
 const PARTS_PER_WINDOW = 16;
 
 /** Some key-values of a result. */

@@ -12,7 +12,7 @@ import type { SlicedRead } from "../../state-machine/state-machine.ts";
 import type { ReadCall, ReadScheduler, Steps } from "./read-scheduler.ts";
 
 /** A read up to this size is not charged, and never waits. */
-export const SMALL_READ_BYTES: number = 256 << 10;
+const SMALL_READ_BYTES = 256 << 10;
 
 const TIMED_OUT =
   "quorate: the read has waited too long for the memory that other large reads take. Run fewer at once, or read in pages";
