@@ -90,7 +90,7 @@ export interface Limits {
   readonly clientQueueBytes: number;
   /** The lock calls of a process that wait. They are on the heap. */
   readonly waitingLocksBytes: number;
-  /** The unread events of all watches of a process. They are on the heap. */
+  /** The unread events of all watches of a process. They are on the heap, where dropped ones stay until a full collection. */
   readonly unreadEventsBytes: number;
 }
 
@@ -137,7 +137,7 @@ export function limitsOf(resources: Resources): Limits {
     portRequestsBytes: between(16 * MIB, memory / 16, 256 * MIB),
     clientQueueBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),
-    unreadEventsBytes: between(MIB, Math.min(memory / 16, heap / 8)),
+    unreadEventsBytes: between(MIB, Math.min(memory, heap) / 16),
   };
 }
 
