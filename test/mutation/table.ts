@@ -2845,7 +2845,7 @@ export const MUTANTS: readonly Mutant[] = [
     "large-read",
     "one read takes more memory than the pod has",
     { in: "ResultLimit.take", find: "this.#memoryLeft -= bytes + OVERHEAD", replace: "this.#memoryLeft -= 0" },
-    "is rejected, and the keys can be read in pages",
+    "counts the object of each small key",
   ),
   reads(
     "no-budget",
