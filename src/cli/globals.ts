@@ -187,13 +187,15 @@ export function globalsOf(command: Command): Globals {
  */
 export function connectionFlags({ tls, user, token }: Globals): readonly string[] {
   const pathOf = (file: string | undefined): string | undefined => file && resolve(file);
+  // A flag must not override credentials in the environment.
+  const [envUser] = process.env[envName("USER")]?.split(":") ?? [];
+  const envToken = process.env[envName("AUTH_JWT_TOKEN")];
   const values = {
     cacert: pathOf(tls?.trustedCaFile),
     cert: pathOf(tls?.certFile),
     key: pathOf(tls?.keyFile),
-    user: user?.name,
-    // The placeholder must not override a token in the environment.
-    "auth-jwt-token": token === undefined || token === process.env[envName("AUTH_JWT_TOKEN")] ? undefined : "TOKEN",
+    user: user?.name === envUser ? undefined : user?.name,
+    "auth-jwt-token": token === undefined || token === envToken ? undefined : "TOKEN",
   };
   const flags = Object.entries(values).flatMap(([name, value]) =>
     value === undefined ? [] : [`--${name}`, quoted(value)],

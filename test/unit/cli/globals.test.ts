@@ -1,5 +1,5 @@
 import { resolve } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { connectionFlags, type Globals } from "../../../src/cli/globals.ts";
 import { quoted } from "../../../src/platform/node/own-command.ts";
 
@@ -22,4 +22,13 @@ test("the flags of a suggested command have absolute paths, and neither the pass
   expect(flags({ tls: { trustedCaFile: "my ca.crt", insecureSkipVerify: true } })).toBe(
     `--cacert ${quoted(resolve("my ca.crt"))} --insecure-skip-tls-verify`,
   );
+});
+
+test("they do not override the credentials in the environment", () => {
+  onTestFinished(() => void vi.unstubAllEnvs());
+  vi.stubEnv("QUORATE_USER", "ada:secret");
+  vi.stubEnv("QUORATE_AUTH_JWT_TOKEN", "secret");
+  expect(connectionFlags({ ...GLOBALS, user: { name: "ada", password: "secret" } })).toEqual([]);
+  expect(connectionFlags({ ...GLOBALS, token: "secret" })).toEqual([]);
+  expect(connectionFlags({ ...GLOBALS, user: { name: "bob" } })).toEqual(["--user", "bob"]);
 });
