@@ -9,7 +9,7 @@ const SLOW_FOLDERS = /^test\/(e2e|compat|robustness|model-check|mutation)\//;
 
 /** vitest's own filter for tags would load each file before it skips its tests. See "Test suites" in CONTRIBUTING.md. */
 function suiteOf(file: string): string {
-  const [, tag] = /@module-tag (slow|nightly)\b/.exec(readFileSync(file, "utf8")) ?? [];
+  const [, tag] = /@module-tag (slow|nightly|alone)\b/.exec(readFileSync(file, "utf8")) ?? [];
   return tag ?? (SLOW_FOLDERS.test(file) ? "slow" : "short");
 }
 
@@ -30,10 +30,15 @@ export default defineConfig({
     tags: [
       { name: "slow", description: "a file that `npm test` leaves to `npm run test:all`" },
       { name: "nightly", description: "a file or a test that only `npm run test:nightly` runs" },
+      { name: "alone", description: "a nightly file that needs the machine for itself, and runs after all others" },
     ],
-    projects: ["short", "slow", "nightly"].map((name) => ({
+    projects: ["short", "slow", "nightly", "alone"].map((name) => ({
       extends: true,
-      test: { name, include: files.filter((file) => suiteOf(file) === name) },
+      test: {
+        name,
+        include: files.filter((file) => suiteOf(file) === name),
+        ...(name === "alone" && { maxWorkers: 1, sequence: { groupOrder: 1 } }),
+      },
     })),
     // Files share a few processes, because a new one costs more than most files do. So a file must leave nothing behind: no mock, no
     // fake timer, no environment variable.

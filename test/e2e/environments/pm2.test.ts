@@ -2,7 +2,7 @@
  * Four workers of the example service under the real pm2, which this test installs. A takeover of the directory must fit into the
  * 5 s of a call, so this test needs a machine that is not overloaded.
  *
- * @module-tag nightly
+ * @module-tag alone
  */
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
