@@ -116,6 +116,7 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGUSR2"]) {
   process.once(signal, async () => {
     stop.abort();
     node.handover(); // gives the vote away, while the client keeps working
+    setTimeout(() => server.closeAllConnections(), 15_000); // a silent connection would block the exit
     await new Promise((resolve) => server.close(resolve));
     await node.close(); // releases the locks
     process.exit();

@@ -358,6 +358,8 @@ export class Node implements AsyncDisposable {
    * A standby takes over. If there are too few, and the exits would take the quorum, the replicas that stay become the
    * only voters. Otherwise, without a successor, the replica keeps its vote and its data. Resolves when the cluster does
    * not need this replica any more, and after `closeTimeoutMs` at the latest. `close()` shares that time.
+   * If all replicas stop and have a `backup`, the clients work only for about 5 more seconds (a quarter of `closeTimeoutMs`).
+   * Then the last writes are uploaded, and calls fail with `UNAVAILABLE`.
    * Without the autopilot, it does nothing and resolves at once, so the same shutdown code works in tests.
    */
   async handover(): Promise<void> {

@@ -1,5 +1,8 @@
 /** Runs the service of Getting started as it is printed, from the npm tarball, and follows Going to production with it. */
+import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
+import { request } from "node:http";
+import { connect } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { acquireLock, lockStatus } from "../../../src/index.ts";
@@ -111,6 +114,19 @@ test("a replica that waits for its cluster exits with 0 at SIGTERM", async () =>
   await expect.poll(async () => (await fetch(`http://127.0.0.1:${env.PORT}/readyz`)).status, WAIT).toBe(503);
   server.kill("SIGTERM");
   expect(await server.ended).toMatchObject({ code: 0 });
+});
+
+test("a connection that sends nothing does not keep a replica alive after SIGTERM", async () => {
+  const replica = (await deployment(1)).startReplica(0);
+  await ready(replica);
+  const silent = connect(Number(new URL(replica.url).port), "127.0.0.1");
+  const closed = once(silent, "close");
+  await once(silent, "connect");
+  // The server accepts connections in their order, so it has the silent one when it responds on a later one.
+  await once(request(`${replica.url}/readyz`, { agent: false }).end(), "response");
+  replica.process.kill("SIGTERM");
+  expect(await replica.process.ended).toMatchObject({ code: 0 });
+  await closed;
 });
 
 test("the line for metrics and the commands for a wrong delete work as printed", LONG, async () => {
