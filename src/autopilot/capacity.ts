@@ -3,7 +3,7 @@
 import { type Quotas, quotasOf } from "../platform/limits.ts";
 import type { Resources } from "../platform/world.ts";
 
-/** What the store would count against the quotas of a replica, including its history. */
+/** What the store would count against the quotas of a replica. */
 export type SizeOn = (replica: Pick<Resources, "isDiskInMemory">) => Quotas;
 
 /** The largest store that a replica's volume and memory allow. An absent size sets no limit. */
@@ -11,6 +11,8 @@ export type Capacity = { readonly [K in keyof Quotas]?: number | undefined } & P
 
 /** Equal volumes and machines report slightly different sizes. A capacity counts as smaller below this share of another. */
 const SMALLER_AT = 0.9;
+/** With more live data than this share of a capacity, a few writes would undo each compaction. */
+const COMPACT_BELOW = 0.9;
 
 /**
  * A quota counts where it follows from the machine, because a member above it would raise the alarm for all. Where the user
@@ -44,4 +46,11 @@ export function isTooSmall(
   const loadOf = (each: Capacity = {}): number => sizeOn(each)[resource] / (each[resource] ?? Infinity);
   const load = loadOf(capacity);
   return load > 1 && holders.every((holder) => loadOf(holder) < SMALLER_AT * load);
+}
+
+/** Whether a replica would have room after a compaction. `liveSizeOn` leaves the history out. */
+export function fitsWithoutHistory(liveSizeOn: SizeOn, capacity: Capacity = {}): boolean {
+  const size = liveSizeOn(capacity);
+  const resources = ["diskBytes", "memoryBytes", "heapBytes"] as const;
+  return resources.every((resource) => size[resource] <= COMPACT_BELOW * (capacity[resource] ?? Infinity));
 }

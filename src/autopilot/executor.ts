@@ -10,8 +10,10 @@ import type { ConfChangeStep } from "../raft/membership-types.ts";
 import { majority } from "../raft/quorum.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
 import type { Backups } from "../server/background/backups.ts";
+import type { EarlyCompactor } from "../server/quota/early-compactor.ts";
 import { memberQuotas, type Quota } from "../server/quota/quota.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";
+import { fitsWithoutHistory, type SizeOn } from "./capacity.ts";
 import {
   areAllClosing,
   type Decision,
@@ -63,6 +65,7 @@ const totalOf = ({ liveBytes, historyBytes }: Quota): number => liveBytes + hist
 
 export interface ExecutorOptions {
   readonly raftHost: RaftHost;
+  readonly compactor: EarlyCompactor;
   readonly clock: Clock;
   readonly log: Logger;
   readonly electionTimeoutMs: number;
@@ -150,7 +153,8 @@ export class Executor {
     const { commit, progress } = raftHost.status();
     const isLogIdle = commit === this.#lastCommit && progress.every(({ match }) => match >= commit);
     this.#lastCommit = commit;
-    this.isIdle = isLogIdle && decision.kind === "idle" && !dependsOnTime(policy, observation);
+    const isCompacting = !isSealing && this.#compactForSpares(shortages, reports);
+    this.isIdle = isLogIdle && !isCompacting && decision.kind === "idle" && !dependsOnTime(policy, observation);
     const hasZones = reports.some(({ zone }) => zone !== undefined);
     const plan = planOf(policy, observation, decision, hasZones);
     return {
@@ -266,13 +270,34 @@ export class Executor {
       since: leading.since,
       commit,
       removed: raftHost.machine.removedMembers,
-      sizeOn: ({ isDiskInMemory }) => {
-        const [disk, memory, heap] = memberQuotas({ isDiskInMemory }, 0, raftHost);
-        return { diskBytes: totalOf(disk), memoryBytes: totalOf(memory), heapBytes: totalOf(heap) };
-      },
+      sizeOn: this.#sizeOn(totalOf),
       progressOf: (id) => ({ match: matchOf(id), snapshotChunks: raftHost.snapshotChunksOf(id) }),
     });
     return { ...observed, recentlyReplaced: [...this.#replacedAt.keys()] };
+  }
+
+  #sizeOn(bytesOf: (quota: Quota) => number): SizeOn {
+    return ({ isDiskInMemory }) => {
+      const [disk, memory, heap] = memberQuotas({ isDiskInMemory }, 0, this.#options.raftHost);
+      return { diskBytes: bytesOf(disk), memoryBytes: bytesOf(memory), heapBytes: bytesOf(heap) };
+    };
+  }
+
+  /**
+   * A member asks for a compaction when history takes its room, but a spare cannot. So the leader does it for a spare
+   * that only the history keeps out. Returns whether there is such a spare.
+   */
+  #compactForSpares(shortages: readonly Shortage[], reports: readonly Report[]): boolean {
+    const { compactor } = this.#options;
+    if (!compactor.isEnabled) return false;
+    const liveSizeOn = this.#sizeOn(({ liveBytes }) => liveBytes);
+    const shortage = shortages.find(({ id }) => {
+      const { capacity, isDiskFull } = reports.find((report) => report.id === id)!;
+      return !isDiskFull && fitsWithoutHistory(liveSizeOn, capacity);
+    });
+    if (shortage === undefined) return false;
+    compactor.makeRoomForSpare(shortage.lacksVolume ? "disk" : "memory");
+    return true;
   }
 
   #wakeSoon(): void {

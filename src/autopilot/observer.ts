@@ -33,6 +33,7 @@ export interface LeaderSight extends Sight {
   readonly since: number;
   readonly commit: number;
   readonly removed: ReadonlySet<MemberId>;
+  /** Includes the history. */
   readonly sizeOn: SizeOn;
   progressOf(id: MemberId): Progress;
 }

@@ -191,10 +191,10 @@ export class MemberHost {
     this.#hosted = { kind: "absent" };
     const world = { ...this.#world, clock: processClock, autopilot, loaded };
     const server = await Server.open(world, this.#serverOptions, metrics);
-    const { raftHost, backups } = server;
+    const { raftHost, backups, compactor } = server;
     const { electionTimeoutMs } = checkedOptions(this.#serverOptions);
     const drainMs = UPLOAD_SHARE * config.closeTimeoutMs;
-    const executor = new Executor({ raftHost, backups, drainMs, clock, log, electionTimeoutMs, wake });
+    const executor = new Executor({ raftHost, backups, compactor, drainMs, clock, log, electionTimeoutMs, wake });
     const started: Started = {
       kind: "running",
       server,

@@ -45,6 +45,7 @@ import { InProcessChannel } from "./listeners/in-process.ts";
 import { Listeners } from "./listeners/listeners.ts";
 import { MetricsSink, StatsCollector } from "./metrics/stats.ts";
 import type { ServerOptions } from "./options.ts";
+import type { EarlyCompactor } from "./quota/early-compactor.ts";
 import { QuotaEnforcer } from "./quota/enforcer.ts";
 import type { Service } from "./service.ts";
 import { userHandlers } from "./services/auth.ts";
@@ -430,6 +431,11 @@ export class Server implements Service {
   /** For the autopilot. */
   get raftHost(): RaftHost {
     return this.#raftHost;
+  }
+
+  /** For the autopilot. */
+  get compactor(): EarlyCompactor {
+    return this.#quota.compactor;
   }
 
   /** What a joining member needs (`Bootstrap`). */

@@ -3360,6 +3360,18 @@ export const MUTANTS: readonly Mutant[] = [
     "small volume a replica that is as small",
   ),
   room(
+    "history-keeps-out",
+    "the history keeps a small replica out",
+    { in: "Executor.#compactForSpares", find: "!compactor.isEnabled", replace: "true" },
+    "small volume history yields",
+  ),
+  room(
+    "history-lost",
+    "the leader compacts for a replica that is too small for the live data",
+    { in: "fitsWithoutHistory", find: "size[resource] <=", replace: "0 <=" },
+    "small volume history yields",
+  ),
+  room(
     "no-seal",
     "the members do not seal while a replica without room stays",
     {

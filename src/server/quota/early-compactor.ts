@@ -17,7 +17,7 @@ const WORTHWHILE = 0.05;
 const NEAR = 0.75;
 /** A little less than half, so that the middle of the history from before a start still counts after some writes. */
 const ABOUT_HALF = 0.45;
-/** Only a write that lacks room takes away younger history. */
+/** Only a write or a spare that lacks room takes away younger history. */
 const KEPT_MS = 10_000;
 /** A compaction is near if this many times the history would cause one. */
 const NEAR_GROWTH = 2;
@@ -96,6 +96,12 @@ export class EarlyCompactor {
     const old = this.#samples.findLast((sample) => this.#isOld(sample) && sample.revision < half.revision);
     const isEnough = old !== undefined && this.#freedAt(old, quota) >= (WORTHWHILE / 2) * quota.bytes;
     this.#ask(isEnough && !this.#isOld(half) ? old : half, quota);
+  }
+
+  /** The same, while a spare lacks room for the history. */
+  makeRoomForSpare(name: "disk" | "memory"): void {
+    const [disk, memory] = this.#options.quotas;
+    this.makeRoom(name === "disk" ? disk : memory);
   }
 
   /** Call this each second, between two entries. */

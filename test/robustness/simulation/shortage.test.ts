@@ -66,6 +66,27 @@ describe.each(Object.entries(SMALL))("with a small %s", (what, limits) => {
     await rig.until(() => replicas.voters.includes("small") && replicas.areReady, 30_000);
   });
 
+  test.each([
+    { liveMib: 2, retention: undefined, joins: true },
+    { liveMib: 2, retention: "1h", joins: false },
+    { liveMib: 5, retention: undefined, joins: false },
+  ])("history yields to a replica only if that lets it join: %j", async ({ liveMib, retention, joins }) => {
+    const rig = await started(1, THREE, ({ platform }) => ({
+      autopilot: platform,
+      autoCompactionRetention: retention,
+    }));
+    const { world, replicas, stateOf } = rig;
+    await fill(rig, liveMib + 3);
+    await world.settle(replicas.get("a").client.delete("", { prefix: true }));
+    await fill(rig, liveMib);
+    Object.assign(world.host("small"), limits);
+    await rig.start(["small"]);
+    expect(await world.until(() => stateOf("small").role === "standby", 30_000)).toBe(joins);
+    const { compactRevision } = replicas.get("a").autopilot.member!.raftHost.machine;
+    expect(compactRevision > 0).toBe(joins);
+    expect(replicas.failures).toEqual([]);
+  });
+
   test("a replica that is as small as the others joins a store that is above its quota", async () => {
     const rig = setUp(2, withBackup());
     const { world, replicas } = rig;
