@@ -42,11 +42,7 @@ export interface RequestOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-/**
- * `RequestOptions` for the client's own requests. Their signal may be a `Cancellation`, which is much cheaper.
- *
- * @internal
- */
+/** `RequestOptions` for the client's own requests. Their signal may be a `Cancellation`, which is much cheaper. */
 export interface SendOptions extends Pick<RequestOptions, "timeoutMs"> {
   readonly signal?: Abortable | undefined;
 }

@@ -96,6 +96,14 @@ it("passes publint and attw", { tags: ["nightly"], timeout: 600_000 }, async ({ 
   expect(checked).toContain("No problems found");
 });
 
+it("its declarations refer to nothing that `@internal` has removed", async () => {
+  const app = folder("declarations");
+  writeFileSync(join(app, "app.mts"), 'import "quorate";\nimport "quorate/client";\nimport "quorate/testing";\n');
+  const tsc = join(ROOT, "node_modules/ts7/bin/tsc");
+  const types = ["--types", "node", "--typeRoots", join(ROOT, "node_modules/@types")];
+  expect(await run(app, "node", tsc, "--noEmit", "--module", "nodenext", ...types, "app.mts")).toBe("");
+});
+
 it("type-checks with a recent TypeScript, under any `types` setting", { tags: ["nightly"], timeout: 600_000 }, async ({
   skip,
 }) => {
