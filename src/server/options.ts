@@ -77,7 +77,7 @@ export interface ServerOptions extends RaftHostOptions {
   /**
    * How much history to keep. "periodic": hours, or a period such as "10m". "revision": the number of revisions. 0
    * turns automatic compaction off. Give all members the same value. Default: 1 hour if there is room, and otherwise
-   * as little as ten seconds, or less if a write lacks room.
+   * as little as ten seconds, or less if a write or a new replica lacks room.
    */
   readonly autoCompactionRetention?: string | number | undefined;
   /** @internal For tests. With "revision": milliseconds between two checks of the revision. Default 300,000. */
