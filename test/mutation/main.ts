@@ -46,8 +46,8 @@ function copyProject(): string {
 function run(dir: string, probe: Probe): Promise<ProbeResult> {
   return new Promise((resolve) => {
     const args = ["--import", "tsx", "test/mutation/probe.ts", JSON.stringify(probe)];
-    // The probes need the full budgets of their tests.
-    const env = { ...process.env, QUORATE_NIGHTLY: "1" };
+    // The probes need the full budgets of their tests. Extra certificates only slow down each start of Node.js.
+    const env = { ...process.env, QUORATE_NIGHTLY: "1", NODE_EXTRA_CA_CERTS: undefined };
     const child = spawn(process.execPath, args, { cwd: dir, env, stdio: ["ignore", "pipe", "pipe"] });
     let out = "";
     let err = "";
