@@ -23,7 +23,7 @@ export interface RunOptions {
   readonly program?: readonly string[];
 }
 
-/** A process whose output is collected. It is always killed when the test ends. */
+/** A process whose output is collected. Use `start`, which also ends it with the test. */
 export class Running {
   readonly child: ChildProcess;
   readonly ended: Promise<Ran>;

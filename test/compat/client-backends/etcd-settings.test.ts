@@ -7,7 +7,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, Session } from "../../../src/index.ts";
-import { quorate, Running, temporaryDir } from "../../support/cli.ts";
+import { quorate, start, temporaryDir } from "../../support/cli.ts";
 import { EtcdUsers } from "../../support/etcd-users.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
@@ -79,6 +79,6 @@ onEtcd("a user who may read one key can watch it, and finds a healthy etcd healt
   const guest = ["--endpoints", `http://127.0.0.1:${port}`, "--user", "guest:s3cret"];
   expect(await quorate(["endpoint", "health", ...guest])).toMatchObject({ code: 0 });
   await quorate(["put", "a", "1", ...guest]);
-  const watch = new Running(["watch", "a", "--rev", "1", ...guest]);
+  const watch = start(["watch", "a", "--rev", "1", ...guest]);
   await watch.until(({ stdout }) => stdout.includes("PUT"));
 });
