@@ -172,7 +172,7 @@ export class RaftHost {
     return this.#parts.state.namedBytes;
   }
 
-  get pinned(): Pick<PinnedSpace, "bytes" | "isOverLimit" | "blocker"> {
+  get pinned(): Pick<PinnedSpace, "bytes" | "isOverLimit" | "roomBytes" | "blocker"> {
     return this.#parts.pinned;
   }
 

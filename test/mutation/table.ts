@@ -3036,8 +3036,14 @@ export const MUTANTS: readonly Mutant[] = [
   pinned(
     "ordinary",
     "an ordinary backup rejects writes",
-    { in: "PinnedSpace.blocker", find: "state().recordBytes + this.bytes <= 2 * limitBytes", replace: "false" },
+    { in: "PinnedSpace.blocker", find: "this.roomBytes >= 0", replace: "false" },
     "rejects no write",
+  ),
+  pinned(
+    "paced",
+    "a backup yields to the writes that are then rejected because of it",
+    { in: "paced", find: "raftHost.pinned.roomBytes < URGENT_BELOW_BYTES", replace: "false" },
+    "does not yield to writes",
   ),
   pinned(
     "new-client",

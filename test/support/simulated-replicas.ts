@@ -49,7 +49,7 @@ export class SimulatedReplicas {
   readonly platform: AutopilotSettings = {
     discovery: async () => [...this.running.values()].map(({ autopilot }) => autopilot.state.peerUrl!),
   };
-  /** How long the world's backup target takes for each chunk of a snapshot. */
+  /** How long the world's backup target takes for each chunk of a snapshot, or for each 256 KiB of a larger one. */
   snapshotChunkMs = 0;
   /** How many uploads of snapshots have begun while that was above 0. */
   snapshotUploads = 0;
@@ -116,7 +116,7 @@ export class SimulatedReplicas {
         async function* slowly(): AsyncGenerator<Uint8Array, void, undefined> {
           for await (const chunk of source) {
             yield chunk;
-            await sleep(clock, snapshotChunkMs);
+            await sleep(clock, snapshotChunkMs * Math.max(1, Math.floor(chunk.length / (256 << 10))));
           }
         }
         return target.put(name, slowly(), signal);

@@ -50,10 +50,15 @@ export class PinnedSpace {
     return this.bytes > this.#options.limitBytes;
   }
 
+  /** By how much the records and the pinned bytes may grow together, without any write being rejected for a reader. */
+  get roomBytes(): number {
+    const { state, limitBytes } = this.#options;
+    return 2 * limitBytes - state().recordBytes - this.bytes;
+  }
+
   /** The reader because of which the state must not grow, if any. */
   get blocker(): EssentialReader | undefined {
-    const { state, limitBytes } = this.#options;
-    if (!this.isOverLimit || state().recordBytes + this.bytes <= 2 * limitBytes) return undefined;
+    if (!this.isOverLimit || this.roomBytes >= 0) return undefined;
     return this.#essential.values().next().value;
   }
 

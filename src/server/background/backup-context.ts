@@ -1,6 +1,7 @@
 /** What the parts of `Backups` share. None of them changes it. */
 
 import type { BackupOptions } from "../../backup/options.ts";
+import { concatBytes } from "../../base/bytes.ts";
 import { sleep } from "../../platform/clock.ts";
 import type { Limits } from "../../platform/limits.ts";
 import type { World } from "../../platform/world.ts";
@@ -10,6 +11,10 @@ import type { TargetGuard } from "./target-guard.ts";
 /** While clients write, a snapshot moves at most this many bytes per millisecond, so that it takes little of their CPU time. */
 const BUSY_BYTES_PER_MS = 10_000;
 const PACE_BYTES = 128 << 10;
+/** With less room for pinned space, a snapshot must be faster than the writes. Otherwise they are rejected because of it. */
+const URGENT_BELOW_BYTES = 64 << 20;
+/** Each chunk takes a few turns of the event loop, and in each turn a busy member applies a batch of writes. */
+const URGENT_CHUNK_BYTES = 2 << 20;
 
 export interface BackupContext extends Pick<World, "clock" | "checksum" | "log"> {
   readonly limits: Pick<Limits, "backupTailBytes">;
@@ -26,21 +31,40 @@ export interface BackupContext extends Pick<World, "clock" | "checksum" | "log">
   readonly onChange: () => void;
 }
 
-/** Slows down the upload or the download of a snapshot while clients write. */
+/** Slows down the upload or the download of a snapshot while clients write, unless space is short. */
 export async function* paced(
   { clock, raftHost }: BackupContext,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
+  const isUrgent = (): boolean => raftHost.pinned.roomBytes < URGENT_BELOW_BYTES;
   let { index } = raftHost.machine.applied;
   let bytes = 0;
-  for await (const chunk of chunks) {
+  for await (const chunk of joined(chunks, () => (isUrgent() ? URGENT_CHUNK_BYTES : 0))) {
     yield chunk;
     bytes += chunk.length;
     if (bytes < PACE_BYTES) continue;
     const before = index;
     index = raftHost.machine.applied.index;
-    if (index > before) await sleep(clock, bytes / BUSY_BYTES_PER_MS);
+    if (index > before && !isUrgent()) await sleep(clock, bytes / BUSY_BYTES_PER_MS);
     else await new Promise<void>((resolve) => clock.defer(resolve));
     bytes = 0;
   }
+}
+
+/** Joins chunks until they have `minBytes`. */
+async function* joined(
+  chunks: AsyncIterable<Uint8Array>,
+  minBytes: () => number,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  let parts: Uint8Array[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    parts.push(chunk);
+    bytes += chunk.length;
+    if (bytes < minBytes()) continue;
+    yield parts.length === 1 ? chunk : concatBytes(parts);
+    parts = [];
+    bytes = 0;
+  }
+  if (parts.length > 0) yield concatBytes(parts);
 }

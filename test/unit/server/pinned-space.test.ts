@@ -266,6 +266,15 @@ describe("the automatic backup", () => {
     expect(hasSnapshot()).toBe(false);
   });
 
+  test("does not yield to writes that would soon be rejected because of it", async () => {
+    const { world, replicas, client, hasSnapshot } = await withoutSnapshot(3.5 * MIB);
+    replicas.snapshotChunkMs = 1;
+    expect(await world.until(() => replicas.snapshotUploads > 0, 120_000)).toBe(true);
+    const burst: Writer = { put: (key, value) => Promise.all([1, 2, 3, 4].map(() => client.put(key, value))) };
+    expect(await overwrite(world, burst, VOLUME_BYTES / 4, 5)).toBeUndefined();
+    expect(hasSnapshot()).toBe(true);
+  });
+
   test("waits until the pinned space is freed", async () => {
     const { world, client, raftHost, until, hasSnapshot } = await withoutSnapshot(MIB);
     const reader = await world.settle(raftHost.snapshot());
