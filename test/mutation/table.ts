@@ -3042,7 +3042,7 @@ export const MUTANTS: readonly Mutant[] = [
   pinned(
     "paced",
     "a backup yields to the writes that are then rejected because of it",
-    { in: "paced", find: "raftHost.pinned.roomBytes < URGENT_BELOW_BYTES", replace: "false" },
+    { in: "pacedUpload", find: "context.raftHost.pinned.roomBytes < URGENT_BELOW_BYTES", replace: "false" },
     "does not yield to writes",
   ),
   pinned(

@@ -11,7 +11,7 @@ import type { TargetGuard } from "./target-guard.ts";
 /** While clients write, a snapshot moves at most this many bytes per millisecond, so that it takes little of their CPU time. */
 const BUSY_BYTES_PER_MS = 10_000;
 const PACE_BYTES = 128 << 10;
-/** With less room for pinned space, a snapshot must be faster than the writes. Otherwise they are rejected because of it. */
+/** With less room for pinned space, an upload must be faster than the writes. Otherwise they are rejected because of it. */
 const URGENT_BELOW_BYTES = 64 << 20;
 /** Each chunk takes a few turns of the event loop, and in each turn a busy member applies a batch of writes. */
 const URGENT_CHUNK_BYTES = 2 << 20;
@@ -31,15 +31,15 @@ export interface BackupContext extends Pick<World, "clock" | "checksum" | "log">
   readonly onChange: () => void;
 }
 
-/** Slows down the upload or the download of a snapshot while clients write, unless space is short. */
+/** Slows down the upload or the download of a snapshot while clients write. */
 export async function* paced(
   { clock, raftHost }: BackupContext,
   chunks: AsyncIterable<Uint8Array>,
+  isUrgent: () => boolean = () => false,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const isUrgent = (): boolean => raftHost.pinned.roomBytes < URGENT_BELOW_BYTES;
   let { index } = raftHost.machine.applied;
   let bytes = 0;
-  for await (const chunk of joined(chunks, () => (isUrgent() ? URGENT_CHUNK_BYTES : 0))) {
+  for await (const chunk of chunks) {
     yield chunk;
     bytes += chunk.length;
     if (bytes < PACE_BYTES) continue;
@@ -51,7 +51,14 @@ export async function* paced(
   }
 }
 
-/** Joins chunks until they have `minBytes`. */
+/** An upload pins space, so it is not slowed down while space is short. */
+export function pacedUpload(context: BackupContext, file: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+  const isUrgent = (): boolean => context.raftHost.pinned.roomBytes < URGENT_BELOW_BYTES;
+  const chunks = joined(file, () => (isUrgent() ? URGENT_CHUNK_BYTES : 0));
+  return paced(context, chunks, isUrgent);
+}
+
+/** Joins chunks until they have `minBytes`. The source must not reuse its buffers. */
 async function* joined(
   chunks: AsyncIterable<Uint8Array>,
   minBytes: () => number,

@@ -15,7 +15,7 @@ import { entryAfter, type Origin } from "../../raft-host/data-dir/new-generation
 import { snapshotHeadOf } from "../../raft-host/snapshot/head.ts";
 import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY, type Generation } from "../../state-machine/records.ts";
 import { snapshotFile } from "../../storage/snapshot-file.ts";
-import { type BackupContext, paced } from "./backup-context.ts";
+import { type BackupContext, pacedUpload } from "./backup-context.ts";
 import type { Retention } from "./backup-retention.ts";
 import type { Verification } from "./backup-verification.ts";
 import { targetNotUsed } from "./target-guard.ts";
@@ -201,7 +201,7 @@ export class Shipping {
       }
       const file = snapshotFile(head, state);
       // A target that hangs leaves the file open.
-      await guard.catalog.upload(backup, paced(this.#context, file)).finally(() => file.return());
+      await guard.catalog.upload(backup, pacedUpload(this.#context, file)).finally(() => file.return());
       return backup;
     } finally {
       await state.close();
