@@ -5,10 +5,10 @@
  * Each check counts as one test; the last line is `N passed, N failed`. Other arguments go to vitest,
  * so `npm test -- test/unit/kv` narrows the suites.
  */
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { cpus, tmpdir } from "node:os";
+import { constants, cpus, setPriority, tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { stripVTControlCharacters } from "node:util";
@@ -37,15 +37,6 @@ const root = fileURLToPath(new URL("..", import.meta.url));
 const USAGE = `usage: npm test -- [VITEST ARGUMENTS...]
        npm run test:all -- [--rest] [VITEST ARGUMENTS...]
        npm run test:nightly -- [VITEST ARGUMENTS...]`;
-/** The simulations of the nightly suite, as arguments of `npm run`. They run side by side: each uses one core, and a virtual clock. */
-const NIGHTLY_SIMULATIONS = ["sim -- --seconds 600", "sim -- --churn --seconds 300", "test:applications"];
-/** Its mutants, and its other soak tests. Each needs the machine for itself. */
-const NIGHTLY_RUNS = [
-  "test:mutation",
-  "test:replicas",
-  "test:replicas -- --store seaweedfs",
-  "jepsen -- --seconds 300 --faults all",
-];
 /** How many of the slowest files are named. */
 const SLOWEST = 10;
 /** CI keeps only the end of the output, so the summary of a failure is short. */
@@ -80,19 +71,22 @@ function withReason(title: string, message: string = ""): string {
   return [title, ...reason.concat(frame).map((line) => line.trim().slice(0, REASON_WIDTH))].join("\n  | ");
 }
 
-function node(title: string, args: readonly string[]): boolean {
+/** Not synchronous, because a check that runs beside it would block once its pipe is full. */
+async function node(title: string, args: readonly string[]): Promise<boolean> {
   console.log(`\n== ${title}`);
-  return spawnSync(process.execPath, [...SHORT_RUN, ...args], { cwd: root, stdio: "inherit" }).status === 0;
+  const [code] = await once(spawn(process.execPath, [...SHORT_RUN, ...args], { cwd: root, stdio: "inherit" }), "close");
+  return code === 0;
 }
 
-function check(title: string, args: readonly string[]): void {
-  if (node(title, args)) passed += 1;
+async function check(title: string, args: readonly string[]): Promise<void> {
+  if (await node(title, args)) passed += 1;
   else failures.push(title);
 }
 
 /** Starts a check that runs beside others. The returned function waits for it, and prints its output. */
-function startCheck(title: string, args: readonly string[]): () => Promise<void> {
+function startCheck(title: string, args: readonly string[], priority?: number): () => Promise<void> {
   const child = spawn(process.execPath, args, { cwd: root, stdio: ["ignore", "pipe", "pipe"] });
+  if (priority !== undefined) setPriority(child.pid!, priority);
   const output: Buffer[] = [];
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (data: Buffer) => output.push(data));
   const closed = once(child, "close");
@@ -105,12 +99,25 @@ function startCheck(title: string, args: readonly string[]): () => Promise<void>
   };
 }
 
+async function mutantsAndSoakTests(): Promise<void> {
+  const npm = (run: string) => [`npm run ${run}`, [process.env.npm_execpath!, "run", ...run.split(" ")]] as const;
+  // The replicas mostly wait, but must get a core at once. The mutants take the rest: their limit is in CPU time.
+  const finishMutants = startCheck(...npm("test:mutation"), constants.priority.PRIORITY_LOW);
+  await check(...npm("test:replicas"));
+  await check(...npm("test:replicas -- --store seaweedfs"));
+  await finishMutants();
+  await check(...npm("jepsen -- --seconds 300 --faults all"));
+  // Side by side, because each uses one core, and a virtual clock.
+  const simulations = ["sim -- --seconds 600", "sim -- --churn --seconds 300", "test:applications"];
+  for (const finish of simulations.map((run) => startCheck(...npm(run)))) await finish();
+}
+
 /** The CPU time of all cores since boot, in milliseconds. */
 function worked(): number {
   return cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0);
 }
 
-function suites(): void {
+async function suites(): Promise<void> {
   const [workedBefore, begun] = [worked(), performance.now()];
   const dir = mkdtempSync(join(tmpdir(), "quorate-test-"));
   const file = join(dir, "report.json");
@@ -123,7 +130,7 @@ function suites(): void {
       ...filters,
       ...forVitest,
     ];
-    const ok = node("suites", ["node_modules/vitest/vitest.mjs", ...args]);
+    const ok = await node("suites", ["node_modules/vitest/vitest.mjs", ...args]);
     const before = failures.length;
     const report = JSON.parse(readFileSync(file, "utf8")) as Report;
     count(report);
@@ -165,10 +172,10 @@ function nameSlowest({ testResults }: Report): void {
 }
 
 if (!isRest) {
-  check("lint", ["node_modules/@biomejs/biome/bin/biome", "check"]);
-  check("types", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.json"]);
+  await check("lint", ["node_modules/@biomejs/biome/bin/biome", "check"]);
+  await check("types", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.json"]);
   // Stricter: every export of the library shows its type.
-  check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
+  await check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
 }
 if (isAll) {
   // In parallel, because each uses only one core.
@@ -184,15 +191,10 @@ if (isAll) {
   for (const finish of checks) await finish();
 }
 // Before the suites, most of which CI runs for each commit. Nothing else runs these, so their failures must not take hours to show.
-if (isNightly && !isNamed) {
-  const npm = (run: string): readonly string[] => [process.env.npm_execpath!, "run", ...run.split(" ")];
-  for (const run of NIGHTLY_RUNS) check(`npm run ${run}`, npm(run));
-  const simulations = NIGHTLY_SIMULATIONS.map((run) => startCheck(`npm run ${run}`, npm(run)));
-  for (const finish of simulations) await finish();
-}
+if (isNightly && !isNamed) await mutantsAndSoakTests();
 // Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts).
 const finishGuard = isAll ? startCheck("microbenchmarks", [...RUN_TS, "bench/micro/main.ts"]) : undefined;
-suites();
+await suites();
 await finishGuard?.();
 
 console.log("");
