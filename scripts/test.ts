@@ -101,7 +101,7 @@ function startCheck(title: string, args: readonly string[], priority?: number): 
 
 async function mutantsAndSoakTests(): Promise<void> {
   const npm = (run: string) => [`npm run ${run}`, [process.env.npm_execpath!, "run", ...run.split(" ")]] as const;
-  // The replicas mostly wait, but must get a core at once. The mutants take the rest: their limit is in CPU time.
+  // The replicas leave about half of two cores idle, but must get a core at once. So the mutants run at the lowest priority.
   const finishMutants = startCheck(...npm("test:mutation"), constants.priority.PRIORITY_LOW);
   await check(...npm("test:replicas"));
   await check(...npm("test:replicas -- --store seaweedfs"));
