@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import { StoreError } from "../../base/errors.ts";
 import type { BackupTarget } from "../backup-target.ts";
 import { readFileChunks, syncDirectory, writeFileAtomically } from "./files.ts";
+import { type MountTables, whyNotMounted } from "./mounts.ts";
 
 /** A killed process leaves the file that it was writing. No upload pauses for this long. */
 const ABANDONED_MS = 3_600_000;
@@ -18,8 +19,10 @@ const unless =
 /**
  * A call to a network volume can hang, and cannot be aborted. It then blocks one of the four threads that Node.js has for
  * all files, also for the WAL. So no call begins while one that has timed out goes on.
+ *
+ * Each call fails while the volume is not mounted. The directory below the mount point would look like an empty target.
  */
-export function fileTarget(root: string): BackupTarget {
+export function fileTarget(root: string, tables?: MountTables): BackupTarget {
   const target = unguarded(root);
   const calls = new Set<{ readonly signal: AbortSignal }>();
   const begin = (signal: AbortSignal): (() => void) => {
@@ -34,11 +37,16 @@ export function fileTarget(root: string): BackupTarget {
     const end = begin(signal);
     return work().finally(end);
   };
+  const ifMounted = async <T>(work: () => Promise<T>): Promise<T> => {
+    const why = await whyNotMounted(root, tables);
+    if (why !== undefined) throw new Error(why);
+    return work();
+  };
   let lastCall = Promise.resolve();
   /** Short calls run one at a time. Otherwise each of the overlapping calls of a probe could block a thread. */
   const serialized = <T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> =>
     guarded(signal, () => {
-      const result = lastCall.then(() => signal.throwIfAborted()).then(work);
+      const result = lastCall.then(() => signal.throwIfAborted()).then(() => ifMounted(work));
       lastCall = Promise.allSettled([result]).then(() => {});
       return result;
     });
@@ -51,7 +59,7 @@ export function fileTarget(root: string): BackupTarget {
     }
   }
   return {
-    put: (name, chunks, signal) => guarded(signal, () => target.put(name, chunks, signal)),
+    put: (name, chunks, signal) => guarded(signal, () => ifMounted(() => target.put(name, chunks, signal))),
     create: (name, bytes, signal) => serialized(signal, () => target.create(name, bytes, signal)),
     get: (name, signal) =>
       serialized(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
@@ -64,10 +72,7 @@ function unguarded(root: string): BackupTarget {
   const write = async (path: string, chunks: AsyncIterable<Uint8Array>): Promise<void> => {
     const dir = dirname(path);
     if ((await mkdir(dir, { recursive: true, mode: 0o700 })) !== undefined) await syncDirectory(dirname(dir));
-    for (const name of (await readdir(dir)).filter((each) => each.endsWith(".part"))) {
-      const file = await stat(join(dir, name)).catch(unless("ENOENT"));
-      if (file !== undefined && Date.now() - file.mtimeMs > ABANDONED_MS) await rm(join(dir, name), { force: true });
-    }
+    await removeAbandoned(dir);
     await writeFileAtomically(path, chunks, async () => {});
   };
   return {
@@ -90,6 +95,15 @@ function unguarded(root: string): BackupTarget {
     },
     delete: (name) => rm(join(root, name), { force: true }),
   };
+}
+
+/** This machine's clock may be ahead of the volume's. So a file's age counts up to the last change of its directory. */
+async function removeAbandoned(dir: string): Promise<void> {
+  for (const name of (await readdir(dir)).filter((each) => each.endsWith(".part"))) {
+    const changedAt = (await stat(dir)).mtimeMs;
+    const file = await stat(join(dir, name)).catch(unless("ENOENT"));
+    if (file !== undefined && changedAt - file.mtimeMs > ABANDONED_MS) await rm(join(dir, name), { force: true });
+  }
 }
 
 async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array, void, undefined> {

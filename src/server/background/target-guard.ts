@@ -17,6 +17,8 @@ import type { RaftHost } from "../../raft-host/raft-host.ts";
 
 const RETRY_MS = 1_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
+const TARGET_WIPED =
+  "the backup target has lost its marker and all backups, so new ones begin. If it is on a volume, check that this is mounted";
 
 export interface TargetGuardOptions
   extends Pick<RaftHostWorld, "clock" | "random" | "checksum" | "log" | "backupUrl" | "clusterToken"> {
@@ -71,14 +73,16 @@ export class TargetGuard implements RaftHostObserver {
    * backups.
    */
   async requireOwn(lists: boolean = true): Promise<Contents & { readonly marker: Marker }> {
-    const { clock, raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#options;
+    const { clock, log, raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#options;
     let contents = this.#accept(await (lists ? this.catalog.contents() : this.catalog.rereadMarker()));
     this.catalog.requireKnownFormat();
     if (this.ownership?.kind === "unclaimed") {
       const { clusterId: id, revision, generation } = raftHost.machine;
       const time = Math.round(clock.wallNow());
       const own = { id, peerId: raftHost.peerClusterId, clusterToken, generation: generation.number, revision, time };
+      const isWiped = this.#hasUsedTarget && contents.marker === undefined && contents.backups.length === 0;
       contents = this.#accept({ ...contents, marker: await this.catalog.claim(own) });
+      if (isWiped) log.warn({}, TARGET_WIPED);
     }
     const { ownership } = this;
     if (ownership?.kind === "foreign") throw targetNotUsed(`it ${ownership.why}: ${OWN_TARGET}`);

@@ -1,7 +1,7 @@
 /** The same tests on each implementation of `BackupTarget`. */
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, utimesSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, mkdirSync, readdirSync, realpathSync, utimesSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { PassThrough } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { inspect } from "node:util";
@@ -10,8 +10,10 @@ import { StoreError } from "../../../src/base/errors.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { fileTarget } from "../../../src/platform/node/file-target.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { exposedPaths, temporaryDir } from "../../support/directory.ts";
+import { mountTables } from "../../support/mount-tables.ts";
 import { S3_STORES, S3Server } from "../../support/s3-server.ts";
 
 const { signal } = new AbortController();
@@ -76,6 +78,35 @@ describe("file:", () => {
     for (const name of ["a/1", "b/1"]) await target.put(name, chunksOf(randomBytes(1)), signal);
     expect(["old.part", "new.part"].map((name) => existsSync(join(root, "a", name)))).toEqual([false, true]);
     expect(exposedPaths(root)).toEqual([]);
+  });
+
+  test("an upload in progress stays, although the volume's clock is hours behind", async () => {
+    const dir = join(temporaryDir(), "a");
+    mkdirSync(dir);
+    writeFileSync(join(dir, "1.part"), "");
+    const volumeTime = new Date(Date.now() - 2 * 3_600_000);
+    for (const path of [join(dir, "1.part"), dir]) utimesSync(path, volumeTime, volumeTime);
+    await fileTarget(dirname(dir)).put("a/2", chunksOf(randomBytes(1)), signal);
+    expect(readdirSync(dir)).toEqual(["1.part", "2"]);
+  });
+
+  test.skipIf(process.platform === "win32")("each call fails while the volume is not mounted", async () => {
+    const volume = realpathSync(temporaryDir());
+    const tables = mountTables(`nas:/ ${volume} nfs nofail 0 0`);
+    const target = fileTarget(join(volume, "app"), tables);
+    const calls = [
+      () => target.put("a/1", chunksOf(randomBytes(1)), signal),
+      () => target.create("a/2", randomBytes(1), signal),
+      () => target.get("a/3", signal),
+      () => target.list("a/", signal),
+      () => target.delete("a/1", signal),
+    ];
+    for (const call of calls) await expect(call()).rejects.toThrow("which is not mounted");
+    expect(readdirSync(volume)).toEqual([]);
+    tables.mount(volume);
+    for (const call of calls) await call();
+    tables.mount();
+    for (const call of calls) await expect(call()).rejects.toThrow("which is not mounted");
   });
 
   test("short calls take turns, so that a volume that hangs blocks only one thread", async () => {

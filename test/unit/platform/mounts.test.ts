@@ -1,26 +1,52 @@
-import { expect, test } from "vitest";
-import { isInContainer, missingMount } from "../../../src/platform/node/mounts.ts";
+import { mkdirSync, realpathSync, symlinkSync } from "node:fs";
+import { describe, expect, test } from "vitest";
+import { isInContainer, whyNotMounted } from "../../../src/platform/node/mounts.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { mountTables } from "../../support/mount-tables.ts";
 
 const TABLE = `# /etc/fstab
-UUID=1 /               ext4 defaults        0 1
-UUID=2 /var/lib/store  ext4 defaults,nofail 0 2
-UUID=3 /mnt/my\\040disk ext4 defaults       0 2
-#UUID=4 /srv           ext4 defaults        0 2
-UUID=5 none            swap sw              0 0
+UUID=1 /                ext4 defaults        0 1
+UUID=2 /disks/store/    ext4 defaults,nofail 0 2
+UUID=3 /nas/my\\040disk ext4 defaults        0 2
+#UUID=4 /old            ext4 defaults        0 2
+UUID=5 none             swap sw              0 0
+UUID=6 /nas             ext4 defaults,nofail 0 2
 `;
-const mounted = (...places: readonly string[]): string =>
-  ["/", "/proc", ...places].map((place, i) => `${i} 1 8:1 / ${place} rw - ext4 /dev/sda rw\n`).join("");
 
-test.each([
-  ["/var/lib/store/member", "/var/lib/store"],
-  ["/var/lib/store", "/var/lib/store"],
-  ["/var/lib/storehouse", undefined],
-  ["/mnt/my disk/data", "/mnt/my disk"],
-  ["/srv/data", undefined],
-  ["/home/ann/data", undefined],
-])("%s waits for the volume %s", (directory, place) => {
-  expect(missingMount(directory, TABLE, mounted())).toBe(place);
-  expect(missingMount(directory, TABLE, mounted("/var/lib/store", "/mnt/my\\040disk"))).toBeUndefined();
+describe.skipIf(process.platform === "win32")("a volume that is not mounted", () => {
+  async function missing(directory: string, table: string, ...mounted: readonly string[]): Promise<string | undefined> {
+    const tables = mountTables(table);
+    tables.mount(...mounted);
+    return (await whyNotMounted(directory, tables))?.match(/the volume (.*) \(/)?.[1];
+  }
+
+  test.each([
+    ["/disks/store/member", "/disks/store"],
+    ["/disks/store", "/disks/store"],
+    ["/disks/storehouse", undefined],
+    ["/nas/my disk/data", "/nas/my disk"],
+    ["/old/data", undefined],
+  ])("%s waits for the volume %s", async (directory, place) => {
+    expect(await missing(directory, TABLE)).toBe(place);
+    expect(await missing(directory, TABLE, "/disks/store", "/nas/my\\040disk")).toBeUndefined();
+  });
+
+  test("only the deepest mount point counts, listed or mounted", async () => {
+    expect(await missing("/nas/backups/app", TABLE, "/nas/backups")).toBeUndefined();
+    expect(await missing("/nas/other", TABLE, "/nas/backups")).toBe("/nas");
+    expect(await missing("/nas/my disk/data", TABLE, "/nas")).toBe("/nas/my disk");
+  });
+
+  test("a symbolic link hides no volume, and no mount", async () => {
+    const root = realpathSync(temporaryDir());
+    mkdirSync(`${root}/volume`);
+    symlinkSync(`${root}/volume`, `${root}/link`);
+    for (const listed of ["volume", "link"]) {
+      const table = `nas:/ ${root}/${listed} nfs defaults 0 0`;
+      expect(await missing(`${root}/link/app`, table)).toBe(`${root}/volume`);
+      expect(await missing(`${root}/link/app`, table, `${root}/volume`)).toBeUndefined();
+    }
+  });
 });
 
 test.each([
