@@ -504,7 +504,7 @@ export class Lifecycle implements Stage {
       if (call?.lists !== true) this.#founder.uploads = undefined;
       if (call !== undefined) this.#founder.refresh(call.lists, call.intervalMs);
     }
-    const objection = state.kind === "claiming" ? objectionToFounding(state.founding, facts) : undefined;
+    const objection = state.kind === "claiming" ? objectionToFounding(state.founding, facts, search) : undefined;
     if (objection !== undefined) this.#founder.cancel(objection);
     if (plan !== undefined) this.#host.follow(plan);
     this.#links.setTargets(search.urls);

@@ -12,7 +12,7 @@ import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";
 import { hasLostMarkers } from "./generations.ts";
-import { periodsSearched, type Search, startupOf } from "./search.ts";
+import { failsToElect, periodsSearched, type Search, startupOf } from "./search.ts";
 import { hasData } from "./state.ts";
 import { areArriving, mayHaveLeader } from "./uploads.ts";
 
@@ -116,6 +116,9 @@ function whyNoLeader(facts: ReplicaFacts, search: Search): string {
     const text = `no member of cluster ${formatId(cluster.id)} responds${detail}`;
     if (other === undefined || other.id === cluster.id) return text + adviceOf(facts, search);
     return `${text}. To join cluster ${formatId(other.id)} instead, start this replica with an empty directory`;
+  }
+  if (failsToElect(search, facts) && !isAlive(facts) && !seesFounder(facts)) {
+    return `the voters respond, but have elected no leader for a minute. If their logs show no cause that you can remove, ${recoveryAdvice(facts)}`;
   }
   const lost = quorumLoss(view, facts);
   return lost === undefined ? "there is no leader" : lost + detail + adviceOf(facts, search);

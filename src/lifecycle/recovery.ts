@@ -9,7 +9,7 @@ import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
 import { type RecoverySources, type Source, supersedes } from "./generations.ts";
 import { objectionOfTarget } from "./reasons.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
-import { isLeader, type Search } from "./search.ts";
+import { failsToElect, isLeader, type Search } from "./search.ts";
 import { isResting } from "./state.ts";
 import { hasArrivedWithin, type Uploads } from "./uploads.ts";
 
@@ -79,7 +79,7 @@ export function recoverySourcesOf(
   const related = reports.filter(isRelated);
   const busy = related.find((report) => report.isFounding === true || (report.hasData && report.id === undefined));
   if (busy !== undefined) return objection(`${busy.name} is ${busyWith(busy)}`);
-  const byCluster = objectionToRecovery(facts);
+  const byCluster = objectionToRecovery(facts, search);
   if (byCluster !== undefined) return byCluster;
   const byMember = cluster === undefined ? objectionTo(related.filter(({ view }) => view)) : undefined;
   if (byMember !== undefined) return objection(byMember);
@@ -111,9 +111,10 @@ export function recoverySourcesOfLeader(
 const busyWith = ({ isFounding }: Report): string => (isFounding ? "founding the next generation" : "opening its data");
 
 /** A leader counts even if this replica cannot reach its followers, because it steps down without a quorum. */
-export function objectionToRecovery(facts: ReplicaFacts): Objection | undefined {
+export function objectionToRecovery(facts: ReplicaFacts, search: Search): Objection | undefined {
   const { views, isOver, successor } = facts;
   if (successor !== undefined) return objection(`generation ${successor.generation} exists already`);
+  if (failsToElect(search, facts)) return undefined;
   const serves = (view: ClusterView): boolean => view.leader !== undefined || quorumLoss(view, facts) === undefined;
   return !isOver && views.some(serves) ? { kind: "quorum", why: HAS_QUORUM } : undefined;
 }

@@ -4,7 +4,7 @@ import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { isSameAddress } from "../transport/address.ts";
 import { confirmedBy, type EmptyReplica, objectionTo, type Peer } from "./bootstrap-rules.ts";
-import { ownReport, type ReplicaFacts } from "./facts.ts";
+import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
 
 /** Milliseconds between two calls of discovery or the target, while their result is needed. */
 export const SEARCH_INTERVAL_MS = 1_000;
@@ -14,6 +14,8 @@ const RECHECK_INTERVAL_MS = 10_000;
 export const LEADER_POLL_MS = 5_000;
 /** A replica waits this long for another one to act, and before it suggests a recovery, which replaces a cluster. */
 const SEARCH_PERIOD_MS = 10_000;
+/** Voters that respond, but elect no leader for this long, no longer count as a quorum. */
+const ELECTION_WAIT_MS = 60_000;
 
 /** What a replica remembers of the others. */
 export interface Search {
@@ -32,6 +34,8 @@ export interface Search {
   readonly failure: string | undefined;
   /** When a search first succeeded, since the replica has last had a leader. */
   readonly succeededAt: number | undefined;
+  /** Since when a quorum of the voters responds, while no replica knows a leader. */
+  readonly electingSince: number | undefined;
   /** Why replicas that were seen earlier forbid a bootstrap. It still counts when they are gone. */
   readonly earlierObjection: string | undefined;
 }
@@ -45,6 +49,7 @@ export const NO_SEARCH: Search = {
   isComplete: false,
   failure: undefined,
   succeededAt: undefined,
+  electingSince: undefined,
   earlierObjection: undefined,
 };
 
@@ -81,7 +86,30 @@ export function nextSearch(last: Search, facts: ReplicaFacts): Search {
   if (cluster === undefined) {
     earlierObjection = objectionTo(reports.filter((report) => report.cluster !== undefined)) ?? earlierObjection;
   }
-  return { cluster, members, addresses, staying, urls, isComplete, failure, succeededAt, earlierObjection };
+  const electingSince = isElecting(facts) ? (last.electingSince ?? facts.now) : undefined;
+  return {
+    cluster,
+    members,
+    addresses,
+    staying,
+    urls,
+    isComplete,
+    failure,
+    succeededAt,
+    electingSince,
+    earlierObjection,
+  };
+}
+
+function isElecting(facts: ReplicaFacts): boolean {
+  const { views, isOver } = facts;
+  if (isOver || views.some(({ leader }) => leader !== undefined)) return false;
+  return views.some((view) => quorumLoss(view, facts) === undefined);
+}
+
+/** Only the time with a quorum counts: after a long partition, the voters must first get their chance. */
+export function failsToElect({ electingSince }: Search, { now }: ReplicaFacts): boolean {
+  return electingSince !== undefined && now - electingSince >= ELECTION_WAIT_MS;
 }
 
 export function urlsOf({ id, peerUrls }: Member, addresses: Search["addresses"]): readonly string[] {

@@ -162,7 +162,7 @@ function mustGoOn({ state, exit, isInUse, reports }: ReplicaFacts): boolean {
 }
 
 /** Why a replica should give its founding up, if it has not sent its claim yet. */
-export function objectionToFounding(founding: Founding, facts: ReplicaFacts): string | undefined {
+export function objectionToFounding(founding: Founding, facts: ReplicaFacts, search: Search): string | undefined {
   const { config, exit, reports, successor, isOver, uploads, now } = facts;
   if (exit?.kind === "close") return `${config.name} is closing`;
   const hasWon = ({ cluster }: Report): boolean =>
@@ -172,7 +172,7 @@ export function objectionToFounding(founding: Founding, facts: ReplicaFacts): st
   if (founding.kind === "going back") return isOver || isLeader(facts) ? undefined : NEW_LEADER;
   if (founding.kind !== "recovery") return undefined;
   // A download may take minutes, and a cluster that this replica does not reach may come back meanwhile.
-  return stillUploads(uploads, now) ? UPLOADS_AGAIN : objectionToRecovery(facts)?.why;
+  return stillUploads(uploads, now) ? UPLOADS_AGAIN : objectionToRecovery(facts, search)?.why;
 }
 
 function knowledgeOf(facts: ReplicaFacts): Knowledge {

@@ -490,6 +490,23 @@ describe("recover", () => {
     expect(await rig.get(lagging)).toBe("2");
   });
 
+  test("goes ahead once a quorum has responded for a minute without electing a leader", async () => {
+    const rig = await started(36, THREE);
+    killAll(rig);
+    const heal = [partition(rig, ["a"], ["b", "c"]), partition(rig, ["b"], ["c"])];
+    await rig.start(THREE, { electionTimeoutMs: 600_000 });
+    // This time does not count.
+    await rig.world.runFor(70_000);
+    for (const each of heal) each();
+    await rig.world.runFor(45_000);
+    await expect(recover(rig, "a")).rejects.toThrow("the cluster has a quorum");
+    await rig.until(() => /elected no leader for a minute.*recover/.test(rig.stateOf("a").reason!), 20_000);
+    await rig.world.runFor(5_000);
+    expect(await recover(rig, "a")).toMatchObject({ source: { kind: "replica" }, generation: 2 });
+    await rig.ready(30_000);
+    expect(await rig.get("b")).toBe("1");
+  });
+
   test("refuses while it reaches a quorum, and without any data", async () => {
     const rig = await started(34, FOUR);
     for (const host of FOUR) expect(await recover(rig, host).catch(messageOf)).toContain("the cluster has a quorum");

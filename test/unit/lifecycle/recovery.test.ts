@@ -1,6 +1,12 @@
 import { expect, test } from "vitest";
 import type { Input } from "../../../src/lifecycle/facts.ts";
-import { HAS_QUORUM, objectionToBootstrap, recoverySourcesOf } from "../../../src/lifecycle/recovery.ts";
+import {
+  HAS_QUORUM,
+  objectionToBootstrap,
+  objectionToRecovery,
+  recoverySourcesOf,
+} from "../../../src/lifecycle/recovery.ts";
+import { NO_SEARCH, nextSearch } from "../../../src/lifecycle/search.ts";
 import {
   ALONE,
   CLUSTER,
@@ -44,6 +50,19 @@ test.each<[string, Partial<Input>, string]>([
 ])("%s", (_, changes, name) => {
   const survivors = [{ position: POSITION, replica: { name } }];
   expect(recoverySourcesOf(...given(changes), undefined)).toMatchObject({ id: CLUSTER.id, generation: 1, survivors });
+});
+
+test("a leader begins the minute anew in which the voters may fail to elect one", () => {
+  const electing = { ...ALONE, reports: [report("b", {}, leaderless)] };
+  let search = NO_SEARCH;
+  const isRefused = (now: number, changes: Partial<Input>): boolean => {
+    const [facts] = given({ ...changes, now });
+    search = nextSearch(search, facts);
+    return objectionToRecovery(facts, search) !== undefined;
+  };
+  expect([0, 59_999, 60_000].map((now) => isRefused(now, electing))).toEqual([true, true, false]);
+  expect(isRefused(61_000, { ...ALONE, reports: [report("b")] })).toBe(true);
+  expect([62_000, 121_999, 122_000].map((now) => isRefused(now, electing))).toEqual([true, true, false]);
 });
 
 const listed = { ...CONFIG, policy: { ...CONFIG.policy, listed: ["b", "c", "d"] } };
