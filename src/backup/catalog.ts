@@ -1,4 +1,4 @@
-/** The markers and backups in a target. The target may fail or hang, so each call here ends in a bounded time. */
+/** The markers and backups in a target. The target may fail or hang, so a call here ends if it makes no progress. */
 
 import { unlessAborted } from "../base/abort.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, toHex } from "../base/bytes.ts";
@@ -107,7 +107,7 @@ export class Catalog {
     const recent = Math.max(this.#newest?.generation ?? 0, backups[0]?.generation ?? 0);
     let marker = listsMarkers ? undefined : await this.#newestMarkerFrom(recent);
     if (marker === undefined) {
-      const names = await this.#call(STALL_TIMEOUT_MS, (signal) => this.#target.list(MARKERS, signal));
+      const names = await this.#list(MARKERS, STALL_TIMEOUT_MS);
       const numbers = names.map((name) => Number(name.slice(MARKERS.length))).filter(Number.isSafeInteger);
       marker = await this.#newestMarkerFrom(numbers.reduce((a, b) => Math.max(a, b), 0));
     }
@@ -160,7 +160,7 @@ export class Catalog {
    * Tests create-if-absent on a new object, and returns the probes to remove. Each start after a clean stop waits for
    * these four round trips.
    */
-  async #probe(): Promise<readonly string[]> {
+  async #probe(isRetry: boolean = false): Promise<readonly string[]> {
     const { clock, random } = this.#world;
     const now = Math.round(clock.wallNow());
     const name = `${PROBES}${now}-${toHex(random.bytes(8))}`;
@@ -171,6 +171,8 @@ export class Catalog {
     try {
       const winners = await this.#createTwice(name);
       const stored = await this.#create(name, "late");
+      // A replica whose clock is far ahead may have deleted the object as an abandoned one.
+      if (stored === "late" && winners <= 1 && !isRetry) return [name, ...(await this.#probe(true))];
       if (stored === "late") throw badConfig("the backup target is unsafe: it ignores create-if-absent");
       if (winners > 1) throw badConfig("the backup target is unsafe: its create-if-absent is not atomic");
       return litter;
@@ -313,10 +315,12 @@ export class Catalog {
 
   /**
    * Passes the chain that gives this state to `use`. If that throws `SNAPSHOT_CORRUPT`, the object that it was reading is
-   * added to `corrupt`. Also throws that error if there is no chain.
+   * added to `corrupt`. Also throws that error if there is no chain. `signal` ends the wait for the listing.
    */
-  async readChain<T>(state: Backup, use: (content: ChainContent) => Promise<T>): Promise<T> {
-    const [snapshot, ...logs] = chainTo(await this.#intact(), state) ?? [];
+  async readChain<T>(state: Backup, use: (content: ChainContent) => Promise<T>, signal?: AbortSignal): Promise<T> {
+    const listing = this.#intact();
+    const objects = await (signal === undefined ? listing : unlessAborted(listing, signal, () => signal.reason));
+    const [snapshot, ...logs] = chainTo(objects, state) ?? [];
     if (snapshot === undefined) {
       const message = `quorate: ${nameOf(state)} cannot be used: it is missing or corrupt, or an earlier object is`;
       throw new StoreError("SNAPSHOT_CORRUPT", { message });
@@ -419,8 +423,8 @@ export class Catalog {
     return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(nameOf(backup), signal));
   }
 
-  #list(prefix: string): Promise<readonly string[]> {
-    return this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.list(prefix, signal));
+  #list(prefix: string, timeoutMs: number = CALL_TIMEOUT_MS): Promise<readonly string[]> {
+    return this.#call(timeoutMs, (signal, progress) => this.#target.list(prefix, signal, progress));
   }
 
   async #marker(generation: number): Promise<Marker | undefined> {
@@ -502,7 +506,7 @@ export class Catalog {
     let timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
     const progress = (): void => {
       timer.cancel();
-      timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
+      if (!signal.aborted) timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
     };
     try {
       signal.throwIfAborted();

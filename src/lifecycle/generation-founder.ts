@@ -2,7 +2,7 @@
  * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
  * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
  */
-import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import { Catalog, type ChainContent, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import type { Moment, MomentLookup } from "../backup/moment.ts";
 import type { Position } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
@@ -46,6 +46,7 @@ import { Polled } from "./polled.ts";
 import { WAITING_FOR_FOUNDER } from "./reasons.ts";
 import { HAS_QUORUM, refusal, TURNS_AUTH_OFF, withOutcome } from "./recovery.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
+import { LEADER_POLL_MS } from "./search.ts";
 import type { Opening } from "./state.ts";
 import { hasUploadAfter, mayHaveLeader, nextUploads, UPLOADS_AGAIN, type Uploads } from "./uploads.ts";
 
@@ -64,7 +65,7 @@ export interface FounderOptions extends RaftHostWorld {
   readonly claims: readonly ClusterId[];
   readonly target: BackupTarget | undefined;
   readonly onChange: () => void;
-  /** Called when a regular read of the target begins. */
+  /** Called when a regular read of the target begins, and every few seconds while it goes on. */
   readonly onPoll: () => void;
   /** Asks through the backup target whether a leader of this generation, or of a later one, answers. */
   readonly isLeaderAlive: (generation: number, signal: AbortSignal) => Promise<boolean>;
@@ -97,12 +98,14 @@ export class Founder {
     this.claims = options.claims;
     const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
     this.corrupt = catalog?.corrupt ?? new Set();
-    this.#polled =
-      catalog &&
-      new Polled(options, "reading the backup target", (lists) => {
-        options.onPoll();
-        return lists ? this.#list(catalog, false) : catalog.markerOnly();
-      });
+    this.#polled = catalog && new Polled(options, "reading the backup target", (lists) => this.#poll(catalog, lists));
+  }
+
+  #poll(catalog: Catalog, lists: boolean): Promise<Contents> {
+    const { clock, onPoll } = this.#options;
+    onPoll();
+    const timer = clock.every(LEADER_POLL_MS, onPoll);
+    return (lists ? this.#list(catalog, false) : catalog.markerOnly()).finally(() => timer.cancel());
   }
 
   async #list(catalog: Catalog, listsMarkers: boolean): Promise<Contents> {
@@ -273,9 +276,9 @@ export class Founder {
         ? fromMember(own.raftHost, signal, create)
         : fail("lifecycle", "the founder has no data");
     }
-    return this.#catalog!.readChain(source.position, ({ base, file, log }) =>
-      restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) }),
-    );
+    const restore = ({ base, file, log }: ChainContent): Promise<FounderCopy> =>
+      restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) });
+    return this.#catalog!.readChain(source.position, restore, signal);
   }
 
   /**

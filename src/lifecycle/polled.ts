@@ -5,7 +5,7 @@ import type { Logger } from "../platform/log.ts";
 import type { Random } from "../platform/random.ts";
 import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
 
-const CALL_TIMEOUT_MS = 10_000;
+const DISCOVERY_TIMEOUT_MS = 10_000;
 /** A replica dials at most this many of the discovered addresses. Any replica that it reaches names the members. */
 const DISCOVERED_MAX = 32;
 
@@ -22,6 +22,7 @@ export class Polled<A, T> {
   readonly #world: HookWorld;
   readonly #what: string;
   readonly #call: (argument: A) => Promise<T>;
+  readonly #timeoutMs: number | undefined;
   #endedAt = -Infinity;
   #isCalling = false;
   #isClosed = false;
@@ -33,7 +34,9 @@ export class Polled<A, T> {
   /** Set if the last call has failed. */
   failure: string | undefined;
 
-  constructor(world: HookWorld, what: string, call: (argument: A) => Promise<T>) {
+  /** Without `timeoutMs`, the function must end a call that hangs. */
+  constructor(world: HookWorld, what: string, call: (argument: A) => Promise<T>, timeoutMs?: number) {
+    this.#timeoutMs = timeoutMs;
     this.#world = world;
     this.#what = what;
     this.#call = call;
@@ -63,14 +66,15 @@ export class Polled<A, T> {
     const end = (failure: string | undefined): void => {
       if (isOver) return;
       isOver = true;
-      timer.cancel();
+      timer?.cancel();
       if (failure !== undefined && failure !== this.failure) log.warn({ error: failure }, `${this.#what} has failed`);
       this.#isCalling = false;
       this.#endedAt = clock.now();
       this.failure = failure;
       onChange();
     };
-    const timer = clock.after(CALL_TIMEOUT_MS, () => end(`no result within ${CALL_TIMEOUT_MS} ms`));
+    const ms = this.#timeoutMs;
+    const timer = ms === undefined ? undefined : clock.after(ms, () => end(`no result within ${ms} ms`));
     const keep = (value: T): void => {
       if (call < this.#valueCall) return;
       this.#valueCall = call;
@@ -102,7 +106,7 @@ export function discoveryOf(
   discover: () => Promise<readonly string[]>,
   ownUrl: string,
 ): Polled<void, readonly string[]> {
-  return new Polled(world, "discovery", async () => {
+  const call = async (): Promise<readonly string[]> => {
     const found = await discover();
     if (!Array.isArray(found) || !found.every((address) => typeof address === "string")) {
       throw new TypeError("the result is not a list of addresses");
@@ -110,5 +114,6 @@ export function discoveryOf(
     const first = found.length > DISCOVERED_MAX ? Math.floor(world.random.next() * found.length) : 0;
     const some = [...found.slice(first), ...found.slice(0, first)].slice(0, DISCOVERED_MAX);
     return some.map((address) => peerUrlOf(address, ownUrl));
-  });
+  };
+  return new Polled(world, "discovery", call, DISCOVERY_TIMEOUT_MS);
 }

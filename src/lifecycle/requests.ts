@@ -10,7 +10,7 @@
  */
 import { Catalog, isEmpty } from "../backup/catalog.ts";
 import { newestGeneration } from "../backup/ownership.ts";
-import { unlessAborted } from "../base/abort.ts";
+import { onceAborted, unlessAborted } from "../base/abort.ts";
 import { toHex } from "../base/bytes.ts";
 import { ERRORS, type ErrorCode, messageOf, type Outcome, StoreError } from "../base/errors.ts";
 import { count, isObject } from "../base/validate.ts";
@@ -63,7 +63,7 @@ export async function recoverThroughTarget(
   signal: AbortSignal = new AbortController().signal,
 ): Promise<Recovery> {
   const catalog = new Catalog(world, target);
-  const contents = await catalog.contents();
+  const contents = await catalog.contents().finally(onceAborted(signal, () => catalog.abort()));
   catalog.requireKnownFormat();
   if (isEmpty(contents)) throw refusal("the backup target is empty. Is this the URL that the replicas have?");
   const sender = new Sender(world, catalog, { generation: newestGeneration(contents), options }, signal);

@@ -14,8 +14,11 @@ export interface BackupTarget {
   create(name: string, bytes: Uint8Array, signal: AbortSignal): Promise<boolean>;
   /** The content of an object, or `undefined` if there is none. */
   get(name: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array> | undefined>;
-  /** The whole names of all objects that begin with `prefix`, in any order. The prefix ends with a slash. */
-  list(prefix: string, signal: AbortSignal): Promise<readonly string[]>;
+  /**
+   * The whole names of all objects that begin with `prefix`, in any order. The prefix ends with a slash. A listing fails
+   * after eight seconds without progress. So if it has several pages, call `onProgress` after each.
+   */
+  list(prefix: string, signal: AbortSignal, onProgress?: () => void): Promise<readonly string[]>;
   /** Deletes an object. It need not exist. */
   delete(name: string, signal: AbortSignal): Promise<void>;
 }

@@ -1,4 +1,5 @@
 /** A backup target for the simulator. */
+import { BACKUPS } from "../backup/names.ts";
 import type { BackupTarget } from "../platform/backup-target.ts";
 import { type Clock, sleep } from "../platform/clock.ts";
 
@@ -12,6 +13,8 @@ export class MemoryTarget {
   fault: "down" | "hanging" | "lossy" | "full" | "careless" | "racy" | undefined;
   /** The time that a request takes, and its response too. */
   latencyMs = 5;
+  /** A listing of the backups begins with this many empty pages, as in a bucket with many delete markers. */
+  emptyPages = 0;
 
   /** The target for a process with this clock. A killed process gets no responses. `isCutOff` makes its calls fail. */
   through(clock: Clock, isCutOff: () => boolean = () => false): BackupTarget {
@@ -48,7 +51,13 @@ export class MemoryTarget {
         });
       },
       get: (name) => call(() => (objects.has(name) ? streamOf(objects.get(name)!) : undefined)),
-      list: (prefix) => call(() => [...objects.keys()].filter((name) => name.startsWith(prefix))),
+      list: async (prefix, signal, onProgress) => {
+        for (let page = 0; prefix === BACKUPS && page < this.emptyPages; page++) {
+          await call(() => signal.throwIfAborted());
+          onProgress?.();
+        }
+        return call(() => [...objects.keys()].filter((name) => name.startsWith(prefix)));
+      },
       delete: (name) => call(() => void objects.delete(name)),
     };
   }

@@ -2704,6 +2704,43 @@ export const MUTANTS: readonly Mutant[] = [
     "refuses while it reaches a quorum",
   ),
   generation(
+    "recovers-during-election",
+    "the time without a quorum counts as time in which the voters have failed to elect a leader",
+    { in: "isElecting", find: "quorumLoss(view, facts) === undefined", replace: "view !== undefined" },
+    "responded for a minute",
+  ),
+  {
+    id: "pilot-recovers-beside-leader",
+    what: "a cluster is recovered a minute after its quorum began to respond, although it has a leader",
+    edits: [{ in: "isElecting", find: "leader !== undefined", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/lifecycle/recovery.test.ts", name: "begins the minute anew" },
+  },
+  target(
+    "unmounted-target",
+    "the directory below a mount point is used as the backup target",
+    { in: "fileTarget", find: "why !== undefined", replace: "false" },
+    "targets",
+    "while the volume is not mounted",
+  ),
+  target(
+    "upload-age-by-own-clock",
+    "a machine whose clock is ahead deletes uploads in progress",
+    { in: "removeAbandoned", find: "(await stat(dir)).mtimeMs", replace: "Date.now()" },
+    "targets",
+    "hours behind",
+  ),
+  pilot(
+    "listing-without-progress",
+    "all pages of a listing share one timeout",
+    {
+      in: "Catalog.#list",
+      find: "this.#target.list(prefix, signal, progress)",
+      replace: "this.#target.list(prefix, signal)",
+    },
+    "while it makes progress",
+    "changed-target",
+  ),
+  generation(
     "uses-corrupt",
     "a recovery does not skip a corrupt backup",
     { in: "Founder.withoutCorrupt", find: "this.corrupt.size === 0", replace: "true" },

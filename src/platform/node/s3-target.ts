@@ -214,7 +214,7 @@ export async function s3Target(location: S3Location, clock: Clock): Promise<Back
 
   return {
     put,
-    async list(below, signal) {
+    async list(below, signal, onProgress) {
       const names: string[] = [];
       let ContinuationToken: string | undefined;
       do {
@@ -222,6 +222,10 @@ export async function s3Target(location: S3Location, clock: Clock): Promise<Back
         const page = await send(signal, (s3, options) => s3.listObjectsV2(input, options));
         for (const { Key } of page.Contents ?? []) names.push(Key!.slice(prefix.length));
         ContinuationToken = page.IsTruncated === true ? page.NextContinuationToken : undefined;
+        if (ContinuationToken !== undefined && ContinuationToken === input.ContinuationToken) {
+          throw new Error("the listing repeats a page");
+        }
+        onProgress?.();
       } while (ContinuationToken !== undefined);
       return names;
     },

@@ -58,3 +58,15 @@ test("the probe of a killed process is removed, but not while it may be in use",
   await claim();
   expect(names()).toEqual(["generations/1"]);
 });
+
+test("a target is not called unsafe because another replica has deleted the probe", async () => {
+  let calls = 0;
+  const { store, claim, names } = setUp((target) => ({
+    create: (...args) => {
+      if (++calls === 3) store.objects.clear();
+      return target.create(...args);
+    },
+  }));
+  expect(await claim()).toEqual(MARKER);
+  expect(names()).toEqual(["generations/1"]);
+});

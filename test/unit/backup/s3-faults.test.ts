@@ -183,3 +183,18 @@ test.each([
   expect(error.code).toBe(code);
   expect(error.message).toContain(code === undefined ? name : "If-None-Match");
 });
+
+test("each page of a listing is progress, also an empty one, but not the same one again", async () => {
+  const tokens = ["1", "2", undefined, "1", "1"];
+  const { target } = await setUp(({ response, apply }) => {
+    const token = tokens.shift();
+    if (token === undefined) return apply()();
+    response.end(
+      `<Result><IsTruncated>true</IsTruncated><NextContinuationToken>${token}</NextContinuationToken></Result>`,
+    );
+  });
+  let pages = 0;
+  expect(await target.list("a/", signal, () => pages++)).toEqual(["a/1"]);
+  expect(pages).toBe(3);
+  await expect(target.list("a/", signal)).rejects.toThrow("repeats a page");
+});
