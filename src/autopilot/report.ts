@@ -54,6 +54,10 @@ export interface ClusterView {
   readonly position?: Position | undefined;
   /** Set if this member has begun the generation from a sealed state. */
   readonly origin?: Origin | undefined;
+  /** The newest backup is known to be from this member's log. */
+  readonly hasPassedRollbackCheck?: boolean | undefined;
+  /** Set if the rollback check has stopped this member. See `Generation.rolledBackTo`. */
+  readonly rolledBackTo?: number | undefined;
 }
 
 /** What the leader's last decision means for the other replicas. */
@@ -183,6 +187,8 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
           command: FOUND,
         }),
       ),
+      hasPassedRollbackCheck: flag,
+      rolledBackTo: optional(count),
     }),
   ),
   isDrained: flag,

@@ -5,6 +5,7 @@ import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import { type Disk, withoutLock } from "../platform/disk.ts";
 import { CLUSTER_MARKER, DIVERGED_MARKER } from "../raft-host/bootstrap/initial-state.ts";
+import { TERM_HISTORY } from "../server/background/term-history-file.ts";
 import { isDataName } from "../storage/data-dir.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
 
@@ -23,7 +24,7 @@ const INSTALLING = "installing";
 /** The file with the last claims of a marker, one in each line, until the founder's member is in place. */
 const CLAIM = "claim";
 /** Files that belong to one member id. */
-const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster", DIVERGED_MARKER]);
+const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster", DIVERGED_MARKER, TERM_HISTORY]);
 
 /** The cluster that this directory belongs to, even without a member. Throws `DATA_DIR_MISMATCH`. */
 export async function readCluster(disk: Disk): Promise<ClusterIdentity | undefined> {

@@ -88,6 +88,13 @@ export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "me
   readonly isSuperseded: boolean;
   /** Why it waits for the backup target. */
   readonly waitReason: string | undefined;
+  /** See `Generation.rolledBackTo`. */
+  readonly rolledBackTo: number;
+  readonly hasPassedRollbackCheck: boolean;
+  /** Its clients wait for the rollback check. */
+  readonly isCheckingBackups: boolean;
+  /** It has had a leader since a start, but has not passed the rollback check. */
+  readonly mayHaveServedUnchecked: boolean;
   readonly isUploadingSeal: boolean;
   isConnectedTo(id: MemberId): boolean;
   hasPersistedRemovalOf(id: MemberId): boolean;
@@ -157,7 +164,9 @@ export interface ReplicaFacts extends Input {
   readonly successor: ClusterIdentity | undefined;
   /** Another generation may serve, so this one must not. */
   readonly isSuperseded: boolean;
-  /** The generation is sealed or superseded. */
+  /** The backups have writes that the disks of this generation have lost. */
+  readonly isRolledBack: boolean;
+  /** The generation is sealed, superseded or rolled back. */
   readonly isOver: boolean;
 }
 
@@ -177,7 +186,9 @@ export function factsOf(input: Input): ReplicaFacts {
   const ownView = ownViewOf(input, peers, superseded);
   const views = [ownView, ...peers.map((peer) => peer.view)].filter((each) => each !== undefined);
   const view = newestView(views);
-  const isOver = superseded || views.some(({ position }) => position?.isSealed);
+  // The report of a stray old disk must not stop a healthy member.
+  const isRolledBack = (ownView ?? view)?.rolledBackTo !== undefined;
+  const isOver = superseded || isRolledBack || views.some(({ position }) => position?.isSealed);
   return {
     ...input,
     id,
@@ -189,6 +200,7 @@ export function factsOf(input: Input): ReplicaFacts {
     plan: view?.plan,
     successor,
     isSuperseded: superseded,
+    isRolledBack,
     isOver,
   };
 }
@@ -201,7 +213,7 @@ function ownViewOf(input: Input, peers: readonly Report[], isSuperseded: boolean
     return { term: term(position.term), members, removed: [], position };
   }
   if (member?.cluster === undefined || member.phase === "stopped") return undefined;
-  const { leader, conf, plan, position } = member;
+  const { leader, conf, plan, position, rolledBackTo } = member;
   const otherClusters = reports.flatMap(({ view, cluster, name }) => {
     // Sealed data serves nobody. An earlier generation stops as soon as it has this replica's report.
     const mayServe = view !== undefined && view.position?.isSealed !== true && !supersedes(member.cluster, cluster);
@@ -217,8 +229,10 @@ function ownViewOf(input: Input, peers: readonly Report[], isSuperseded: boolean
     removed: peers.flatMap(({ id }) => id ?? []).filter(isRemoved),
     plan: plan && { ...plan, isForming: isGathering(input), status: { ...plan.status, otherClusters } },
     votersOutgoing: isJoint(conf) ? conf.votersOutgoing : undefined,
-    position: leader === undefined || position.isSealed || isSuperseded ? position : undefined,
+    position: leader === undefined || position.isSealed || isSuperseded || rolledBackTo > 0 ? position : undefined,
     origin: member.origin,
+    hasPassedRollbackCheck: member.hasPassedRollbackCheck,
+    rolledBackTo: rolledBackTo > 0 ? rolledBackTo : undefined,
   };
 }
 

@@ -17,6 +17,8 @@ export interface Source {
   readonly position: Position;
   /** Undefined for a backup. */
   readonly replica?: { readonly name: string; readonly instance: string; readonly peerUrl: string } | undefined;
+  /** Set if the rollback check has stopped the replica. See `Generation.rolledBackTo`. */
+  readonly rolledBackTo?: number | undefined;
 }
 
 /** The plan for a new generation. */
@@ -51,6 +53,15 @@ export interface RecoveryPlan extends NextGeneration {
   readonly unreachable: Position | undefined;
   /** Set if the operator has chosen the source, with a moment. */
   readonly chosen: ChosenBackup | undefined;
+  /** Set if the replicas were rolled back. */
+  readonly rollback: Rollback | undefined;
+}
+
+/** The replicas have a history of their own, with the revisions after `from`, and up to `to`. */
+interface Rollback {
+  readonly generation: number;
+  readonly from: number;
+  readonly to: number;
 }
 
 /** Replaces a cluster that has no leader. */
@@ -216,7 +227,12 @@ export function recoveryOf(
   const { id, survivors, contents } = sources;
   const ordered = survivors.toSorted((a, b) => (a.replica!.instance < b.replica!.instance ? -1 : 1));
   const all = [...ordered, ...(contents?.backups ?? []).map((position) => ({ position }))];
-  const [newest] = all.toSorted((a, b) => newestFirst(a.position, b.position));
+  const rollback = rollbackOf(survivors);
+  // Elections have raised the term of such replicas. They count only if no usable backup has even the data from before.
+  const prefersBackup = rollback !== undefined && (contents?.backups[0]?.revision ?? 0) >= rollback.from;
+  const isOutranked = ({ replica, position }: Source): boolean =>
+    prefersBackup && replica !== undefined && position.generation === rollback.generation && !position.isSealed;
+  const [newest] = all.filter((each) => !isOutranked(each)).sort((a, b) => newestFirst(a.position, b.position));
   const source = chosen === undefined ? newest : { position: chosen.position };
   const unusable = contents?.unusable ?? [];
   const copies = [...all.map(({ position }) => position), ...unusable];
@@ -225,7 +241,16 @@ export function recoveryOf(
   const recovery = { revision: revisionAbove(highest("revision"), wallNow), lockDelayMs };
   const unreachable =
     chosen === undefined ? source && unusable.find((each) => newestFirst(each, source.position) < 0) : undefined;
-  return { id, generation: highest("generation") + 1, source, recovery, unreachable, chosen };
+  return { id, generation: highest("generation") + 1, source, recovery, unreachable, chosen, rollback };
+}
+
+/** One replica with a proof is enough, because the others may not have heard of it yet. */
+function rollbackOf(survivors: readonly Source[]): Rollback | undefined {
+  const generation = Math.max(...survivors.map(({ position }) => position.generation));
+  const newest = survivors.filter(({ position }) => position.generation === generation);
+  const known = newest.flatMap(({ rolledBackTo }) => rolledBackTo ?? []);
+  if (known.length === 0) return undefined;
+  return { generation, from: Math.min(...known), to: Math.max(...newest.map(({ position }) => position.revision)) };
 }
 
 /** A cluster that goes back serves until its seal. If it has reached the planned revision by then, fencing tokens would repeat. */
@@ -251,7 +276,7 @@ export function undoOf(
 
 /** The plan, for the operator. */
 export function describe(plan: RecoveryPlan): Omit<Recovery, "corrupt"> {
-  const { generation, source, recovery, unreachable, chosen } = plan;
+  const { generation, source, recovery, unreachable, chosen, rollback } = plan;
   const result = { generation, revision: recovery.revision };
   if (source === undefined) return { ...result, source: undefined, mayLose: "everything: no copy of the data is left" };
   const { replica, position } = source;
@@ -265,6 +290,10 @@ export function describe(plan: RecoveryPlan): Omit<Recovery, "corrupt"> {
     if (!position.isSealed)
       losses.push(replica ? `writes that had not reached ${replica.name}` : "all writes after the backup");
     if (position.generation < generation - 1) losses.push(`all writes after generation ${position.generation}`);
+  }
+  if (rollback !== undefined && replica !== undefined) losses.push("the writes that only the unusable backups have");
+  else if (rollback !== undefined && rollback.to > rollback.from) {
+    losses.push(`the writes on the restored volumes: their revisions ${rollback.from + 1} to ${rollback.to}`);
   }
   // A replica's log may have more than its revision says.
   if (replica === undefined && unreachable !== undefined && unreachable.revision > position.revision) {

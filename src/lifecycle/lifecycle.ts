@@ -452,13 +452,15 @@ export class Lifecycle implements Stage {
   }
 
   async #start(state: Starting): Promise<State> {
-    const { id, cluster, isFounder } = state;
+    const { id, cluster, isFounder, isRestart } = state;
     const { clock } = this.#world;
+    const since = clock.now();
     // Old disks may return after a recovery, with a quorum. They should not serve again, not even for a moment.
-    const deadline = clock.now() + TARGET_WAIT_MS;
+    const deadline = since + TARGET_WAIT_MS;
     while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
     this.#look();
-    await this.#host.start(state);
+    const restart = { kind: "restarted", since, listing: this.#founder.lastRead?.value } as const;
+    await this.#host.start(state, isRestart ? restart : { kind: isFounder ? "founder" : "joined" });
     const forming = isFounder ? { since: clock.now(), holdsClients: isGathering(this.#look()) } : undefined;
     return { kind: "running", id, cluster, isRemoved: false, forming };
   }

@@ -1,7 +1,7 @@
 /** The member in a replica's directory. It is absent, loaded or running, and the states of the replica say which (state.ts). */
 
 import { Executor } from "../autopilot/executor.ts";
-import { type ClusterIdentity, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
+import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
 import { fail } from "../base/assert.ts";
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
@@ -12,6 +12,7 @@ import type { AutopilotStatus } from "../protocol/responses.ts";
 import { initialStateOf, joinState } from "../raft-host/bootstrap/initial-state.ts";
 import { restartInPlace } from "../raft-host/data-dir/new-generation.ts";
 import { createMember, type OpenedMember, type OwnedWorld, openMember } from "../raft-host/data-dir/open.ts";
+import type { MemberStart } from "../server/background/rollback-check.ts";
 import { targetIdOf } from "../server/background/target-guard.ts";
 import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
@@ -23,7 +24,7 @@ import { type Config, isForming, ownReport, type RunningMember, type Self } from
 import { FullDisk } from "./full-disk.ts";
 import { type OwnData, sealedPosition } from "./generation-founder.ts";
 import { backupIncomplete, UPLOAD_SHARE } from "./shutdown.ts";
-import type { Opening, Retiring, Sealed, Starting, Stopping } from "./state.ts";
+import { directoryOf, type Opening, type Retiring, type Sealed, type Starting, type Stopping } from "./state.ts";
 
 export type Metrics = Parameters<typeof Server.open>[2];
 
@@ -150,7 +151,7 @@ export class MemberHost {
     if (!machine.generation.isSealed) {
       // The claim is won or lost. A later copy of the directory must not take it for its own.
       if (source.kind !== "disk") await removeClaim(disk);
-      return { kind: "starting", id: memberId, cluster: known, isFounder };
+      return { kind: "starting", id: memberId, cluster: known, isFounder, isRestart: source.kind === "disk" };
     }
     return {
       kind: "sealed",
@@ -165,7 +166,7 @@ export class MemberHost {
   }
 
   /** Starts the loaded member. */
-  async start({ cluster, isFounder }: Starting): Promise<void> {
+  async start({ cluster }: Starting, start: MemberStart): Promise<void> {
     const { processClock, config, metrics, wake, isSuperseded, status, formed } = this.#options;
     const { clock, log } = this.#options.world;
     const loaded = this.#loaded;
@@ -187,7 +188,7 @@ export class MemberHost {
       onSnapshotDiskFull: () => this.fullDisk.onCopyFailed(cluster),
       onSnapshotInstalled: () => this.fullDisk.onCopyInstalled(),
     };
-    const autopilot = { origin, isFounder, observer, isSuperseded, status, formed, onTargetRead: wake };
+    const autopilot = { origin, start, observer, isSuperseded, status, formed, onTargetRead: wake };
     this.#hosted = { kind: "absent" };
     const world = { ...this.#world, clock: processClock, autopilot, loaded };
     const server = await Server.open(world, this.#serverOptions, metrics);
@@ -222,11 +223,18 @@ export class MemberHost {
     const term = leader === undefined ? raftHost.status().persistedTerm : raftHost.soft.term;
     const { number: generation, isSealed } = raftHost.machine.generation;
     const cluster = identityOf(raftHost.machine, server.peerClusterId);
-    const isCurrent = leader !== undefined && !isSealed && !server.isSuperseded;
+    const check = server.targetGuard?.rollbackCheck;
+    for (const view of viewsOfVoters(reports, directoryOf(self.state).cluster)) {
+      if (view.hasPassedRollbackCheck === true) check?.pass();
+      if (view.rolledBackTo !== undefined) check?.onPeerRolledBack();
+    }
+    const { rolledBackTo } = server;
+    const mayServe = !server.isSuperseded && rolledBackTo === 0;
+    const isCurrent = leader !== undefined && !isSealed && mayServe;
     if (isCurrent || started.wasCurrent) started.currentAt = Math.round(this.#world.clock.wallNow());
     started.wasCurrent = isCurrent;
     let plan: RunningMember["plan"];
-    if (cluster !== undefined && !server.isSuperseded) {
+    if (cluster !== undefined && mayServe) {
       const { policy } = self.config;
       const peers = reports.filter((report) => isSameCluster(report.cluster, cluster));
       const transfers = self.exit?.transferLeadership === true;
@@ -263,6 +271,10 @@ export class MemberHost {
       },
       isSuperseded: server.targetGuard?.ownership?.kind === "superseded",
       waitReason: server.targetGuard?.waitReason,
+      rolledBackTo,
+      hasPassedRollbackCheck: check?.hasPassed === true,
+      isCheckingBackups: check !== undefined && (check.awaitsTarget || check.awaitsLeader),
+      mayHaveServedUnchecked: check?.mayHaveServed === true,
       isUploadingSeal: server.backups?.isUploadingSeal === true,
       isConnectedTo: (other) => raftHost.connectedSince(other) !== undefined,
       hasPersistedRemovalOf: (other) => raftHost.rejects(other),
@@ -320,6 +332,13 @@ export class MemberHost {
     await this.#close(false);
     this.#hosted = { kind: "absent" };
   }
+}
+
+function viewsOfVoters(reports: readonly Report[], own: ClusterIdentity | undefined): readonly ClusterView[] {
+  return reports.flatMap(({ id, cluster, view }) => {
+    const isVoter = view?.members.some((member) => member.id === id && !member.isLearner) === true;
+    return isVoter && isSameCluster(cluster, own) ? [view] : [];
+  });
 }
 
 function identityOf({ clusterId: id, generation }: StateMachine, peerId: ClusterId): ClusterIdentity | undefined {

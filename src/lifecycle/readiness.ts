@@ -2,6 +2,7 @@
 import { type ClusterIdentity, isSameCluster } from "../autopilot/report.ts";
 import type { MemberId } from "../base/ids.ts";
 import { isVoter } from "../raft/membership.ts";
+import { CHECKING_BACKUPS } from "../server/services/start-delay.ts";
 import { isGathering, quorumLoss, type ReplicaFacts, type RunningMember } from "./facts.ts";
 import type { ReplicaState } from "./local-replica.ts";
 import { endedReason, foundingReason, leaderlessReason, shortageReason } from "./reasons.ts";
@@ -125,6 +126,7 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   if (isOver) return claimFailure ?? endedReason(facts, search);
   if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(facts, search);
+  if (member?.isCheckingBackups === true) return CHECKING_BACKUPS;
   if (plan?.stalled.includes(id))
     return shortageReason(facts) ?? "this voter does not keep up with the log: its disk may hang";
   return undefined;

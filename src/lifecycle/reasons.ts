@@ -8,6 +8,7 @@ import { isSealedElsewhere, MARKERS, targetTooNew } from "../backup/names.ts";
 import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
 import { waitingForTarget } from "../server/background/target-guard.ts";
+import { ROLLED_BACK } from "../state-machine/state-machine.ts";
 import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";
@@ -27,13 +28,14 @@ export function foundingReason(generation: number): string {
   return generation === 1 ? "bootstrapping the cluster" : "starting the cluster from its saved data";
 }
 
-/** For a replica whose generation is sealed or superseded. */
+/** For a replica whose generation is sealed, superseded or rolled back. */
 export function endedReason(facts: ReplicaFacts, search: Search): string {
   const { config, state, cluster, target } = facts;
   if (facts.isSuperseded) {
     const text = "the cluster has started again without this replica, and none of its new members responds";
     return afterNetworkCause(facts, search, text + adviceOf(facts, search));
   }
+  if (facts.isRolledBack) return `${ROLLED_BACK}. To go on with the backups, ${recoveryAdvice(facts)}`;
   if (target === undefined) return `${STOPPED} with the option backup: set it again, or ${config.advice.unseal}`;
   const waiting = `${STOPPED}: ${WAITING_FOR_FOUNDER}`;
   // The leader has sealed to go back in time, and a follower's last read of the target may be very old.

@@ -133,5 +133,7 @@ export function ownSource(facts: ReplicaFacts): Source | undefined {
 }
 
 function sourceOf({ name, instance, peerUrl, view }: Report): Source | undefined {
-  return view?.position && { position: view.position, replica: { name, instance, peerUrl } };
+  return (
+    view?.position && { position: view.position, replica: { name, instance, peerUrl }, rolledBackTo: view.rolledBackTo }
+  );
 }

@@ -57,7 +57,7 @@ export function stoppingOf(facts: ReplicaFacts, search: Search): Stopping | unde
   if (isNeeded && now < (isSealing ? exit.uploadDeadline : exit.deadline)) return undefined;
   if (now < exit.deadline && servesOthers(facts)) return undefined;
   const hasEnded = member?.position.isSealed === true || peers.every(({ shutdown }) => shutdown !== "no");
-  const isLast = hasEnded && !facts.isSuperseded;
+  const isLast = hasEnded && !facts.isSuperseded && !facts.isRolledBack;
   return {
     kind: "stopping",
     from: state,
@@ -105,7 +105,7 @@ function isFree(facts: ReplicaFacts, search: Search): boolean {
   if (state.kind === "sealed" && facts.target?.hasEnded === false) return false;
   if (member === undefined) return state.kind !== "opening" && state.kind !== "starting";
   if (member.isUploadingSeal) return false;
-  if (facts.isSuperseded) return true;
+  if (facts.isSuperseded || facts.isRolledBack) return true;
   // A release after `handover()` was decided without knowing that this replica leaves.
   if (plan?.released.includes(id) && (exit?.leave !== true || plan.leaving.includes(id))) return true;
   if (view?.leader !== undefined || quorumLoss(view ?? member, facts) === undefined) return false;

@@ -108,6 +108,8 @@ export interface Opening extends Identity {
 export interface Starting extends Identity {
   readonly kind: "starting";
   readonly isFounder: boolean;
+  /** The member was in the directory before this process started. */
+  readonly isRestart: boolean;
 }
 
 /** Stops a member that the cluster never needs again, and moves its data aside. */

@@ -133,9 +133,12 @@ const REPLACED = "the cluster has started again without this member";
 
 /** Claims the next generation if the newest one is sealed, and its state is on this disk or in the target. */
 function continueAfterSeal(from: Claiming["from"], facts: ReplicaFacts, search: Search): State {
-  if (!mayClaim(facts) || (from.kind === "running" && facts.member?.phase !== "running")) return from;
+  const { member, isRolledBack } = facts;
+  if (!mayClaim(facts) || (from.kind === "running" && member?.phase !== "running")) return from;
   const founding = successorOf(knowledgeOf(facts));
   if (founding === undefined) return from;
+  // Restored disks may have served, and only a recovery raises the tokens above theirs.
+  if (isRolledBack || member?.mayHaveServedUnchecked === true) return from;
   // A disk founds the generation faster than a download. But none can if this replica has won the marker already.
   const isDownload = founding.source?.replica === undefined && founding.won === undefined;
   const seesDisk = facts.reports.some((report) => mayRestartInPlace(report, founding.generation));

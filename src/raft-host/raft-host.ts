@@ -29,7 +29,7 @@ import type { RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Command, Envelope, MembershipCommand } from "../state-machine/command.ts";
 import { prepareEnvelope } from "../state-machine/entry-codec.ts";
-import { type Applied, type StateMachine, sealedError } from "../state-machine/state-machine.ts";
+import { type Applied, endOf, rolledBackError, type StateMachine } from "../state-machine/state-machine.ts";
 import { installingSnapshot, type StateSnapshot } from "../storage/state-backend.ts";
 import { DIVERGED_MARKER, divergedError, withRecoveryHint } from "./bootstrap/initial-state.ts";
 import type { OpenedMember, OwnedWorld } from "./data-dir/open.ts";
@@ -221,8 +221,7 @@ export class RaftHost {
 
   /** The next generation may have newer writes, so even reads must fail. */
   get #endOfGeneration(): StoreError | undefined {
-    if (this.machine.generation.isSealed) return sealedError();
-    return this.fence?.();
+    return endOf(this.machine.generation) ?? this.fence?.();
   }
 
   /** The last entry of the log. It need not be committed. */
@@ -261,6 +260,8 @@ export class RaftHost {
     { operation, change, onlyInTerm, encoded, user }: SubmitOptions,
   ): void {
     const { maxRequestBytes, maxPendingProposals } = this.#options;
+    // The member may run for days, and the retries of its background tasks must not fill the log.
+    if (this.machine.generation.rolledBackTo > 0) throw rolledBackError();
     // etcd's order: check the backlog before the size.
     if (this.#parts.applier.backlog > APPLY_BACKLOG_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     const envelope: Envelope = {
@@ -575,6 +576,7 @@ export class RaftHost {
       entry.kind === "confChange" ||
       kind === "clusterSeal" ||
       kind === "clusterTarget" ||
+      kind === "clusterRolledBack" ||
       kind === "clusterFound"
     ) {
       this.#notifyMembersChanged();
@@ -630,7 +632,8 @@ export class RaftHost {
   }
 
   #releaseReads(applied: LogIndex): void {
-    if (this.machine.generation.isSealed) this.#parts.reads.failAll(sealedError());
+    const end = endOf(this.machine.generation);
+    if (end !== undefined) this.#parts.reads.failAll(end);
     this.#parts.reads.applied(applied);
   }
 

@@ -29,6 +29,7 @@ import { type OpenedMember, type OwnedWorld, openMember } from "../raft-host/dat
 import type { RaftHostObserver } from "../raft-host/observer.ts";
 import type { RaftHostWorld } from "../raft-host/options.ts";
 import { RaftHost, toStoreError } from "../raft-host/raft-host.ts";
+import { rolledBackError } from "../state-machine/state-machine.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
 import { SharedWindow } from "../transport/shared-window.ts";
 import { Authenticator } from "./auth/authenticator.ts";
@@ -38,6 +39,7 @@ import { AutoCompactor, parseRetention } from "./background/compactor.ts";
 import { CorruptionCheck } from "./background/corruption-check.ts";
 import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
+import type { MemberStart } from "./background/rollback-check.ts";
 import { SessionExpirer } from "./background/session-expiry.ts";
 import { TargetGuard } from "./background/target-guard.ts";
 import { type CheckedOptions, checkedOptions } from "./checked-options.ts";
@@ -61,6 +63,7 @@ import { QuotaDelay } from "./services/quota-delay.ts";
 import { ReadBudget } from "./services/read-budget.ts";
 import { ReadScheduler } from "./services/read-scheduler.ts";
 import { SnapshotSessions } from "./services/snapshot-sessions.ts";
+import { StartDelay } from "./services/start-delay.ts";
 import { MemberStatus, type ServerStatus } from "./services/status.ts";
 import { Watches } from "./watch/streams.ts";
 
@@ -69,8 +72,7 @@ interface AutopilotHooks {
   readonly origin: OpenedMember["origin"];
   /** Whether the replica knows of a later generation. The member then serves nobody. */
   isSuperseded(): boolean;
-  /** The replica has just founded the generation of this member. */
-  readonly isFounder: boolean;
+  readonly start: MemberStart;
   readonly onTargetRead: () => void;
   readonly observer: RaftHostObserver;
   status(): AutopilotStatus | undefined;
@@ -114,6 +116,7 @@ export class Server implements Service {
   readonly #lockDelay: LockDelay;
   readonly #quota: QuotaEnforcer;
   readonly #quotaDelay: QuotaDelay;
+  readonly #startDelay: StartDelay | undefined;
   readonly #members: MemberService;
   readonly #status: MemberStatus;
   readonly #corruptionCheck: CorruptionCheck;
@@ -208,8 +211,13 @@ export class Server implements Service {
     const { backup } = options;
     if (autopilot !== undefined) raftHost.fence = () => this.#fence();
     if (autopilot !== undefined && backup !== undefined) {
-      const { onTargetRead: onChange, isFounder: hasClaimedTarget, origin } = autopilot;
-      this.targetGuard = new TargetGuard({ ...deps, backup, onChange, hasClaimedTarget });
+      const { onTargetRead: onChange, start, origin } = autopilot;
+      const stateHashAt = (index: number): string | undefined => this.backups!.stateHashAt(index);
+      const onStop = (error: StoreError): void => {
+        this.#locks.end(error);
+        this.#watches.end(error);
+      };
+      this.targetGuard = new TargetGuard({ ...deps, backup, start, stateHashAt, onChange, onStop });
       this.backups = new Backups({ ...deps, backup, guard: this.targetGuard, origin });
     }
     const { targetGuard: guard, backups } = this;
@@ -227,6 +235,8 @@ export class Server implements Service {
     const isLeaderless = (): boolean => this.isWithoutLeader;
     const lockDelay = (this.#lockDelay = new LockDelay({ raftHost, clock, isLeaderless }));
     const quotaDelay = (this.#quotaDelay = new QuotaDelay({ raftHost, clock, isLeaderless }, quota));
+    const startDelay = (this.#startDelay =
+      guard && new StartDelay({ raftHost, clock, isLeaderless }, guard.rollbackCheck));
     this.#corruptionCheck = new CorruptionCheck({
       ...deps,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
@@ -270,7 +280,7 @@ export class Server implements Service {
       quotaDelay,
       reads,
       snapshots,
-      ...(backups === undefined ? [] : [guard!, backups]),
+      ...(backups === undefined ? [] : [guard!, guard!.rollbackCheck, startDelay!, backups]),
       // Clients that are notified of a new leader may use it immediately.
       this.#listenersObserver(),
       // May propose immediately, so it comes last.
@@ -283,8 +293,8 @@ export class Server implements Service {
     const validate = (request: Request): void => validateRequest(request, options.maxTxnOps);
     const authorizer = new Authorizer(raftHost, this.#authenticator, validate);
     const responder = this.#responder;
-    // As in etcd, the quota is checked first.
-    const delays = [quotaDelay, lockDelay];
+    // As in etcd, the quota is checked before the locks.
+    const delays = [...(startDelay === undefined ? [] : [startDelay]), quotaDelay, lockDelay];
     this.#dispatcher = new Dispatcher(raftHost, authorizer, delays, responder, clock, requestTimeoutMs, {
       ...kvHandlers(handlerDeps),
       ...leaseHandlers(handlerDeps),
@@ -300,14 +310,21 @@ export class Server implements Service {
     return this.#autopilot?.isSuperseded() === true || this.targetGuard?.ownership?.kind === "superseded";
   }
 
+  /** See `Generation.rolledBackTo`. It is also set while only this member has the proof. */
+  get rolledBackTo(): number {
+    return this.#raftHost.machine.generation.rolledBackTo || (this.targetGuard?.rollbackCheck.rolledBackTo ?? 0);
+  }
+
   #fence(): StoreError | undefined {
     if (this.isSuperseded) return new StoreError("STOPPED", { message: SUPERSEDED });
+    if (this.rolledBackTo > 0) return rolledBackError();
     const reason = this.targetGuard?.waitReason;
     return reason === undefined ? undefined : new StoreError("UNAVAILABLE", { message: `quorate: ${reason}` });
   }
 
   async #start(): Promise<void> {
     const observers = [...this.#observers, ...(this.#autopilot === undefined ? [] : [this.#autopilot.observer])];
+    await this.targetGuard?.rollbackCheck.load();
     await this.#raftHost.start(observers, (...call) => this.#serve(...call));
     await this.#status.begin();
     if (!this.#raftHost.isRunning) throw new StoreError("STOPPED");
@@ -333,6 +350,7 @@ export class Server implements Service {
     this.#locks.end(new StoreError("STOPPED"));
     this.#lockDelay.stop();
     this.#quotaDelay.stop();
+    this.#startDelay?.stop();
     await raftHost.drain();
     this.#watches.shutDown();
     await this.#listeners.close();
@@ -396,6 +414,7 @@ export class Server implements Service {
 
   handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined {
     this.#raftHost.requireRunning();
+    if (this.#startDelay?.delays(request) === true) return undefined;
     const admit = (): unknown => this.#authenticator.admit(request, identity);
     return readNow(this.#raftHost, this.#responder, request, own, admit);
   }
@@ -405,7 +424,11 @@ export class Server implements Service {
   }
 
   isDelayed(request: Request): boolean {
-    return this.#lockDelay.delays(request) || this.#quotaDelay.mayDelay(request);
+    return (
+      this.#startDelay?.delays(request) === true ||
+      this.#lockDelay.delays(request) ||
+      this.#quotaDelay.mayDelay(request)
+    );
   }
 
   watch(sender: WatchSender, options: WatchStreamOptions, identity: Identity = SYSTEM_USER): ServedWatch {

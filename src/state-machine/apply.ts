@@ -122,6 +122,9 @@ export function startCommand(
     case "clusterTarget":
       context.setGeneration({ ...context.generation(), targetId: command.targetId });
       return { result: { kind: "members", members: members.list() } };
+    case "clusterRolledBack":
+      context.setGeneration({ ...context.generation(), rolledBackTo: command.revision });
+      return { result: { kind: "members", members: members.list() } };
     case "clusterFound":
       return { slices: applyFound(context, command, term, budget) };
     case "clientExpire":
@@ -246,7 +249,7 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
   }
   const old = context.generation();
   const recoveryRevision = recovery?.revision ?? old.recoveryRevision;
-  context.setGeneration({ ...old, number, isSealed: false, markerTime: 0, recoveryRevision });
+  context.setGeneration({ ...old, number, isSealed: false, markerTime: 0, recoveryRevision, rolledBackTo: 0 });
   context.setClusterId(id);
   return { kind: "members", members: members.list() };
 }

@@ -100,6 +100,8 @@ interface Commands extends MembershipCommands, UsersCommands {
   clusterSeal: { markerTime: number };
   /** The cluster owns the backup target with this id. See `Generation.targetId`. */
   clusterTarget: { targetId: number };
+  /** Stops the cluster until a recovery. The state machine rejects all later commands. See `Generation.rolledBackTo`. */
+  clusterRolledBack: { revision: number };
   /** The first command of a generation. No leader proposes it: it is written to the log before the member starts (raft-host/data-dir/new-generation.ts). */
   clusterFound: {
     id: ClusterId;
@@ -209,6 +211,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   clusterSeal: [121, { markerTime: count }],
   clusterFound: [122, FOUND_FIELDS],
   clusterTarget: [123, { targetId: count }],
+  clusterRolledBack: [130, { revision: count }],
 });
 
 /** A command, with the pending call that waits for it, and the client and user that sent it. */

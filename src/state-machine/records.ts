@@ -64,6 +64,11 @@ export interface Generation {
   readonly recoveryRevision: number;
   /** Identifies the URL of the backup target that the cluster has used last. 0 if it has used none. */
   readonly targetId: number;
+  /**
+   * Set once the backup target has proved that the disks went back in time: to this revision, or to a later one. The state
+   * then accepts no more writes. Otherwise 0.
+   */
+  readonly rolledBackTo: number;
 }
 
 export const FIRST_GENERATION: Generation = {
@@ -72,6 +77,7 @@ export const FIRST_GENERATION: Generation = {
   markerTime: 0,
   recoveryRevision: 0,
   targetId: 0,
+  rolledBackTo: 0,
 };
 
 export interface StateMachineMeta {
@@ -566,14 +572,19 @@ export function decodeCluster(bytes: Uint8Array): ClusterId {
 }
 
 /** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes | target: 8 bytes */
-export function encodeGeneration({ number, recoveryRevision, isSealed, markerTime, targetId }: Generation): Uint8Array {
-  const writer = new ByteWriter(new Uint8Array(34));
+/** The size of the record of a generation that was not rolled back. It has no `rolledBackTo`. */
+const GENERATION_BYTES = 34;
+
+export function encodeGeneration(generation: Generation): Uint8Array {
+  const { number, recoveryRevision, isSealed, markerTime, targetId, rolledBackTo } = generation;
+  const writer = new ByteWriter(new Uint8Array(GENERATION_BYTES + (rolledBackTo > 0 ? 8 : 0)));
   writer.u8(META_FORMAT);
   writer.counter(number);
   writer.counter(recoveryRevision);
   writer.u8(Number(isSealed));
   writer.counter(markerTime);
   writer.counter(targetId);
+  if (rolledBackTo > 0) writer.counter(rolledBackTo);
   return writer.finish();
 }
 
@@ -584,6 +595,7 @@ export function decodeGeneration(bytes: Uint8Array): Generation {
     isSealed: reader.u8() !== 0,
     markerTime: reader.counter(),
     targetId: reader.counter(),
+    rolledBackTo: bytes.length > GENERATION_BYTES ? reader.counter() : 0,
   }));
 }
 

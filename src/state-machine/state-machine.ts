@@ -348,7 +348,7 @@ export class StateMachine {
   #resultLimit: ResultLimit = NO_RESULT;
   #isFresh = false;
   /**
-   * The user may not run the request, or the generation is sealed. The client session does not cache this rejection, so
+   * The user may not run the request, or the generation has ended. The client session does not cache this rejection, so
    * the client can retry: after it has authenticated, or in the next generation.
    */
   #isDenied = false;
@@ -514,7 +514,7 @@ export class StateMachine {
       if (envelope === undefined) return { kind: "members", members: this.#members.list() };
       const { index, term, isAwaited } = this.#current!;
       let denied = this.users.isEnabled ? this.access.authorize(envelope.user, envelope.command) : undefined;
-      if (this.generation.isSealed && envelope.command.kind !== "clusterFound") denied = sealedError();
+      if (envelope.command.kind !== "clusterFound") denied = endOf(this.generation) ?? denied;
       if (denied !== undefined) {
         this.#isDenied = true;
         throw denied;
@@ -715,6 +715,7 @@ const BOOKKEEPING: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
   "leaseCheckpoint",
   "clusterSeal",
   "clusterTarget",
+  "clusterRolledBack",
 ]);
 
 /** The errors with which a command may fail. Any other error while an entry is applied stops the member. */
@@ -752,7 +753,20 @@ export const COMMAND_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "STOPPED",
 ]);
 
-export function sealedError(): StoreError {
+/** The error for all commands and reads, if the generation has ended. */
+export function endOf({ isSealed, rolledBackTo }: Generation): StoreError | undefined {
+  if (isSealed) return sealedError();
+  return rolledBackTo > 0 ? rolledBackError() : undefined;
+}
+
+export const ROLLED_BACK =
+  "the cluster has stopped, because its backups have writes that its data directories lack, as after a restore of volumes. It waits for `quorate recover` (docs/operations/backup-and-restore.md#restored-volumes)";
+
+export function rolledBackError(): StoreError {
+  return new StoreError("STOPPED", { message: `quorate: ${ROLLED_BACK}` });
+}
+
+function sealedError(): StoreError {
   const message =
     "quorate: all replicas have closed, so the cluster has stopped. The next replica with `autopilot` and `backup` starts it again";
   return new StoreError("STOPPED", { message });

@@ -157,6 +157,10 @@ const job = (id: string, what: string, edit: Edit, name: string): Mutant =>
 /** The same, for a test of restarts, of the owner of a target, and of the end of a shutdown. */
 const restart = (id: string, what: string, edit: Edit, name: string): Mutant => pilot(id, what, edit, name, "restart");
 
+/** The same, for a test of the rollback check. */
+const rollback = (id: string, what: string, edit: Edit, name: string): Mutant =>
+  pilot(`rollback-${id}`, what, edit, name, "restored-volumes");
+
 /** The same, for a unit test of backup targets. */
 const target = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
   id: `pilot-${id}`,
@@ -2660,13 +2664,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "pilot-writes-after-seal",
     what: "the state machine applies writes after the seal",
-    edits: [{ in: "StateMachine.#work", find: "this.generation.isSealed &&", replace: "false &&" }],
+    edits: [{ in: "StateMachine.#work", find: "endOf(this.generation)", replace: "undefined" }],
     probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a seal" },
   },
   generation(
     "serves-sealed",
     "a sealed member serves reads",
-    { in: "RaftHost.#endOfGeneration", find: "this.machine.generation.isSealed", replace: "false" },
+    { in: "RaftHost.#endOfGeneration", find: "endOf(this.machine.generation) ??", replace: "" },
     "lets requests drain first",
   ),
   generation(
@@ -4371,6 +4375,126 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "replay", find: "await compact(state, machine, clock, flushBytes);", replace: "" },
     "removes compacted history",
     "loading-memory",
+  ),
+  rollback(
+    "ignores-index",
+    "a later index in the target is no proof",
+    { in: "RollbackCheck.compare", find: "this.#isAhead(newest) ? newest : undefined", replace: "undefined" },
+    "a later index",
+  ),
+  rollback(
+    "ignores-term",
+    "another term at the same index is no proof",
+    { in: "RollbackCheck.#conflictIn", find: "conflicts(entry, each)", replace: "false" },
+    "outlives a compaction",
+  ),
+  rollback(
+    "ignores-hash",
+    "another state hash at the same index is no proof",
+    { in: "RollbackCheck.compare", find: "isSame === false", replace: "false" },
+    "another state hash",
+  ),
+  rollback(
+    "ignores-seal",
+    "a seal that the member has passed is no proof",
+    { in: "RollbackCheck.#conflictIn", find: "each.isSealed && isPast(each)", replace: "false" },
+    "from a seal by themselves .quorum: true",
+  ),
+  rollback(
+    "skips-read",
+    "a member that only lags behind the backups stops the cluster",
+    { in: "RollbackCheck.compare", find: "this.#needsRead(uploads)", replace: "false" },
+    "deposed leader",
+  ),
+  rollback(
+    "forgets-terms",
+    "a restart during an outage of the target loses the proof",
+    { in: "RollbackCheck.load", find: "stored === undefined", replace: "true" },
+    "outlives a compaction",
+  ),
+  {
+    id: "pilot-writes-after-rollback",
+    what: "the state machine applies writes after the rollback check has stopped the cluster",
+    edits: [{ in: "endOf", find: "rolledBackTo > 0", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a rollback" },
+  },
+  rollback(
+    "forgets-proof",
+    "a crash before the stop is committed loses the proof",
+    { in: "RollbackCheck.load", find: "stored.hasProof", replace: "false" },
+    "survives a crash",
+  ),
+  rollback(
+    "trusts-corrupt-file",
+    "a corrupt term history stops a healthy cluster",
+    { in: "TermHistoryFile.read", find: "text === this.#withChecksum(json)", replace: "text !== undefined" },
+    "corrupt term history",
+  ),
+  rollback(
+    "serves-at-once",
+    "clients do not wait for the check",
+    { in: "StartDelay.delays", find: "NEVER_HELD.has(request.kind)", replace: "true" },
+    "serve no request",
+  ),
+  rollback(
+    "serves-at-election",
+    "a write that waits for a quorum does not wait for the check",
+    { in: "StartDelay.#holdsOthers", find: "this.#check.awaitsLeader", replace: "false" },
+    "waited long for the quorum",
+  ),
+  rollback(
+    "reorders-writes",
+    "a later write overtakes one that has waited for the check",
+    { in: "StartDelay.delays", find: "this.#holdsOthers || this.#others.size > 0", replace: "this.#holdsOthers" },
+    "keep their order",
+  ),
+  rollback(
+    "restart-waits",
+    "the restart of one voter waits for the target",
+    { in: "MemberHost.observe", find: "check?.pass()", replace: "{}" },
+    "neither an election",
+  ),
+  rollback(
+    "extends-chain",
+    "a leader extends a chain that may be from another log",
+    { in: "Shipping.continueChain", find: "!guard.rollbackCheck.hasPassed ||", replace: "" },
+    "unreadable object",
+  ),
+  rollback(
+    "seals-unchecked",
+    "a leader seals before it has compared",
+    { in: "TargetGuard.requireOwn", find: "|| !this.rollbackCheck.hasCompared", replace: "" },
+    "closes before it has compared",
+  ),
+  rollback(
+    "not-replicated",
+    "the stop does not survive a restart",
+    { in: "RollbackCheck.#hasWork", find: 'this.#history.hasProof && soft.role === "leader"', replace: "false" },
+    "stays stopped",
+  ),
+  rollback(
+    "ignores-follower",
+    "a leader without the target ignores the proof of a follower",
+    { in: "MemberHost.observe", find: "check?.onPeerRolledBack()", replace: "{}" },
+    "one follower",
+  ),
+  rollback(
+    "trusts-stray-disk",
+    "one old disk stops a healthy cluster",
+    { in: "RollbackCheck.onPeerRolledBack", find: '(lacksTarget || state.kind === "inconclusive")', replace: "true" },
+    "stray disk",
+  ),
+  rollback(
+    "recovers-old-disks",
+    "`recover` takes the restored replicas",
+    { in: "recoveryOf", find: "!isOutranked(each)", replace: "true" },
+    "at a replica takes the backups",
+  ),
+  rollback(
+    "goes-on-from-seal",
+    "replicas that have served go on from a seal, and repeat their tokens",
+    { in: "continueAfterSeal", find: "member?.mayHaveServedUnchecked === true", replace: "false" },
+    "from a seal by themselves .quorum: false",
   ),
   backup(
     "replays-overlap",

@@ -29,6 +29,8 @@ export class Shipping {
   readonly #verification: Verification;
   readonly #retention: Retention;
   #tail: LogTail;
+  /** The state that the tail has begun with. */
+  #tailStart: { readonly index: number; readonly stateHash: string } | undefined;
   /** The state that the next log object follows. Undefined in a new term, and if the tail no longer reaches back to it. */
   #shipped: Backup | undefined;
   /** `verifiedFrom` of the last log object. */
@@ -87,6 +89,13 @@ export class Shipping {
     return raftHost.machine.changedAt > after ? this.#shipAt : Infinity;
   }
 
+  /** Undefined if the tail no longer has this entry. */
+  stateHashAt(index: number): string | undefined {
+    if (index === this.#tailStart?.index) return this.#tailStart.stateHash;
+    const [entry] = this.#tail.entriesAfter(index - 1, 1);
+    return entry?.index === index ? entry.stateHash : undefined;
+  }
+
   /** Adds the entry that was just applied to the tail. */
   record({ index, term, kind, data }: Entry): void {
     const { clock, raftHost, isResponsible } = this.#context;
@@ -113,11 +122,11 @@ export class Shipping {
     this.#shipAt = 0;
   }
 
-  /** Goes on where the last leader has stopped, if the tail reaches back to there. */
+  /** Goes on where the last leader has stopped, if that is in this member's log, and the tail reaches back to there. */
   async continueChain(contents: Contents): Promise<void> {
-    const { clock, intervalMs, onChange } = this.#context;
+    const { clock, guard, intervalMs, onChange } = this.#context;
     const [last] = contents.backups;
-    if (last === undefined || !this.#tail.continues(last)) return;
+    if (last === undefined || !guard.rollbackCheck.hasPassed || !this.#tail.continues(last)) return;
     const chain = await this.#verification.inheritedChain(contents);
     if (chain === undefined) return;
     if (this.#shipped !== undefined) fail("backup", "the log goes on from two positions");
@@ -168,6 +177,7 @@ export class Shipping {
     const snapshot = await this.#uploadSnapshot(marker);
     await this.#readBack(snapshot);
     this.#verification.addSnapshot(snapshot, VERSION);
+    this.#context.guard.rollbackCheck.pass();
     this.#currentAt = Math.max(this.#currentAt, snapshot.time);
     this.#context.onChange();
     return snapshot;
@@ -233,7 +243,8 @@ export class Shipping {
   }
 
   #emptyTail(): LogTail {
-    const { generation, applied } = this.#context.raftHost.machine;
+    const { generation, applied, stateHash } = this.#context.raftHost.machine;
+    this.#tailStart = { index: applied.index, stateHash };
     return new LogTail(generation.number, applied.index, false, this.#context.limits.backupTailBytes);
   }
 }

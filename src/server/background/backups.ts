@@ -138,6 +138,11 @@ export class Backups implements RaftHostObserver {
     return Math.max(this.#shipTask.failures, this.#checkTask.failures);
   }
 
+  /** The state hash after a recent entry. */
+  stateHashAt(index: number): string | undefined {
+    return this.#shipping.stateHashAt(index);
+  }
+
   /** The memory of the entries that it keeps for uploads. */
   get heldBytes(): number {
     return this.#shipping.heldBytes;

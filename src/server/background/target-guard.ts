@@ -13,7 +13,8 @@ import { detach, sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../../raft-host/options.ts";
-import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { rolledBackError } from "../../state-machine/state-machine.ts";
+import { RollbackCheck, type RollbackCheckOptions } from "./rollback-check.ts";
 
 const RETRY_MS = 1_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
@@ -21,18 +22,17 @@ const TARGET_WIPED =
   "the backup target has lost its marker and all backups, so new ones begin. If it is on a volume, check that this is mounted";
 
 export interface TargetGuardOptions
-  extends Pick<RaftHostWorld, "clock" | "random" | "checksum" | "log" | "backupUrl" | "clusterToken"> {
-  readonly raftHost: RaftHost;
+  extends Pick<RaftHostWorld, "random" | "backupUrl" | "clusterToken">,
+    Omit<RollbackCheckOptions, "catalog" | "isOwn"> {
   /** With a `target`. */
   readonly backup: BackupOptions;
-  /** The member's replica has just won the marker of its generation there. */
-  readonly hasClaimedTarget: boolean;
-  /** Called when `ownership` or `waitReason` may have changed. */
+  /** Called when `ownership`, `waitReason` or the rollback check may have changed. */
   readonly onChange: () => void;
 }
 
 export class TargetGuard implements RaftHostObserver {
   readonly catalog: Catalog;
+  readonly rollbackCheck: RollbackCheck;
   /** As of the last read. Undefined until the target has responded, and the member knows its cluster. */
   ownership: Ownership | undefined;
   /** The last read. */
@@ -47,7 +47,11 @@ export class TargetGuard implements RaftHostObserver {
     this.#options = options;
     this.catalog = new Catalog(options, options.backup.target!);
     this.#targetId = targetIdOf(options);
-    this.#hasUsedTarget = options.hasClaimedTarget || options.raftHost.machine.generation.targetId === this.#targetId;
+    // A founder has just won the marker of its generation there.
+    const isFounder = options.start.kind === "founder";
+    this.#hasUsedTarget = isFounder || options.raftHost.machine.generation.targetId === this.#targetId;
+    const isOwn = (contents: Contents): boolean => ["own", "unclaimed"].includes(this.#ownershipIn(contents).kind);
+    this.rollbackCheck = new RollbackCheck({ ...options, catalog: this.catalog, isOwn });
   }
 
   /** Why the member must not serve yet. A cluster that has used the target does not wait for it. */
@@ -69,11 +73,13 @@ export class TargetGuard implements RaftHostObserver {
 
   /**
    * For the leader: reads the target, and claims it if the cluster is older than the target. Throws `CLUSTER_MISMATCH` if
-   * the cluster must not write there, `FORMAT_TOO_NEW`, and the errors of `Catalog`. Without `lists`, the result may lack the
-   * backups.
+   * the cluster must not write there, `FORMAT_TOO_NEW`, and the errors of `RollbackCheck.compare`. Without `needsBackups`, the
+   * result may lack the backups.
    */
-  async requireOwn(lists: boolean = true): Promise<Contents & { readonly marker: Marker }> {
+  async requireOwn(needsBackups: boolean = true): Promise<Contents & { readonly marker: Marker }> {
     const { clock, log, raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#options;
+    this.#requireNoRollback();
+    const lists = needsBackups || !this.rollbackCheck.hasCompared;
     let contents = this.#accept(await (lists ? this.catalog.contents() : this.catalog.rereadMarker()));
     this.catalog.requireKnownFormat();
     if (this.ownership?.kind === "unclaimed") {
@@ -87,11 +93,17 @@ export class TargetGuard implements RaftHostObserver {
     const { ownership } = this;
     if (ownership?.kind === "foreign") throw targetNotUsed(`it ${ownership.why}: ${OWN_TARGET}`);
     if (ownership?.kind !== "own") throw targetNotUsed("the cluster has started again without this member");
+    if (lists) await this.rollbackCheck.compare(contents);
+    this.#requireNoRollback();
     const { targetId, isSealed } = raftHost.machine.generation;
     if (targetId !== this.#targetId && !isSealed && raftHost.isRunning) {
       await raftHost.propose({ kind: "clusterTarget", targetId: this.#targetId }, clock.now() + PROPOSE_TIMEOUT_MS);
     }
     return { ...contents, marker: contents.marker! };
+  }
+
+  #requireNoRollback(): void {
+    if (this.rollbackCheck.rolledBackTo > 0) throw rolledBackError();
   }
 
   async #readFirst(): Promise<void> {
@@ -118,18 +130,24 @@ export class TargetGuard implements RaftHostObserver {
   }
 
   #judge(): void {
-    const { raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN, onChange } = this.#options;
+    const { raftHost, onChange } = this.#options;
     const { clusterId: id, generation } = raftHost.machine;
     this.#hasUsedTarget ||= generation.targetId === this.#targetId;
     if (this.contents === undefined || id === NO_CLUSTER || this.ownership?.kind === "superseded") return;
-    const own = { id, peerId: raftHost.peerClusterId, generation: generation.number, clusterToken };
-    const ownership = ownershipOf({ ...own, hasUsedTarget: this.#hasUsedTarget }, this.contents);
+    const ownership = this.#ownershipIn(this.contents);
     this.ownership = ownership;
     // Only a target that another cluster has taken over is no mistake in this member's options.
     if (ownership.kind === "foreign" && (!this.#hasUsedTarget || ownership.hasOtherToken === true)) {
       raftHost.fail(foreignTarget(ownership.why));
     }
     onChange();
+  }
+
+  #ownershipIn(contents: Contents): Ownership {
+    const { raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#options;
+    const { clusterId: id, generation } = raftHost.machine;
+    const own = { id, peerId: raftHost.peerClusterId, generation: generation.number, clusterToken };
+    return ownershipOf({ ...own, hasUsedTarget: this.#hasUsedTarget }, contents);
   }
 }
 

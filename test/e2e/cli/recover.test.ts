@@ -1,12 +1,12 @@
 /** `quorate recover`, on replicas with worker threads. */
 import { spawn, spawnSync } from "node:child_process";
-import { chownSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { chownSync, cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
 import { encodeMarker, MARKERS } from "../../../src/backup/names.ts";
 import { clusterId } from "../../../src/base/ids.ts";
-import { listBackups, Node, withLock } from "../../../src/index.ts";
+import { listBackups, Node, restoreSnapshot, withLock } from "../../../src/index.ts";
 import { REQUEST } from "../../../src/lifecycle/requests.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { MAIN, quorate, start } from "../../support/cli.ts";
@@ -61,6 +61,36 @@ test("goes back through the target of a process without a port, only with --yes,
   expect(await client.getText("key")).toBeUndefined();
   expect((await goTo(revision, "--yes")).stdout).toContain(`again with --to ${revision + 1}\n`);
   expect(await client.getText("key")).toBe("kept");
+});
+
+test("after a restore of the volume, the commands of the guide save its data, and go on with the backups", async () => {
+  const [root, port] = [temporaryDir(), await freeBlock(1)];
+  const [url, endpoint, file] = [`file:${root}/target`, `127.0.0.1:${port}`, join(root, "restored.snap")];
+  const backup = { url, intervalMs: 50 };
+  // A close without a timeout does not seal, like a crash.
+  const write = async (value: string, options: { readonly backup?: typeof backup }): Promise<Node> => {
+    const node = await openNode({ dir: join(root, "data"), ...options, autopilot: { closeTimeoutMs: 0 } });
+    const { revision } = (await node.client().put("key", value)).header;
+    if (options.backup === undefined) return node;
+    await expect.poll(async () => (await listBackups(url))[0]?.revision, { timeout: 60_000 }).toBe(revision);
+    return node;
+  };
+  await (await write("old", {})).close();
+  cpSync(join(root, "data"), join(root, "volume"), { recursive: true });
+  await (await write("new", { backup })).close();
+
+  const node = await openNode({ dir: join(root, "volume"), backup, thread: true, listenClientUrl: `ws://${endpoint}` });
+  await expect.poll(() => node.status.reason, { timeout: 60_000 }).toContain(`run \`quorate recover ${url}\``);
+  const status = await quorate(["status", "--endpoints", endpoint]);
+  expect([status.code === 0, status.stdout + status.stderr]).toEqual([
+    false,
+    expect.stringContaining("restored-volumes"),
+  ]);
+  expect(await quorate(["snapshot", "save", file, "--endpoints", endpoint])).toMatchObject({ code: 0 });
+  expect((await quorate(["recover", url])).stdout).toMatch(/^source: backup /);
+  expect(await node.client().getText("key")).toBe("new");
+  await restoreSnapshot({ file, dir: join(root, "saved") });
+  expect(await (await openNode({ dir: join(root, "saved") })).client().getText("key")).toBe("old");
 });
 
 test.runIf(spawnSync("script", ["--version"]).stdout?.includes("util-linux"))(

@@ -337,7 +337,8 @@ test.each([false, true])(
     // The next leader cannot continue the chain, because it misses too much of the log.
     rig.world.backupTarget.fault = "down";
     await rig.start(["a"]);
-    await rig.ready();
+    // Its clients wait for the rollback check.
+    await rig.ready(3_000);
     await overwrite(rig, 40);
     rig.world.host("a").drift.jumpWall(DAY_MS);
     if (fails) failOnce.add(nameOf(unverified!));

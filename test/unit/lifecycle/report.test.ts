@@ -18,8 +18,10 @@ const LEAST: Report = {
 };
 const member = { id: memberId(2), name: "b", peerUrls: ["ws://b:1"], clientUrls: ["ws://b:2"], isLearner: true };
 const ROOM = { capacity: { diskBytes: 33, memoryBytes: 34, heapBytes: 37, isDiskInMemory: true }, isDiskFull: true };
+const ROLLBACK = { hasPassedRollbackCheck: true, rolledBackTo: 40 };
+type FullView = Required<Omit<NonNullable<Report["view"]>, keyof typeof ROLLBACK>>;
 /** The type makes a new field fail to compile until it is here. Neighbours differ, so that a swap changes the bytes. */
-const FULL: Required<Omit<Report, keyof typeof ROOM>> & { readonly view: Required<NonNullable<Report["view"]>> } = {
+const FULL: Required<Omit<Report, keyof typeof ROOM>> & { readonly view: FullView } = {
   ...LEAST,
   zone: "z",
   id: memberId(3),
@@ -94,6 +96,7 @@ const REPORTS: Readonly<Record<string, Report>> = {
     ...ROOM,
     view: { ...FULL.view, plan: { ...FULL.view.plan!, lackVolume: [memberId(35)], lackMemory: [memberId(36)] } },
   },
+  rollback: { ...FULL, view: { ...FULL.view, ...ROLLBACK } },
   "only a memory limit": { ...LEAST, capacity: { memoryBytes: 34 } },
 };
 
@@ -103,7 +106,10 @@ test("golden bytes of a report", () => {
   for (const [, report] of entries) expect(decodeReport(encodeReport(report), 0)).toEqual(report);
 });
 
-/** The full report, with more fields in the tuple that these indexes lead to. */
+/** It has the last field of each tuple. */
+const LONGEST: Report = { ...REPORTS.room!, view: { ...REPORTS.room!.view!, ...ROLLBACK } };
+
+/** The longest report, with more fields in the tuple that these indexes lead to. */
 function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8Array {
   const extend = (list: Uint8Array, [index, ...rest]: readonly number[]): Uint8Array => {
     const length = new MsgpackReader(list, 0).array();
@@ -112,7 +118,7 @@ function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8
     const all = index === undefined ? [...elements, ...fields] : elements.with(index, extend(elements[index]!, rest));
     return concatBytes([Uint8Array.of(0xdc, 0, all.length), ...all]);
   };
-  return extend(encodeReport(REPORTS.room!), path);
+  return extend(encodeReport(LONGEST), path);
 }
 
 function endOfValue(bytes: Uint8Array, start: number): number {
@@ -137,7 +143,7 @@ test.each([
   ["its plan", [VIEW, 4]],
   ["its position", [VIEW, 6]],
 ])("a later release may append fields to %s", (_, path) => {
-  expect(decodeReport(extended(path, MORE), 0)).toEqual(REPORTS.room);
+  expect(decodeReport(extended(path, MORE), 0)).toEqual(LONGEST);
 });
 
 test("a command with an unknown field is rejected, because a replica would write it without that field", () => {
@@ -146,6 +152,6 @@ test("a command with an unknown field is rejected, because a replica would write
 
 test("an unknown field may be nested deeply, but not truncated", () => {
   const bytes = extended([], [concatBytes([new Uint8Array(50_000).fill(0x91), Uint8Array.of(1)])]);
-  expect(decodeReport(bytes, 0)).toEqual(REPORTS.room);
+  expect(decodeReport(bytes, 0)).toEqual(LONGEST);
   expect(() => decodeReport(bytes.subarray(0, -1), 0)).toThrow("truncated");
 });

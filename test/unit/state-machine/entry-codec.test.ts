@@ -199,6 +199,7 @@ test("golden bytes of the commands", () => {
       remove: [memberId(0xa1n)],
     },
     memberPublish: { kind: "memberPublish", id: memberId(0xb2n), name: "n2", clientUrls: ["c"] },
+    clusterRolledBack: { kind: "clusterRolledBack", revision: 6 },
   };
   const lines = Object.entries(commands).map(([name, one]) => [name, encodeEnvelope(envelopeOf(one, 7))]);
   const client = { clientId: 0x11, sequence: 0x12, lowestUnacknowledged: 0x13 };

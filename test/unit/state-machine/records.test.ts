@@ -25,6 +25,7 @@ import {
   encodeClient,
   encodeCluster,
   encodeCompacted,
+  encodeGeneration,
   encodeLease,
   encodeMember,
   encodeMeta,
@@ -81,6 +82,12 @@ describe("golden bytes", () => {
     );
     expect(toHex(encodeTombstone(bytes("k"))), FROZEN).toBe("11" + "00000001" + "6b");
     expect(toHex(encodeTombstone(bytes("k"), true)), FROZEN).toBe("15" + "00000001" + "6b");
+  });
+  test("generations", () => {
+    const generation = { number: 2, recoveryRevision: 3, isSealed: false, markerTime: 4, targetId: 5, rolledBackTo: 0 };
+    const hex = "01" + "0000000000000002" + "0000000000000003" + "00" + "0000000000000004" + "0000000000000005";
+    expect(toHex(encodeGeneration(generation)), FROZEN).toBe(hex);
+    expect(toHex(encodeGeneration({ ...generation, rolledBackTo: 6 })), FROZEN).toBe(`${hex}0000000000000006`);
   });
   test("leases", () => {
     expect(toHex(leaseKey(leaseId(-2))), FROZEN).toBe("02" + "fffffffffffffffe");

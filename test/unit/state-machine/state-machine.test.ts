@@ -156,9 +156,12 @@ function reference(commands: readonly Command[]): {
 
 const slices = (random: RandomSource) => (): number => randomInt(random, 1, 4);
 
-test("no write after a seal is applied, also after a restart", () => {
+test.for<[string, Command]>([
+  ["seal", { kind: "clusterSeal", markerTime: 1 }],
+  ["rollback", { kind: "clusterRolledBack", revision: 1 }],
+])("no write after a %s is applied, also after a restart", ([, command]) => {
   const member = new Member();
-  member.apply({ kind: "clusterSeal", markerTime: 1 });
+  member.apply(command);
   for (let start = 0; start < 2; start++, member.reload()) {
     expect(member.apply(put("a")).outcome).toMatchObject({ ok: false, error: { code: "STOPPED" } });
     expect(member.machine.revision).toBe(1);

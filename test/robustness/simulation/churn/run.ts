@@ -5,6 +5,7 @@ import { randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import type { Logger } from "../../../../src/platform/log.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
+import { ROLLED_BACK } from "../../../../src/state-machine/state-machine.ts";
 import { checkLinearizability } from "../../../../src/testing/checkers/linearizability.ts";
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 import { History } from "../../../../src/testing/history.ts";
@@ -19,6 +20,7 @@ import type { SimReport } from "../simulate.ts";
 import { Applications, CHURN_WORKLOADS } from "./applications.ts";
 import { Churn, drawFaults, type Severity } from "./faults.ts";
 import { type Bootstrap, Fleet, type Pod } from "./fleet.ts";
+import { drawRestore, restoreDisks } from "./restored-disks.ts";
 
 /** Whatever is not given is drawn from the seed. */
 export interface ChurnOptions {
@@ -37,6 +39,8 @@ export interface ChurnOptions {
   readonly backup?: boolean | undefined;
   /** With a backup target: the run ends with `recover --to`. Default with `faults`: false. */
   readonly goesBack?: boolean | undefined;
+  /** With a backup target: the run ends with a restore of all disks, while the target is up or down. Default with `faults`: "no". */
+  readonly restores?: "no" | "target up" | "target down" | undefined;
 }
 
 /** How long the cluster may take to recover after the faults, in addition to the autopilot's own delays. */
@@ -179,6 +183,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   }
   const hashes = [...fleet.hashes.values()];
   for (const timer of timers) timer.cancel();
+  verdicts["only restored disks stop a cluster"] = unless(events.rollback === undefined ? [] : ["it has stopped"]);
 
   const clusters = [...fleet.clusters].map(formatId);
   Object.assign(verdicts, applications.checkHolders(), {
@@ -209,6 +214,15 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if (severity === "graceful") {
     verdicts["no call fails"] = unless(applications.failed);
     verdicts["close ends in time"] = unless(fleet.overdue);
+  }
+  const restores = options.restores ?? (options.faults === undefined ? drawRestore(world.random("restore")) : "no");
+  // Last, because this fault breaks the guarantees above.
+  if (isRecovered && hasBackup && restores !== "no") {
+    const problems = await restoreDisks(fleet, restores === "target down", recovers).catch((error) => [String(error)]);
+    events["restored disks"] = 1;
+    verdicts["restored disks stop, and one command recovers"] = unless(
+      problems.map((problem) => `${problem}: ${statusText(fleet)}`),
+    );
   }
   const report: SimReport = {
     seed,
@@ -339,6 +353,7 @@ function logInto(events: Record<string, number>, note: (message: string, detail:
     if (message === "started the cluster" || message === "recovered the cluster") founded = fields.generation;
     if (message === "going on with the data on this disk")
       count(fields.generation === founded ? "restart in place" : "join in place");
+    if (message === ROLLED_BACK) count("rollback");
     if (message.startsWith("the cluster has started again without this member")) count("replaced disk");
   };
   return { debug() {}, info: record, warn: record, error: record };

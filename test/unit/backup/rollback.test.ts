@@ -1,0 +1,30 @@
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { type Committed, conflicts, type TermHistory, withEntries } from "../../../src/backup/rollback.ts";
+
+/** The terms of a log, by index. */
+const logs = fc.array(fc.nat(2), { minLength: 1, maxLength: 12 }).map((rises) => {
+  let term = 1;
+  return rises.map((rise, index): Committed => ({ index, term: (term += rise) }));
+});
+
+test("no two entries of one log conflict", () => {
+  fc.assert(fc.property(logs, (log) => log.every((a) => log.every((b) => !conflicts(a, b)))));
+});
+
+test("the entries beside the changes of the term show each entry that has another term than the log", () => {
+  fc.assert(
+    fc.property(logs, fc.nat(), fc.nat(30), (log, at, term) => {
+      const kept = log.filter((entry, i) => entry.term !== log[i - 1]?.term || entry.term !== log[i + 1]?.term);
+      const own = log[at % log.length]!;
+      return kept.some((entry) => conflicts(entry, { index: own.index, term })) === (term !== own.term);
+    }),
+  );
+});
+
+test("after thousands of elections, the history has only its oldest and its newest entries", () => {
+  let history: TermHistory = { startTerm: 1, startRevision: 1, entries: [], hasProof: false };
+  for (let term = 1; term <= 5_000; term++) history = withEntries(history, [{ index: 10 * term, term }]);
+  const { entries } = history;
+  expect([entries.length, entries[0]!.term, entries.at(-1)!.term]).toEqual([256, 1, 5_000]);
+});
