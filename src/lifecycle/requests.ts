@@ -63,7 +63,8 @@ export async function recoverThroughTarget(
   signal: AbortSignal = new AbortController().signal,
 ): Promise<Recovery> {
   const catalog = new Catalog(world, target);
-  const contents = await catalog.contents().finally(onceAborted(signal, () => catalog.abort()));
+  const listing = catalog.contents().finally(onceAborted(signal, () => catalog.abort()));
+  const contents = await unlessAborted(listing, signal, withdrawn);
   catalog.requireKnownFormat();
   if (isEmpty(contents)) throw refusal("the backup target is empty. Is this the URL that the replicas have?");
   const sender = new Sender(world, catalog, { generation: newestGeneration(contents), options }, signal);
