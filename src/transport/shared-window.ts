@@ -1,7 +1,7 @@
 /**
  * Flow control for all watch streams that go to the member's own process. Each stream has a window too (watch-flow.ts),
  * but one put may go to thousands of streams. While the shared window is full, the streams wait in a FIFO queue, and
- * their events stay in the member's history. Responses to calls do not use this window.
+ * their events stay in the member's history. Only events wait: calls and the requests of a stream do not.
  */
 import type { Clock } from "../platform/clock.ts";
 import type { WatchStreamOptions } from "../protocol/channel.ts";
@@ -47,7 +47,8 @@ export class SharedWindow {
     const host: WatchFlowHost = {
       open,
       ended,
-      hasCapacity: () => this.#admits(stream),
+      hasCapacity: () => true,
+      admitsEvents: () => this.#admits(stream),
       deliver: (response) => {
         let bytes = MESSAGE_BYTES;
         for (const event of response.events) bytes += weightOf(event);

@@ -36,6 +36,11 @@ export interface WatchFlowHost {
    * `WatchFlow.resume()`.
    */
   hasCapacity(): boolean;
+  /**
+   * Like `hasCapacity`, but requests do not wait for it. So a watcher is created before the calls that follow it.
+   * Default: true.
+   */
+  admitsEvents?(): boolean;
   ended(error: StoreError): void;
 }
 
@@ -100,7 +105,7 @@ export class WatchFlow {
     }
     this.#charge(cost);
     if (request.kind === "create") this.#creating.push(cost);
-    if (this.#waiting.length === 0 && this.#writable) this.#forward(request);
+    if (this.#waiting.length === 0 && this.#takesRequests) this.#forward(request);
     else if (this.#waiting.length >= WAITING_MAX) this.#reject();
     else {
       this.#waiting.push(request);
@@ -117,7 +122,7 @@ export class WatchFlow {
   }
 
   resume(): void {
-    while (this.#waiting.length > 0 && this.#writable) {
+    while (this.#waiting.length > 0 && this.#takesRequests) {
       this.#charge(-WAITING_BYTES);
       this.#forward(this.#waiting.shift()!);
     }
@@ -133,8 +138,12 @@ export class WatchFlow {
     this.#served.close();
   }
 
-  get #writable(): boolean {
+  get #takesRequests(): boolean {
     return !this.#ended && this.#left > 0 && this.#host.hasCapacity();
+  }
+
+  get #writable(): boolean {
+    return this.#takesRequests && (this.#host.admitsEvents?.() ?? true);
   }
 
   #forward(request: ServedRequest): void {

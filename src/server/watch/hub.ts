@@ -45,7 +45,8 @@ export interface WatchMessage extends WatchUpdate {
 
 /**
  * Receives the messages of a stream, and must accept them all. When it is not `writable`, the hub still sends up to one
- * batch from each lane. Call `resume` when it is writable again, and forward no requests until then.
+ * batch from each lane. Call `resume` when it is writable again. Requests get their responses regardless, so forward
+ * them only while the connection has room for those.
  */
 export interface WatchSink {
   readonly writable: boolean;
@@ -770,7 +771,7 @@ export class ServerWatchStream {
    */
   progress(asEtcd = false): void {
     const revision = this.#host.progress();
-    if (revision === undefined || this.#cursors.size === 0 || !this.writable) return;
+    if (revision === undefined || this.#cursors.size === 0) return;
     for (const cursor of this.#cursors.values()) if (!cursor.synced || (asEtcd && cursor.start > revision)) return;
     this.send(-1, revision, {});
   }

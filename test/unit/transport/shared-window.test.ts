@@ -1,5 +1,6 @@
 /** The window that all watches of an embedded member share, with and without a port between the threads. */
 import { expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Client, Watch } from "../../../src/index.ts";
 import { SHARED_WINDOW_BYTES } from "../../../src/transport/shared-window.ts";
 import { inProcessClient } from "../../support/in-process-client.ts";
@@ -46,6 +47,34 @@ test("a fan-out takes one window at a time on the port, and calls do not wait fo
   // The application may modify what it gets.
   expect(new Set(values.map(({ buffer }) => buffer)).size).toBe(50);
   expect(values.filter((each) => Buffer.compare(each, value) === 0)).toHaveLength(50);
+});
+
+test("a new watch starts before the calls that follow it, although the window is full", async () => {
+  const { story, port, direct, threaded, watches } = await embedded(1_000);
+  await watches(threaded, 3, "busy");
+  port.blocked = [];
+  const { revision } = await story.settle(direct.put("busy", new Uint8Array(1_000)));
+  await story.world.runFor(10);
+  const watch = threaded.watch("job");
+  const put = threaded.put("job", "done");
+  await story.world.runFor(100);
+  port.unblock();
+  await story.settle(put);
+  expect(await story.settle(watch.opened())).toMatchObject({ revision });
+  expect(await story.settle(nextValue(watch))).toEqual(encodeUtf8("done"));
+});
+
+test("a request for progress does not wait for the window", async () => {
+  const { story, port, direct, threaded, watches } = await embedded(1_000);
+  const [idle] = await watches(threaded, 1, "idle");
+  await watches(threaded, 3, "busy");
+  port.blocked = [];
+  await story.settle(direct.put("busy", new Uint8Array(1_000)));
+  await story.world.runFor(10);
+  expect(port.blocked).toHaveLength(1);
+  idle!.requestProgress();
+  await story.world.runFor(10);
+  expect(port.blocked).toHaveLength(2);
 });
 
 test("a fan-out takes one window at a time without a port, also for several clients", async () => {
