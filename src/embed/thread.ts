@@ -81,7 +81,20 @@ async function workerFile(): Promise<string> {
   }
 }
 
+/**
+ * When a worker ends, Node.js unloads the native addons that no other thread has loaded. But LevelDB's thread for
+ * compactions never ends, and would crash the process if it ran without its code. So this thread loads LevelDB too.
+ */
+function keepLevelLoaded(file: string): void {
+  try {
+    requireFrom(file)("level");
+  } catch {
+    // The worker cannot load it either, and says why.
+  }
+}
+
 function startWorker(file: string, quorateMember: ThreadData): Worker {
+  if (quorateMember.plan.options.dir !== undefined) keepLevelLoaded(file);
   // The worker does not inherit the application's flags, which may preload its code. Only a clone runs TypeScript.
   const execArgv = file.endsWith(".ts") ? ["--require", join(dirname(file), "../../scripts/run-ts.cjs")] : [];
   const resourceLimits = { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB };
@@ -183,8 +196,10 @@ class MemberThread implements LocalReplica {
       if (running.has(this)) worker.postMessage(messages, transfers);
     });
     if (running.add(this).size === 1) process.on("exit", closeBeforeExit);
-    worker.on("message", (messages: readonly FromWorker[]) => {
-      for (const message of messages) this.#receive(message);
+    worker.on("message", (messages: unknown) => {
+      // Under `node --watch`, Node.js sends objects of its own from each worker.
+      if (!Array.isArray(messages)) return;
+      for (const message of messages as readonly FromWorker[]) this.#receive(message);
     });
     // On Deno, an idle worker would keep the process alive.
     void this.stopped.then(() => worker.unref());

@@ -2,11 +2,15 @@
  * Preloaded into every thread of a process, with NODE_OPTIONS. Appends to the file `$EVENTS` when a worker thread opens
  * or closes a database, and when the process has run its last exit handler. It also lets the main thread crash a worker.
  * Once the file `$EVENTS.block` exists, a worker thread blocks for ever when it closes a database.
+ * With `$FOREIGN_MESSAGES`, each worker first sends a message that is not quorate's, as it does under `node --watch`.
  */
 const { appendFileSync, existsSync } = require("node:fs");
-const { BroadcastChannel, isMainThread, workerData } = require("node:worker_threads");
+const { BroadcastChannel, isMainThread, parentPort, workerData } = require("node:worker_threads");
 
 const record = (event) => appendFileSync(process.env.EVENTS, `${event}\n`);
+
+const isOurWorker = (workerData?.quorateMember ?? workerData?.bcrypt) !== undefined;
+if (isOurWorker && process.env.FOREIGN_MESSAGES !== undefined) parentPort.postMessage({ loaded: [__filename] });
 
 // The process that compiles TypeScript gets NODE_OPTIONS too.
 if (isMainThread && process.argv[1].endsWith(".ts")) {

@@ -59,7 +59,7 @@ function next(): void {
     return;
   }
   try {
-    worker ??= startWorker();
+    worker ??= startBcrypt();
   } catch (error) {
     settle((task) => task.reject(error as Error));
     return;
@@ -68,7 +68,7 @@ function next(): void {
   worker.postMessage({ password, hash, cost });
 }
 
-function startWorker(): Worker {
+function startBcrypt(): Worker {
   let bcrypt: string;
   try {
     bcrypt = requireFrom(import.meta.url).resolve("bcryptjs");
@@ -80,7 +80,10 @@ function startWorker(): Worker {
   const started = new Worker(WORKER_SOURCE, { eval: true, workerData: { bcrypt } });
   // Open members keep the process alive. The worker must not.
   started.unref();
-  started.on("message", (result: string | boolean) => settle((task) => task.resolve(result)));
+  started.on("message", (result: unknown) => {
+    // Under `node --watch`, Node.js sends objects of its own from each worker. They must not count as a match.
+    if (typeof result === "string" || typeof result === "boolean") settle((task) => task.resolve(result));
+  });
   started.on("error", (error) => {
     worker = undefined;
     settle((task) => task.reject(error));
