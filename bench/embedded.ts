@@ -23,6 +23,8 @@ const { values } = flags({
     imports: { type: "string", default: "5" },
     /** The URL of another build's `dist/index.mjs`. */
     library: { type: "string", default: new URL("../dist/index.mjs", import.meta.url).href },
+    /** Runs the members in worker threads. */
+    thread: { type: "boolean", default: false },
     json: { type: "string" },
   },
 });
@@ -45,7 +47,7 @@ interface Found {
 }
 
 built();
-const { library } = values;
+const { library, thread } = values;
 const { Node } = (await import(library)) as typeof import("../src/index.ts");
 
 const rows: Row[] = [];
@@ -53,7 +55,7 @@ const progress = new Progress(5 * seconds + imports * IMPORT_SECONDS);
 {
   await using scratch = new Scratch("embedded");
   {
-    await using node = await Node.open({ dir: join(scratch.dir, "alone") });
+    await using node = await Node.open({ dir: join(scratch.dir, "alone"), thread });
     const client = node.client();
     await fill(client);
     await measure("serializable get, sequential", 1, (key) => client.get(key, SERIALIZABLE));
@@ -63,7 +65,7 @@ const progress = new Progress(5 * seconds + imports * IMPORT_SECONDS);
   const base = await freeBlock(6);
   const peers = [0, 1, 2].map((i) => ({ name: `n${i}`, peerUrl: `ws://127.0.0.1:${base + i}` }));
   const open = ({ name, peerUrl }: (typeof peers)[number]) =>
-    Node.open({ name, dir: join(scratch.dir, name), peers, listenPeerUrl: peerUrl });
+    Node.open({ name, dir: join(scratch.dir, name), peers, listenPeerUrl: peerUrl, thread });
   const nodes = await Promise.all(peers.map(open));
   try {
     const client = await leading(nodes);

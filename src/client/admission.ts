@@ -195,8 +195,12 @@ function rejection(error: StoreError): Rejection {
   return { error, promise };
 }
 
-/** An urgent request bypasses the queue of the application's other requests, because a lock depends on it. */
-export type Priority = "urgent" | undefined;
+/**
+ * Set if a lock depends on the request.
+ * - "urgent": It bypasses all queues.
+ * - "lock": A read does not wait behind the application's reads. Thousands of waiters may read at once, so it has a queue too.
+ */
+export type Priority = "urgent" | "lock" | undefined;
 
 /** The promises and closures of a queued call, and the objects of each part of a transaction. Both are measured. */
 const CALL_BYTES = 1_300;

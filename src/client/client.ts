@@ -24,7 +24,8 @@ import type { Random } from "../platform/random.ts";
 import { type CallOptions, type Channel, CLOSED } from "../protocol/channel.ts";
 import { cloneRequest } from "../protocol/codec.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
-import { ruleOf } from "../protocol/request-table.ts";
+import { isOneKey } from "../protocol/range.ts";
+import { isRead, ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from "../protocol/responses.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
@@ -68,6 +69,11 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly jobWaitMs?: (() => number) | undefined;
   /** Lower limits for the writes in flight. An embedded member needs memory for them in this process. */
   readonly writeLimits?: AdmissionLimits | undefined;
+  /**
+   * Lower limits for the reads in flight, for the same reason. A few slow ranges could then take all places. So reads of one
+   * key, and those of locks, get queues of their own.
+   */
+  readonly readLimits?: AdmissionLimits | undefined;
   /** The budget that lock calls share with those of other clients. Default: no limit. */
   readonly waitingLocks?: WaitingLocks | undefined;
   /** Set if the listener throttles its own warnings with it. The client closes it. */
@@ -176,10 +182,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #listener: ClientObserver | undefined;
   readonly #warnings: WarningThrottle;
   readonly #writes: Admission;
-  readonly #reads: Admission;
+  readonly #reads: Readonly<Record<"ofKeys" | "ofRanges" | "ofLocks", Admission>>;
   readonly #ttlWrites: TtlWrites | undefined;
   readonly #SnapshotStream: typeof SnapshotStream | undefined;
-  /** The memory that further calls may take in both queues together. The last call may take more than is left. */
+  /** The memory that further calls may take in all queues together. The last call may take more than is left. */
   #queueBytesLeft: number;
   #closed = false;
 
@@ -193,11 +199,11 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#awaitsCleanups = options.awaitsCleanups ?? true;
     this.#jobWaitMs = options.jobWaitMs ?? (() => JOB_WAIT_MS);
     this.#warnings = options.warnings ?? new WarningThrottle(options.clock);
-    const warn: ClientHost["warn"] = (message, kind) => {
+    const warn: ClientHost["warn"] = (message, kind, subject) => {
       const print = (omitted: number): void =>
         this.#listener?.notify({ kind: "warning", message: `quorate: ${withOmitted(message, omitted)}` });
       if (kind === undefined) print(0);
-      else this.#warnings.add(kind, print);
+      else this.#warnings.add(kind, print, subject);
     };
     const warned = new Set<string>();
     this.host = {
@@ -236,7 +242,10 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     this.#SnapshotStream = options.SnapshotStream;
     this.#registrations = options.exactlyOnce === false ? undefined : new Registrations();
     this.#writes = new Admission(options.clock, options.writeLimits ?? ADMISSION);
-    this.#reads = new Admission(options.clock, ADMISSION);
+    const { readLimits } = options;
+    const reads = new Admission(options.clock, readLimits ?? ADMISSION);
+    const ownQueue = (): Admission => (readLimits === undefined ? reads : new Admission(options.clock, readLimits));
+    this.#reads = { ofRanges: reads, ofKeys: ownQueue(), ofLocks: ownQueue() };
     this.#queueBytesLeft = options.limits?.clientQueueBytes ?? Infinity;
     this.#ttlWrites =
       options.TtlWrites &&
@@ -497,17 +506,23 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   ): Promise<Response<ResultOf<Q>>> {
     const deadline = startedAt + timeoutMs;
     const registrations = ruleOf(request, "changes") === "store" ? this.#registrations : undefined;
-    const { kind } = request;
-    const queue = kind === "range" ? this.#reads : LIMITED_WRITES.has(kind) ? this.#writes : undefined;
-    const admission = priority === "urgent" ? undefined : queue;
+    const admission = this.#queueOf(request, priority);
     let entered = admission?.enter(sizeOf(request)) ?? true;
     if (entered === false && this.#queueBytesLeft <= 0) entered = admission!.rejection;
     if (typeof entered !== "boolean") {
       this.#retries.recordFailure(request, 0, 0, entered.error);
       return entered.promise;
     }
-    const call = { request, startedAt, deadline, signal, registrations, admission, trace };
+    const isForLock = priority !== undefined;
+    const call = { request, startedAt, deadline, signal, registrations, admission, isForLock, trace };
     return entered ? this.#retries.run(call) : this.#runWhenAdmitted(call, admission!);
+  }
+
+  #queueOf(request: Request, priority: Priority): Admission | undefined {
+    if (priority === "urgent") return undefined;
+    if (!isRead(request)) return LIMITED_WRITES.has(request.kind) ? this.#writes : undefined;
+    if (priority === "lock") return this.#reads.ofLocks;
+    return request.kind === "range" && isOneKey(request) ? this.#reads.ofKeys : this.#reads.ofRanges;
   }
 
   #runWhenAdmitted<Q extends Request>(call: Call<Q>, admission: Admission): Promise<Response<ResultOf<Q>>> {
@@ -570,7 +585,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     if (this.#closed) return;
     this.#closed = true;
     this.#writes.close(CLOSED);
-    this.#reads.close(CLOSED);
+    for (const reads of Object.values(this.#reads)) reads.close(CLOSED);
     this.#ttlWrites?.close(CLOSED);
     this.#retries.close();
     for (const watch of [...this.#watches]) watch.cancel();

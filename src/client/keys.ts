@@ -80,9 +80,10 @@ export interface ClientHost {
   readonly waitingLocks?: WaitingLocks | undefined;
   /**
    * Reports a problem that no call can report: to the client's log, or else as a warning of the process. A problem that
-   * can occur often needs a constant `kind`. Only one warning of a kind is reported in ten seconds.
+   * can occur often needs a constant `kind`. Only one warning of a kind is reported in ten seconds. If the message
+   * names a key or a lock, pass that as its `subject`, so that a warning about another one does not hide it.
    */
-  readonly warn: (message: string, kind?: string) => void;
+  readonly warn: (message: string, kind?: string, subject?: string) => void;
   /** Like `warn`, for a mistake in the application's code. The client reports only the first warning of each `kind`. */
   readonly warnOnce: (message: string, kind: string) => void;
   /** Set by `simulate`, which needs to know who holds which lock. */

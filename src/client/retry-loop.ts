@@ -58,6 +58,7 @@ export interface Call<Q extends Request = Request> {
   readonly registrations?: Registrations | undefined;
   /** The limit of calls in flight that counts this call. `run` leaves it when the call ends. */
   readonly admission?: Admission | undefined;
+  readonly isForLock?: boolean | undefined;
   readonly trace?: RequestTrace | undefined;
 }
 
@@ -142,14 +143,14 @@ export class RetryLoop {
   }
 
   #attempt<Q extends Request>(
-    { request, deadline, signal, trace }: Call<Q>,
+    { request, deadline, signal, isForLock, trace }: Call<Q>,
     { count, operation }: Attempts,
     channel: Channel,
   ): Promise<Response<ResultOf<Q>>> {
     const { route, clock } = this.#options;
     if (trace !== undefined) Object.assign(trace, { endpoint: route.endpointOf(channel), attempts: count });
     const timeoutMs = Math.max(1, deadline - clock.now());
-    return this.#options.attempt(channel, request, { timeoutMs, signal, operation });
+    return this.#options.attempt(channel, request, { timeoutMs, signal, operation, isForLock });
   }
 
   #recordSuccess({ request, startedAt }: Call, { count }: Attempts, { result }: Response): void {

@@ -7,7 +7,7 @@
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
-import type { Limits } from "../platform/limits.ts";
+import { type Limits, SMALL_READ_BYTES } from "../platform/limits.ts";
 import type { Random } from "../platform/random.ts";
 import type { LeaderChange, RetirableChannel } from "../protocol/channel.ts";
 import type { Identity } from "../protocol/identity.ts";
@@ -53,7 +53,9 @@ export interface RouterOptions {
   /** True if the data ends with the node, and no other process can reach it. No second holder can then follow its `close()`. */
   readonly isPrivate?: boolean | undefined;
   /** Without them, each client has only its fixed limits. */
-  readonly limits?: Pick<Limits, "clientWriteBytes" | "clientQueueBytes" | "queueViewsBytes"> | undefined;
+  readonly limits?:
+    | Pick<Limits, "clientWriteBytes" | "clientReadBytes" | "clientQueueBytes" | "queueViewsBytes">
+    | undefined;
   /** The budget for the lock calls of all clients. */
   readonly waitingLocks?: WaitingLocks | undefined;
   /** The budget for the watches of all clients. */
@@ -113,6 +115,7 @@ export class Router {
     const { clock, random, listener, holder, limits, waitingLocks, unreadEvents } = this.#options;
     const route = new NodeRoute(this.#host, user);
     const onClosed = (): void => void this.#clients.delete(client);
+    const readCalls = Math.floor((limits?.clientReadBytes ?? Infinity) / SMALL_READ_BYTES);
     const client: Client = new Client(route, {
       clock,
       random,
@@ -125,6 +128,7 @@ export class Router {
       waitingLocks,
       unreadEvents,
       writeLimits: { ...ADMISSION, bytes: Math.min(ADMISSION.bytes, limits?.clientWriteBytes ?? Infinity) },
+      readLimits: { ...ADMISSION, calls: Math.min(ADMISSION.calls, readCalls) },
       jobWaitMs: () => this.#jobWaitMs(),
     });
     client.host.sessions.onJobs = () => this.#reportJobs();

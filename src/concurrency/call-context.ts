@@ -61,7 +61,7 @@ export class ClientCallContext extends CallContext {
   /** Backs off after a `NO_SPACE`, and warns of the first one. `who` names the caller. Throws if the context ends. */
   async waitForSpace(who: string, error: StoreError): Promise<void> {
     if (++this.#noSpaceErrors === 1)
-      this.#client.host.warn(`${who} waits until the store has space: ${error.message}`, "no space");
+      this.#client.host.warn(`${who} waits until the store has space: ${error.message}`, "no space", who);
     await this.backoff(error, this.#noSpaceErrors);
   }
 
@@ -103,7 +103,7 @@ export function isRetryable(error: unknown, client: ClientView): boolean {
 }
 
 /** Warns that a background task has failed. The application knows already if its client has closed, or its member has stopped. */
-export function warnOfFailure(client: ClientView, kind: string, what: string, error: unknown): void {
+export function warnOfFailure(client: ClientView, kind: string, what: string, error: unknown, subject?: string): void {
   if (error === undefined || StoreError.is(error, "CANCELLED") || StoreError.is(error, "STOPPED")) return;
-  client.host.warn(`${what}: ${messageOf(error)}`, kind);
+  client.host.warn(`${what}: ${messageOf(error)}`, kind, subject);
 }

@@ -288,18 +288,15 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     this.#client.host.warn(
       `the value of ${name} at revision ${revision} is invalid, so the ConfigWatcher ignores it. updates() reports why`,
       "invalid value",
+      name,
     );
   }
 
   #finish(error: unknown): void {
     if (this.#end !== undefined) return;
     this.#end = { error };
-    warnOfFailure(
-      this.#client,
-      "watcher stopped",
-      `the ConfigWatcher of "${decodeUtf8(this.key)}" gets no more updates`,
-      error,
-    );
+    const name = decodeUtf8(this.key);
+    warnOfFailure(this.#client, "watcher stopped", `the ConfigWatcher of "${name}" gets no more updates`, error, name);
     for (const reader of [...this.#readers]) reader.end(error);
     this.#readers.clear();
   }

@@ -230,7 +230,9 @@ export class Contender {
     if (this.#holder?.ended.aborted === false) throw violated("lock-signal");
     const { client, signal } = this.session;
     using sessionContext = new ClientCallContext(client, {}, signal);
-    const sendWithRetries = withRetries(context ?? sessionContext, (request, call) => client.request(request, call));
+    const sendWithRetries = withRetries(context ?? sessionContext, (request, call) =>
+      client.request(request, call, "lock"),
+    );
     const existed = await waiter.release(sendWithRetries, context === undefined);
     if (this.#acquired?.waiter === waiter) this.#acquired = undefined;
     return existed;

@@ -99,7 +99,7 @@ export class EphemeralKey implements AsyncDisposable {
     for (const change of this.#changes) {
       await this.#change(change).then(change.written.resolve, (error: unknown) => {
         if (change.isAbandoned)
-          warnOfFailure(this.#client, "set failed", `${this.#text} did not get its new value`, error);
+          warnOfFailure(this.#client, "set failed", `${this.#text} did not get its new value`, error, this.#text);
         else change.written.reject(error);
       });
       this.#changes.delete(change);
@@ -198,7 +198,7 @@ export class EphemeralKey implements AsyncDisposable {
     } catch (error) {
       if (this.#closed.signal.aborted) return;
       this.#lost.abort(error);
-      warnOfFailure(this.#client, "not registered", `${this.#text} is no longer registered`, error);
+      warnOfFailure(this.#client, "not registered", `${this.#text} is no longer registered`, error, this.#text);
     }
   }
 
@@ -214,6 +214,7 @@ export class EphemeralKey implements AsyncDisposable {
       this.#client.host.warn(
         `another process has registered ${this.#text}. This one waits until that key is gone`,
         "displaced",
+        this.#text,
       );
       return false;
     }
@@ -222,9 +223,10 @@ export class EphemeralKey implements AsyncDisposable {
   /** Only reads. A registration would renew the other lease, which would then outlive its process. */
   async #waitUntilGone(context: ClientCallContext): Promise<void> {
     const [client, key, timeoutMs] = [this.#client, this.#key, this.#ttl * 1_000];
+    const read = { kind: "range", key, countOnly: true } as const;
     for (;;) {
-      const { count, header } = await context.retry((call) => client.get(key, { countOnly: true, ...call }));
-      if (count === 0) return;
+      const { header, result } = await context.retry((call) => client.request(read, call, "lock"));
+      if (result.count === 0) return;
       // A watch can stall without an error, so read again after one TTL.
       using watching = new ClientCallContext(client, { timeoutMs }, context.cancellation);
       const options = { startRevision: header.revision + 1, noPut: true, signal: watching.signal };
@@ -245,7 +247,7 @@ export class EphemeralKey implements AsyncDisposable {
     if (before === undefined)
       return (await context.retry((call) => client.put(key, value, { lease, ...call }))).revision;
     for (;;) {
-      const [found] = (await context.retry((call) => client.get(key, call))).kvs;
+      const [found] = (await context.retry((call) => client.request({ kind: "range", key }, call, "lock"))).result.kvs;
       const isForeign = found !== undefined && found.lease !== before && found.lease !== lease;
       if (isForeign && (await this.#mayBeAlive(found.lease, context))) {
         throw new StoreError("SESSION_LOST", { message: "quorate: another process has registered the key" });

@@ -39,7 +39,7 @@ const queueIn = ({ host }: ClientView, { prefix }: QueueKey): string =>
  */
 export class ClientLockHost implements LockHost {
   readonly isForeign: IsForeign = hasOtherName;
-  readonly send: Send = (request, call) => this.#client.request(request, call);
+  readonly send: Send = (request, call) => this.#client.request(request, call, "lock");
   readonly sessions: OpenSessions;
   readonly #client: ClientView;
   readonly #ttlMs: number;
@@ -75,10 +75,12 @@ export class ClientLockHost implements LockHost {
     const [oldest] = holdersOf.get(sessions)?.get(queueIn(this.#client, queueKey)) ?? [];
     if (oldest === undefined || oldest.since > enqueuedAt || oldest.hasWarned) return;
     oldest.hasWarned = true;
+    const name = decodeUtf8(nameOf(queueKey));
     warn(
-      `a call has waited ${SELF_WAIT_MS / 1_000} s for the ${queueKey.kind} "${decodeUtf8(nameOf(queueKey))}", which the same client ` +
+      `a call has waited ${SELF_WAIT_MS / 1_000} s for the ${queueKey.kind} "${name}", which the same client ` +
         "holds. If the holder awaits this call, it waits for itself forever: locks are not reentrant",
       "self wait",
+      name,
     );
   }
 
@@ -129,7 +131,7 @@ function viewsOf(client: ClientView): QueueViews {
       maxBytes: client.host.queueViewsBytes,
       // A watch can stall without an error, for example on a partitioned member.
       maxAgeMs: POLL_MS_MAX,
-      read: async (request) => (await client.request(request)).result,
+      read: async (request) => (await client.request(request, {}, "lock")).result,
       watch: (prefix, startRevision, _, receiver) => {
         const watch = client.watch(prefix, { prefix: true, startRevision });
         const forward = async (): Promise<void> => {

@@ -138,7 +138,8 @@ function abortOf(signal: AbortSignal): Promise<void> {
 }
 
 async function exists(client: ClientView, key: Uint8Array, context: CallContext): Promise<boolean> {
-  return (await context.retry((call) => client.get(key, { countOnly: true, ...call }))).count > 0;
+  const read = { kind: "range", key, countOnly: true } as const;
+  return (await context.retry((call) => client.request(read, call, "lock"))).result.count > 0;
 }
 
 /** Checks, as the holder of the lock, that the run is not recorded yet. */

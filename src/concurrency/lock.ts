@@ -444,7 +444,7 @@ async function runAsLeader<T>(
     const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
     if (!mayRunAgain) throw error;
     if (!isAbortBy(leadership.signal, error)) {
-      client.host.warn(`${who} campaigns again, because its function has failed: ${messageOf(error)}`, "rerun");
+      client.host.warn(`${who} campaigns again, because its function has failed: ${messageOf(error)}`, "rerun", who);
     }
     // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
     using context = new ClientCallContext(client, { signal });

@@ -296,7 +296,7 @@ export class OwnLeaseHolder extends Holder {
       }
       try {
         // Keys that exist now have existed all the time.
-        const send = withRetries(context, (request, call) => client.request(request, call));
+        const send = withRetries(context, (request, call) => client.request(request, call, "lock"));
         const hadKeys = (await confirmKeys(queueKeys, token, send)) !== undefined || wereRemoved();
         // The loss must be known even if the revoke then gets no response.
         if (!hadKeys) this.isDeleted = true;

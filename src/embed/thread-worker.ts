@@ -5,9 +5,17 @@ import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import type { ReplicaState, Stage } from "../lifecycle/local-replica.ts";
 import type { Recovery } from "../lifecycle/status.ts";
+import { limitsOf } from "../platform/limits.ts";
 import { setImmediate, setTimeout } from "../platform/node/real-time.ts";
 import type { Server } from "../server/server.ts";
-import { fromPlainError, type PlainError, PortListener, toPlainError } from "../transport/port-channel.ts";
+import {
+  type FromListener,
+  fromPlainError,
+  type PlainError,
+  PortListener,
+  type Send,
+  toPlainError,
+} from "../transport/port-channel.ts";
 import {
   type Command,
   type FromWorker,
@@ -133,9 +141,9 @@ class MemberWorker {
   /** Returns the member's number. */
   #serve(server: Server): number {
     const number = ++this.#last;
-    const listener = new PortListener(server, (message, transfer) =>
-      this.#outbox.send(["channel", number, message], transfer),
-    );
+    const { portResultsBytes } = limitsOf({ memoryLimitBytes: this.#data.memoryLimitBytes });
+    const send: Send<FromListener> = (message, transfer) => this.#outbox.send(["channel", number, message], transfer);
+    const listener = new PortListener(server, send, { resultsBytes: portResultsBytes });
     this.#numbers.set(server, number);
     this.#listeners.set(number, listener);
     const view = (): MemberView => ({

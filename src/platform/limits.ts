@@ -16,6 +16,8 @@ const QUOTA_MIN = 4 * MIB;
 export const BASE_MEMORY: number = 96 * MIB;
 /** What a process with a worker thread takes during large reads, besides their results. V8 frees buffers late in both threads. */
 const THREAD_READS_MEMORY = 192 * MIB;
+/** The member does not charge a read up to this size, and never lets it wait. */
+export const SMALL_READ_BYTES: number = 256 << 10;
 /** The application and the garbage collector need the rest of the heap. */
 const HEAP_SHARE = 1 / 3;
 
@@ -84,6 +86,16 @@ export interface Limits {
 
   /** The writes that an embedded client has in flight. Each costs several times its size. */
   readonly clientWriteBytes: number;
+  /**
+   * The results of the reads that an embedded client has in flight, in each of its queues. Their sizes are unknown, so each
+   * counts as `SMALL_READ_BYTES`.
+   */
+  readonly clientReadBytes: number;
+  /**
+   * The results on their way from a member's thread, in each window. A busy application gets one window in each iteration of
+   * its event loop.
+   */
+  readonly portResultsBytes: number;
   /** The requests that a member's thread has not responded to. They count even if their callers have given up. */
   readonly portRequestsBytes: number;
   /** The reads and writes that wait in a client's queues, with their promises and timers. */
@@ -134,6 +146,8 @@ export function limitsOf(resources: Resources): Limits {
     readsInProgressBytes: between(16 * MIB, memory / 8),
 
     clientWriteBytes: between(MIB, memory / 64),
+    clientReadBytes: between(16 * MIB, memory / 8),
+    portResultsBytes: between(2 * MIB, memory / 64, 16 * MIB),
     portRequestsBytes: between(16 * MIB, memory / 16, 256 * MIB),
     clientQueueBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),

@@ -41,6 +41,8 @@ export interface CallOptions {
   readonly asEtcd?: boolean | undefined;
   /** Set only by the member, for its own reads of lock queues. They do not wait in the budget of reads. */
   readonly isUrgent?: boolean | undefined;
+  /** Set by the client if a lock depends on the call. On the port to a thread, it does not compete with other reads. */
+  readonly isForLock?: boolean | undefined;
 }
 
 export interface WatchStreamOptions {

@@ -385,6 +385,11 @@ export function isReadOnlyTxn({ success, failure }: TxnRequest): boolean {
   return success.every(({ kind }) => kind === "range") && failure.every(({ kind }) => kind === "range");
 }
 
+/** Whether the request reads keys, and does nothing else. Applications issue thousands of these. */
+export function isRead(request: Request): boolean {
+  return request.kind === "range" || request.kind === "children" || (request.kind === "txn" && isReadOnlyTxn(request));
+}
+
 function addedByPut({ key, value, ttl }: Pick<PutRequest, "key" | "value" | "ttl">): number {
   return 256 + key.length + value.length + (ttl === undefined ? 0 : ADDED_BY_GRANT);
 }

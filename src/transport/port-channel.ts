@@ -5,9 +5,10 @@
  * reconnect: a blocked application keeps its channels.
  *
  * A port queues without limit, and in order. So the events of all watches share one window (shared-window.ts), and the
- * results of reads have two (port-results.ts). A response is never behind more bytes than these hold.
+ * results of reads have three (port-results.ts). A response is never behind more bytes than these hold.
  */
 
+import { Cancellation, onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { isError, StoreError } from "../base/errors.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -37,13 +38,12 @@ import {
   responseOf,
 } from "../protocol/codec.ts";
 import type { Identity } from "../protocol/identity.ts";
-import { isOneKey } from "../protocol/range.ts";
-import { isReadOnlyTxn, ruleOf } from "../protocol/request-table.ts";
+import { isRead, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, Result, ResultOf } from "../protocol/responses.ts";
 import type { WireWatchResponse } from "../protocol/watch.ts";
 import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
-import { needsParts, type Part, ReceivedParts, ResultWindow } from "./port-results.ts";
+import { needsParts, type Part, ReceivedParts, type ResultTransfer, ResultWindow } from "./port-results.ts";
 import { SHARED_WINDOW_BYTES, SharedWindow, type SharedWindowHost } from "./shared-window.ts";
 import type { WatchFlow } from "./watch-flow.ts";
 
@@ -52,6 +52,9 @@ import type { WatchFlow } from "./watch-flow.ts";
  * response. A request counts until the member responds, even if its caller has given up.
  */
 const PORT_CALLS_MAX = 1 << 16;
+
+/** The application's reads get only this share of the calls and of their bytes. Keep-alives and lock calls need the rest. */
+const READS_SHARE = 1 / 2;
 
 /** Smaller buffers are cheaper to copy than to transfer. */
 const TRANSFER_BYTES_MIN = 16 << 10;
@@ -64,9 +67,12 @@ export type Send<Message> = (message: Message, transfer?: ArrayBuffer) => void;
 
 /**
  * The results of large reads are in the member's budget of reads. They have a window of their own, so that small reads
- * and reads of one key do not wait behind them.
+ * and reads of one key do not wait behind them. The reads of locks wait behind neither.
  */
-type ReadSize = "small" | "large";
+type WindowName = "small" | "large" | "lock";
+
+/** "read" is a read of the application, and "lock read" one that a lock depends on. */
+type CallKind = "read" | "lock read" | "other";
 
 type CallMessage = readonly [
   "call",
@@ -75,7 +81,7 @@ type CallMessage = readonly [
   request: Uint8Array,
   timeoutMs: number,
   operation: OperationId | undefined,
-  isCancellable: boolean,
+  CallKind,
 ];
 
 /** The first two numbers are the channel, and the call or the watch stream. */
@@ -91,12 +97,12 @@ export type ToListener =
   /** Credit for the shared window: events have arrived, whether or not they are read. */
   | readonly ["arrived", bytes: number]
   /** Returns the buffer of a part to its window, also if the caller has given up. */
-  | readonly ["partArrived", ReadSize, ArrayBuffer];
+  | readonly ["partArrived", WindowName, ArrayBuffer];
 
 export type FromListener =
-  | readonly ["response", number, number, requestBytes: number, response: Uint8Array]
-  | readonly ["part", number, number, ReadSize, Part]
-  | readonly ["error", number, number, requestBytes: number, PlainError]
+  | readonly ["response", number, number, requestBytes: number, response: Uint8Array, CallKind]
+  | readonly ["part", number, number, WindowName, Part]
+  | readonly ["error", number, number, requestBytes: number, PlainError, CallKind]
   | readonly ["events", number, number, windowBytes: number, response: Uint8Array]
   | readonly ["ended", number, number, PlainError];
 
@@ -141,12 +147,40 @@ export interface PortChannelsOptions {
   readonly windowBytes?: number | undefined;
 }
 
+/** Counts the requests without a response. */
+class OpenRequests {
+  readonly #maxCalls: number;
+  readonly #maxBytes: number;
+  #calls = 0;
+  #bytes = 0;
+
+  constructor(maxCalls: number, maxBytes: number) {
+    this.#maxCalls = maxCalls;
+    this.#maxBytes = maxBytes;
+  }
+
+  /** A single oversized request passes, so that the member rejects it with its own limit. */
+  hasRoom(bytes: number): boolean {
+    return this.#calls === 0 || (this.#calls < this.#maxCalls && this.#bytes + bytes <= this.#maxBytes);
+  }
+
+  add(bytes: number): void {
+    this.#calls += 1;
+    this.#bytes += bytes;
+  }
+
+  remove(bytes: number): void {
+    this.#calls -= 1;
+    this.#bytes -= bytes;
+  }
+}
+
 /** What the channels of one port share. */
 interface Port extends PortChannelsOptions {
   readonly channels: Map<number, PortChannel>;
-  /** The requests without a response, and their bytes. */
-  calls: number;
-  bytes: number;
+  readonly requests: OpenRequests;
+  /** Those of `requests` that are reads of the application. */
+  readonly reads: OpenRequests;
 }
 
 /** The application's end of the port. */
@@ -159,7 +193,13 @@ export class PortChannels {
   #isStopped = false;
 
   constructor(options: PortChannelsOptions) {
-    this.#port = { ...options, channels: new Map(), calls: 0, bytes: 0 };
+    const { maxCalls = PORT_CALLS_MAX, maxBytes = LARGEST_LIMITS.portRequestsBytes } = options;
+    this.#port = {
+      ...options,
+      channels: new Map(),
+      requests: new OpenRequests(maxCalls, maxBytes),
+      reads: new OpenRequests(READS_SHARE * maxCalls, READS_SHARE * maxBytes),
+    };
   }
 
   open(identity: Identity | undefined): RetirableChannel {
@@ -170,8 +210,8 @@ export class PortChannels {
 
   receive(message: FromListener): void {
     if (message[0] === "response" || message[0] === "error") {
-      this.#port.calls -= 1;
-      this.#port.bytes -= message[3];
+      this.#port.requests.remove(message[3]);
+      if (message[5] === "read") this.#port.reads.remove(message[3]);
     } else if (message[0] === "events") this.#arrived(message[3]);
     else if (message[0] === "part") this.#partArrived(message[3], message[4]);
     this.#port.channels.get(message[1])?.receive(message);
@@ -191,9 +231,9 @@ export class PortChannels {
   }
 
   /** Not at once, as in `#arrived`. The channel has decoded the part by then. */
-  #partArrived(size: ReadSize, { bytes: { buffer } }: Part): void {
+  #partArrived(window: WindowName, { bytes: { buffer } }: Part): void {
     const { clock, send } = this.#port;
-    if (this.#arrivedParts.push(["partArrived", size, buffer]) > 1) return;
+    if (this.#arrivedParts.push(["partArrived", window, buffer]) > 1) return;
     clock.defer(() => {
       for (const message of this.#arrivedParts.splice(0)) send(message, message[2]);
     });
@@ -240,18 +280,16 @@ class PortChannel implements RetirableChannel {
     return new Promise<Response>((resolve, reject) => {
       if (this.#endedWith !== undefined) throw endError(this.#endedWith);
       const port = this.#port;
-      const { maxCalls = PORT_CALLS_MAX, maxBytes = LARGEST_LIMITS.portRequestsBytes } = port;
       const body = encodeRequest(request);
-      // A single oversized request passes, so that the member rejects it with its own limit.
-      const isFull = port.calls >= maxCalls || (port.calls > 0 && port.bytes + body.length > maxBytes);
-      if (isFull) throw new StoreError("TOO_MANY_REQUESTS");
+      const kind = kindOf(request, options);
+      const hasRoom = port.requests.hasRoom(body.length) && (kind !== "read" || port.reads.hasRoom(body.length));
+      if (!hasRoom) throw new StoreError("TOO_MANY_REQUESTS");
       const call = this.#calls.add(request, options, 0, undefined, resolve, reject);
-      port.calls += 1;
-      port.bytes += body.length;
+      port.requests.add(body.length);
+      if (kind === "read") port.reads.add(body.length);
       const bytes = own(body);
-      const { timeoutMs, operation, signal } = options;
-      const isCancellable = ruleOf(request, "waits") || (signal !== undefined && mayBeLargeRead(request));
-      port.send(["call", this.#id, call.number, bytes, timeoutMs, operation, isCancellable], transferOf(bytes));
+      const { timeoutMs, operation } = options;
+      port.send(["call", this.#id, call.number, bytes, timeoutMs, operation, kind], transferOf(bytes));
       this.#calls.sent(call);
     }) as Promise<Response<ResultOf<Q>>>;
   }
@@ -351,9 +389,9 @@ class PortChannel implements RetirableChannel {
   }
 }
 
-/** Such a read may wait for room in the member's budget. */
-function mayBeLargeRead(request: Request): boolean {
-  return request.kind === "range" ? !isOneKey(request) : request.kind === "txn" && isReadOnlyTxn(request);
+function kindOf(request: Request, { isForLock }: CallOptions): CallKind {
+  if (!isRead(request)) return "other";
+  return isForLock === true ? "lock read" : "read";
 }
 
 type EndCode = "STOPPED" | "CANCELLED" | "CONNECTION_LOST";
@@ -375,9 +413,17 @@ export interface PortMember {
 
 interface Served {
   readonly identity: Identity | undefined;
-  /** Only for requests that may wait for others. The member finishes all other requests anyway. */
-  readonly cancellable: Map<number, AbortController>;
+  /** Only for reads, and for requests that may wait for others. The member finishes all other requests anyway. */
+  readonly cancellable: Map<number, Cancellation>;
   readonly streams: Map<number, WatchFlow>;
+}
+
+/** In bytes. */
+interface WindowSizes {
+  /** The size of the shared window. Both ends must have the same. */
+  readonly windowBytes?: number | undefined;
+  /** The size of each window for results. */
+  readonly resultsBytes?: number | undefined;
 }
 
 /** The member's end of the port. It responds to each call exactly once, also to a cancelled one. */
@@ -385,16 +431,21 @@ export class PortListener {
   readonly #member: PortMember;
   readonly #send: Send<FromListener>;
   readonly #window: SharedWindow;
-  readonly #results: Readonly<Record<ReadSize, ResultWindow>>;
+  readonly #results: Readonly<Record<WindowName, ResultWindow>>;
   readonly #served = new Map<number, Served>();
   /** The watch response that was sent last. */
   #last: { readonly response: WireWatchResponse; readonly encoded: Uint8Array } | undefined;
 
-  constructor(member: PortMember, send: Send<FromListener>, windowBytes: number = SHARED_WINDOW_BYTES) {
+  constructor(member: PortMember, send: Send<FromListener>, sizes: WindowSizes = {}) {
+    const { windowBytes = SHARED_WINDOW_BYTES, resultsBytes = LARGEST_LIMITS.portResultsBytes } = sizes;
     this.#member = member;
     this.#send = send;
     this.#window = new SharedWindow(member.clock, windowBytes);
-    this.#results = { small: new ResultWindow(windowBytes), large: new ResultWindow(windowBytes) };
+    this.#results = {
+      small: new ResultWindow(resultsBytes),
+      large: new ResultWindow(resultsBytes),
+      lock: new ResultWindow(resultsBytes),
+    };
   }
 
   receive(message: ToListener): void {
@@ -424,7 +475,7 @@ export class PortListener {
         void this.#call(served, message);
         break;
       case "cancel":
-        cancellable.get(message[2])?.abort();
+        cancellable.get(message[2])?.abort(cancelled);
         break;
       case "watch":
         this.#watch(served, message);
@@ -449,37 +500,50 @@ export class PortListener {
   }
 
   async #call({ identity, cancellable }: Served, message: CallMessage): Promise<void> {
-    const [, id, number, body, timeoutMs, operation, isCancellable] = message;
+    const [, id, number, body, timeoutMs, operation, kind] = message;
     try {
       const request = decodeRequest(body);
-      const cancel = isCancellable ? new AbortController() : undefined;
-      if (cancel !== undefined) cancellable.set(number, cancel);
-      const response = await this.#member.handle(request, { timeoutMs, operation, signal: cancel?.signal }, identity);
+      const signal = kind !== "other" || ruleOf(request, "waits") ? new Cancellation() : undefined;
+      if (signal !== undefined) cancellable.set(number, signal);
+      const response = await this.#member.handle(request, { timeoutMs, operation, signal }, identity);
       // The result of a write never waits.
-      if (needsParts(response.result) && ruleOf(request, "changes") === "nothing") this.#sendInParts(message, response);
+      if (kind !== "other" && needsParts(response.result)) await this.#sendInParts(message, response, signal!);
       else this.#respond(message, response);
     } catch (error) {
-      this.#send(["error", id, number, body.length, toPlainError(error)]);
+      this.#send(["error", id, number, body.length, toPlainError(error), kind]);
     }
     cancellable.delete(number);
   }
 
-  #respond([, id, number, body]: CallMessage, response: Response): void {
+  #respond(call: CallMessage, response: Response): void {
+    const [, id, number, body, , , kind] = call;
     const bytes = own(encodeResponse(response));
-    this.#send(["response", id, number, body.length, bytes], transferOf(bytes));
+    this.#send(["response", id, number, body.length, bytes, kind], transferOf(bytes));
   }
 
-  #sendInParts(call: CallMessage, { header, result }: Response): void {
+  /** Rejects if the caller gives up first. The rest of the result then takes no memory, and delays no other. */
+  async #sendInParts(call: CallMessage, { header, result }: Response, signal: Cancellation): Promise<void> {
+    if (signal.aborted) throw signal.reason;
+    const [, id, number, , , , kind] = call;
     const release = this.#member.retain(result);
     const size = release === undefined ? "small" : "large";
-    this.#results[size].send({
+    const name = kind === "lock read" ? "lock" : size;
+    const rest = deferred<Result>();
+    const transfer: ResultTransfer = {
       result,
-      sendPart: (part) => this.#send(["part", call[1], call[2], size, part], part.bytes.buffer),
-      finish: (rest) => {
-        this.#respond(call, { header, result: rest });
-        release?.();
-      },
+      sendPart: (part) => this.#send(["part", id, number, name, part], part.bytes.buffer),
+      finish: rest.resolve,
+    };
+    onceAborted(signal, () => {
+      this.#results[name].drop(transfer);
+      rest.reject(signal.reason);
     });
+    try {
+      this.#results[name].send(transfer);
+      this.#respond(call, { header, result: await rest.promise });
+    } finally {
+      release?.();
+    }
   }
 
   #watch({ identity, streams }: Served, [, id, number, options]: Extract<ToListener, { 0: "watch" }>): void {
@@ -510,8 +574,10 @@ export class PortListener {
 
 function closeServed({ cancellable, streams }: Served): void {
   for (const flow of streams.values()) flow.close();
-  for (const cancel of cancellable.values()) cancel.abort();
+  for (const cancel of cancellable.values()) cancel.abort(cancelled);
 }
+
+const cancelled = (): StoreError => new StoreError("CANCELLED");
 
 /** The hub gives the same objects to all watchers of a batch. A response with events has no other flag than `fragment`. */
 function isSameEvents(a: WireWatchResponse, b: WireWatchResponse): boolean {

@@ -9,6 +9,8 @@ import type { OpResult, RangeResult, Result } from "../protocol/responses.ts";
 /** A result up to this size crosses the port at once, in its response. */
 const UNSPLIT_BYTES_MAX = 16 << 10;
 const PARTS_PER_WINDOW = 16;
+/** Only buffers of whole parts are used again, so a large window has more parts, and not larger ones. */
+const PART_BYTES_MAX = 128 << 10;
 
 /** Some key-values of a result. */
 export interface Part {
@@ -38,12 +40,17 @@ export class ResultWindow {
   constructor(bytes: number) {
     this.#bytes = bytes;
     this.#left = bytes;
-    this.#partBytes = bytes / PARTS_PER_WINDOW;
+    this.#partBytes = Math.min(bytes / PARTS_PER_WINDOW, PART_BYTES_MAX);
   }
 
   send(transfer: ResultTransfer): void {
     this.#queue.set(transfer, partsOf(transfer.result, this.#partBytes, this.#allocate));
     this.#sendNext();
+  }
+
+  /** Forgets a result that is not finished. Its parts that are on their way still come back. */
+  drop(transfer: ResultTransfer): void {
+    this.#queue.delete(transfer);
   }
 
   release(buffer: ArrayBuffer): void {

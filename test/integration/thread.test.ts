@@ -6,10 +6,11 @@
 import { spawnSync } from "node:child_process";
 import { readFileSync, renameSync } from "node:fs";
 import { join, resolve } from "node:path";
+import { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { fixedReplica } from "../../src/embed/fixed-replica.ts";
 import { openMember } from "../../src/embed/member.ts";
-import { type FromWorker, forwardingLogger } from "../../src/embed/thread-messages.ts";
+import { type FromWorker, forwardingLogger, type ToWorker } from "../../src/embed/thread-messages.ts";
 import { acquireLock, type Logger, Node, StoreError } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { temporaryDir } from "../support/directory.ts";
@@ -33,6 +34,29 @@ test("with a thread, a read may have fewer bytes, and arrives whole", async () =
   expect(await failure(client.get("a/", all))).toMatchObject(rejection);
   const { kvs } = await client.get("a/", { ...all, limit: 15 });
   expect(kvs.map(({ value }, i) => Buffer.compare(value, filled(10 + i)))).toEqual(Array(15).fill(0));
+});
+
+test("a blocked application gets as many results at once as its memory limit allows", async () => {
+  const limit = vi.spyOn(process, "constrainedMemory").mockReturnValue(512 << 20);
+  onTestFinished(() => limit.mockRestore());
+  await using node = await Node.open({ thread: true });
+  const client = node.client();
+  const long = { timeoutMs: 60_000 };
+  await client.put("key", new Uint8Array(1 << 20), long);
+  // The window gets no credit, as if the application were blocked.
+  const { postMessage } = Worker.prototype;
+  const credit = vi.spyOn(Worker.prototype, "postMessage").mockImplementation(function (this: Worker, all: ToWorker[]) {
+    const others = all.filter((message) => message[0] !== "channel" || message[2][0] !== "partArrived");
+    postMessage.call(this, others);
+  });
+  onTestFinished(() => credit.mockRestore());
+  let served = 0;
+  const reads = Array.from({ length: 20 }, () => client.get("key", long).then(() => served++));
+  for (const read of reads) read.catch(() => {});
+  // This response is behind all that fits into the window. The last result is finished only with more credit.
+  await client.get("other", long);
+  await client.get("other", long);
+  expect(served).toBe(7);
 });
 
 test("serves calls, watches and locks, and keeps errors, logs and the member list as they are", async () => {
@@ -221,6 +245,21 @@ test.for([
     expect(JSON.parse(end.stdout)).toEqual({ wasClosed: false, isReady: false, code });
   },
 );
+
+test("messages that Node.js sends from a worker disturb neither a member nor the check of a password", async () => {
+  const root = temporaryDir();
+  const preload = `--require "${resolve("test/support/observe-threads.cjs")}"`;
+  const setUp = `export FOREIGN_MESSAGES=1 EVENTS='${join(root, "events")}' NODE_OPTIONS='${preload}'`;
+  const end = await run("workers.ts", [join(root, "data")], { setUp }).ended;
+  expect(end.code, end.stderr).toBe(0);
+  expect(JSON.parse(end.stdout)).toMatchObject({ matches: [false, true], value: "value" });
+});
+
+test("LevelDB's code stays loaded when the member's thread has ended", async () => {
+  const end = await run("workers.ts", [temporaryDir()]).ended;
+  expect(end.code, end.stderr).toBe(0);
+  expect(JSON.parse(end.stdout).libraries).toContainEqual(expect.stringContaining("classic-level"));
+});
 
 test("without a thread too, a failed member is not ready while it stops", async () => {
   const member = await openMember({}, { log: silent });

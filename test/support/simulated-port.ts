@@ -1,6 +1,7 @@
 import { Outbox } from "../../src/embed/thread-messages.ts";
 import type { Server } from "../../src/server/server.ts";
 import { type FromListener, PortChannels, PortListener, type ToListener } from "../../src/transport/port-channel.ts";
+import { SHARED_WINDOW_BYTES } from "../../src/transport/shared-window.ts";
 
 /** The port to a member's thread, on the member's virtual time. It clones and transfers as a real port does. */
 export class SimulatedPort {
@@ -8,8 +9,8 @@ export class SimulatedPort {
   /** While the application's thread is blocked: the messages that wait for it. */
   blocked: FromListener[] | undefined;
 
-  /** `windowBytes` is the size of the shared window. */
-  constructor(server: Server, windowBytes?: number) {
+  /** `windowBytes` is the size of each window. */
+  constructor(server: Server, windowBytes: number = SHARED_WINDOW_BYTES) {
     const { clock } = server;
     const outbox = <Message>(receive: (message: Message) => void): Outbox<Message> =>
       new Outbox((messages, transfers) => {
@@ -21,7 +22,10 @@ export class SimulatedPort {
       if (this.blocked === undefined) this.channels.receive(message);
       else this.blocked.push(message);
     });
-    const listener = new PortListener(server, (...sent) => toApplication.send(...sent), windowBytes);
+    const listener = new PortListener(server, (...sent) => toApplication.send(...sent), {
+      windowBytes,
+      resultsBytes: windowBytes,
+    });
     this.channels = new PortChannels({ clock, send: (...sent) => toMember.send(...sent), windowBytes });
   }
 

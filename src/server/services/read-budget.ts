@@ -6,13 +6,10 @@
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { Limits } from "../../platform/limits.ts";
+import { type Limits, SMALL_READ_BYTES } from "../../platform/limits.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import type { SlicedRead } from "../../state-machine/state-machine.ts";
 import type { ReadCall, ReadScheduler, Steps } from "./read-scheduler.ts";
-
-/** A read up to this size is not charged, and never waits. */
-const SMALL_READ_BYTES = 256 << 10;
 
 const TIMED_OUT =
   "quorate: the read has waited too long for the memory that other large reads take. Run fewer at once, or read in pages";

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { withLog } from "../../../src/client/events.ts";
 import { WarningThrottle } from "../../../src/client/warnings.ts";
+import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { withLock } from "../../../src/concurrency/lock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";
@@ -32,6 +33,30 @@ test("a client prints one warning of a kind in ten seconds, with a count of the 
   expect(lines.splice(0)).toEqual(["quorate: a5"]);
   await stage.world.runFor(20_000);
   expect(lines).toEqual([]);
+});
+
+test("a warning about one key hides none about another, up to ten keys in ten seconds", async () => {
+  const { stage, client, lines } = await open();
+  const names = Array.from({ length: 12 }, (_, i) => `k${i}`);
+  for (const name of ["k0", "k0", ...names]) client.host.warn(name, "kind", name);
+  expect(lines.splice(0)).toEqual(names.slice(0, 10).map((name) => `quorate: ${name}`));
+  await stage.world.runFor(10_001);
+  for (const name of ["k11", "k10"]) client.host.warn(name, "kind", name);
+  expect(lines.splice(0)).toEqual(["quorate: k11 (and 3 more of this kind)", "quorate: k10"]);
+  await stage.settle(client.close());
+});
+
+test("the log names each key whose value is invalid", async () => {
+  const { stage, client, lines } = await open();
+  const keys = ["one", "two", "three"];
+  for (const key of keys) {
+    await stage.settle(client.put(key, "1"));
+    await stage.settle(ConfigWatcher.open(client, key, (value) => value));
+    await stage.settle(client.put(key, "{"));
+  }
+  await stage.world.runFor(100);
+  expect(lines).toEqual(keys.map((key) => expect.stringContaining(`"${key}"`)));
+  await stage.settle(client.close());
 });
 
 test("locks that fail in an outage do not flood the log", async () => {

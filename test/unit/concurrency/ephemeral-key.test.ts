@@ -234,7 +234,11 @@ test.each(["grant", "put"])("a full store at the %s delays a later registration,
   expect([kvs.map((kv) => kv.keyText()), kept.signal.aborted]).toEqual([["services/7"], false]);
   expect((await stage.settle(client.lease.list())).leases).toHaveLength(1);
   expect(warn.mock.calls).toEqual(
-    [1, 2].map(() => [expect.stringContaining("waits until the store has space"), "no space"]),
+    [1, 2].map(() => [
+      expect.stringContaining("waits until the store has space"),
+      "no space",
+      expect.stringContaining("the ephemeral key"),
+    ]),
   );
 });
 

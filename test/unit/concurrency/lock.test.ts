@@ -389,7 +389,11 @@ describe("withLeadership in a full store", () => {
     await free();
     expect(await stage.world.settle(leading, 1_100)).toBe("done");
     expect(warn.mock.calls).toEqual([
-      [expect.stringContaining('election "job" waits until the store has space'), "no space"],
+      [
+        expect.stringContaining('election "job" waits until the store has space'),
+        "no space",
+        expect.stringContaining('"job"'),
+      ],
     ]);
   });
 

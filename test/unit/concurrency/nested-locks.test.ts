@@ -146,7 +146,11 @@ describe("a lock that waits for itself", () => {
     expect(warn).not.toHaveBeenCalled();
     await stage.world.runFor(20_000);
     expect(warn.mock.calls).toEqual([
-      [expect.stringMatching(/lock "(app\/)?jobs", which the same client holds/), "self wait"],
+      [
+        expect.stringMatching(/lock "(app\/)?jobs", which the same client holds/),
+        "self wait",
+        expect.stringContaining("jobs"),
+      ],
     ]);
     await stage.settle(Promise.all([holder.release(), waiting]));
   });

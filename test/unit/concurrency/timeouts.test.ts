@@ -204,6 +204,8 @@ describe.each(["ws:", "http:"])("over %s", (scheme) => {
     setOutage(true);
     await stage.settle(lock.release().catch(nothing));
     await stage.world.runFor(11_000);
-    expect(warn.mock.calls).toEqual([[expect.stringContaining("blocks its queue until it expires"), "not revoked"]]);
+    expect(warn.mock.calls).toEqual([
+      [expect.stringContaining("blocks its queue until it expires"), "not revoked", undefined],
+    ]);
   });
 });

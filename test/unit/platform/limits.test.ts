@@ -129,7 +129,10 @@ describe("the sum of the sizes", () => {
     "a burst of writes from other replicas": { pendingWritesBytes: 1, uncommittedBytes: 1, backupTailBytes: 1 },
     // A result is in memory twice while it is sent. Only the load decides that no burst of writes comes at the same time:
     // no rule prevents it.
-    "a burst of reads": { readsInProgressBytes: 2, unreadEventsBytes: 1 },
+    "a burst of reads": { readsInProgressBytes: 2, portResultsBytes: 2, unreadEventsBytes: 1 },
+    // The member holds a small result until it is sent, and the other reads wait in the client. Here too, only the load
+    // decides that no large reads come at the same time.
+    "a burst of small reads": { clientReadBytes: 1, clientQueueBytes: 1, portResultsBytes: 2, unreadEventsBytes: 1 },
     // The log reaches its maximum only during a long snapshot under steady writes, and such writes do not queue.
     "a follower that catches up": { logBytes: 1, backupTailBytes: 1, unreadEventsBytes: 1, clientWriteBytes: 4 },
     // A member that needs a snapshot serves nothing, and its clients use other members.

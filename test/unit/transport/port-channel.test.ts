@@ -1,6 +1,8 @@
 /** Channels over a message port, to a real member. The test decides when the requests cross the port. */
 import { expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import type { StoreError } from "../../../src/base/errors.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import { openMember } from "../../../src/embed/member.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { PortChannels, PortListener, type ToListener } from "../../../src/transport/port-channel.ts";
@@ -38,6 +40,27 @@ test.each([{ maxCalls: 2 }, { maxBytes: 300 }])("a call counts until the member 
   const later = [other.call(put, { timeoutMs }), other.call(put, { timeoutMs })];
   deliver();
   await Promise.all(later);
+});
+
+test.each([{ maxCalls: 8 }, { maxBytes: 1_000 }])("reads leave room for the calls of locks: %o", async (limits) => {
+  const { channels, deliver } = await connected(limits);
+  const channel = channels.open(undefined);
+  const get = { kind: "range", key: new Uint8Array(110) } as const;
+  const txn = { kind: "txn", compare: [], success: [get], failure: [] } as const;
+  const codeOf = (call: Promise<unknown>) => call.then(() => "ok").catch(({ code }: StoreError) => code);
+  // The second round shows that each read has returned its place.
+  for (let round = 0; round < 2; round++) {
+    const reads = Array.from({ length: 10 }, (_, i) => channel.call(i % 2 === 0 ? get : txn, { timeoutMs }));
+    const others = [
+      channel.call({ kind: "leaseKeepAlive", id: leaseId(1n) }, { timeoutMs }),
+      channel.call(get, { timeoutMs, isForLock: true }),
+      channel.call(put, { timeoutMs }),
+    ];
+    const codes = [reads, others].map((calls) => Promise.all(calls.map(codeOf)));
+    deliver();
+    expect(await codes[0]).toEqual([...Array(4).fill("ok"), ...Array(6).fill("TOO_MANY_REQUESTS")]);
+    expect(await codes[1]).not.toContain("TOO_MANY_REQUESTS");
+  }
 });
 
 test("a call times out if the member's thread does not respond", async () => {

@@ -17,6 +17,7 @@ const timeoutMs = 60_000;
 
 const key = (i: number): Uint8Array => encodeUtf8(`a/${String(i).padStart(2, "0")}`);
 const ALL: RangeRequest = { kind: "range", key: key(0), rangeEnd: encodeUtf8("b") };
+const ONE: RangeRequest = { kind: "range", key: key(3) };
 const txnOf = (...success: TxnRequest["success"]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
 
 /** A member with the smallest budget of reads, 16 MiB. `ALL` takes 1 MiB of it. */
@@ -134,6 +135,61 @@ test("cancelled reads stop waiting, and their parts free the window", async () =
   expect(port.blocked.filter(([kind]) => kind === "error").length).toBeGreaterThan(10);
   port.unblock();
   expect((await world.settle(threaded.call(ALL, { timeoutMs }))).result.kvs).toHaveLength(KEYS);
+});
+
+test.each(["its signal", "its timeout", "its channel's close"])(
+  "a result that waits for the port is dropped after %s",
+  async (how) => {
+    const { world, port, threaded } = await embedded();
+    const controller = new AbortController();
+    const options = how === "its signal" ? { timeoutMs, signal: controller.signal } : { timeoutMs: 1_000 };
+    port.blocked = [];
+    const errors = Array.from({ length: 100 }, () => failure(threaded.call(ONE, options)));
+    await world.runFor(100);
+    controller.abort();
+    if (how === "its channel's close") threaded.close();
+    await world.settle(Promise.all(errors));
+    await world.runFor(100);
+    // Each call has its response, so it no longer counts.
+    expect(port.blocked.filter(([kind]) => kind !== "part")).toHaveLength(100);
+    port.unblock();
+    port.blocked = [];
+    await world.runFor(100);
+    expect(port.blocked).toEqual([]);
+  },
+);
+
+test("a read that is cancelled before it has its result sends no part", async () => {
+  const { world, port, threaded } = await embedded();
+  const controller = new AbortController();
+  port.blocked = [];
+  const error = failure(threaded.call(ONE, { timeoutMs, signal: controller.signal }));
+  controller.abort();
+  await error;
+  await world.runFor(100);
+  expect(port.blocked.map(([kind]) => kind)).toEqual(["error"]);
+});
+
+test("a dropped result leaves the budget of reads", async () => {
+  const { world, port, direct, many } = await embedded();
+  const controller = new AbortController();
+  port.blocked = [];
+  const errors = many(controller.signal).map(failure);
+  await world.runFor(100);
+  controller.abort();
+  await Promise.all(errors);
+  expect((await world.settle(direct.call(ALL, { timeoutMs }))).result.kvs).toHaveLength(KEYS);
+});
+
+test("the result of a lock's read does not wait behind those of other reads", async () => {
+  const { world, port, threaded } = await embedded();
+  port.blocked = [];
+  const reads = Array.from({ length: 10 }, () => threaded.call(ONE, { timeoutMs }));
+  reads.push(threaded.call(ONE, { timeoutMs, isForLock: true }));
+  await world.runFor(100);
+  expect(port.blocked.flatMap((message) => (message[0] === "response" ? [message[5]] : []))).toContain("lock read");
+  port.unblock();
+  await world.settle(Promise.all(reads));
 });
 
 test("reads that wait for room fail when the member stops", async () => {
