@@ -54,7 +54,7 @@ export interface ClusterView {
   readonly position?: Position | undefined;
   /** Set if this member has begun the generation from a sealed state. */
   readonly origin?: Origin | undefined;
-  /** The newest backup is known to be from this member's log. */
+  /** This member, or another voter, has found that the newest backup is from the cluster's log. */
   readonly hasPassedRollbackCheck?: boolean | undefined;
   /** Set if the rollback check has stopped this member. See `Generation.rolledBackTo`. */
   readonly rolledBackTo?: number | undefined;

@@ -250,7 +250,7 @@ function rollbackOf(survivors: readonly Source[]): Rollback | undefined {
   const newest = survivors.filter(({ position }) => position.generation === generation);
   const known = newest.flatMap(({ rolledBackTo }) => rolledBackTo ?? []);
   if (known.length === 0) return undefined;
-  return { generation, from: Math.min(...known), to: Math.max(...newest.map(({ position }) => position.revision)) };
+  return { generation, from: Math.max(...known), to: Math.max(...newest.map(({ position }) => position.revision)) };
 }
 
 /** A cluster that goes back serves until its seal. If it has reached the planned revision by then, fencing tokens would repeat. */

@@ -224,10 +224,7 @@ export class MemberHost {
     const { number: generation, isSealed } = raftHost.machine.generation;
     const cluster = identityOf(raftHost.machine, server.peerClusterId);
     const check = server.targetGuard?.rollbackCheck;
-    for (const view of viewsOfVoters(reports, directoryOf(self.state).cluster)) {
-      if (view.hasPassedRollbackCheck === true) check?.pass();
-      if (view.rolledBackTo !== undefined) check?.onPeerRolledBack();
-    }
+    check?.hear(viewsOfVoters(reports, directoryOf(self.state).cluster));
     const { rolledBackTo } = server;
     const mayServe = !server.isSuperseded && rolledBackTo === 0;
     const isCurrent = leader !== undefined && !isSealed && mayServe;

@@ -312,7 +312,7 @@ export class Server implements Service {
 
   /** See `Generation.rolledBackTo`. It is also set while only this member has the proof. */
   get rolledBackTo(): number {
-    return this.#raftHost.machine.generation.rolledBackTo || (this.targetGuard?.rollbackCheck.rolledBackTo ?? 0);
+    return (this.targetGuard?.rollbackCheck ?? this.#raftHost.machine.generation).rolledBackTo;
   }
 
   #fence(): StoreError | undefined {

@@ -571,10 +571,13 @@ export function decodeCluster(bytes: Uint8Array): ClusterId {
   return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
 }
 
-/** version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes | target: 8 bytes */
-/** The size of the record of a generation that was not rolled back. It has no `rolledBackTo`. */
+/** The size of a generation's record without `rolledBackTo`. */
 const GENERATION_BYTES = 34;
 
+/**
+ *    version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes | target: 8 bytes
+ *    | [rolled back to: 8 bytes]
+ */
 export function encodeGeneration(generation: Generation): Uint8Array {
   const { number, recoveryRevision, isSealed, markerTime, targetId, rolledBackTo } = generation;
   const writer = new ByteWriter(new Uint8Array(GENERATION_BYTES + (rolledBackTo > 0 ? 8 : 0)));

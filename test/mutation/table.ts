@@ -4481,6 +4481,24 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a rollback" },
   },
   rollback(
+    "keeps-stray-disk",
+    "an old disk stays a voter of a healthy cluster",
+    { in: "RollbackCheck.hear", find: "isStray &&", replace: "false &&" },
+    "stray disk",
+  ),
+  rollback(
+    "new-voter-passes",
+    "a voter that has joined after the restore passes at its next start",
+    { in: "RollbackCheck.onSnapshotInstalled", find: "!this.hasPassed", replace: "false" },
+    "at its next start",
+  ),
+  rollback(
+    "uploads-at-once",
+    "a leader that cannot decide uploads before its followers have compared",
+    { in: "RollbackCheck.#waitForFollowers", find: "leftMs > 0", replace: "false" },
+    "proof of its followers",
+  ),
+  rollback(
     "forgets-proof",
     "a crash before the stop is committed loses the proof",
     { in: "RollbackCheck.load", find: "stored.hasProof", replace: "false" },
@@ -4513,7 +4531,7 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "restart-waits",
     "the restart of one voter waits for the target",
-    { in: "MemberHost.observe", find: "check?.pass()", replace: "{}" },
+    { in: "RollbackCheck.hear", find: "passed > 0", replace: "false" },
     "neither an election",
   ),
   rollback(
@@ -4537,13 +4555,13 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "ignores-follower",
     "a leader without the target ignores the proof of a follower",
-    { in: "MemberHost.observe", find: "check?.onPeerRolledBack()", replace: "{}" },
+    { in: "RollbackCheck.hear", find: "proved > 0", replace: "false" },
     "one follower",
   ),
   rollback(
     "trusts-stray-disk",
     "one old disk stops a healthy cluster",
-    { in: "RollbackCheck.onPeerRolledBack", find: '(lacksTarget || state.kind === "inconclusive")', replace: "true" },
+    { in: "RollbackCheck.hear", find: "&& this.#cannotDecide", replace: "" },
     "stray disk",
   ),
   rollback(

@@ -8,8 +8,9 @@ import { conflicts, type TermHistory, uploadsIn, withEntries } from "../../backu
 import { InvariantError } from "../../base/assert.ts";
 import { StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
-import type { Timer } from "../../platform/clock.ts";
+import { sleep, type Timer } from "../../platform/clock.ts";
 import type { World } from "../../platform/world.ts";
+import { majority } from "../../raft/quorum.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { stateHashOfSnapshot } from "../../raft-host/snapshot/head.ts";
@@ -22,6 +23,8 @@ const HOLD_MS = 2_900;
 const RAFT_TIMEOUT_MS = 5_000;
 const BACKOFF_MIN_MS = 250;
 const BACKOFF_MAX_MS = 4_000;
+/** Longer than a follower needs to notice that the target is back, and to report its proof. */
+const FOLLOWERS_WAIT_MS = 10_000;
 /** After this many failed reads, an object counts as unreadable. */
 const READ_ATTEMPTS = 3;
 
@@ -44,6 +47,12 @@ export interface RollbackCheckOptions extends Pick<World, "clock" | "disk" | "ch
   readonly onStop: (error: StoreError) => void;
 }
 
+/** What another voter reports of its own check. */
+interface VoterResult {
+  readonly hasPassedRollbackCheck?: boolean | undefined;
+  readonly rolledBackTo?: number | undefined;
+}
+
 interface Pending {
   readonly kind: "pending";
   /** Clients wait until then, by `clock.now()`. */
@@ -57,8 +66,8 @@ interface Pending {
 type State =
   | Pending
   /** The member cannot compare the newest object with its log. So it must not extend that chain. */
-  | { readonly kind: "inconclusive" }
-  /** The newest object is from this member's log. */
+  | { readonly kind: "inconclusive"; readonly since: number }
+  /** The newest object is from this member's log, or another voter says so. */
   | { readonly kind: "passed" }
   | { readonly kind: "rolled back" };
 
@@ -71,6 +80,7 @@ export class RollbackCheck implements RaftHostObserver {
   #state: State;
   #history: TermHistory;
   #holdTimer: Timer | undefined;
+  #failing: Promise<void> | undefined;
 
   constructor(options: RollbackCheckOptions) {
     const { clock, raftHost, start } = options;
@@ -109,7 +119,9 @@ export class RollbackCheck implements RaftHostObserver {
 
   /** See `Generation.rolledBackTo`. It is set as soon as this member has a proof. */
   get rolledBackTo(): number {
-    return this.#state.kind === "rolled back" ? this.#history.startRevision : 0;
+    const committed = this.#options.raftHost.machine.generation.rolledBackTo;
+    if (this.#history.hasProof) return Math.max(committed, this.#history.startRevision);
+    return this.#state.kind === "rolled back" ? Math.max(committed, 1) : committed;
   }
 
   /** Whether the member has had a leader since a start, and has not passed the check. It may have writes of its own then. */
@@ -149,7 +161,7 @@ export class RollbackCheck implements RaftHostObserver {
   onSnapshotInstalled(): void {
     const { applied } = this.#options.raftHost.machine;
     this.#history = withEntries({ ...this.#history, startTerm: 0, entries: [], hasProof: false }, [applied]);
-    this.#file.remove();
+    if (!this.hasPassed) this.#file.write(this.#history);
   }
 
   onRoleChange(): void {
@@ -176,15 +188,30 @@ export class RollbackCheck implements RaftHostObserver {
   pass(): void {
     if (this.#state.kind === "passed" || this.#state.kind === "rolled back") return;
     this.#file.remove();
+    this.#forgetEarlierTerms();
     this.#enter({ kind: "passed" });
   }
 
-  /** Another voter has a proof. A leader relies on that only if it cannot decide by itself. */
-  onPeerRolledBack(): void {
+  /** Call this with the results of the other voters that are linked. */
+  hear(voters: readonly VoterResult[]): void {
+    const { raftHost } = this.#options;
+    const passed = voters.filter(({ hasPassedRollbackCheck }) => hasPassedRollbackCheck).length;
+    if (passed > 0) this.pass();
+    const isLeader = raftHost.soft.role === "leader";
+    const proved = Math.max(0, ...voters.map(({ rolledBackTo = 0 }) => rolledBackTo));
+    if (isLeader && proved > 0 && this.#cannotDecide) {
+      this.#history = { ...this.#history, startRevision: proved };
+      this.#stopServing(true);
+    }
+    // A stray old disk in a healthy cluster. If it became the leader, it would stop that.
+    const isStray = this.#history.hasProof && passed >= majority(raftHost.conf.voters.length);
+    if (isStray && !isLeader && raftHost.isRunning) this.#failing ??= raftHost.failDiverged();
+  }
+
+  get #cannotDecide(): boolean {
     const state = this.#state;
-    const lacksTarget = state.kind === "pending" && this.#task.failures > 0 && !state.isBehind && !this.awaitsTarget;
-    const isLeader = this.#options.raftHost.soft.role === "leader";
-    if (isLeader && (lacksTarget || state.kind === "inconclusive")) this.#stopServing(true);
+    if (state.kind !== "pending") return state.kind === "inconclusive";
+    return this.#task.failures > 0 && !state.isBehind && !this.awaitsTarget;
   }
 
   /**
@@ -209,9 +236,22 @@ export class RollbackCheck implements RaftHostObserver {
       if (isSame === false) throw this.#stopServing(true, newest);
       this.#conclude(isSame === true);
     }
+    await this.#waitForFollowers();
     if (this.#state.kind === "rolled back") throw rolledBackError();
     this.hasCompared = true;
-    if (this.hasPassed) this.#history = { ...this.#history, entries: this.#history.entries.slice(-1) };
+    if (this.hasPassed) this.#forgetEarlierTerms();
+  }
+
+  /** A follower may remember more of the log. The leader's first upload would end its check. */
+  async #waitForFollowers(): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    if (this.#state.kind !== "inconclusive" || raftHost.conf.voters.length === 1) return;
+    const leftMs = this.#state.since + FOLLOWERS_WAIT_MS - clock.now();
+    if (leftMs > 0) await sleep(clock, leftMs);
+  }
+
+  #forgetEarlierTerms(): void {
+    this.#history = { ...this.#history, entries: this.#history.entries.slice(-1) };
   }
 
   get #hasWork(): boolean {
@@ -248,8 +288,9 @@ export class RollbackCheck implements RaftHostObserver {
 
   /** For a member that is not sealed. It compares committed entries, so no read could change the result. */
   #conflictIn(uploads: readonly Backup[]): Backup | undefined {
-    const entries = [...this.#history.entries, this.#options.raftHost.machine.applied];
-    const isPast = (seal: Backup): boolean => entries.some(({ index }) => index >= seal.index);
+    const { applied } = this.#options.raftHost.machine;
+    const entries = [...this.#history.entries, applied];
+    const isPast = (seal: Backup): boolean => applied.index >= seal.index;
     return uploads.find((each) => entries.some((entry) => conflicts(entry, each)) || (each.isSealed && isPast(each)));
   }
 
@@ -287,7 +328,7 @@ export class RollbackCheck implements RaftHostObserver {
   #conclude(hasPassed: boolean): void {
     if (this.#state.kind !== "pending") return;
     if (hasPassed) this.pass();
-    else this.#enter({ kind: "inconclusive" });
+    else this.#enter({ kind: "inconclusive", since: this.#options.clock.now() });
   }
 
   /** Returns the error for the callers. */

@@ -194,6 +194,44 @@ test("one follower that reaches the target stops all replicas, also a spare", as
   await stops(rig);
 });
 
+/** Replaces a voter while the target is down. The new one knows nothing of the log before its snapshot. */
+async function withNewVoter(seed: number) {
+  const { rig } = await restored(seed);
+  await serveBlindly(rig);
+  const [host] = followersOf(rig) as [string];
+  rig.wipe(host);
+  await rig.start([host]);
+  await rig.until(() => rig.stateOf(host).role === "voter" && rig.replicas.areReady, LIMIT_MS);
+  await backUp(rig);
+  return { rig, host };
+}
+
+test("a voter that has joined after the restore does not pass the check at its next start", async () => {
+  const { rig, host } = await withNewVoter(23);
+  const others = crash(rig).filter((each) => each !== host);
+  rig.world.backupTarget.fault = undefined;
+  await rig.start([host]);
+  await rig.world.runFor(2_000);
+  expect(memberOf(rig, host).targetGuard!.rollbackCheck.hasPassed).toBe(false);
+  await rig.start(others);
+  await stops(rig, 20_000);
+});
+
+test("a leader that has joined after the restore waits for the proof of its followers", async () => {
+  const { rig, host } = await withNewVoter(24);
+  const { world, replicas } = rig;
+  await world.settle(memberOf(rig, replicas.leader!).raftHost.transferLeadership([memberOf(rig, host).id]));
+  await rig.until(() => replicas.leader === host, 2_000);
+  const before = namesOf(rig);
+  for (const other of followersOf(rig)) replicas.withoutTarget.add(other);
+  world.backupTarget.fault = undefined;
+  await world.runFor(4_000);
+  replicas.withoutTarget.clear();
+  await stops(rig, 20_000);
+  expect(namesOf(rig)).toEqual(before);
+  expect((await recoverByUrl(rig)).mayLose).toContain("their revisions 3 to");
+});
+
 test("a stopped cluster changes nothing, never seals, and stays stopped after a restart without its target", async () => {
   const { rig } = await restored(7, ONE);
   const { world, replicas } = rig;
@@ -460,6 +498,8 @@ test("a stray disk of a stopped cluster does not stop the cluster with the right
   await serves(rig);
   for (let i = 0; i < 50; i++) await rig.put("a", "right");
   await rig.start(["c"]);
-  await rig.world.runFor(30_000);
+  await rig.until(() => rig.replicas.failures.length > 0, 5_000);
+  expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: DATA_DIR_MISMATCH/)]);
+  await rig.world.runFor(10_000);
   expect(await rig.get("a")).toBe("right");
 });
