@@ -9,7 +9,7 @@ import { fitsOrigin } from "../raft-host/data-dir/new-generation.ts";
 import { isRemovalDurable } from "../raft-host/membership/removal.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { mayRestartInPlace, type ReplicaFacts, type RunningMember } from "./facts.ts";
-import { type Founding, hasLaterBackup, type Knowledge, successorOf } from "./generations.ts";
+import { type Founding, hasLaterBackup, isRecovery, type Knowledge, successorOf } from "./generations.ts";
 import { NEW_LEADER, objectionToRecovery, ownSource, stillUploads } from "./recovery.ts";
 import { isLeader, periodsSearched, type Search, startupOf } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
@@ -168,8 +168,10 @@ function mustGoOn({ state, exit, isInUse, reports }: ReplicaFacts): boolean {
 export function objectionToFounding(founding: Founding, facts: ReplicaFacts, search: Search): string | undefined {
   const { config, exit, reports, successor, isOver, uploads, now } = facts;
   if (exit?.kind === "close") return `${config.name} is closing`;
+  // A spare may have heard of the generation from this very founder, before that crashed.
+  const ownClaim = isRecovery(founding) ? undefined : founding.won;
   const hasWon = ({ cluster }: Report): boolean =>
-    cluster?.id === founding.id && cluster.generation === founding.generation;
+    cluster?.id === founding.id && cluster.generation === founding.generation && cluster.peerId !== ownClaim;
   if (successor !== undefined || reports.some(hasWon)) return "another replica has started the cluster";
   // A follower may apply the seal before the leader does.
   if (founding.kind === "going back") return isOver || isLeader(facts) ? undefined : NEW_LEADER;

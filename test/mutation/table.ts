@@ -4498,6 +4498,12 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "RollbackCheck.#waitForFollowers", find: "leftMs > 0", replace: "false" },
     "proof of its followers",
   ),
+  restart(
+    "yields-to-own-claim",
+    "a winner that has crashed takes a spare of its own generation for a rival",
+    { in: "objectionToFounding", find: "&& cluster.peerId !== ownClaim", replace: "" },
+    "a winner that crashes goes on",
+  ),
   rollback(
     "forgets-proof",
     "a crash before the stop is committed loses the proof",

@@ -5,6 +5,7 @@ import { messageOf } from "../../../src/base/errors.ts";
 import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { recoverDirectory } from "../../../src/lifecycle/commands.ts";
+import { readCluster, writeCluster } from "../../../src/lifecycle/directory.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
@@ -308,6 +309,30 @@ describe("a restart with the disks", () => {
       crashes += 1;
     }
     expect(crashes).toBeGreaterThan(20);
+  });
+
+  test("a winner that crashes goes on, although a spare has heard of its generation already", async () => {
+    const rig = await stopped(13, ["a"]);
+    const { world, replicas } = rig;
+    const cluster = await world.settle(readCluster(world.host("a").disk));
+    await world.settle(writeCluster(world.host("b").disk, cluster!));
+    const inner = world.backupTarget.through(world.clock);
+    // The spare must not win. And the winner's disk hangs before it has the new generation.
+    replicas.withoutTarget.add("b");
+    const create: BackupTarget["create"] = (name, bytes, signal) => {
+      if (name.startsWith(MARKERS)) world.host("a").disk.stall(true);
+      return inner.create(name, bytes, signal);
+    };
+    await rig.start(["b"]);
+    await rig.start(["a"], { backup: { target: { ...inner, create } } });
+    await world.runFor(3_000);
+    expect(markersOf(rig)).toHaveLength(2);
+    expect(await world.settle(readCluster(world.host("b").disk))).toMatchObject({ generation: 2 });
+    replicas.kill("a", "power loss");
+    world.host("a").disk.stall(false);
+    await rig.start(["a"]);
+    await whole(rig, 30_000);
+    expect(await rig.get("b")).toBe("1");
   });
 
   test("a claim that arrives after its sender has restarted and drawn another one still counts", async () => {
