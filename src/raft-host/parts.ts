@@ -87,7 +87,7 @@ export class Parts {
   readonly #timings: Timings;
   readonly #owner: Owner;
   readonly #events: Events;
-  /** Members that this member has seen with data. */
+  /** Members that this member has seen with data, except those whose connections it rejects. */
   readonly #seenMembers: Set<MemberId>;
 
   constructor(
@@ -131,7 +131,10 @@ export class Parts {
       machine: () => this.applier.machine,
       mesh: () => this.mesh,
       written: () => this.driver.written(),
-      onPeersChanged: () => this.#notifyPeersChanged(),
+      onPeersChanged: () => {
+        this.#forgetGoneMembers();
+        this.#notifyPeersChanged();
+      },
       onRemoved: () => this.removal.removed(),
     });
     this.raft = this.#makeRaft(recovered, electionTicks, machine.applied.index);
@@ -358,6 +361,15 @@ export class Parts {
       writeRecord: () => void this.driver.written().catch(() => {}), // The member stops.
       onFailure: (error) => this.#owner.fail(error),
     });
+  }
+
+  /** Otherwise the hello would grow with each member that has ever joined, until it exceeds the frames of a handshake. */
+  #forgetGoneMembers(): void {
+    for (const id of this.#seenMembers) {
+      if (!this.membership.isGone(id)) continue;
+      this.#seenMembers.delete(id);
+      this.dir.wal.forgetSeenMember(id, this.applier.machine.applied.index);
+    }
   }
 
   #meshOptions(listenUrl: string, publishedUrls: readonly string[]): PeerMeshOptions {

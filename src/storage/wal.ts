@@ -8,7 +8,7 @@
  *
  * Every record has the whole hard state. So recovery starts at the record with the first entry that is still in the
  * log, or at the newest record if the log is empty. If a member that was seen with data (`seenMembers`) is listed only in
- * older records, the next record lists it again.
+ * older records, the next record lists it again, unless it is forgotten.
  *
  * No record is ever changed. A segment is removed when a newer record on disk says that recovery does not need it, and
  * the synced `tail` names that record or a later one.
@@ -110,6 +110,8 @@ export class Wal {
   /** The buffer for the next record. Allocating one for each record would cost more than filling it. */
   #buffer: Uint8Array = new Uint8Array(0);
   #compactTo: EntryId | undefined;
+  /** Seen member -> the entry with whose compaction it is forgotten. */
+  readonly #forgetAt = new Map<MemberId, LogIndex>();
   #writing: Promise<void> | undefined;
   /** Resolves when `tail` names the newest record. */
   #tailWritten: Promise<void> = Promise.resolve();
@@ -174,6 +176,14 @@ export class Wal {
   compact(base: { readonly index: LogIndex; readonly term: Term }): void {
     if (base.index > (this.#compactTo ?? this.#state.base).index)
       this.#compactTo = { index: base.index, term: base.term };
+  }
+
+  /**
+   * Stops listing a seen member, whose removal is complete at `index`, once the log is compacted up to there. Until then,
+   * a restart may begin with a state in which it is still a member.
+   */
+  forgetSeenMember(id: MemberId, index: LogIndex): void {
+    this.#forgetAt.set(id, index);
   }
 
   /** Whether the next record would free a segment. If the log is idle, the caller must write a record for that. */
@@ -286,6 +296,11 @@ export class Wal {
     for (const id of options.seenMembers ?? []) if (!state.seenMembers.has(id)) state.seenMembers.set(id, 0);
     for (const [id, at] of state.seenMembers) {
       if (at >= state.oldest) continue;
+      if ((this.#forgetAt.get(id) ?? Infinity) <= state.base.index) {
+        this.#forgetAt.delete(id);
+        state.seenMembers.delete(id);
+        continue;
+      }
       seenMembers.push(id);
       state.seenMembers.set(id, number);
     }

@@ -12,7 +12,7 @@ import type { InstallSnapshot } from "../../raft/message.ts";
 export interface Hello {
   /** The sender has a data directory. */
   readonly holdsData: boolean;
-  /** Members that the sender has seen with data. */
+  /** Members that the sender has seen with data. It leaves out removed ones whose connections it rejects. */
   readonly seenMembers: readonly MemberId[];
   /** The id from the log (docs/internals/decisions/0030). `NO_CLUSTER` until the sender has applied the log's first entry. */
   readonly clusterId: ClusterId;

@@ -9,6 +9,7 @@ import type { Logger } from "../../platform/log.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { encodeConfState } from "../../raft/codec.ts";
 import type { Entry } from "../../raft/entry.ts";
+import { isMember } from "../../raft/membership.ts";
 import type { ConfChange, ConfState } from "../../raft/membership-types.ts";
 import { membersOf } from "../../raft/progress.ts";
 import type { Raft } from "../../raft/raft.ts";
@@ -39,6 +40,7 @@ export interface MembershipOptions {
   readonly mesh: () => PeerMesh | undefined;
   /** Resolves when everything that the Raft core has now is durable. */
   readonly written: () => Promise<void>;
+  /** The mesh has got the current members. */
   readonly onPeersChanged: () => void;
   /** This member has applied its own removal. */
   readonly onRemoved: () => void;
@@ -65,6 +67,11 @@ export class Membership {
   /** Whether to reject connections from this peer, because it was removed. */
   rejects(peer: MemberId): boolean {
     return this.#unwritten === 0 && this.#options.machine().removedMembers.has(peer);
+  }
+
+  /** Whether this member never admits the peer again. In a joint configuration, a removed member still counts. */
+  isGone(peer: MemberId): boolean {
+    return this.rejects(peer) && !isMember(this.conf, peer);
   }
 
   /**
@@ -126,6 +133,7 @@ export class Membership {
     for (const id of membersOf(this.conf)) {
       if (!peers.has(id)) peers.set(id, this.#lastUrls.get(id) ?? this.#listedUrls(id, ""));
     }
+    for (const id of this.#lastUrls.keys()) if (!peers.has(id)) this.#lastUrls.delete(id);
     peers.delete(self);
     connections.setPeers([...peers].map(([id, urls]) => ({ id, urls })));
     if (machine().removedMembers.has(self)) onRemoved();

@@ -186,6 +186,7 @@ export class SnapshotSender {
     const { session, state } = sending;
     const conf = await this.#host.confOf(state);
     if (sending.isAborted) return "aborted";
+    for (const id of this.#failures.keys()) if (!isMember(conf, id)) this.#failures.delete(id);
     // The member was added after the last flush, and would ignore this snapshot (N8). The leader retries ten times a
     // second.
     if (!isMember(conf, to)) return "failed";

@@ -13,8 +13,10 @@ const cache = new Map<string, { readonly pending: Promise<LookupResult>; expires
 export const lookup: LookupFunction = (host, { all, ...options }, callback) => {
   const cacheKey = JSON.stringify([host, options]);
   const startedAt = now();
+  // Each deploy may bring new host names.
+  for (const [key, { expiresAt }] of cache) if (expiresAt <= startedAt) cache.delete(key);
   let found = cache.get(cacheKey);
-  if (found === undefined || found.expiresAt <= startedAt) {
+  if (found === undefined) {
     const pending = new Promise<LookupResult>((resolve) =>
       ask(host, { ...options, all: true }, (...result) => {
         // A result is cached for as long as the lookup took. So a quick result is never stale.

@@ -9,6 +9,7 @@ import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { isJoint } from "../../../src/raft/membership.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
+import { tapHellos } from "../../support/hellos.ts";
 import {
   FIVE,
   FOUR,
@@ -304,6 +305,18 @@ describe("hazard 7: a membership change has an unknown outcome", () => {
     for (const host of [...survivors, "e"]) expect(stateOf(host).reason).toContain(text);
     const put = replicas.get(survivors[0]!).client.put("key", "2", { timeoutMs: 2_000 });
     await expect(world.settle(put)).rejects.toThrow(text);
+  });
+
+  test("the others still say that they have seen the outgoing voter with data, because its vote counts", async () => {
+    const { world, replicas, start, outgoingId, survivors } = await interruptedSwap();
+    const lastHello = tapHellos(world, survivors[0]!);
+    for (const host of survivors) {
+      await world.runFor(3_000);
+      replicas.kill(host);
+      await start([host]);
+    }
+    await world.runFor(3_000);
+    expect(lastHello()!.seenMembers.map(formatId)).toContain(outgoingId);
   });
 
   test.for([

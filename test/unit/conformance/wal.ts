@@ -256,6 +256,20 @@ export function walSuite(name: string, create: DiskFactory): void {
       }
     });
 
+    test("a seen member is forgotten only when its removal is compacted", async () => {
+      const seenAfterCompacting = async (first: number, last: number): Promise<bigint[]> => {
+        await dir!.wal.append(batch(hard(1, first - 1), { entries: entries(first, last, 1) }));
+        dir!.wal.forgetSeenMember(memberId(2n), at(7, 1).index);
+        await dir!.state.flush(at(last, 1));
+        dir!.wal.compact(at(last, 1));
+        await dir!.wal.append(batch(hard(1, last)));
+        return [...(await open()).recovered.seenMembers].sort();
+      };
+      await (await open()).wal.append(batch(hard(1, 0)), { seenMembers: [memberId(2n), memberId(3n)] });
+      expect(await seenAfterCompacting(1, 6)).toEqual([memberId(2n), memberId(3n)]);
+      expect(await seenAfterCompacting(7, 7)).toEqual([memberId(3n)]);
+    });
+
     test("allows one append at a time, and none after close", async () => {
       const { wal } = await open();
       const first = wal.append(batch(hard(1, 0)));
