@@ -148,6 +148,7 @@ export class Links {
     this.#isSecure = usesTls(url);
     this.#listener = await this.#options.network.listen({
       ...peerListenOptions(url, FRAME_BYTES_MAX, allowedOrigins),
+      isAdvertised: advertiseUrl === undefined,
       onConnection: (connection) => this.#accept(connection),
     });
     return this.#listener.url;

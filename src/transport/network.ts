@@ -94,6 +94,8 @@ export interface ListenOptions {
   readonly url: string;
   /** True if members connect here, with the certificates of members. Default false: clients connect here. */
   readonly isForPeers?: boolean;
+  /** True if the caller advertises `Listener.url`. If the listener has chosen that address, it then warns of its loss. */
+  readonly isAdvertised?: boolean | undefined;
   readonly maxFrameBytes: number;
   /**
    * Closes a connection that has sent about this many bytes, or many pings, before `Connection.completeHandshake()`. So

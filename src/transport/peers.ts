@@ -249,6 +249,7 @@ export class PeerMesh {
     this.#startTicker();
     const listener = await network.listen({
       ...peerListenOptions(url, maxFrameBytes, allowedOrigins),
+      isAdvertised: this.#options.advertiseUrl === undefined,
       onConnection: (connection) => this.#accept(connection),
     });
     if (this.#closed !== undefined) {

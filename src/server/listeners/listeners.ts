@@ -47,6 +47,7 @@ export class Listeners {
     this.#listener = new ClientListener(service, {
       network,
       url,
+      isAdvertised: advertiseClientUrl === undefined,
       allowedOrigins,
       maxFrameBytes: maxMessageBytes,
       budget: this.#options.budget,

@@ -77,6 +77,8 @@ export interface ClientListenerOptions extends SessionOptions {
   readonly network: Network;
   /** "ws://host:port". Port 0 takes a free one. */
   readonly url: string;
+  /** Whether the result of `listen` is advertised to clients. Default false. */
+  readonly isAdvertised?: boolean | undefined;
   readonly allowedOrigins: readonly string[];
   /** The memory budget for all connections. Default: no limit. */
   readonly budget?: MemoryBudget | undefined;
@@ -257,6 +259,7 @@ export class ClientListener {
       this.#options;
     const listener = await network.listen({
       url,
+      isAdvertised: this.#options.isAdvertised,
       maxFrameBytes,
       budget,
       http2,

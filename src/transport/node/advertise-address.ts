@@ -5,12 +5,15 @@
 import { createSocket } from "node:dgram";
 import { isIPv4 } from "node:net";
 import { networkInterfaces } from "node:os";
-import { type Address, formatAddress, isLoopback, isUnspecified } from "../address.ts";
+import type { Clock, Timer } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
+import { type Address, formatAddress, isLoopback, isUnspecified, parseAddress } from "../address.ts";
 
 /** Addresses reserved for documentation. No machine has them, so the system would use its default route to them. */
 const ANYWHERE = { udp4: "192.0.2.1", udp6: "2001:db8::1" } as const;
 /** A link-local IPv6 address works only together with the name of an interface. */
 const LINK_LOCAL = /^(169\.254\.|fe[89ab])/;
+const CHECK_MS = 5_000;
 
 function ownAddresses(): readonly string[] {
   return Object.values(networkInterfaces()).flatMap((each = []) => each.map(({ address }) => address));
@@ -41,6 +44,32 @@ export async function advertiseUrlOf({ host: given, port, secure }: Omit<Address
   const takes = (address: string): boolean => isExternal(address) && (host === "::" || isIPv4(address));
   const routed = [await sourceTowards("udp4"), await sourceTowards("udp6")].filter((address) => address !== undefined);
   return formatAddress([...routed, ...ownAddresses()].find(takes) ?? "127.0.0.1", port, secure);
+}
+
+/**
+ * Warns when the machine loses the address that `advertiseUrlOf` has chosen, as after a new DHCP lease. The member goes on,
+ * because the interface may only flap.
+ */
+export function watchAdvertisedUrl(url: string, clock: Clock, log: Logger): Timer {
+  const { host } = parseAddress(url);
+  let wasOwn = true;
+  return clock.every(CHECK_MS, () => {
+    let isOwn: boolean;
+    try {
+      isOwn = isLoopback(host) || ownAddresses().includes(host);
+    } catch {
+      // For example, no file descriptor is free.
+      return;
+    }
+    if (isOwn === wasOwn) return;
+    wasOwn = isOwn;
+    if (isOwn) log.info({ url }, "this machine has its advertised address again");
+    else
+      log.warn(
+        { url },
+        "this machine has lost its advertised address, so others cannot connect to it. If it has a new one, restart this process",
+      );
+  });
 }
 
 /** The source address of the default route. Connecting a UDP socket selects it, and sends nothing. */

@@ -7,13 +7,14 @@ import { createServer, type Server, type Socket } from "node:net";
 import { type WebSocket, WebSocketServer } from "ws";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import type { Timer } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
-import type { Address } from "../address.ts";
+import { type Address, isUnspecified } from "../address.ts";
 import { type HttpExchange, sendResponse, textResponse } from "../http-exchange.ts";
 import type { Listener, ListenOptions } from "../network.ts";
 import type { RejectionLog } from "../rejection-log.ts";
 import { type AcceptedSocket, Admission } from "./admission.ts";
-import { advertiseUrlOf, listeningHost } from "./advertise-address.ts";
+import { advertiseUrlOf, listeningHost, watchAdvertisedUrl } from "./advertise-address.ts";
 import { Http1Server } from "./http1-server.ts";
 import { Http2Socket } from "./http2.ts";
 import { type Forbidden, OriginPolicy } from "./origins.ts";
@@ -47,6 +48,7 @@ export class SocketListener implements Listener {
   readonly #http1: Http1Server;
   readonly #upgrader: WebSocketServer;
   #ticker: Timer | undefined;
+  #addressWatch: Timer | undefined;
   #closed: Promise<void> | undefined;
   url: string = "";
 
@@ -79,7 +81,7 @@ export class SocketListener implements Listener {
     });
   }
 
-  async open(): Promise<void> {
+  async open(log: Logger): Promise<void> {
     const { host, port, secure } = this.#address;
     const server = this.#server;
     await new Promise<void>((resolve, reject) => {
@@ -97,10 +99,14 @@ export class SocketListener implements Listener {
     const bound = server.address();
     const boundPort = typeof bound === "object" && bound !== null ? bound.port : port;
     this.url = await advertiseUrlOf({ host, port: boundPort, secure });
+    if (this.#options.isAdvertised === true && isUnspecified(host)) {
+      this.#addressWatch = watchAdvertisedUrl(this.url, clock, log);
+    }
   }
 
   close(): Promise<void> {
     this.#closed ??= new Promise<void>((resolve) => {
+      this.#addressWatch?.cancel();
       const { sockets } = this.#admission;
       const late = clock.after(CLOSE_MS, () => {
         for (const { socket } of sockets) socket.destroy();

@@ -23,18 +23,20 @@ export interface WebSocketNetworkOptions {
   readonly backlogBytes?: number;
   /** Default: this network cannot listen with TLS, and trusts the system's certificate authorities when it dials. */
   readonly tls?: Tls | undefined;
-  /** Logs why connections were rejected. Default: no log. */
+  /** Logs why connections were rejected, and the loss of an advertised address. Default: no log. */
   readonly log?: Logger | undefined;
 }
 
 export class WebSocketNetwork implements Network {
   readonly #backlogBytes: number;
   readonly #tls: Tls | undefined;
+  readonly #log: Logger;
   readonly #rejections: RejectionLog;
 
   constructor({ backlogBytes = BACKLOG_BYTES_MAX, tls, log = silent }: WebSocketNetworkOptions = {}) {
     this.#backlogBytes = backlogBytes;
     this.#tls = tls;
+    this.#log = log;
     this.#rejections = new RejectionLog(log, new NodeClock());
   }
 
@@ -43,7 +45,7 @@ export class WebSocketNetwork implements Network {
     const acceptor = address.secure ? this.#tls?.acceptor(options.isForPeers === true, options.http2) : undefined;
     if (address.secure && acceptor === undefined) throw noCertificate(options.url);
     const listener = new SocketListener(address, options, this.#backlogBytes, acceptor, this.#rejections);
-    await listener.open();
+    await listener.open(this.#log);
     return listener;
   }
 

@@ -31,6 +31,20 @@ it.skipIf(!canIsolate).each([
 );
 
 it.skipIf(!canIsolate)(
+  "a member warns once if its machine loses the address that it has chosen, and goes on (needs unshare and ip)",
+  async () => {
+    const setUp = network(["10.9.9.1/24"]);
+    const { stdout, stderr } = await run("lost-address.ts", [temporaryDir(), "10.9.9.1/24"], { setUp }).ended;
+    const expected = [7401, 7402, 7403].flatMap((port) => [
+      expect.stringMatching(`^ws://10.9.9.1:${port} this machine has its advertised address again`),
+      expect.stringMatching(`^ws://10.9.9.1:${port} this machine has lost .* restart`),
+    ]);
+    expect(stdout.split("\n").sort(), stderr).toEqual(expected);
+  },
+  60_000,
+);
+
+it.skipIf(!canIsolate)(
   "replicas with an IPv4 address that discover each other over IPv6 name a setting, which works (needs unshare and ip)",
   async () => {
     const setUp = network(["172.19.0.2/29", "fdaa::1/64", "fdaa::2/64"]);
