@@ -245,7 +245,7 @@ async function runLocked({ session, key, token, revision, lost }: HeldLock, word
     ETCD_LOCK_REV: String(revision ?? ""),
   };
   const hold = {
-    remainingMs: () => session.deadline - clock.now(),
+    remainingMs: () => session.expiresAt - clock.now(),
     warningMs: Math.min(MAX_WARNING_MS, session.ttl * 1_000 * WARNING_TTL_FRACTION),
     lost,
   };

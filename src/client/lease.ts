@@ -5,7 +5,7 @@ import { type Status, StoreError, throwForCaller } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { aboveZero, check, flag, integer, object, oneOf, type Schema, signal } from "../base/validate.ts";
-import type { Clock, Timer } from "../platform/clock.ts";
+import { type Clock, suspendedMsOf, type Timer } from "../platform/clock.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { LeaseDetails, Response, ResultOf } from "../protocol/responses.ts";
@@ -22,8 +22,8 @@ export interface LeaseGrantResponse {
 /** The response to one keep-alive. */
 export interface LeaseKeepAliveResponse extends LeaseGrantResponse {
   /**
-   * The lease is guaranteed to live until this time, in milliseconds on the client's monotonic clock. It is the time
-   * when the keep-alive was sent, plus the TTL.
+   * The lease is guaranteed to live until this time, in milliseconds of `performance.now()`. It is the time when the
+   * keep-alive was sent, plus the TTL. That clock may stand still while the machine is suspended.
    */
   readonly deadline: number;
 }
@@ -147,10 +147,11 @@ export class Leases {
   async keepAliveOnce(id: LeaseId, options: RequestOptions = {}): Promise<LeaseKeepAliveResponse> {
     check(CALL_OPTIONS, options);
     check(leaseSchema, id, "id");
-    const sentAt = this.#host.clock.now();
-    const { header, result } = await this.#host.send({ kind: "leaseKeepAlive", id }, options);
+    const { clock, send } = this.#host;
+    const sentAt = clock.now();
+    const { header, result } = await send({ kind: "leaseKeepAlive", id } as const, options);
     if (result.ttl <= 0) throw notFound(id);
-    return printable({ header, id, ttl: result.ttl, deadline: sentAt + result.ttl * 1000 });
+    return printable({ header, id, ttl: result.ttl, deadline: sentAt + result.ttl * 1000 - suspendedMsOf(clock) });
   }
 
   /**
@@ -254,7 +255,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
     this.#host = host;
     this.id = id;
     this.ended = this.#ended.promise;
-    this.#deadline = since?.deadline;
+    this.#deadline = since && since.deadline + suspendedMsOf(host.clock);
     this.#attemptMs = since === undefined ? FIRST_ATTEMPT_MS : attemptMs(since.ttl);
     if (signal !== undefined) {
       const cancel = (): void => this.#end(new StoreError("CANCELLED", { cause: signal.reason }));
@@ -266,10 +267,19 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
   }
 
   /**
-   * The lease is guaranteed to live until this time, in milliseconds on the client's monotonic clock. `undefined`
-   * before the first response.
+   * The lease is guaranteed to live until this time, in milliseconds of `performance.now()`. `undefined` before the
+   * first response. After a suspend of the machine, it is that much earlier.
    */
   get deadline(): number | undefined {
+    return this.#deadline === undefined ? undefined : this.#deadline - suspendedMsOf(this.#host.clock);
+  }
+
+  /**
+   * `deadline` on the client's clock.
+   *
+   * @internal
+   */
+  get expiresAt(): number | undefined {
     return this.#deadline;
   }
 
@@ -361,7 +371,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
       if (deadline <= clock.now()) return this.#end(deadlineMissed());
       this.#deadline = deadline;
       this.#attemptMs = attemptMs(ttl);
-      this.#deliver(printable({ header, id, ttl, deadline }));
+      this.#deliver(printable({ header, id, ttl, deadline: this.deadline! }));
       this.#renewAt(sentAt + (ttl * 1000) / 3);
     } catch (error) {
       if (before === undefined || !StoreError.is(error) || isNonRetryable(error)) this.#end(error);

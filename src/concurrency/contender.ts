@@ -221,7 +221,7 @@ export class Contender {
       throw forCaller(error, "unknown");
     });
     // If the lease expired because no member responded in time, the key existed until then.
-    return existed || (wasAlive && client.host.clock.now() >= this.session.deadline);
+    return existed || (wasAlive && client.host.clock.now() >= this.session.expiresAt);
   }
 
   /** Without a context from the caller, retries the deletion for as long as the session is alive. */

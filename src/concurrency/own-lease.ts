@@ -283,7 +283,7 @@ export class OwnLeaseHolder extends Holder {
         }
       });
     // The keys may be gone because of this release: an earlier attempt has revoked the lease, or it has expired since.
-    const wereRemoved = (): boolean => wasHeld && (isUncertain || client.host.clock.now() >= session.deadline);
+    const wereRemoved = (): boolean => wasHeld && (isUncertain || client.host.clock.now() >= session.expiresAt);
     const run = async (): Promise<boolean> => {
       try {
         if (!client.host.isFallingBack()) {

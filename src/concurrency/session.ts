@@ -9,7 +9,7 @@ import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import type { Job } from "../client/open-sessions.ts";
-import type { Timer } from "../platform/clock.ts";
+import { suspendedMsOf, type Timer } from "../platform/clock.ts";
 import { clientSchema } from "./call-context.ts";
 
 /** `signal` and `timeoutMs` apply to opening the session, not to its lifetime. */
@@ -43,6 +43,7 @@ export function warnOfLongTtl(client: ClientView, ttl: number): void {
   );
 }
 
+/** `deadline` is on the client's clock. */
 type SessionLease = Pick<LeaseKeepAliveResponse, "id" | "ttl" | "deadline">;
 
 export const closing = (): StoreError =>
@@ -53,9 +54,9 @@ export const closing = (): StoreError =>
  * session expires or is closed, its locks and leaderships are released, and keys that were put with `lease:
  * session.lease` are deleted.
  *
- * A process that was paused or partitioned from the cluster for longer than the TTL has lost its session. When the
- * process resumes, `signal` aborts in the first iteration of the event loop, and `assertHeld()` throws even before
- * that. To fence off late writes, put them in a transaction with the condition of the `Mutex` or `Election`.
+ * A process that was paused, suspended or partitioned from the cluster for longer than the TTL has lost its session. When the
+ * process resumes, `signal` aborts in the first iteration of the event loop, or within a second after a suspend.
+ * `assertHeld()` throws even before that. To fence off late writes, put them in a transaction with the condition of the `Mutex` or `Election`.
  *
  * @example
  * await using session = await Session.open(client, { ttl: 10 });
@@ -113,7 +114,7 @@ export class Session implements AsyncDisposable {
     this.#firstRenewal = clock.after(Math.max(0, deadline - (2 * ttl * 1000) / 3 - clock.now()), () => {
       this.#firstRenewal = undefined;
       if (!this.isAlive) return;
-      this.#keepAlive = client.lease.keepAlive(lease, { since: { ttl, deadline } });
+      this.#keepAlive = client.lease.keepAlive(lease, { since: { ttl, deadline: this.deadline } });
       void this.#keepAlive.ended.then((reason) => this.#lose(reason));
     });
     this.#unsubscribeClient = onceAborted(closed, () => this.#lose(closed.reason));
@@ -140,14 +141,15 @@ export class Session implements AsyncDisposable {
     const call = { signal, timeoutMs };
     const { clock, sessions } = client.host;
     if (sessions.isClosing) return await rejectYielding(clock, closing());
+    const sentAt = clock.now();
     if (lease === undefined) {
       warnOfLongTtl(client, ttl);
-      const sentAt = clock.now();
       const granted = await client.lease.grant(ttl, call);
       return new Session(client, { ...granted, deadline: sentAt + granted.ttl * 1000 }, true);
     }
     if (lease === NO_LEASE) throw malformedRequest("the lease of a session must be a lease id");
-    return new Session(client, await client.lease.keepAliveOnce(lease, call), false);
+    const renewed = await client.lease.keepAliveOnce(lease, call);
+    return new Session(client, { ...renewed, deadline: sentAt + renewed.ttl * 1000 }, false);
   }
 
   /**
@@ -192,9 +194,21 @@ export class Session implements AsyncDisposable {
     return !this.ended.aborted;
   }
 
-  /** The session is guaranteed to live until this time, in milliseconds on the client's monotonic clock. */
+  /**
+   * The session is guaranteed to live until this time, in milliseconds of `performance.now()`. After a suspend of the
+   * machine, it is that much earlier.
+   */
   get deadline(): number {
-    return this.#keepAlive?.deadline ?? this.#firstDeadline;
+    return this.expiresAt - suspendedMsOf(this.client.host.clock);
+  }
+
+  /**
+   * `deadline` on the client's clock.
+   *
+   * @internal
+   */
+  get expiresAt(): number {
+    return this.#keepAlive?.expiresAt ?? this.#firstDeadline;
   }
 
   /**
@@ -259,7 +273,7 @@ export class Session implements AsyncDisposable {
 
   /** Compares the deadline with the clock, because after a process pause the timers may not have fired yet. */
   #checkDeadline(): void {
-    if (this.client.host.clock.now() >= this.deadline) this.#lose(undefined);
+    if (this.client.host.clock.now() >= this.expiresAt) this.#lose(undefined);
   }
 
   #abort(cause: unknown): void {

@@ -11,9 +11,10 @@ import type { Dial } from "../client/endpoints.ts";
 import { simulation } from "../client/simulated.ts";
 import { SnapshotStream } from "../client/snapshot.ts";
 import { TtlWrites } from "../client/ttl-writes.ts";
+import type { Clock } from "../platform/clock.ts";
 import { silent } from "../platform/log.ts";
 import { useNodeBytes } from "../platform/node/bytes.ts";
-import { NodeClock } from "../platform/node/clock.ts";
+import { clientClock } from "../platform/node/client-clock.ts";
 import { diagnostics, diagnosticsAndWarning } from "../platform/node/diagnostics.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { NodeRandom } from "../platform/node/random.ts";
@@ -59,7 +60,7 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   const options = { ...given, endpoints: given.endpoints ?? (process.env.QUORATE_ENDPOINTS || undefined) };
   useNodeBytes();
   // During a backoff a call has no socket, so the clock's timers must keep the process alive.
-  const clock = new NodeClock();
+  const clock = clientClock();
   const random = new NodeRandom();
   const isSecure = options.tls !== undefined;
   const tls = options.tls === undefined ? undefined : await openClientTls(options.tls, silent);
@@ -95,7 +96,7 @@ const isWebSocket = (endpoint: string): boolean => /^wss?:/i.test(endpoint);
  * Protocol detection. Tries a WebSocket first. If the server rejects it, `/version` shows whether the server is an
  * etcd. If a quorate member responds there, a proxy in front of it does not forward WebSockets.
  */
-function dialler(options: ConnectOptions, clock: NodeClock, tls: Tls | undefined, speaksEtcd: boolean): Dial {
+function dialler(options: ConnectOptions, clock: Clock, tls: Tls | undefined, speaksEtcd: boolean): Dial {
   const network = new WebSocketNetwork({ tls });
   const channel = channelOptions(options);
   let isEtcd = speaksEtcd;

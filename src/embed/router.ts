@@ -3,7 +3,7 @@ import { type AutopilotOptions, jobWaitMsOf } from "../autopilot/options.ts";
 import { Router } from "../client/router.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { useNodeBytes } from "../platform/node/bytes.ts";
-import { NodeClock } from "../platform/node/clock.ts";
+import { clientClock } from "../platform/node/client-clock.ts";
 import { embeddedDiagnostics } from "../platform/node/diagnostics.ts";
 import { processName } from "../platform/node/process-name.ts";
 import { hmac, NodeRandom } from "../platform/node/random.ts";
@@ -23,7 +23,7 @@ export async function openRouter(
   log: Logger | undefined,
 ): Promise<Router> {
   useNodeBytes();
-  const [clock, random] = [new NodeClock(), new NodeRandom()];
+  const [clock, random] = [clientClock(), new NodeRandom()];
   // The member logs the problems of the same files.
   const secured = tls === undefined ? undefined : await openMemberTls(tls, silent);
   const network = reroute(new WebSocketNetwork({ tls: secured?.tls }), instead);

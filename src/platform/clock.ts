@@ -8,6 +8,11 @@ export interface Timer {
 export interface Clock {
   /** Monotonic time in milliseconds, from an arbitrary origin. It includes pauses of the process. */
   now(): number;
+  /**
+   * Only on a clock that counts the time for which the machine was suspended: that part of `now()`. `performance.now()`
+   * lacks it, and so do the deadlines that an application sees.
+   */
+  suspendedMs?(): number;
   /** Unix time in milliseconds, which may jump. Only for logs, ids and the age of tokens. */
   wallNow(): number;
   /** If the timer fires late, data that has already arrived is handled before `callback`. */
@@ -19,6 +24,10 @@ export interface Clock {
    * slices.
    */
   defer(callback: () => void): void;
+}
+
+export function suspendedMsOf(clock: Clock): number {
+  return clock.suspendedMs?.() ?? 0;
 }
 
 export function sleep(clock: Clock, ms: number): Promise<void> {

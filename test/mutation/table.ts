@@ -70,6 +70,14 @@ const concurrency = (id: string, what: string, edit: Edit, file: string, name: s
   probe: { kind: "rule", file: `test/unit/concurrency/${file}.test.ts`, name },
 });
 
+/** Breaks a rule by which a client counts the time for which its machine was suspended. */
+const suspend = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `suspend-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/integration/suspend.test.ts", name },
+});
+
 /** Breaks a rule for the space that readers of the state pin. */
 const pinned = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `pinned-${id}`,
@@ -1556,6 +1564,31 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "isNewlySeen", find: "holdsData && !seenMembers.has(peer)", replace: "false" }],
     probe: FIRST_STARTS,
   },
+  pilot(
+    "forgets-outgoing-voter",
+    "members forget that they have seen a removed voter with data, although it still counts in a joint configuration",
+    { in: "Membership.isGone", find: "!isMember(this.conf, peer)", replace: "true" },
+    "seen the outgoing voter with data",
+  ),
+  {
+    id: "f-forgets-before-compaction",
+    what: "the WAL forgets a seen member although a restart may begin with a state in which it is still a member",
+    edits: [
+      {
+        in: "Wal.#next",
+        find: "(this.#forgetAt.get(id) ?? Infinity) <= state.base.index",
+        replace: "this.#forgetAt.has(id)",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/conformance/wal.test.ts", name: "only when its removal is compacted" },
+  },
+  pilot(
+    "hello-grows",
+    "the hello has each member that has ever joined",
+    { in: "Membership.isGone", find: "this.rejects(peer)", replace: "false" },
+    "a voter outlives",
+    "many-replicas",
+  ),
   {
     id: "f-last-words",
     what: "a member without data starts although another one has just said that it has seen it with data",
@@ -1885,6 +1918,30 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "EphemeralKey.#mayBeAlive", find: "return false;", replace: "return true;" }],
     probe: { kind: "rule", file: "test/robustness/simulation/after-recovery.test.ts", name: "registering again" },
   },
+  suspend(
+    "not-counted",
+    "a holder keeps its lock through a suspend",
+    { in: "ClientClock.now", find: "monotonic + this.#suspendedMs", replace: "monotonic" },
+    "loses its lock in a suspend",
+  ),
+  suspend(
+    "trusts-wall-clock",
+    "a step of the wall clock counts as a suspend",
+    { in: "ClientClock.#countSuspend", find: "Math.min(wallGap, ahead.least - before)", replace: "wallGap" },
+    "smaller of both gaps",
+  ),
+  suspend(
+    "timers-stay",
+    "timers do not count a suspend, so a signal aborts late",
+    { in: "ClientClock.after", find: "ms <= CHECK_MS", replace: "true" },
+    "timers that are due fire",
+  ),
+  suspend(
+    "late-deadlines",
+    "after a suspend, a deadline is later than performance.now() allows",
+    { in: "suspendedMsOf", find: "clock.suspendedMs?.() ?? 0", replace: "0" },
+    "still gives deadlines",
+  ),
   concurrency(
     "present-no-lease",
     "a later registration overwrites a key without a lease",

@@ -9,21 +9,33 @@ const LATE_MS = 5;
 const LONG_MS = 50;
 
 /** A class, because each lock sets four timers, and closures would take several times the memory. */
-class NodeTimer implements Timer {
-  readonly #due: number;
+export class NodeTimer implements Timer {
+  readonly due: number;
+  readonly #clock: Pick<Clock, "now">;
+  /** The timer is in this set while it waits. */
+  readonly #pending: Set<NodeTimer> | undefined;
   readonly #callback: () => void;
   #timeout: NodeJS.Timeout;
   #afterIo: NodeJS.Immediate | undefined;
 
-  constructor(ms: number, callback: () => void) {
-    this.#due = now() + ms;
+  constructor(clock: Pick<Clock, "now">, ms: number, callback: () => void, pending?: Set<NodeTimer>) {
+    this.due = clock.now() + ms;
+    this.#clock = clock;
+    this.#pending = pending?.add(this);
     this.#callback = callback;
     this.#timeout = this.#arm(ms);
   }
 
   cancel(): void {
+    this.#pending?.delete(this);
     clearTimeout(this.#timeout);
     clearImmediate(this.#afterIo);
+  }
+
+  /** For a timer that waits, after its clock has jumped ahead to `time`. */
+  rearm(time: number): void {
+    clearTimeout(this.#timeout);
+    this.#timeout = this.#arm(Math.max(1, this.due - time));
   }
 
   #arm(ms: number): NodeJS.Timeout {
@@ -32,10 +44,13 @@ class NodeTimer implements Timer {
 
   #fire(): void {
     // Node's timers may fire up to a millisecond early.
-    const left = this.#due - now();
+    this.#pending?.delete(this);
+    const left = this.due - this.#clock.now();
     const callback = this.#callback;
-    if (left > 0) this.#timeout = this.#arm(left);
-    else if (left > -LATE_MS) callback();
+    if (left > 0) {
+      this.#pending?.add(this);
+      this.#timeout = this.#arm(left);
+    } else if (left > -LATE_MS) callback();
     // Node.js runs timers before it reads sockets, and the response that the callback waits for may already have
     // arrived.
     else this.#afterIo = setImmediate(callback);
@@ -57,7 +72,7 @@ export class NodeClock implements Clock {
       const soon = setImmediate(callback);
       return { cancel: () => clearImmediate(soon) };
     }
-    return new NodeTimer(ms, callback);
+    return new NodeTimer(this, ms, callback);
   }
 
   every(ms: number, callback: () => void): Timer {

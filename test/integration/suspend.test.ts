@@ -1,0 +1,159 @@
+/** The clock of clients, and their locks, on a machine whose clocks jump. */
+import { once } from "node:events";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { Client } from "../../src/client/client.ts";
+import { acquireLock, Session } from "../../src/index.ts";
+import { sleep } from "../../src/platform/clock.ts";
+import { silent } from "../../src/platform/log.ts";
+import { ClientClock } from "../../src/platform/node/client-clock.ts";
+import { NodeClock } from "../../src/platform/node/clock.ts";
+import { NodeRandom } from "../../src/platform/node/random.ts";
+import { connectChannel } from "../../src/transport/client-channel.ts";
+import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
+import { openNode } from "../support/node.ts";
+
+const HOUR_MS = 3_600_000;
+
+/** With `elapsed`, the clocks also run. */
+function machine(elapsed: () => number = () => 0) {
+  const at = { monotonic: 5_000, wall: 1_800_000_000_000, uptime: 90_000 };
+  const hooks = { onWall() {}, onUptime() {} };
+  const clock = new ClientClock({
+    monotonic: () => at.monotonic + elapsed(),
+    wall: () => {
+      const wall = at.wall + elapsed();
+      hooks.onWall();
+      return wall;
+    },
+    uptime: () => {
+      hooks.onUptime();
+      return at.uptime + elapsed();
+    },
+  });
+  const suspend = (ms: number): void => {
+    at.wall += ms;
+    at.uptime += ms;
+  };
+  const pause = (ms: number): void => {
+    suspend(ms);
+    at.monotonic += ms;
+  };
+  return { clock, at, hooks, suspend, pause };
+}
+
+describe("ClientClock", () => {
+  test("counts each suspend once, also short ones that add up", () => {
+    const { clock, suspend, pause } = machine();
+    suspend(30_000);
+    pause(100);
+    expect([clock.now(), clock.now()]).toEqual([35_100, 35_100]);
+    for (let i = 0; i < 2; i++) {
+      suspend(600);
+      clock.now();
+    }
+    expect(clock.suspendedMs()).toBe(31_200);
+  });
+
+  test.each([3_600_000, -3_600_000])("counts no step of the wall clock by %i ms, but a suspend after it", (ms) => {
+    const { clock, at, suspend } = machine();
+    at.wall += ms;
+    expect(clock.now()).toBe(5_000);
+    suspend(30_000);
+    expect(clock.now()).toBe(35_000);
+  });
+
+  test("counts only the smaller of both gaps", () => {
+    const { clock, at, suspend } = machine();
+    suspend(2_000);
+    at.wall += 60_000;
+    expect(clock.suspendedMs()).toBe(2_000);
+    suspend(2_000);
+    at.uptime += 60_000;
+    expect(clock.suspendedMs()).toBe(4_000);
+  });
+
+  test.each(["onWall", "onUptime"] as const)("takes no pause between two reads for a suspend (%s)", (hook) => {
+    const { clock, at, hooks, pause } = machine();
+    hooks[hook] = () => pause(30_000);
+    for (let i = 0; i < 3; i++) {
+      at.wall += 60_000;
+      expect(clock.suspendedMs()).toBe(0);
+    }
+  });
+
+  test("counts nothing if the uptime cannot be read", () => {
+    const { clock, hooks, suspend } = machine();
+    hooks.onUptime = () => {
+      throw new Error("denied");
+    };
+    suspend(30_000);
+    expect(clock.now()).toBe(5_000);
+  });
+
+  test("after a suspend, the timers that are due fire in their order, although nobody reads the clock", async () => {
+    const { clock, suspend } = machine(() => performance.now());
+    const fired: string[] = [];
+    clock.after(HOUR_MS, () => fired.push("cancelled")).cancel();
+    const timers = [3, 1.5, 1].map((hours) => clock.after(hours * HOUR_MS, () => fired.push(`${hours} h`)));
+    suspend(2 * HOUR_MS);
+    // Node.js runs timers in the order of their times, also on a busy machine.
+    for (const ms of [1_100, 10, 0]) await sleep(new NodeClock(), ms);
+    for (const timer of timers) timer.cancel();
+    expect(fired).toEqual(["1 h", "1.5 h"]);
+  });
+});
+
+describe("a client with that clock", () => {
+  async function setUp() {
+    const own = machine(() => performance.now());
+    own.at.monotonic = 0;
+    const { clock } = own;
+    const network = new WebSocketNetwork();
+    const client = await Client.open({
+      clock,
+      random: new NodeRandom(),
+      endpoints: [(await openNode()).clientUrl!],
+      async dial(endpoint, timeoutMs) {
+        const connection = await network.dial(endpoint, { maxFrameBytes: 1 << 20, timeoutMs });
+        return connectChannel(connection, { clock, log: silent, timeoutMs });
+      },
+    });
+    onTestFinished(() => client.close());
+    return { ...own, client };
+  }
+
+  test("loses its lock in a suspend, but not through a step of the wall clock", async () => {
+    const { client, at, suspend } = await setUp();
+    await using lock = await acquireLock(client, "job", { ttl: 600 });
+    at.wall += HOUR_MS;
+    lock.assertHeld();
+    suspend(HOUR_MS);
+    expect(lock.assertHeld).toThrow(expect.objectContaining({ code: "SESSION_LOST" }));
+  });
+
+  test("aborts the signal of a session after a suspend", async () => {
+    const { client, suspend } = await setUp();
+    await using session = await Session.open(client, { ttl: 900 });
+    const aborted = once(session.signal, "abort");
+    suspend(HOUR_MS);
+    await aborted;
+  });
+
+  test("still gives deadlines by performance.now() after a suspend", async () => {
+    const { client, suspend } = await setUp();
+    suspend(HOUR_MS);
+    const startedAt = performance.now();
+    const { id } = await client.lease.grant(600);
+    await using session = await Session.open(client, { lease: id });
+    const since = { ttl: 600, deadline: (await client.lease.keepAliveOnce(id)).deadline };
+    await using keepAlive = client.lease.keepAlive(id, { since });
+    const deadlines = [session.deadline, since.deadline, keepAlive.deadline, (await keepAlive.next()).value!.deadline];
+    for (const deadline of deadlines) {
+      expect(deadline).toBeGreaterThan(startedAt + 599_000);
+      expect(deadline).toBeLessThan(performance.now() + 601_000);
+    }
+    const before = session.deadline;
+    suspend(10_000);
+    expect(session.deadline).toBeLessThan(before - 9_000);
+  });
+});
