@@ -53,6 +53,7 @@ async function visitBriefly({ world, replicas }: Rig, number: number): Promise<v
   });
   mesh.setPeers([{ id: raftHost.id, urls: [peerUrlOf("a")] }]);
   await up.promise;
+  await mesh.close();
   world.host("visitor").kill("process");
   await raftHost.changeMembers({ kind: "memberRemove", id }, [{ action: "remove", id }], deadline, SYSTEM_USER);
 }
