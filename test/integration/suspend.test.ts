@@ -30,13 +30,16 @@ function machine(elapsed: () => number = () => 0) {
       return at.uptime + elapsed();
     },
   });
-  const suspend = (ms: number): void => {
+  const pause = (ms: number): void => {
     at.wall += ms;
     at.uptime += ms;
-  };
-  const pause = (ms: number): void => {
-    suspend(ms);
     at.monotonic += ms;
+  };
+  /** To stop and to resume the machine takes a millisecond more. */
+  const suspend = (ms: number): void => {
+    pause(1);
+    at.wall += ms;
+    at.uptime += ms;
   };
   return { clock, at, hooks, suspend, pause };
 }
@@ -46,7 +49,7 @@ describe("ClientClock", () => {
     const { clock, suspend, pause } = machine();
     suspend(30_000);
     pause(100);
-    expect([clock.now(), clock.now()]).toEqual([35_100, 35_100]);
+    expect([clock.now(), clock.now()]).toEqual([35_101, 35_101]);
     for (let i = 0; i < 2; i++) {
       suspend(600);
       clock.now();
@@ -59,7 +62,7 @@ describe("ClientClock", () => {
     at.wall += ms;
     expect(clock.now()).toBe(5_000);
     suspend(30_000);
-    expect(clock.now()).toBe(35_000);
+    expect(clock.now()).toBe(35_001);
   });
 
   test("counts only the smaller of both gaps", () => {
@@ -87,7 +90,7 @@ describe("ClientClock", () => {
       throw new Error("denied");
     };
     suspend(30_000);
-    expect(clock.now()).toBe(5_000);
+    expect(clock.now()).toBe(5_001);
   });
 
   test("after a suspend, the timers that are due fire in their order, although nobody reads the clock", async () => {

@@ -9,6 +9,11 @@ import { now, setTimeout, wallNow } from "./real-time.ts";
 
 /** Once the wall clock has gained this much on the monotonic one, the machine may have been suspended. */
 const GAP_MS = 1_000;
+/**
+ * The wall clock is read at most this often, or it would cost a get 5 % of its time. No suspend is missed: the monotonic clock
+ * runs for much longer while the system stops and resumes its processes.
+ */
+const COMPARE_MS = 0.02;
 /** After a resume, a timer that is due fires within this time. */
 const CHECK_MS = 1_000;
 
@@ -26,6 +31,7 @@ export class ClientClock extends NodeClock {
   readonly #timers = new Set<NodeTimer>();
   #isChecking = false;
   #suspendedMs = 0;
+  #comparedAt = -Infinity;
   /** The least that the wall clock has been ahead of the monotonic one, since the uptime was last read. */
   #wallAhead: number;
   /** How far the uptime was ahead of the monotonic clock then. Undefined if it could not be read. */
@@ -39,17 +45,13 @@ export class ClientClock extends NodeClock {
   }
 
   override now(): number {
-    // In this order, a pause between the two reads does not look like a suspend.
-    const wall = this.#system.wall();
     const monotonic = this.#system.monotonic();
-    const wallGap = wall - monotonic - this.#wallAhead;
-    if (wallGap < 0 || wallGap > GAP_MS) this.#wallAhead += wallGap;
-    if (wallGap > GAP_MS) this.#countSuspend(wallGap, monotonic);
+    if (Math.abs(monotonic - this.#comparedAt) >= COMPARE_MS) this.#compare();
     return monotonic + this.#suspendedMs;
   }
 
   suspendedMs(): number {
-    this.now();
+    this.#compare();
     return this.#suspendedMs;
   }
 
@@ -57,6 +59,15 @@ export class ClientClock extends NodeClock {
     if (ms <= CHECK_MS) return super.after(ms, callback);
     this.#keepChecking();
     return new NodeTimer(this, ms, callback, this.#timers);
+  }
+
+  #compare(): void {
+    // In this order, a pause between the two reads does not look like a suspend.
+    const wall = this.#system.wall();
+    const monotonic = (this.#comparedAt = this.#system.monotonic());
+    const wallGap = wall - monotonic - this.#wallAhead;
+    if (wallGap < 0 || wallGap > GAP_MS) this.#wallAhead += wallGap;
+    if (wallGap > GAP_MS) this.#countSuspend(wallGap, monotonic);
   }
 
   /** A step of the wall clock must cost no lock. So only as much of its gap counts as the uptime confirms. */
