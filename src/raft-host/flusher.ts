@@ -126,6 +126,11 @@ export class Flusher {
     else absence.until = until;
   }
 
+  /** A removed member never comes back. If one left each minute, the log would otherwise always be retained. */
+  peerGone(peer: MemberId): void {
+    this.#disconnected.delete(peer);
+  }
+
   peerUp(peer: MemberId): void {
     const absence = this.#disconnected.get(peer);
     if (absence !== undefined) absence.until = this.#options.clock.now() + RECONNECTED_RETAIN_MS;

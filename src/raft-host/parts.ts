@@ -368,6 +368,7 @@ export class Parts {
     for (const id of this.#seenMembers) {
       if (!this.membership.isGone(id)) continue;
       this.#seenMembers.delete(id);
+      this.flusher.peerGone(id);
       this.dir.wal.forgetSeenMember(id, this.applier.machine.applied.index);
     }
   }

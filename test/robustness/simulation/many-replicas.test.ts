@@ -71,10 +71,10 @@ test(`a voter outlives ${VISITS} replicas, crashes, and serves again`, async () 
   await start(["b", "c"]);
   await until(() => replicas.voters.length === 3, 60_000);
   expect(replicas.get("a").autopilot.member!.raftHost.machine.removedMembers.size).toBe(VISITS);
-  // For a minute, the log is kept for members that have disconnected.
-  for (let i = 0; i < 12; i++) {
+  // After a flush, the next record compacts the log.
+  for (let i = 0; i < 3; i++) {
     await rig.put("a", "1");
-    await world.runFor(7_000);
+    await world.runFor(2_000);
   }
 
   for (const host of THREE) replicas.kill(host, "power loss");
