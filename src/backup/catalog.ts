@@ -171,9 +171,11 @@ export class Catalog {
     try {
       const winners = await this.#createTwice(name);
       const stored = await this.#create(name, "late");
-      // A replica whose clock is far ahead may have deleted the object as an abandoned one.
-      if (stored === "late" && winners <= 1 && !isRetry) return [name, ...(await this.#probe(true))];
-      if (stored === "late") throw badConfig("the backup target is unsafe: it ignores create-if-absent");
+      if (stored === "late") {
+        // A replica whose clock is far ahead may have deleted the object as an abandoned one.
+        if (winners <= 1 && !isRetry) return [name, ...(await this.#probe(true))];
+        throw badConfig("the backup target is unsafe: it ignores create-if-absent");
+      }
       if (winners > 1) throw badConfig("the backup target is unsafe: its create-if-absent is not atomic");
       return litter;
     } catch (error) {
