@@ -153,7 +153,11 @@ export class Executor {
     const { commit, progress } = raftHost.status();
     const isLogIdle = commit === this.#lastCommit && progress.every(({ match }) => match >= commit);
     this.#lastCommit = commit;
-    const isCompacting = !isSealing && this.#compactForSpares(shortages, reports);
+    const keptOutByHistory = this.#keptOutByHistory(shortages, reports);
+    const isCompacting = !isSealing && this.#compactForSpares(keptOutByHistory);
+    // A compaction keeps the tombstones at its own revision. Only a later write lets the next one remove them.
+    const { compactRevision, revision, compactionPending } = raftHost.machine;
+    const awaitWrite = compactRevision === revision && !compactionPending ? keptOutByHistory : [];
     this.isIdle = isLogIdle && !isCompacting && decision.kind === "idle" && !dependsOnTime(policy, observation);
     const hasZones = reports.some(({ zone }) => zone !== undefined);
     const plan = planOf(policy, observation, decision, hasZones);
@@ -164,9 +168,10 @@ export class Executor {
       suspects: this.#suspects,
       lackVolume: idsOf(shortages.filter(({ lacksVolume }) => lacksVolume)),
       lackMemory: idsOf(shortages.filter(({ lacksMemory }) => lacksMemory)),
+      awaitWrite: idsOf(awaitWrite),
       status: {
         ...plan.status,
-        pending: withShortages(decision.reason, shortages),
+        pending: withShortages(decision.reason, shortages, awaitWrite),
         steps: this.#steps,
         otherClusters: [],
       },
@@ -283,19 +288,22 @@ export class Executor {
     };
   }
 
+  /** The spares that have room for the live data. */
+  #keptOutByHistory(shortages: readonly Shortage[], reports: readonly Report[]): readonly Shortage[] {
+    const liveSizeOn = this.#sizeOn(({ liveBytes }) => liveBytes);
+    return shortages.filter(({ id }) => {
+      const { capacity, isDiskFull } = reports.find((report) => report.id === id)!;
+      return !isDiskFull && fitsWithoutHistory(liveSizeOn, capacity);
+    });
+  }
+
   /**
    * A member asks for a compaction when history takes its room, but a spare cannot. So the leader does it for a spare
    * that only the history keeps out. Returns whether there is such a spare.
    */
-  #compactForSpares(shortages: readonly Shortage[], reports: readonly Report[]): boolean {
+  #compactForSpares([shortage]: readonly Shortage[]): boolean {
     const { compactor } = this.#options;
-    if (!compactor.isEnabled) return false;
-    const liveSizeOn = this.#sizeOn(({ liveBytes }) => liveBytes);
-    const shortage = shortages.find(({ id }) => {
-      const { capacity, isDiskFull } = reports.find((report) => report.id === id)!;
-      return !isDiskFull && fitsWithoutHistory(liveSizeOn, capacity);
-    });
-    if (shortage === undefined) return false;
+    if (!compactor.isEnabled || shortage === undefined) return false;
     compactor.makeRoomForSpare(shortage.lacksVolume ? "disk" : "memory");
     return true;
   }
@@ -378,11 +386,22 @@ function idsOf(shortages: readonly Shortage[]): readonly MemberId[] | undefined 
   return shortages.length === 0 ? undefined : shortages.map(({ id }) => id);
 }
 
-function withShortages(reason: string | undefined, shortages: readonly Shortage[]): string | undefined {
+function withShortages(
+  reason: string | undefined,
+  shortages: readonly Shortage[],
+  awaitWrite: readonly Shortage[],
+): string | undefined {
   if (shortages.length === 0) return reason;
-  const names = shortages.slice(0, SPARES_MAX).map(({ name }) => name);
-  const text = `${names.join(", ")} ${names.length === 1 ? "has" : "have"} no room for the data`;
-  return reason === undefined ? text : `${reason}; ${text}`;
+  const lacking = (some: readonly Shortage[], what: string): readonly string[] => {
+    const names = some.slice(0, SPARES_MAX).map(({ name }) => name);
+    return names.length === 0 ? [] : [`${names.join(", ")} ${names.length === 1 ? "has" : "have"} no room for ${what}`];
+  };
+  const others = shortages.filter((shortage) => !awaitWrite.includes(shortage));
+  return [
+    ...(reason === undefined ? [] : [reason]),
+    ...lacking(others, "the data"),
+    ...lacking(awaitWrite, "the tombstones of the last delete, which stay until the next write"),
+  ].join("; ");
 }
 
 function planOf(policy: Policy, { members, spares }: Observation, decision: Decision, hasZones: boolean) {

@@ -83,6 +83,8 @@ export interface Plan {
   readonly lackVolume?: readonly MemberId[] | undefined;
   /** The same for the memory limit. */
   readonly lackMemory?: readonly MemberId[] | undefined;
+  /** Those of both lists that only the tombstones of the last write keep out. */
+  readonly awaitWrite?: readonly MemberId[] | undefined;
 }
 
 export interface Report {
@@ -167,6 +169,7 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
           status: autopilotStatus,
           lackVolume: optional(listOf(member)),
           lackMemory: optional(listOf(member)),
+          awaitWrite: optional(listOf(member)),
         }),
       ),
       votersOutgoing: optional(listOf(member)),

@@ -57,6 +57,9 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
 
 /** For a replica that needs a copy of the data. Undefined unless it has no room for one. */
 export function shortageReason({ id, plan, failedCopy }: ReplicaFacts): string | undefined {
+  if (plan?.awaitWrite?.includes(id)) {
+    return `only the tombstones of the last delete keep this replica out: any write of a key lets it in. With autoCompactionRetention, compact after that write ${NO_ROOM}`;
+  }
   const limits = [
     ...(plan?.lackVolume?.includes(id) ? ["volume"] : []),
     ...(plan?.lackMemory?.includes(id) ? ["memory limit"] : []),

@@ -3532,6 +3532,12 @@ export const MUTANTS: readonly Mutant[] = [
     "small volume history yields",
   ),
   room(
+    "tombstones-unnamed",
+    "a replica that only tombstones keep out says that it is too small",
+    { in: "Executor.run", find: "compactRevision === revision", replace: "false" },
+    "small volume a replica that only tombstones",
+  ),
+  room(
     "history-lost",
     "the leader compacts for a replica that is too small for the live data",
     { in: "fitsWithoutHistory", find: "size[resource] <=", replace: "0 <=" },

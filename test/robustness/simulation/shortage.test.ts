@@ -87,6 +87,29 @@ describe.each(Object.entries(SMALL))("with a small %s", (what, limits) => {
     expect(replicas.failures).toEqual([]);
   });
 
+  test.each([undefined, "1h"])("a replica that only tombstones keep out asks for a write (%s)", async (retention) => {
+    const rig = await started(1, THREE, ({ platform }) => ({
+      autopilot: platform,
+      autoCompactionRetention: retention,
+    }));
+    const { world, replicas, stateOf } = rig;
+    const { client } = replicas.get("a");
+    const compactIfNeeded = async ({ header }: { readonly header: { readonly revision: number } }): Promise<void> => {
+      if (retention !== undefined) await world.settle(client.compact(header.revision));
+    };
+    await fill(rig, 5);
+    Object.assign(world.host("small"), limits);
+    await rig.start(["small"]);
+    await rig.until(() => stateOf("small").reason?.includes("too small") === true, 5_000);
+    await compactIfNeeded(await world.settle(client.delete("", { prefix: true })));
+    expect(await world.until(() => stateOf("small").isReady, 10_000)).toBe(false);
+    expect(stateOf("small").reason).toMatch(/^only the tombstones .* any write of a key lets it in/);
+    expect(statusOf(rig).pending).toMatch(/^small has no room for the tombstones .* until the next write$/);
+
+    await compactIfNeeded(await rig.put("a", "2"));
+    await rig.until(() => stateOf("small").role === "standby" && stateOf("small").isReady, 10_000);
+  });
+
   test("a replica that is as small as the others joins a store that is above its quota", async () => {
     const rig = setUp(2, withBackup());
     const { world, replicas } = rig;

@@ -98,6 +98,11 @@ const REPORTS: Readonly<Record<string, Report>> = {
   },
   rollback: { ...FULL, view: { ...FULL.view, ...ROLLBACK } },
   "only a memory limit": { ...LEAST, capacity: { memoryBytes: 34 } },
+  write: {
+    ...FULL,
+    ...ROOM,
+    view: { ...FULL.view, plan: { ...FULL.view.plan!, lackMemory: [memberId(36)], awaitWrite: [memberId(36)] } },
+  },
 };
 
 test("golden bytes of a report", () => {
@@ -107,7 +112,7 @@ test("golden bytes of a report", () => {
 });
 
 /** It has the last field of each tuple. */
-const LONGEST: Report = { ...REPORTS.room!, view: { ...REPORTS.room!.view!, ...ROLLBACK } };
+const LONGEST: Report = { ...REPORTS.write!, view: { ...REPORTS.write!.view!, ...ROLLBACK } };
 
 /** The longest report, with more fields in the tuple that these indexes lead to. */
 function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8Array {
