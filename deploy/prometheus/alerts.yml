@@ -68,7 +68,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} tolerates no failure: it stops if one more voter fails"
-          action: Start more replicas. The autopilot needs three that run.
+          action: The autopilot needs three running replicas, each with its own name. Start those that are missing.
 
       - alert: QuorateNoZoneFailureTolerance
         expr: max by (job) (quorate_autopilot_zone_failure_tolerance and quorate_autopilot_failure_tolerance > 0) == 0

@@ -302,7 +302,7 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   }
   let reason = need;
   if (copying !== undefined) reason = `${copying.name} is catching up`;
-  else if (need !== undefined && candidates.length === 0) reason = `${need}, and there is no spare`;
+  else if (need !== undefined && candidates.length === 0) reason = `${need}, and ${whyNoCandidate(observation)}`;
   else if (need !== undefined && standbys.length > 0) reason = `${need}, and grows when two standbys are stable`;
   const mayTakeOver = (each: Candidate): boolean => !isMember(each) || each.silentMs < policy.swapAfterMs;
   const hasHope = candidates.some(mayTakeOver) || isNeededLater(policy, observation, groups);
@@ -340,10 +340,17 @@ function isCopying(policy: Policy, learner: ObservedMember): boolean {
 /** A replica never replaces a member that is alive, or two processes with one name would replace each other for ever. */
 function isEligible(policy: Policy, members: readonly ObservedMember[], candidate: Candidate): boolean {
   const collides = (member: ObservedMember): boolean =>
-    member.isAlive &&
-    ((member.name === candidate.name && member.shutdown === "no") ||
-      (!isMember(candidate) && hasAddress(member, candidate)));
+    keepsName(member, candidate) || (member.isAlive && !isMember(candidate) && hasAddress(member, candidate));
   return mayVote(policy, candidate.name) && !members.some(collides);
+}
+
+function keepsName(member: ObservedMember, { name }: Candidate): boolean {
+  return member.isAlive && member.name === name && member.shutdown === "no";
+}
+
+function whyNoCandidate({ members, spares }: Observation): string {
+  const namesake = members.find((member) => spares.some((spare) => keepsName(member, spare)));
+  return namesake === undefined ? "there is no spare" : `a spare has the same name as ${namesake.name}`;
 }
 
 /** Whether a replica that had no data has the name or the address of this member, which is not alive. */

@@ -20,6 +20,7 @@ export type HealthCheckId =
   | "IndexMemoryHigh"
   | "DiskFull"
   | "MemberDown"
+  | "DuplicateName"
   | "NoFailureTolerance"
   | "NoZoneFailureTolerance"
   | "MemberUnstarted"
@@ -214,11 +215,27 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
         .filter(({ now, member }) => now === undefined && member.name !== "")
         .map((member) => ({ member, runOnMember: true, command: START })),
   },
+  DuplicateName: {
+    severity: "warning",
+    limit: 0,
+    text: "the replica at {address} has the same name as {member}, so it gets neither the data nor a vote",
+    action:
+      "Give that replica its own name, and restart it. The default name comes from the hostname, so change the hostname, or set the option `name`.",
+    hasNoAlert: true,
+    // If the member does not respond, the spare may be its successor.
+    find: ({ all, responding }) =>
+      (autopilotOf(all)?.spares ?? []).flatMap(({ name, peerUrl }) => {
+        const member = responding.find((one) => one.member.name === name);
+        // The status may be from just before this spare became that member.
+        const isOther = member !== undefined && !member.member.peerUrls.includes(peerUrl);
+        return once(isOther, STATUS, { member, placeholders: { address: peerUrl } });
+      }),
+  },
   NoFailureTolerance: {
     severity: "warning",
     limit: 0,
     text: "{cluster} tolerates no failure: it stops if one more voter fails",
-    action: "Start more replicas. The autopilot needs three that run.",
+    action: "The autopilot needs three running replicas, each with its own name. Start those that are missing.",
     find: ({ all }, limit) => {
       const status = autopilotOf(all);
       // With `voters: 1`, the application has chosen this.

@@ -4,6 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { formatId } from "../../../src/base/ids.ts";
+import { checkHealth } from "../../../src/health/checks.ts";
 import { type EmptyReplica, type Peer, startupStep } from "../../../src/lifecycle/bootstrap-rules.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
@@ -19,6 +20,7 @@ import {
   type Rig,
   setUp,
   started as startedWith,
+  statusOf,
   stepsOf,
   THREE,
   withSettings,
@@ -153,6 +155,26 @@ describe("hazard 4: two processes have one name", () => {
     await rig.world.runFor(2 * SWAP_AFTER_MS);
     expect(rig.stateOf("twin").role).toBe("spare");
     expect(stepsOf(rig)).toEqual(before);
+  });
+
+  test("if all have one name, the status, the health checks and the log say so, and their advice helps", async () => {
+    const rig = setUp(7);
+    const { world, replicas, warnings } = rig;
+    await rig.start(THREE, { name: "clone" });
+    await rig.ready(5_000);
+    await world.runFor(61_000);
+    const issues = async () => checkHealth((await world.settle(replicas.get("a").client.stats())).members);
+    expect(statusOf(rig).pending).toBe("the cluster has 1 of 3 voters, and a spare has the same name as clone");
+    expect((await issues()).map(({ id }) => id)).toEqual(["DuplicateName", "DuplicateName", "NoFailureTolerance"]);
+    for (const host of ["b", "c"]) {
+      const warning = new RegExp(`${peerUrlOf(host)} has the same name as clone.*change the hostname`);
+      expect(warnings.filter((line) => warning.test(line))).toHaveLength(1);
+      await rig.close(host);
+      await rig.start([host]);
+    }
+    await rig.until(() => replicas.voters.length === 3, 15_000);
+    await world.runFor(1_000);
+    expect(await issues()).toEqual([]);
   });
 
   test("a voter that returns at another address with an empty disk is swapped in two steps", async () => {

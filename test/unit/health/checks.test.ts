@@ -102,6 +102,9 @@ function member(i: number, more: Partial<MemberStats> = {}): MemberStats {
 
 const silent = { now: undefined, error: "no connection", version: "", peers: [] };
 const AUTOPILOT = { voters: 3, failureTolerance: 1, standbys: [], spares: [], steps: [], otherClusters: [] };
+const withSpare = (name: string, peerUrl: string) => ({
+  autopilot: { ...AUTOPILOT, spares: [{ name, peerUrl, mayVote: true }] },
+});
 const with3 = (now: Partial<Stats>) => [member(1), member(2), member(3, { now: { ...HEALTHY, ...now } })];
 const all = (now: Partial<Stats>) => [1, 2, 3].map((i) => member(i, { now: { ...HEALTHY, ...now } }));
 
@@ -125,6 +128,11 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
       ...[member(2), member(3)],
     ],
     "the autopilot of the cluster has found another cluster with the same secret, so a lock may have two holders",
+    "quorate status",
+  ],
+  DuplicateName: [
+    [member(1, withSpare("n2", "wss://clone:7401")), member(2), member(3)],
+    "the replica at wss://clone:7401 has the same name as n2, so it gets neither the data nor a vote",
     "quorate status",
   ],
   NoFailureTolerance: [
@@ -267,6 +275,12 @@ test.each(["NoLeader", "StateHashMismatch", "MemberDown"] as const)(
     expect(issue!.action).toMatch(/replica|spare/);
   },
 );
+
+test("a spare has no duplicate name if it succeeds a dead member, or has just become that member", () => {
+  const successor = checkHealth([member(1, withSpare("n3", "wss://new:7401")), member(2), member(3, silent)]);
+  expect(successor.map(({ id }) => id)).toEqual(["MemberDown"]);
+  expect(checkHealth([member(1, withSpare("n3", "wss://n3:7401")), member(2), member(3)])).toEqual([]);
+});
 
 test("a release candidate is older than its release", () => {
   const versions = ["1.0.0-rc.1", "1.0.0", "1.0.0"];
