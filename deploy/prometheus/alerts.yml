@@ -39,12 +39,13 @@ groups:
           action: Stop the member, and keep a copy of its directory. Then replace the member, and start it with an empty directory.
 
       - alert: QuorateLeaderChanges
+        # etcd's counter includes the leadership transfers of a rolling deploy.
         # `increase` extrapolates upwards, so two changes give 2 or more.
-        expr: max by (job) (increase(etcd_server_leader_changes_seen_total[1h])) >= 2
+        expr: max by (job) (increase(quorate_unplanned_leader_changes_total[1h])) >= 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} had more than one leader change in the last hour"
-          action: This is normal during a rolling upgrade. Otherwise check for slow disks, packet loss, and members that are short of CPU time.
+          summary: "{{ $labels.job }} had more than one unplanned leader change in the last hour"
+          action: Check for members that crash or are killed, slow disks, packet loss, and members that are short of CPU time.
 
       - alert: QuorateSlowWrites
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_write_duration_seconds_bucket[5m]))) > 0.1

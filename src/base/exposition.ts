@@ -15,6 +15,11 @@ export function metric(
   return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join("")}`;
 }
 
+/** Whether the text of a metric has more than its `HELP` and `TYPE` lines. */
+export function hasSeries(text: string): boolean {
+  return /^\w/m.test(text);
+}
+
 function formatValue(value: number): string {
   return String(value).replace("Infinity", "Inf");
 }

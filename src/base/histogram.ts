@@ -6,6 +6,11 @@ interface Series {
   sum: number;
 }
 
+/** The upper bounds of `count` buckets, in seconds. Each is `factor` times the one before. */
+export function exponentialBuckets(start: number, factor: number, count: number): readonly number[] {
+  return Array.from({ length: count }, (_, i) => start * factor ** i);
+}
+
 export class Histogram {
   readonly #name: string;
   readonly #help: string;
@@ -14,14 +19,11 @@ export class Histogram {
   readonly #labelsOf: ((of: string) => string) | undefined;
   readonly #series = new Map<string, Series>();
 
-  /**
-   * Creates `count` exponential buckets. The first bound is `first` seconds, and each further bound doubles. With
-   * `label`, there is one series for each value of the second argument of `observe`.
-   */
-  constructor(name: string, help: string, first: number, count: number, label?: string | ((of: string) => string)) {
+  /** With `label`, there is one series for each value of the second argument of `observe`. */
+  constructor(name: string, help: string, bounds: readonly number[], label?: string | ((of: string) => string)) {
     this.#name = name;
     this.#help = help;
-    this.bounds = Array.from({ length: count }, (_, i) => first * 2 ** i);
+    this.bounds = bounds;
     this.#labelsOf = typeof label === "string" ? (of) => `${label}="${of}"` : label;
     if (label === undefined) this.#of("");
   }
@@ -41,6 +43,11 @@ export class Histogram {
    */
   get counts(): readonly number[] {
     return this.#of("").counts;
+  }
+
+  /** Deletes the series of all other label values. */
+  retain(values: readonly string[]): void {
+    for (const of of this.#series.keys()) if (!values.includes(of)) this.#series.delete(of);
   }
 
   /** The histogram in the Prometheus text format. Each line ends with a newline. */

@@ -1,7 +1,7 @@
 /** Client-side Prometheus metrics, for the application's `/metrics` endpoint. */
 import { type ErrorCode, StoreError } from "../base/errors.ts";
-import { metric, type Sample } from "../base/exposition.ts";
-import { Histogram } from "../base/histogram.ts";
+import { hasSeries, metric, type Sample } from "../base/exposition.ts";
+import { exponentialBuckets, Histogram } from "../base/histogram.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Result } from "../protocol/responses.ts";
 
@@ -9,8 +9,8 @@ export class ClientCallMetrics {
   readonly #seconds = new Histogram(
     "quorate_client_request_duration_seconds",
     "request latency, including retries",
-    0.0005,
-    16,
+    // From 1 ms to 16 s. Few buckets, because an application uses about ten kinds of request, and each has all of them.
+    exponentialBuckets(0.001, 4, 8),
     "request",
   );
   /** Error counts by request kind and error code. */
@@ -37,7 +37,7 @@ export class ClientCallMetrics {
       [...codes].map(([code, count]): Sample => [`request="${kind}",code="${code}"`, count]),
     );
     const failed = metric("counter", "quorate_client_errors_total", "failed requests, by error code", errors);
-    return `${this.#seconds.text()}${failed}`;
+    return [this.#seconds.text(), failed].filter(hasSeries).join("");
   }
 
   #count(kind: Request["kind"], code: ErrorCode): void {

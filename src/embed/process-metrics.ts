@@ -5,7 +5,7 @@
 import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics } from "node:v8";
 import { metric, type Sample } from "../base/exposition.ts";
-import { Histogram } from "../base/histogram.ts";
+import { exponentialBuckets, Histogram } from "../base/histogram.ts";
 import type { Delays } from "../platform/node/event-loop-delay.ts";
 import { fromProc, ifReadable } from "../platform/node/fd-limit.ts";
 
@@ -29,8 +29,7 @@ export class ProcessMetrics {
   readonly #collections = new Histogram(
     "nodejs_gc_duration_seconds",
     "garbage collection duration, by kind",
-    0.001,
-    12,
+    exponentialBuckets(0.001, 2, 12),
     "kind",
   );
   readonly #observer: PerformanceObserver;

@@ -266,11 +266,14 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   LeaderChanges: {
     severity: "warning",
     limit: 2,
-    text: "{cluster} had more than one leader change in the last hour",
+    text: "{cluster} had more than one unplanned leader change in the last hour",
     action:
-      "This is normal during a rolling upgrade. Otherwise check for slow disks, packet loss, and members that are short of CPU time.",
+      "Check for members that crash or are killed, slow disks, packet loss, and members that are short of CPU time.",
     find: ({ responding }, limit) =>
-      once(Math.max(0, ...responding.map(({ now }) => now.leaderChanges1h)) >= limit, "quorate top"),
+      once(
+        responding.some(({ now }) => now.unplannedLeaderChanges1h >= limit),
+        "quorate top",
+      ),
   },
   HighFsyncDurations: {
     severity: "warning",

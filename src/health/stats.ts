@@ -17,8 +17,11 @@ export interface Sample {
   readonly hasLeader: number;
   /** 1 if the member is the leader. */
   readonly isLeader: number;
-  /** The number of leader changes seen. */
-  readonly leaderChanges: number;
+  /**
+   * How often a leader was elected because the last one was lost. Only voters count this. Leadership transfers and the first
+   * leader after a start do not count.
+   */
+  readonly unplannedLeaderChanges: number;
   readonly revision: number;
   /** The number of range requests served. */
   readonly ranges: number;
@@ -62,8 +65,8 @@ export interface Sample {
  * @beta
  */
 export interface Trends {
-  /** The number of leader changes in the last hour. */
-  readonly leaderChanges1h: number;
+  /** `unplannedLeaderChanges` in the last hour. */
+  readonly unplannedLeaderChanges1h: number;
   /** The revision a minute ago; 0 if the member was not running yet. */
   readonly revisionMinuteAgo: number;
   /**
@@ -205,7 +208,7 @@ export function trendsOf(oldest: Sample | undefined, recent: readonly Sample[]):
   const failed = [recent[0], recent[recent.length >> 1], newest].map((sample) => sample?.leaseRenewalsFailed ?? 0);
   const isLasting = failed[0]! < failed[1]! && failed[1]! < failed[2]!;
   return {
-    leaderChanges1h: since(oldest, "leaderChanges"),
+    unplannedLeaderChanges1h: since(oldest, "unplannedLeaderChanges"),
     revisionMinuteAgo: recent.at(-MINUTE - 1)?.revision ?? 0,
     medianWriteP99Us: median("writeP99Us"),
     medianFsyncP99Us: median("fsyncP99Us"),

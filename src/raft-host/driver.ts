@@ -41,6 +41,7 @@ import { BatchDelay, CommitUpdateDelay } from "./adaptive-delay.ts";
 import type { Applier } from "./applier.ts";
 import type { Proposal, Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
+import { UnplannedLeaderChanges } from "./unplanned-leader-changes.ts";
 
 /**
  * When the connection to the leader closes, a member requests pre-votes this many times. After that, it waits for its
@@ -127,6 +128,7 @@ export class Driver {
   readonly #slab = new Slab();
   /** Writes that took longer than an election timeout. */
   slowWrites = 0;
+  readonly unplannedLeaderChanges: UnplannedLeaderChanges = new UnplannedLeaderChanges();
 
   constructor(options: DriverOptions, host: DriverHost) {
     this.#options = options;
@@ -205,6 +207,7 @@ export class Driver {
     try {
       this.advanceTicks();
       this.#options.raft.step(from, message);
+      this.unplannedLeaderChanges.onMessage(message);
       const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1;
       const isAppend = message.kind === "append" || message.kind === "appendResponse";
       this.wake(isIdleHeartbeat || (this.#batchDelay.isAlone && isAppend));
@@ -365,6 +368,7 @@ export class Driver {
         reads.leaderChanged();
         this.#retryParked();
       }
+      this.unplannedLeaderChanges.onSoftState(ready.soft);
       this.#host.onSoftState(ready.soft);
     }
     for (const { ref, id } of ready.appended) proposals.appended(ref, id);
@@ -386,6 +390,7 @@ export class Driver {
     const { mesh, wal } = this.#options;
     for (const { to, message } of messages) {
       checkSend(wal, to, message);
+      this.unplannedLeaderChanges.onMessage(message);
       const bulk = message.kind === "append" || message.kind === "forwardPropose";
       const sent = mesh?.send(to, measure(writeMessage, message), !bulk) ?? false;
       if (sent) continue;

@@ -57,6 +57,7 @@ export interface RaftHostMetrics {
   readonly firstIndex: number;
   /** WAL writes that took longer than an election timeout. */
   readonly fsyncStalls: number;
+  readonly unplannedLeaderChanges: number;
   readonly snapshotsSent: number;
   readonly peersConnected: number;
   readonly peersKnown: number;

@@ -191,6 +191,7 @@ export class RaftHost {
       stateUnflushedBytes: this.#parts.state.unflushedBytes,
       firstIndex: base.index + 1,
       fsyncStalls: this.#parts.driver.slowWrites,
+      unplannedLeaderChanges: this.#parts.driver.unplannedLeaderChanges.count,
       snapshotsSent: this.#parts.catchUp.sent,
       peersConnected: others.filter(({ id }) => this.#parts.mesh?.connected(id) === true).length,
       peersKnown: others.length,

@@ -74,3 +74,29 @@ test.skipIf(!hasPromtool)("the metrics of the process, the node and a client par
   expect(errorsIn(text)).not.toContain("parsing error");
   expect(errorsIn(text + client.metrics())).toContain("parsing error");
 });
+
+test("only the client port has series for gRPC methods that nobody has called, and names without a series", async () => {
+  const node = await open({ listenClientUrl: "ws://127.0.0.1:0" });
+  const client = node.client();
+  await client.put("a", "1");
+  const url = node.clientUrl!.replace("ws://", "http://");
+  const grpcIn = (text: string): string[] => samplesOf(text).filter((line) => line.startsWith("grpc_server_"));
+  const unusedIn = (text: string): string[] =>
+    [...text.matchAll(/^# TYPE (\w+)/gm)].flatMap(([, name]) => (text.includes(`\n${name}`) ? [] : [name!]));
+  expect(grpcIn(await node.metrics())).toEqual([]);
+  expect(unusedIn((await node.metrics()) + client.metrics())).toEqual([]);
+
+  await (await fetch(`${url}/v3/kv/put`, { method: "POST", body: '{"key":"YQ=="}' })).text();
+  const ofPort = await (await fetch(`${url}/metrics`)).text();
+  const ofPut = grpcIn(ofPort).filter((line) => line.includes('grpc_method="Put"'));
+  expect(ofPut).toContainEqual(expect.stringMatching(/grpc_code="Unavailable".* 0$/));
+  expect(grpcIn(await node.metrics())).toEqual(ofPut);
+  expect(grpcIn(ofPort)).toContainEqual(expect.stringMatching(/grpc_method="Txn".* 0$/));
+  expect(unusedIn(ofPort)).toContain("etcd_network_peer_round_trip_time_seconds");
+});
+
+test("without a quota, the metric is -1 as in etcd, and the stat is 0", async () => {
+  const node = await open({ quotaBackendBytes: -1 });
+  expect(samplesOf(await node.metrics())).toContain("etcd_server_quota_backend_bytes -1");
+  expect((await node.client().stats()).members).toMatchObject([{ now: { quotaBackendBytes: 0 } }]);
+});

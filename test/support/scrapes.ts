@@ -26,6 +26,14 @@ export const RULES: string = resolve("deploy/prometheus/alerts.yml");
 export const hasPromtool: boolean = spawnSync("promtool", ["--version"]).status === 0;
 if (!hasPromtool) console.warn("alert rules are not tested: there is no promtool (Debian package prometheus)");
 
+const dashboard = JSON.parse(readFileSync("deploy/grafana/quorate.json", "utf8")) as {
+  readonly panels: readonly { readonly title: string; readonly targets: readonly { readonly expr: string }[] }[];
+};
+/** The queries of each panel of the dashboard. */
+export const PANELS: readonly { readonly title: string; readonly exprs: readonly string[] }[] = dashboard.panels.map(
+  ({ title, targets }) => ({ title, exprs: targets.map(({ expr }) => expr.replaceAll("$job", "quorate")) }),
+);
+
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 const SCRAPE_S = 60;
 /** Between two steps of a scenario. */

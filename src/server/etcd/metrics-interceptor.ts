@@ -2,7 +2,7 @@
  * gRPC server metrics, as etcd has them. The meter wraps each handler, so gRPC and the JSON gateway need no code for
  * it.
  */
-import { Histogram } from "../../base/histogram.ts";
+import { exponentialBuckets, Histogram } from "../../base/histogram.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallMetrics, ListenerMetrics } from "../../protocol/etcd/call-metrics.ts";
 import { KEEP_ALIVE, WATCH } from "../../protocol/etcd/messages.ts";
@@ -27,8 +27,7 @@ export class Meter implements ListenerMetrics {
   readonly handling: Histogram = new Histogram(
     "grpc_server_handling_seconds",
     "latency of etcd API requests",
-    0.001,
-    14,
+    exponentialBuckets(0.001, 2, 14),
     (labels) => labels,
   );
   readonly requests: Map<string, { unary: number; stream: number }> = new Map([[UNKNOWN, { unary: 0, stream: 0 }]]);

@@ -1,5 +1,5 @@
 /** The latency histograms of a member. All other metrics are rows in registry.ts. */
-import { Histogram } from "../../base/histogram.ts";
+import { exponentialBuckets, Histogram } from "../../base/histogram.ts";
 import type { Stats } from "../../health/stats.ts";
 import type { Timings } from "../../raft-host/observer.ts";
 import { RecentHistogram } from "./windowed-histogram.ts";
@@ -9,23 +9,28 @@ export class MetricsSink implements Timings {
   readonly #write = new RecentHistogram(
     "quorate_write_duration_seconds",
     "write latency, from arrival until applied; samples every fourth write",
-    0.001,
-    14,
+    exponentialBuckets(0.001, 2, 14),
   );
-  readonly #fsync = new RecentHistogram("etcd_disk_wal_fsync_duration_seconds", "WAL fsync latency", 0.001, 14);
-  readonly #flush = new Histogram("etcd_disk_backend_commit_duration_seconds", "state flush latency", 0.001, 14);
+  readonly #fsync = new RecentHistogram(
+    "etcd_disk_wal_fsync_duration_seconds",
+    "WAL fsync latency",
+    exponentialBuckets(0.001, 2, 14),
+  );
+  readonly #flush = new Histogram(
+    "etcd_disk_backend_commit_duration_seconds",
+    "state flush latency",
+    exponentialBuckets(0.001, 2, 14),
+  );
   readonly #roundTrip = new Histogram(
     "etcd_network_peer_round_trip_time_seconds",
     "round-trip time to a peer",
-    0.0001,
-    16,
+    exponentialBuckets(0.0001, 2, 16),
     "To",
   );
   readonly #range = new Histogram(
     "etcd_server_range_duration_seconds",
     "range read latency, excluding the wait for the read index",
-    0.0001,
-    20,
+    exponentialBuckets(0.0001, 2, 20),
     "success",
   );
   readonly histograms: readonly Histogram[] = [this.#write, this.#fsync, this.#flush, this.#roundTrip, this.#range];
@@ -34,6 +39,11 @@ export class MetricsSink implements Timings {
   readonly walFsync: Timings["walFsync"] = this.#fsync.observe;
   readonly stateFlush: Timings["stateFlush"] = this.#flush.observe;
   readonly peerRoundTrip = (peer: bigint, seconds: number): void => this.#roundTrip.observe(seconds, peer.toString(16));
+
+  /** Forgets the round trips to all other peers. */
+  retainPeers(peers: readonly bigint[]): void {
+    this.#roundTrip.retain(peers.map((peer) => peer.toString(16)));
+  }
 
   /** The time to read several keys, without the wait for a linearizable read. */
   range(seconds: number, isRead: boolean): void {

@@ -3,7 +3,8 @@
  * that etcd also has keep etcd's names, so that etcd's dashboards work.
  */
 
-import { type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
+import { hasSeries, type Sample as Labelled, metric as metricText } from "../../base/exposition.ts";
+import type { Histogram } from "../../base/histogram.ts";
 import type { Sample, Stats, Trends } from "../../health/stats.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Passwords } from "../../platform/passwords.ts";
@@ -95,10 +96,10 @@ const SAMPLED: Table<keyof Sample> = {
   isLeader: gauge("etcd_server_is_leader", "1 if this member is the leader", ({ raftHost }) =>
     Number(raftHost.soft.role === "leader"),
   ),
-  leaderChanges: counter(
-    "etcd_server_leader_changes_seen_total",
-    "leader changes seen",
-    ({ status }) => status.leaderChanges,
+  unplannedLeaderChanges: counter(
+    "quorate_unplanned_leader_changes_total",
+    "leaders elected after the last one was lost, as a voter sees them; without transfers and the first leader after a start",
+    "unplannedLeaderChanges",
   ),
   revision: gauge(
     "etcd_debugging_mvcc_current_revision",
@@ -169,11 +170,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
     "last compacted revision",
     ({ raftHost }) => raftHost.machine.compactRevision,
   ),
-  quotaBackendBytes: gauge(
-    "etcd_server_quota_backend_bytes",
-    "quota of the state, 0 if there is none",
-    ({ quota }) => quota.quotaBackendBytes,
-  ),
+  quotaBackendBytes: statOnly(({ quota }) => quota.quotaBackendBytes),
   indexQuotaBytes: gauge(
     "quorate_index_memory_quota_bytes",
     "limit of quorate_index_memory_bytes, 0 if none",
@@ -258,6 +255,12 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
   gauge("quorate_state_hash_mismatch", "1 if the state hash of this member differs from that of a quorum", (member) =>
     Number(member.corruptionCheck.hasMismatch),
   ),
+  // etcd's alert divides by the quota, so with 0 it would always fire.
+  gauge(
+    "etcd_server_quota_backend_bytes",
+    "quota of the state, -1 if there is none",
+    ({ quota }) => quota.quotaBackendBytes || -1,
+  ),
   gauge("etcd_server_proposals_committed_total", "last committed index", "proposalsCommitted"),
   gauge("quorate_state_unflushed_bytes", "changes of the state that are not flushed yet", "stateUnflushedBytes"),
   gauge("quorate_log_first_index", "first log entry that followers can get without a snapshot", "firstIndex"),
@@ -316,6 +319,11 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
       ),
   ),
 
+  counter(
+    "etcd_server_leader_changes_seen_total",
+    "leader changes seen, including transfers, and the same leader after a time without one",
+    ({ status }) => status.leaderChanges,
+  ),
   counter("etcd_server_proposals_failed_total", "failed proposals", "proposalsFailed"),
   counter("etcd_mvcc_put_total", "puts applied", "puts"),
   counter("etcd_mvcc_delete_total", "deletes applied", "deletes"),
@@ -402,14 +410,25 @@ export const METRICS: readonly MetricDefinition<Value>[] = [
   ...PROMETHEUS_ONLY,
 ];
 
-/** For an application's endpoint, whose library exports the metrics of the process. A scrape must have each name only once. */
-export const MEMBER_METRICS: readonly MetricDefinition<Value>[] = METRICS.filter(
-  ({ metric }) => !metric?.[1].startsWith("process_"),
-);
+/** Renders the metrics in the Prometheus text format. Like etcd, it has series for all gRPC methods from the start. */
+export function renderMetrics(member: MetricSources): string {
+  return METRICS.map((definition) => text(definition, member)).join("") + member.listeners.handling.text();
+}
 
-/** Renders the metrics in the Prometheus text format. */
-export function renderMetrics(member: MetricSources, definitions: typeof METRICS = METRICS): string {
-  return definitions.map((definition) => text(definition, member)).join("") + member.listeners.handling.text();
+/**
+ * The same for an application's endpoint, with the member's `histograms`. The application's library exports the metrics of
+ * the process, and a scrape must have each name only once. Hosted Prometheus bills by series, so the gRPC methods that nobody
+ * has called are left out. A method that was called has all its codes, because `rate` misses the first error of a new series.
+ */
+export function renderMemberMetrics(member: MetricSources, histograms: readonly Histogram[]): string {
+  const { listeners } = member;
+  const used = { ...member, listeners: { ...listeners, calls: listeners.calls.filter(({ started }) => started > 0) } };
+  const definitions = METRICS.filter(({ metric }) => !metric?.[1].startsWith("process_"));
+  const texts = [
+    ...definitions.map((definition) => text(definition, used)),
+    ...[listeners.handling, ...histograms].map((histogram) => histogram.text()),
+  ];
+  return texts.filter(hasSeries).join("");
 }
 
 function text({ metric, read, unit = 1 }: MetricDefinition<Value>, member: MetricSources): string {

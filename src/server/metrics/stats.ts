@@ -15,7 +15,7 @@ import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { isLoopback } from "../../transport/address.ts";
 import { HealthLog } from "./health-log.ts";
 import { MetricsSink, type ProcessStats, type RecentP99 } from "./histograms.ts";
-import { currentStatsOf, MEMBER_METRICS, type MetricSources, renderMetrics, sampleOf } from "./registry.ts";
+import { currentStatsOf, type MetricSources, renderMemberMetrics, renderMetrics, sampleOf } from "./registry.ts";
 
 const SAMPLE_MS = 10_000;
 /** The number of samples in an hour. */
@@ -53,6 +53,7 @@ export class StatsCollector implements RaftHostObserver {
 
   start(): void {
     this.#timer = this.#options.clock.every(SAMPLE_MS, () => {
+      this.#forgetRemovedPeers();
       this.#process = this.#options.metrics.process();
       this.#recentP99 = this.#options.metrics.recentP99();
       const sample = sampleOf(this.sources());
@@ -80,12 +81,20 @@ export class StatsCollector implements RaftHostObserver {
 
   /** The body of `/metrics`. */
   metricsText(): Promise<string> {
+    this.#forgetRemovedPeers();
     return this.#options.metrics.render(() => renderMetrics(this.sources()));
   }
 
-  /** `metricsText` without the metrics of the process. */
+  /** The text of `node.metrics()`. */
   memberMetricsText(): string {
-    return renderMetrics(this.sources(), MEMBER_METRICS) + this.#options.metrics.histogramsText();
+    this.#forgetRemovedPeers();
+    return renderMemberMetrics(this.sources(), this.#options.metrics.histograms);
+  }
+
+  /** Not at the membership change, because the connection to a removed member lasts a little longer. */
+  #forgetRemovedPeers(): void {
+    const { metrics, raftHost } = this.#options;
+    metrics.retainPeers(raftHost.metrics().peers.map(({ id }) => id));
   }
 
   /** Returns the stats of this member only. */

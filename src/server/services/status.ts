@@ -59,11 +59,10 @@ export class MemberStatus implements RaftHostObserver {
     this.#timer?.cancel();
   }
 
-  /** Counts only changes to another member: after an election without a winner, the old leader may be re-elected. */
+  /** As in etcd, the same leader counts again after a time without one. */
   onRoleChange({ leader }: SoftState): void {
-    if (leader === undefined || leader === this.#leader) return;
+    if (leader !== undefined && leader !== this.#leader) this.leaderChanges += 1;
     this.#leader = leader;
-    this.leaderChanges += 1;
   }
 
   onSnapshotInstalled(): void {

@@ -18,6 +18,7 @@ import {
   type Cluster,
   hasPromtool,
   NAMES,
+  PANELS,
   RULES,
   type Scenario,
   Scrapes,
@@ -25,10 +26,7 @@ import {
 } from "../../support/scrapes.ts";
 
 const alerts = [...readFileSync(RULES, "utf8").matchAll(/alert: (\w+)/g)].map(([, name]) => name!);
-const dashboard = JSON.parse(readFileSync("deploy/grafana/quorate.json", "utf8")) as {
-  readonly panels: readonly { readonly targets: readonly { readonly expr: string }[] }[];
-};
-const panels = dashboard.panels.flatMap(({ targets }) => targets.map(({ expr }) => expr.replaceAll("$job", "quorate")));
+const panels = PANELS.flatMap(({ exprs }) => exprs);
 
 const root = temporaryDir(afterAll);
 

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { Histogram } from "../../../src/base/histogram.ts";
+import { exponentialBuckets, Histogram } from "../../../src/base/histogram.ts";
 import { RecentHistogram } from "../../../src/server/metrics/windowed-histogram.ts";
 
 test("a bucket counts the values at or below its bound", () => {
-  const histogram = new Histogram("t", "times", 1, 2);
+  const histogram = new Histogram("t", "times", exponentialBuckets(1, 2, 2));
   for (const seconds of [0.5, 1, 1.5, 2, 7]) histogram.observe(seconds);
   expect(histogram.text()).toBe(`# HELP t times
 # TYPE t histogram
@@ -16,7 +16,7 @@ t_count 5
 });
 
 test("with a label there is a series for each value seen, and none before", () => {
-  const histogram = new Histogram("t", "times", 1, 1, "To");
+  const histogram = new Histogram("t", "times", exponentialBuckets(1, 2, 1), "To");
   expect(histogram.text()).toBe("# HELP t times\n# TYPE t histogram\n");
   histogram.observe(3, "a1");
   expect(histogram.text()).toBe(`# HELP t times
@@ -29,7 +29,7 @@ t_count{To="a1"} 1
 });
 
 test("recent quantiles are estimated from the durations since the last call", () => {
-  const histogram = new RecentHistogram("t", "times", 1, 3);
+  const histogram = new RecentHistogram("t", "times", exponentialBuckets(1, 2, 3));
   expect(histogram.recentQuantile(0.99)).toBe(0);
   for (let i = 0; i < 100; i++) histogram.observe(1.5);
   expect(histogram.recentQuantile(0.5)).toBe(1.5);

@@ -19,7 +19,7 @@ test("a client records its calls, their latency including retries, and their err
   const figure = (name: string, labels: string): string | undefined =>
     lines.find((line) => line.startsWith(`quorate_client_${name}{${labels}} `))?.split(" ")[1];
   expect(figure("request_duration_seconds_count", 'request="put"')).toBe("2");
-  expect(figure("request_duration_seconds_bucket", 'le="0.002",request="put"')).toBe("0");
+  expect(figure("request_duration_seconds_bucket", 'le="0.001",request="put"')).toBe("0");
   expect(figure("request_duration_seconds_bucket", 'le="0.004",request="put"')).toBe("2");
   expect(Number(figure("request_duration_seconds_sum", 'request="leaseKeepAlive"'))).toBeCloseTo(0.04);
   expect(figure("errors_total", 'request="leaseKeepAlive",code="LEASE_NOT_FOUND"')).toBe("1");

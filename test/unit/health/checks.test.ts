@@ -19,7 +19,7 @@ const SAMPLE: Sample = {
   time: NOW,
   hasLeader: 1,
   isLeader: 0,
-  leaderChanges: 1,
+  unplannedLeaderChanges: 1,
   revision: 90_000,
   ranges: 5,
   keys: 10,
@@ -44,7 +44,7 @@ const SAMPLE: Sample = {
 const HEALTHY: Stats = {
   ...SAMPLE,
 
-  leaderChanges1h: 1,
+  unplannedLeaderChanges1h: 1,
   revisionMinuteAgo: 89_000,
   medianWriteP99Us: 4_000,
   medianFsyncP99Us: 2_000,
@@ -177,8 +177,8 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
     "quorate member remove 3",
   ],
   LeaderChanges: [
-    with3({ leaderChanges1h: 2 }),
-    "the cluster had more than one leader change in the last hour",
+    with3({ unplannedLeaderChanges1h: 2 }),
+    "the cluster had more than one unplanned leader change in the last hour",
     "quorate top",
   ],
   HighFsyncDurations: [
@@ -380,7 +380,10 @@ test("one slow write is not a trend, and neither is one slow minute", () => {
       counts.map((leaseRenewalsFailed) => ({ ...SAMPLE, leaseRenewalsFailed })),
     ).leaseRenewalFailures5m;
   expect([failing(0, 0, 3, 3, 3), failing(0, 3, 3, 3, 3), failing(0, 1, 1, 3, 3)]).toEqual([0, 0, 3]);
-  expect(trendsOf({ ...SAMPLE, leaderChanges: 0 }, samples(1, { leaderChanges: 3 })).leaderChanges1h).toBe(3);
+  expect(
+    trendsOf({ ...SAMPLE, unplannedLeaderChanges: 0 }, samples(1, { unplannedLeaderChanges: 3 }))
+      .unplannedLeaderChanges1h,
+  ).toBe(3);
 });
 
 test("reports NoLeader if a quorum does not respond, although the last leader still leads", () => {
