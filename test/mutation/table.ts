@@ -4523,7 +4523,7 @@ export const MUTANTS: readonly Mutant[] = [
     "ignores-seal",
     "a seal that the member has passed is no proof",
     { in: "RollbackCheck.#conflictIn", find: "each.isSealed && isPast(each)", replace: "false" },
-    "from a seal by themselves .quorum: true",
+    "from a seal .?behind",
   ),
   rollback(
     "skips-read",
@@ -4570,7 +4570,7 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "forgets-proof",
     "a crash before the stop is committed loses the proof",
-    { in: "RollbackCheck.load", find: "stored.hasProof", replace: "false" },
+    { in: "RollbackCheck.#stopServing", find: "this.#file.write(this.#history)", replace: "{}" },
     "survives a crash",
   ),
   rollback(
@@ -4613,7 +4613,7 @@ export const MUTANTS: readonly Mutant[] = [
     "seals-unchecked",
     "a leader seals before it has compared",
     { in: "TargetGuard.requireOwn", find: "|| !this.rollbackCheck.hasCompared", replace: "" },
-    "closes before it has compared",
+    "closes while it compares",
   ),
   rollback(
     "not-replicated",
@@ -4643,7 +4643,7 @@ export const MUTANTS: readonly Mutant[] = [
     "goes-on-from-seal",
     "replicas that have served go on from a seal, and repeat their tokens",
     { in: "continueAfterSeal", find: "member?.mayHaveServedUnchecked === true", replace: "false" },
-    "from a seal by themselves .quorum: false",
+    "from a seal .?ahead of",
   ),
   backup(
     "replays-overlap",

@@ -264,6 +264,7 @@ test("a proof survives a crash before the stop is committed", async () => {
   const { rig } = await restored(22);
   await serveBlindly(rig);
   for (const host of ["b", "c"]) rig.replicas.kill(host);
+  await rig.until(() => rig.replicas.leader === undefined, 5_000);
   rig.world.backupTarget.fault = undefined;
   await stops(rig);
   await rig.world.runFor(100);
@@ -271,18 +272,6 @@ test("a proof survives a crash before the stop is committed", async () => {
   rig.world.backupTarget.fault = "down";
   await rig.start(THREE);
   await stops(rig, 20_000);
-});
-
-test("a leader that closes before it has compared does not seal", async () => {
-  const { rig } = await restored(8, ONE);
-  await serveBlindly(rig, ONE);
-  await rig.world.runFor(1_000);
-  const before = namesOf(rig);
-  rig.world.backupTarget.fault = undefined;
-  const member = memberOf(rig, "a");
-  await rig.close("a");
-  expect(member.raftHost.machine.generation.isSealed).toBe(false);
-  expect(namesOf(rig)).toEqual(before);
 });
 
 test.for(["the backup URL", "a replica"])(
@@ -335,23 +324,35 @@ test("`recover` takes the replicas if no backup is usable", async () => {
   expect(await rig.get("a")).toBe("not backed up");
 });
 
-test.for([
-  { quorum: true, hosts: THREE },
-  { quorum: false, hosts: ONE },
-])("replicas that have served do not go on from a seal by themselves (quorum: $quorum)", async ({ quorum, hosts }) => {
-  const rig = await started(13, THREE, withBackup());
+/** The replicas are down afterwards. They have served without the target, which has a seal of their generation and their term. */
+async function servedBesideSeal(writes: { readonly sealed: number; readonly own: number }): Promise<Rig> {
+  const rig = await started(13, ONE, withBackup());
   await backUp(rig);
-  const restore = snapshotVolumes(rig);
-  await rig.put("a", "backed up");
-  await rig.world.settle(Promise.all(THREE.map((host) => rig.replicas.close(host))));
+  crash(rig);
+  const restore = snapshotVolumes(rig, ONE);
+  await rig.start(ONE);
+  for (let i = 0; i < writes.sealed; i++) await rig.put("a", "backed up");
+  await rig.close("a");
   restore();
-  await serveBlindly(rig);
+  rig.world.backupTarget.fault = "down";
+  await rig.start(ONE);
+  await serves(rig);
+  for (let i = 0; i < writes.own; i++) await rig.put("a", "not backed up");
+  await backUp(rig);
   crash(rig);
   rig.world.backupTarget.fault = undefined;
-  await rig.start(hosts);
-  if (quorum) await stops(rig);
+  return rig;
+}
+
+test.for([
+  { where: "behind", sealed: 1, own: 30 },
+  { where: "ahead of", sealed: 30, own: 1 },
+])("a replica that has served does not go on from a seal $where its log", async (writes) => {
+  const rig = await servedBesideSeal(writes);
+  await rig.start(ONE);
+  await stops(rig);
   await rig.world.runFor(30_000);
-  expect(hosts.map((host) => memberOf(rig, host).raftHost.machine.generation.number)).toEqual(hosts.map(() => 1));
+  expect(memberOf(rig, "a").raftHost.machine.generation.number).toBe(1);
 });
 
 /** The replica is down afterwards. The backups have the term that it begins next, because the snapshot is of a stopped member. */
@@ -371,6 +372,28 @@ test("a later index stops the cluster, also in the same term", async () => {
   const rig = await restoredWhileStopped(21);
   await rig.start(ONE);
   await stops(rig);
+});
+
+test("a leader that closes while it compares does not seal", async () => {
+  const rig = await restoredWhileStopped(8);
+  const { world } = rig;
+  const { objects } = world.backupTarget;
+  const before = namesOf(rig);
+  // Each chunk takes a round trip, so this download takes seconds.
+  const bytes = objects.get(before[0]!)!.flatMap((chunk) => [...chunk]);
+  objects.set(
+    before[0]!,
+    bytes.map((byte) => Uint8Array.of(byte)),
+  );
+  world.backupTarget.latencyMs = 2_000;
+  await rig.start(ONE);
+  for (let i = 0; i < 30; i++) await rig.put("a", "not backed up");
+  world.backupTarget.latencyMs = 5;
+  const member = memberOf(rig, "a");
+  await rig.until(() => member.targetGuard!.ownership !== undefined, 10_000);
+  await world.settle(rig.replicas.close("a"), LIMIT_MS);
+  expect(member.raftHost.machine.generation.isSealed).toBe(false);
+  expect(namesOf(rig)).toEqual(before);
 });
 
 /** Both logs have the same terms at the same indexes. */
@@ -434,19 +457,20 @@ test("a follower that lags behind the backups, and a deposed leader, stop nothin
   const deposed = replicas.leader!;
   const [lagging, other] = followersOf(rig) as [string, string];
   await backUp(rig);
-  // It still leads when it wakes up, and its next listing is due.
-  world.host(deposed).pause();
   const heal = partition(rig, [deposed], [lagging, other]);
-  await rig.until(() => replicas.leader !== deposed, 10_000);
+  await rig.until(() => replicas.leader !== undefined && replicas.leader !== deposed, 10_000);
   await world.settle(replicas.get(other).client.put("key", "2"), LIMIT_MS);
-  await world.runFor(70_000);
-  world.host(deposed).resume();
-  await world.runFor(10_000);
+  await backUp(rig);
+  // As if its listing had been slow.
+  await expect(world.settle(memberOf(rig, deposed).targetGuard!.requireOwn())).rejects.toMatchObject({
+    code: "TIMEOUT",
+  });
+  expect(isStopped(rig, deposed)).toBe(false);
   heal();
   await serves(rig);
   const [follower] = followersOf(rig) as [string];
   replicas.kill(follower);
-  await rig.put(replicas.leader!, "3");
+  await expect(rig.put(replicas.leader!, "3")).resolves.toBeDefined();
   await backUp(rig);
   await rig.start([follower, ...crash(rig)]);
   await serves(rig);
@@ -469,7 +493,8 @@ test("neither an election nor the restart of one voter waits for the target", as
     2_500,
   );
   const put = { kind: "put", key: Uint8Array.of(1), value: Uint8Array.of(2) } as const;
-  await world.settle(Promise.all(THREE.map((host) => memberOf(rig, host).handle(put, { timeoutMs: 200 }))));
+  const puts = THREE.map((host) => memberOf(rig, host).handle(put, { timeoutMs: 200 }));
+  await expect(world.settle(Promise.all(puts))).resolves.toHaveLength(3);
 });
 
 test("a corrupt term history stops nothing", async () => {
@@ -501,5 +526,5 @@ test("a stray disk of a stopped cluster does not stop the cluster with the right
   await rig.until(() => rig.replicas.failures.length > 0, 5_000);
   expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: DATA_DIR_MISMATCH/)]);
   await rig.world.runFor(10_000);
-  expect(await rig.get("a")).toBe("right");
+  await expect(rig.get("a")).resolves.toBe("right");
 });
