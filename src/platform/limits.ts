@@ -93,7 +93,7 @@ export interface Limits {
   readonly clientReadBytes: number;
   /**
    * The results on their way from a member's thread, in each window. A busy application gets one window in each iteration of
-   * its event loop.
+   * its event loop. A pod of 256 MiB has no room for more than the smallest.
    */
   readonly portResultsBytes: number;
   /** The requests that a member's thread has not responded to. They count even if their callers have given up. */
@@ -147,7 +147,7 @@ export function limitsOf(resources: Resources): Limits {
 
     clientWriteBytes: between(MIB, memory / 64),
     clientReadBytes: between(16 * MIB, memory / 8),
-    portResultsBytes: between(2 * MIB, memory / 64, 16 * MIB),
+    portResultsBytes: between(2 * MIB, (memory - 256 * MIB) / 32, 16 * MIB),
     portRequestsBytes: between(16 * MIB, memory / 16, 256 * MIB),
     clientQueueBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),
