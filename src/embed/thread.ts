@@ -319,7 +319,12 @@ class MemberThread implements LocalReplica {
 
   #addMember(number: number, facts: MemberFacts, view: MemberView): void {
     const send: Send<ToListener> = (message, transfer) => this.#outbox.send(["channel", number, message], transfer);
-    const channels = new PortChannels({ clock: new NodeClock(), send, maxBytes: processLimits().portRequestsBytes });
+    const channels = new PortChannels({
+      memberId: facts.id,
+      clock: new NodeClock(),
+      send,
+      maxBytes: processLimits().portRequestsBytes,
+    });
     const stopped = deferred<StoreError | undefined>();
     const listeners = new Set<() => void>();
     const failureListeners = new Set<(error: StoreError) => void>();

@@ -11,6 +11,7 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { isError, StoreError } from "../base/errors.ts";
+import { type MemberId, NO_CLUSTER } from "../base/ids.ts";
 import type { Clock } from "../platform/clock.ts";
 import { LARGEST_LIMITS } from "../platform/limits.ts";
 import {
@@ -36,6 +37,7 @@ import {
   encodeWatchRequest,
   encodeWatchResponse,
   responseOf,
+  type Stamp,
 } from "../protocol/codec.ts";
 import type { Identity } from "../protocol/identity.ts";
 import { isRead, ruleOf } from "../protocol/request-table.ts";
@@ -138,7 +140,11 @@ function transferOf(bytes: Uint8Array<ArrayBuffer>): ArrayBuffer | undefined {
   return bytes.length >= TRANSFER_BYTES_MIN ? bytes.buffer : undefined;
 }
 
+/** A member serves some requests before its cluster has an id. Only a stamp can stand for such a header. */
+const stampOf = (memberId: MemberId): Stamp => ({ clusterId: NO_CLUSTER, memberId });
+
 export interface PortChannelsOptions {
+  readonly memberId: MemberId;
   readonly clock: Clock;
   readonly send: Send<ToListener>;
   readonly maxCalls?: number | undefined;
@@ -178,6 +184,7 @@ class OpenRequests {
 /** What the channels of one port share. */
 interface Port extends PortChannelsOptions {
   readonly channels: Map<number, PortChannel>;
+  readonly stamp: Stamp;
   readonly requests: OpenRequests;
   /** Those of `requests` that are reads of the application. */
   readonly reads: OpenRequests;
@@ -197,6 +204,7 @@ export class PortChannels {
     this.#port = {
       ...options,
       channels: new Map(),
+      stamp: stampOf(options.memberId),
       requests: new OpenRequests(maxCalls, maxBytes),
       reads: new OpenRequests(READS_SHARE * maxCalls, READS_SHARE * maxBytes),
     };
@@ -325,7 +333,7 @@ class PortChannel implements RetirableChannel {
     if (message[0] === "events") {
       this.#watching
         .get(number)
-        ?.receive(decodeWatchResponse(message[4], undefined, 0, "short key-values"), message[3]);
+        ?.receive(decodeWatchResponse(message[4], this.#port.stamp, 0, "short key-values"), message[3]);
     } else if (message[0] === "ended") {
       const receiver = this.#watching.get(number);
       this.#watching.delete(number);
@@ -351,7 +359,7 @@ class PortChannel implements RetirableChannel {
   }
 
   #responseOf(number: number, bytes: Uint8Array): Response {
-    const response = decodeResponse(bytes, undefined, 0, "short key-values");
+    const response = decodeResponse(bytes, this.#port.stamp, 0, "short key-values");
     const parts = this.#parts.get(number);
     if (parts === undefined) return response;
     this.#parts.delete(number);
@@ -403,6 +411,7 @@ function endError(code: EndCode): StoreError {
 
 /** What the listener needs of its member. Without an identity, a caller has all permissions. */
 export interface PortMember {
+  readonly id: MemberId;
   readonly clock: Clock;
   /** The response shares its bytes with the member's state. */
   handle(request: Request, call: CallOptions, identity?: Identity): Promise<Response>;
@@ -429,6 +438,7 @@ interface WindowSizes {
 /** The member's end of the port. It responds to each call exactly once, also to a cancelled one. */
 export class PortListener {
   readonly #member: PortMember;
+  readonly #stamp: Stamp;
   readonly #send: Send<FromListener>;
   readonly #window: SharedWindow;
   readonly #results: Readonly<Record<WindowName, ResultWindow>>;
@@ -439,6 +449,7 @@ export class PortListener {
   constructor(member: PortMember, send: Send<FromListener>, sizes: WindowSizes = {}) {
     const { windowBytes = SHARED_WINDOW_BYTES, resultsBytes = LARGEST_LIMITS.portResultsBytes } = sizes;
     this.#member = member;
+    this.#stamp = stampOf(member.id);
     this.#send = send;
     this.#window = new SharedWindow(member.clock, windowBytes);
     this.#results = {
@@ -517,7 +528,7 @@ export class PortListener {
 
   #respond(call: CallMessage, response: Response): void {
     const [, id, number, body, , , kind] = call;
-    const bytes = own(encodeResponse(response));
+    const bytes = own(encodeResponse(response, this.#stamp));
     this.#send(["response", id, number, body.length, bytes, kind], transferOf(bytes));
   }
 
@@ -566,7 +577,7 @@ export class PortListener {
       this.#send(["events", id, number, bytes, last.encoded]);
       return;
     }
-    const encoded = own(encodeWatchResponse(response));
+    const encoded = own(encodeWatchResponse(response, this.#stamp));
     this.#last = { response, encoded };
     this.#send(["events", id, number, bytes, encoded], transferOf(encoded));
   }

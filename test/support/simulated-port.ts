@@ -26,7 +26,12 @@ export class SimulatedPort {
       windowBytes,
       resultsBytes: windowBytes,
     });
-    this.channels = new PortChannels({ clock, send: (...sent) => toMember.send(...sent), windowBytes });
+    this.channels = new PortChannels({
+      memberId: server.id,
+      clock,
+      send: (...sent) => toMember.send(...sent),
+      windowBytes,
+    });
   }
 
   unblock(): void {

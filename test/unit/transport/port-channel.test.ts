@@ -11,7 +11,12 @@ import { failure } from "../../support/failure.ts";
 async function connected(limits: { readonly maxCalls?: number; readonly maxBytes?: number } = {}) {
   const server = await openMember({}, { log: silent });
   const queued: ToListener[] = [];
-  const channels = new PortChannels({ ...limits, clock: server.clock, send: (message) => void queued.push(message) });
+  const channels = new PortChannels({
+    ...limits,
+    memberId: server.id,
+    clock: server.clock,
+    send: (message) => void queued.push(message),
+  });
   const listener = new PortListener(server, (message) => channels.receive(structuredClone(message)));
   onTestFinished(() => server.close());
   const deliver = (): void => {

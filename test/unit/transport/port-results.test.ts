@@ -1,9 +1,11 @@
 /** The results of reads on the port to a member's thread, on virtual time. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { NO_LEASE, revision } from "../../../src/base/ids.ts";
+import { deferred } from "../../../src/base/deferred.ts";
+import { NO_CLUSTER, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
+import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { ResultWindow } from "../../../src/transport/port-results.ts";
 import { failure } from "../../support/failure.ts";
@@ -64,6 +66,19 @@ test("a result that crosses the port in parts equals the one in the member's thr
   };
   const [wanted, got] = [await read(direct), await read(threaded)];
   expect(got.map((each, i) => each === wanted[i])).toEqual(requests.map(() => true));
+});
+
+test("results and events cross the port before the cluster has an id", async () => {
+  const world = new SimulatedWorld({ seed: testSeed() });
+  const cluster = new SimulatedCluster(world, { nodes: 3 });
+  for (const name of cluster.names) cluster.start(name);
+  await world.until(() => cluster.server("n1") !== undefined, timeoutMs);
+  const channel = new SimulatedPort(cluster.server("n1")!).channels.open(undefined);
+  const created = deferred<WireWatchResponse>();
+  channel.watch({ receive: created.resolve, ended: created.reject }).request({ kind: "create", key: key(0) });
+  const read = channel.call({ ...ONE, serializable: true }, { timeoutMs });
+  const responses = await world.settle(Promise.all([read, created.promise]));
+  expect(responses.map(({ header }) => header.clusterId)).toEqual([NO_CLUSTER, NO_CLUSTER]);
 });
 
 test("a blocked application gets one window of large results, and other calls do not wait behind them", async () => {
