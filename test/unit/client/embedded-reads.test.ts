@@ -59,7 +59,7 @@ test.each([
 test("a get of one key does not wait behind ranges", async () => {
   const { story, client, flood } = await embedded(256);
   await flood("ranges", 200);
-  expect(await story.settle(client.getText("key"))).toBeUndefined();
+  await expect(story.settle(client.getText("key"))).resolves.toBeUndefined();
 });
 
 test("the reads of locks do not wait behind those of the application", async () => {
@@ -68,14 +68,17 @@ test("the reads of locks do not wait behind those of the application", async () 
   await flood("ranges", 200);
   const options = { timeoutMs: 4_000 };
   const acquires = [() => acquireLock(client, "lock", options), () => acquireSemaphore(client, "pool", 1, options)];
-  for (const acquire of acquires) {
-    const holder = await story.settle(acquire());
-    const waiter = acquire();
-    await story.world.runFor(100);
-    await story.settle(holder.release());
-    await story.settle((await story.settle(waiter)).release());
-  }
-  await story.settle(initializeOnce(client, "schema", () => {}, options));
+  const useLocks = async (): Promise<void> => {
+    for (const acquire of acquires) {
+      const holder = await story.settle(acquire());
+      const waiter = acquire();
+      await story.world.runFor(100);
+      await story.settle(holder.release());
+      await story.settle((await story.settle(waiter)).release());
+    }
+    await story.settle(initializeOnce(client, "schema", () => {}, options));
+  };
+  await expect(useLocks()).resolves.toBeUndefined();
   // The port to a thread must know them too.
   expect(seen.forLocks).toBeGreaterThan(0);
 });
