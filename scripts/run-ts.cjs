@@ -6,7 +6,7 @@
 const { spawnSync } = require("node:child_process");
 const { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } = require("node:fs");
 const Module = require("node:module");
-const { join, relative, resolve } = require("node:path");
+const { join, resolve } = require("node:path");
 const { pathToFileURL } = require("node:url");
 
 const root = resolve(__dirname, "..");
@@ -70,7 +70,8 @@ if (require.main === module) {
   // Node.js starts the main module through this property, so a preloaded module can replace it.
   Module.runMain = (program) => {
     if (!program.endsWith(".ts")) return runMain(program);
-    const file = join(cache, `${relative(root, program).replaceAll(/[^\w.-]+/g, "-")}.mjs`);
+    // The whole path, because the copies of the project for mutation testing share this cache.
+    const file = join(cache, `${program.replaceAll(/[^\w.-]+/g, "-")}.mjs`);
     if (!isFresh(file)) bundleElsewhere(program, file);
     return runMain(file);
   };
