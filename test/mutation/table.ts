@@ -1586,7 +1586,7 @@ export const MUTANTS: readonly Mutant[] = [
     "hello-grows",
     "the hello has each member that has ever joined",
     { in: "Membership.isGone", find: "this.rejects(peer)", replace: "false" },
-    "a voter outlives",
+    "outlives 40 replicas",
     "many-replicas",
   ),
   {

@@ -6,15 +6,9 @@ import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { encodeHello } from "../../../src/raft-host/bootstrap/hello.ts";
 import { openDataDir } from "../../../src/storage/data-dir.ts";
 import { PeerMesh } from "../../../src/transport/peers.ts";
-import { budget } from "../../support/budget.ts";
 import { tapHellos } from "../../support/hellos.ts";
 import { type Rig, setUp, THREE } from "../../support/replica-scenario.ts";
 import { peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";
-
-/** At night, more than the 8,190 ids that fit into a frame of the handshake. */
-const VISITS = budget(40, 10_000);
-/** One in so many is a whole replica. Each of these takes about 60 ms of CPU time. */
-const WHOLE_EVERY = budget(4, 100);
 
 async function visitAsReplica(rig: Rig, number: number): Promise<void> {
   await rig.start(["visitor"], { name: `job-${number}` });
@@ -58,19 +52,20 @@ async function visitBriefly({ world, replicas }: Rig, number: number): Promise<v
   await raftHost.changeMembers({ kind: "memberRemove", id }, [{ action: "remove", id }], deadline, SYSTEM_USER);
 }
 
-test(`a voter outlives ${VISITS} replicas, crashes, and serves again`, async () => {
+/** One in `wholeEvery` is a whole replica. Each of these takes about 60 ms of CPU time. */
+async function outlive(visits: number, wholeEvery: number): Promise<void> {
   const rig = setUp(1, ({ platform }) => ({ autopilot: platform, trailingEntries: 10 }));
   const { world, replicas, start, until } = rig;
   const lastHello = tapHellos(world, "a");
   await start(["a"]);
   await rig.ready();
-  for (let i = 1; i <= VISITS; i++) {
-    await (i % WHOLE_EVERY === 0 ? visitAsReplica(rig, i) : world.settle(visitBriefly(rig, i), 10_000));
+  for (let i = 1; i <= visits; i++) {
+    await (i % wholeEvery === 0 ? visitAsReplica(rig, i) : world.settle(visitBriefly(rig, i), 10_000));
     if (lastHello()!.seenMembers.length > 3) expect.fail(`the hello has grown after ${i} replicas`);
   }
   await start(["b", "c"]);
   await until(() => replicas.voters.length === 3, 60_000);
-  expect(replicas.get("a").autopilot.member!.raftHost.machine.removedMembers.size).toBe(VISITS);
+  expect(replicas.get("a").autopilot.member!.raftHost.machine.removedMembers.size).toBe(visits);
   // After a flush, the next record compacts the log.
   for (let i = 0; i < 3; i++) {
     await rig.put("a", "1");
@@ -89,4 +84,9 @@ test(`a voter outlives ${VISITS} replicas, crashes, and serves again`, async () 
   await rig.ready(10_000);
   await rig.put("b", "2");
   expect([await rig.get("a"), replicas.failures]).toEqual(["2", []]);
-});
+}
+
+test("a voter outlives 40 replicas, crashes, and serves again", () => outlive(40, 4));
+
+// More than the 8,190 ids that fit into a frame of the handshake.
+test("a voter outlives 10,000 replicas, crashes, and serves again", { tags: ["nightly"] }, () => outlive(10_000, 100));
