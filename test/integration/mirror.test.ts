@@ -8,6 +8,7 @@ import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { deferred } from "../../src/base/deferred.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import { CommandError } from "../../src/cli/exit.ts";
+import { compareClusters } from "../../src/cli/mirror/diff.ts";
 import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirror/mirror.ts";
 import { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
@@ -18,6 +19,7 @@ import { NodeRandom } from "../../src/platform/node/random.ts";
 import { connectChannel } from "../../src/transport/client-channel.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { openNode } from "../support/node.ts";
+import { memberWithAnn } from "../support/users.ts";
 
 const HOUR = 3_600;
 
@@ -352,5 +354,103 @@ describe("a transaction", () => {
     await from.delete("t/", { prefix: true });
     await caughtUp();
     expect((await to.get("t/", { prefix: true, countOnly: true })).count).toBe(0);
+  });
+});
+
+describe("the marker", () => {
+  /** Starts a mirror of `shop/`. `copied` resolves after its first full sync, and `waits` when it meets another mirror. */
+  function run(from: Client, to: Client, more: Partial<MirrorOptions> = {}) {
+    const interrupt = new AbortController();
+    const [copied, waits] = [deferred<SyncCounts>(), deferred<void>()];
+    const running = mirror(from, to, {
+      prefix: encodeUtf8("shop/"),
+      mode: "replace",
+      call: { signal: interrupt.signal, timeoutMs: 60_000 },
+      onProgress() {},
+      onCopied: copied.resolve,
+      onRetry: (why) => why.startsWith("another mirror") && waits.resolve(),
+      ...more,
+    });
+    const stop = async (): Promise<void> => {
+      interrupt.abort();
+      // A test that expects an error gets it from `copied`.
+      await running.catch(() => {});
+    };
+    onTestFinished(stop);
+    return { copied: Promise.race([copied.promise, running]), waits: waits.promise, stop };
+  }
+
+  const keysOf = async (client: Client) => (await client.get("", { prefix: true })).kvs.map((kv) => kv.keyText());
+  const until = <T>(read: () => Promise<T>) => expect.poll(read, { timeout: 60_000 });
+
+  test("is outside the prefix, so a watcher of the prefix sees only data", async () => {
+    const { from, to } = await setUp();
+    await from.put("shop/1", "1");
+    await using watch = to.watch("shop/", { prefix: true });
+    await watch.opened();
+    const { copied, stop } = run(from, to);
+    await copied;
+    expect((await watch.next()).value?.events.map(({ kv }) => kv.keyText())).toEqual(["shop/1"]);
+    expect(await keysOf(to)).toEqual(["quorate/mirrorshop/", "shop/1"]);
+    await stop();
+    expect(await keysOf(to)).toEqual(["shop/1"]);
+  });
+
+  test.for([
+    ["root", "root"],
+    ["ann", "ann"],
+    ["ann", "root"],
+  ] as const)("of %s makes a second mirror of %s wait", async ([firstUser, secondUser]) => {
+    const [from, to] = [(await openNode()).client(), await memberWithAnn()];
+    const first = run(from, to[firstUser]);
+    await first.copied;
+    const second = run(from, to[secondUser]);
+    expect(await Promise.race([second.copied, second.waits])).toBeUndefined();
+    await first.stop();
+    await second.copied;
+  });
+
+  test("inside the prefix stops the writes of a mirror that ran first, until it is gone", async () => {
+    const [one, two, to] = [(await openNode()).client(), (await openNode()).client(), await memberWithAnn()];
+    const first = run(one, to.root);
+    await first.copied;
+    await two.put("shop/second", "");
+    const second = run(two, to.ann);
+    await second.copied;
+    await using writes = to.root.watch("shop/first");
+    await writes.opened();
+    await one.put("shop/first", "");
+    expect(await Promise.race([writes.next(), first.waits])).toBeUndefined();
+    await second.stop();
+    await until(() => keysOf(to.root)).toEqual(["quorate/mirrorshop/", "shop/first"]);
+  });
+
+  test("of another prefix is not copied, compared or deleted, unlike data with such a name", async () => {
+    const { from, to, start, caughtUp } = await setUp();
+    const mark = async (client: Client, ...keys: string[]) => {
+      const { id: lease } = await client.lease.grant(HOUR);
+      for (const key of keys) await client.put(key, "", { lease });
+    };
+    await mark(from, "quorate/mirrora/", "a/quorate/mirror");
+    await mark(to, "quorate/mirrorb/", "b/quorate/mirror");
+    await from.put("docs/quorate/mirror", "");
+    await from.put("quorate/mirrors", "1", { ttl: HOUR });
+    expect((await start("empty")).counts).toEqual({ copied: 2, deleted: 0, skipped: 0, leftOut: 0 });
+    await mark(from, "quorate/mirrorc/");
+    await from.put("b/quorate/mirror", "data");
+    await from.delete("b/quorate/mirror");
+    await caughtUp();
+    expect(await keysOf(to)).toEqual([
+      ...["b/quorate/mirror", "docs/quorate/mirror", "end"],
+      ...["quorate/mirror", "quorate/mirrorb/", "quorate/mirrors"],
+    ]);
+    const call = { signal: new AbortController().signal, timeoutMs: 60_000 };
+    const compared = await compareClusters(from, to, { prefix: encodeUtf8(""), call, onProgress() {}, settleMs: 0 });
+    expect(compared).toMatchObject({ found: [], from: { keys: 3 }, to: { keys: 3 } });
+  });
+
+  test("shows that both clusters are the same, even if the source's user cannot read it", async () => {
+    const { ann, root } = await memberWithAnn();
+    await expect(run(ann, root).copied).rejects.toThrow("the same cluster");
   });
 });

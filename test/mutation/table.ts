@@ -4294,6 +4294,24 @@ export const MUTANTS: readonly Mutant[] = [
     "is copied with its remaining TTL",
   ),
   mirror(
+    "ignores-inside-marker",
+    "two mirrors of a prefix write at once if their users have different permissions",
+    { in: "MirrorWriter.#markerConditions", find: "this.#isMarkerOutside", replace: "false" },
+    "stops the writes of a mirror that ran first",
+  ),
+  mirror(
+    "copies-marker",
+    "the watch copies the marker of another mirror",
+    { in: "isLeftOut", find: " || isMarker(kv)", replace: "" },
+    "of another prefix is not copied",
+  ),
+  mirror(
+    "drops-data-named-marker",
+    "data whose name looks like a marker's is not copied",
+    { in: "isMarker", find: " || kv.lease === NO_LEASE || kv.value.length > 0", replace: "" },
+    "of another prefix is not copied",
+  ),
+  mirror(
     "once-deletes",
     "a copy of some keys deletes the newer ones",
     { in: "Replication.sync", find: "to === undefined || isOnce", replace: "to === undefined" },

@@ -1,5 +1,6 @@
 /** `quorate mirror`: copies a cluster to another one, and then replicates each change until Ctrl-C. */
 import { Option } from "commander";
+import { decodeUtf8 } from "../../base/bytes.ts";
 import { EXIT, SilentExit, textOf } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
@@ -10,6 +11,11 @@ interface MirrorFlags extends TwoClusters {
 }
 
 const NOT_EXTENDED = "So if --from has renewed the lease of a key, its copy in --to may expire earlier";
+
+function markerWarning(key: string, prefix: string): string {
+  const cause = `the user of --to may not read and write the key ${JSON.stringify(`quorate/mirror${prefix}`)}`;
+  return `${cause}. So while the mirror runs, applications see the empty key ${JSON.stringify(key)} among their own`;
+}
 
 export function registerMirror(program: QuorateCommand): void {
   const command = program.subcommand(
@@ -39,6 +45,7 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
       const { mirror } = await import("../mirror/mirror.ts");
       const mode = flags.once === true ? "once" : flags.replace === true ? "replace" : "empty";
       let lastError = "";
+      let hasWarned = false;
       await withClusters(globals, flags, async (from, to, pairs, bar) => {
         try {
           await mirror(from, to, {
@@ -51,6 +58,10 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
               process.stdout.write(
                 `copied ${copied} keys, ${others}, left out ${leftOut} of locks and elections${next}\n`,
               );
+            },
+            onMarkerInside(key) {
+              if (!hasWarned) process.stderr.write(`warning: ${markerWarning(decodeUtf8(key), flags.prefix ?? "")}\n`);
+              hasWarned = true;
             },
             onRetry(why) {
               if (why !== lastError) process.stderr.write(`retrying: ${why}\n`);

@@ -3,7 +3,7 @@
  * because a mirror always lags slightly.
  */
 import { setTimeout as delay } from "node:timers/promises";
-import { compareBytes, concatBytes, encodeUtf8, equalBytes } from "../../base/bytes.ts";
+import { compareBytes, equalBytes } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import { type GetOpResult, rangeRequest } from "../../client/kv.ts";
@@ -14,6 +14,7 @@ import { endsWithLease } from "../../protocol/lock-keys.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { pagesOf } from "../../transport/pagination.ts";
 import type { CallLimits } from "../globals.ts";
+import { isMarker, isMarkerKey, type MarkerKeys, markerKeysOf } from "./marker.ts";
 
 /**
  * How the second cluster differs from the first. "missing": it does not have the key. "extra": only it has the key.
@@ -55,29 +56,26 @@ export interface ComparisonOptions extends PairsOptions {
 
 /** With this many differences, the clusters are clearly not copies of each other, so no key is rechecked. */
 export const MAX_LISTED = 10_000;
-/**
- * The marker key that a running `quorate mirror` keeps in the destination. The comparison ignores it. It begins with
- * the mirrored prefix, because the mirror's user may have no permission for other keys.
- */
-export const mirrorMarkerKey = ({ prefix }: Pick<PairsOptions, "prefix">): Uint8Array =>
-  concatBytes([prefix, encodeUtf8("quorate/mirror")]);
 const POLL_MS = 200;
 const RETRY_TIMEOUT_MS = 60_000;
 /** How many keys are rechecked in one request. */
 const RECHECK_BATCH = 32;
 
-/** A cursor over the keys of one cluster. It prefetches the next page while the caller consumes the current one. */
+/**
+ * A cursor over the keys of one cluster, without the markers of mirrors. It prefetches the next page while the caller
+ * consumes the current one.
+ */
 class KeyCursor {
   readonly #pages: AsyncGenerator<Response<RangeResult>, void, undefined>;
   #nextPage: Promise<IteratorResult<Response<RangeResult>, void>>;
   #page: readonly KeyValue[] = [];
   #at = 0;
-  readonly #markerKey: Uint8Array;
+  readonly #markerKeys: MarkerKeys;
   keys = 0;
   leased = 0;
 
   constructor(client: Client, { prefix, call }: PairsOptions) {
-    this.#markerKey = mirrorMarkerKey({ prefix });
+    this.#markerKeys = markerKeysOf(prefix);
     // Read each page at the latest revision, because the first page's revision may be compacted during a long
     // comparison.
     this.#pages = pagesOf(rangeRequest(prefix, { prefix: true }), (page) =>
@@ -91,7 +89,7 @@ class KeyCursor {
     while (this.#at === this.#page.length) {
       const { value } = await this.#nextPage;
       if (value === undefined) return undefined;
-      this.#page = value.result.kvs;
+      this.#page = value.result.kvs.filter((kv) => !isMarker(kv) && !isMarkerKey(kv.key, this.#markerKeys));
       this.#at = 0;
       this.#nextPage = this.#read();
     }
@@ -100,7 +98,6 @@ class KeyCursor {
 
   take(): void {
     const kv = this.#page[this.#at++]!;
-    if (equalBytes(kv.key, this.#markerKey)) return;
     this.keys += 1;
     if (kv.lease !== 0n) this.leased += 1;
   }
@@ -110,6 +107,11 @@ class KeyCursor {
     nextPage.catch(() => {}); // `peek` reports the error.
     return nextPage;
   }
+}
+
+/** Whether the prefix has any key other than a marker. */
+export async function hasData(client: Client, options: PairsOptions): Promise<boolean> {
+  return (await new KeyCursor(client, options).peek()) !== undefined;
 }
 
 function differenceOf(from: KeyValue | undefined, to: KeyValue | undefined): Difference | undefined {
@@ -147,7 +149,6 @@ export class Pairs {
     const counts = [this.#from, this.#to].map((client) =>
       client.get(prefix, { ...call, prefix: true, countOnly: true }),
     );
-    const markerKey = mirrorMarkerKey(this.#options);
     const estimatedTotal = (await Promise.all(counts))[0]!.count;
     for (;;) {
       const [mine, theirs] = [await this.from.peek(), await this.to.peek()];
@@ -157,7 +158,6 @@ export class Pairs {
       if (order >= 0) this.to.take();
       onProgress(this.from.keys, Math.max(estimatedTotal, this.from.keys));
       const { key } = (order <= 0 ? mine : theirs)!;
-      if (equalBytes(key, markerKey)) continue;
       yield { key, from: order <= 0 ? mine : undefined, to: order >= 0 ? theirs : undefined };
     }
   }

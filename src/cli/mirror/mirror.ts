@@ -12,8 +12,9 @@ import { isRetryable } from "../../concurrency/call-context.ts";
 import type { KeyValue } from "../../protocol/key-value.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
 import { fail, textOf } from "../exit.ts";
-import { mirrorMarkerKey, Pairs, readKeys } from "./diff.ts";
+import { hasData, Pairs, readKeys } from "./diff.ts";
 import { CHECK_INTERVAL_MS, Expiries, type ExpiringCopy } from "./expiries.ts";
+import { isMarker, markerKeysOf } from "./marker.ts";
 import { RETRY_DELAY_MS, withRetry } from "./retry.ts";
 import { type Change, MAX_BATCH_CHANGES, MirrorWriter, type WriterOptions } from "./writer.ts";
 
@@ -49,9 +50,9 @@ const SHORT_HISTORY =
 /** Runs until it is interrupted, or until an error that is not retryable. With the mode "once", ends after the copy. */
 export async function mirror(from: Client, to: Client, options: MirrorOptions): Promise<void> {
   const { prefix, call, mode, onCopied, onRetry } = options;
-  const { kvs } = await to.get(prefix, { ...call, prefix: true, limit: 2, keysOnly: true });
-  const marker = mirrorMarkerKey(options);
-  if (mode === "empty" && kvs.some(({ key }) => !equalBytes(key, marker))) {
+  // This first call is not retried, so that a wrong address is an error.
+  const { count } = await to.get(prefix, { ...call, prefix: true, countOnly: true });
+  if (mode === "empty" && count > 0 && (await hasData(to, options))) {
     fail(
       "error",
       "--to already holds keys. With --once they are overwritten. With --replace they are also deleted if --from does not have them",
@@ -62,9 +63,11 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
   for (;;) {
     try {
       await using writer = await MirrorWriter.open(to, expiries, { ...options, skipsLeased: mode === "once" });
-      const { header, kvs } = await from.get(marker, call);
-      // Mirroring a cluster to itself would copy the mirror's own writes forever.
-      if (kvs.some(writer.isOwn)) fail("badArguments", "--from and --to are the same cluster");
+      // Mirroring a cluster to itself would copy the mirror's own writes forever. Two clusters may have the same id, and
+      // the source's user may not be allowed to read the marker. So look for the marker's lease.
+      const { ttl } = await from.lease.timeToLive(writer.lease, call);
+      if (ttl >= 0) fail("badArguments", "--from and --to are the same cluster");
+      const { header } = await from.get(markerKeysOf(prefix).inside, call);
       const replication = new Replication(from, writer, expiries, options);
       onCopied(await replication.sync(new Pairs(from, to, options)));
       if (mode === "once") return;
@@ -171,10 +174,10 @@ class Replication {
 
   #changeOf({ type, kv, prevKv }: WatchEvent): Change | undefined {
     const { key } = kv;
-    if (type === "delete") return isQueueKey(prevKv) ? undefined : { key, source: undefined };
-    if (!isQueueKey(kv)) return { key, source: kv };
+    if (type === "delete") return isLeftOut(prevKv) ? undefined : { key, source: undefined };
+    if (!isLeftOut(kv)) return { key, source: kv };
     // If a key of data has joined a queue, no later event would delete its copy.
-    return prevKv === undefined || isQueueKey(prevKv) ? undefined : { key, source: undefined };
+    return prevKv === undefined || isLeftOut(prevKv) ? undefined : { key, source: undefined };
   }
 
   async #extendDue(): Promise<void> {
@@ -203,6 +206,10 @@ class Replication {
 
 function isQueueKey(kv: KeyValue | undefined): boolean {
   return kv !== undefined && endsWithLease(kv);
+}
+
+function isLeftOut(kv: KeyValue | undefined): boolean {
+  return isQueueKey(kv) || isMarker(kv);
 }
 
 /** The events of each transaction. */

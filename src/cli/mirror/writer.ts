@@ -13,18 +13,20 @@ import type { TxnResult } from "../../protocol/responses.ts";
 import { dedicatedPrefix, isDedicated } from "../../protocol/ttl-puts.ts";
 import { fail } from "../exit.ts";
 import type { CallLimits } from "../globals.ts";
-import { mirrorMarkerKey, type PairsOptions, readKeys } from "./diff.ts";
+import { type PairsOptions, readKeys } from "./diff.ts";
 import type { Expiries } from "./expiries.ts";
+import { isMarker, isMarkerKey, type MarkerKeys, markerKeysOf } from "./marker.ts";
 import { RETRY_DELAY_MS, type RetryOptions, withRetry } from "./retry.ts";
 
 /**
- * etcd allows 128 operations in a transaction, and as many conditions. The marker key takes one of each, and `skipsLeased`
- * needs one for its nesting.
+ * etcd allows 128 operations in a transaction, and as many conditions. The marker takes one operation and two
+ * conditions, and `skipsLeased` needs one operation for its nesting.
  */
 export const MAX_BATCH_CHANGES = 126;
 const MAX_BATCH_BYTES = 1 << 20;
 /** If a mirror is killed, its marker key expires after this many seconds. */
 const TTL = 10;
+const ANOTHER_MIRROR = "another mirror is writing to --to, or did a few seconds ago";
 
 export interface WriterOptions extends PairsOptions, RetryOptions {
   /**
@@ -32,6 +34,8 @@ export interface WriterOptions extends PairsOptions, RetryOptions {
    * whose lease is dedicated, as those of its copies are, and throws at any other lease: somebody may hold that key.
    */
   readonly skipsLeased: boolean;
+  /** Called if the user may not write the marker outside the prefix, so that applications see this key among their own. */
+  readonly onMarkerInside?: (key: Uint8Array) => void;
 }
 
 export interface Change {
@@ -50,15 +54,20 @@ interface Write {
 }
 
 /**
- * Writes changes to the destination. Each transaction also does a compare-and-swap on the marker key (`mirrorMarkerKey`). So a
- * retried transaction is applied only once, and a second mirror is fenced off.
+ * Writes changes to the destination. Each transaction also does a compare-and-swap on the marker key. So a retried
+ * transaction is applied only once, and a second mirror is fenced off.
+ *
+ * A mirror whose marker is inside the prefix cannot see a marker outside of it. So the mirror with the outside marker
+ * yields: it writes only while the inside key does not exist.
  */
 export class MirrorWriter implements AsyncDisposable {
   readonly #to: Client;
   readonly #expiries: Expiries;
   readonly #options: WriterOptions;
   readonly #session: Session;
-  readonly #markerKey: Uint8Array;
+  readonly #markerKeys: MarkerKeys;
+  /** One of `#markerKeys`. */
+  #markerKey: Uint8Array;
   /** The mod revision of the marker key. */
   #markerRevision = 0;
   /** The source's transactions that are not written yet, and their size. */
@@ -69,7 +78,8 @@ export class MirrorWriter implements AsyncDisposable {
     this.#expiries = expiries;
     this.#options = options;
     this.#session = session;
-    this.#markerKey = mirrorMarkerKey(options);
+    this.#markerKeys = markerKeysOf(options.prefix);
+    this.#markerKey = this.#markerKeys.outside;
   }
 
   static async open(to: Client, expiries: Expiries, options: WriterOptions): Promise<MirrorWriter> {
@@ -77,7 +87,7 @@ export class MirrorWriter implements AsyncDisposable {
     const session = await withRetry(to, options, (call) => Session.open(to, { ttl: TTL, ...call }));
     const writer = new MirrorWriter(to, expiries, options, session);
     try {
-      await writer.#commit([]);
+      await writer.#putMarker();
       return writer;
     } catch (error) {
       await writer[Symbol.asyncDispose]();
@@ -85,8 +95,25 @@ export class MirrorWriter implements AsyncDisposable {
     }
   }
 
-  /** Whether this mirror wrote the marker key. */
-  readonly isOwn = (marker: KeyValue): boolean => marker.lease === this.#session.lease;
+  async #putMarker(): Promise<void> {
+    try {
+      await this.#commit([]);
+    } catch (error) {
+      if (!StoreError.is(error, "PERMISSION_DENIED") || !this.#isMarkerOutside) throw error;
+      this.#markerKey = this.#markerKeys.inside;
+      await this.#commit([]);
+      this.#options.onMarkerInside?.(this.#markerKey);
+    }
+  }
+
+  get #isMarkerOutside(): boolean {
+    return !equalBytes(this.#markerKey, this.#markerKeys.inside);
+  }
+
+  /** The lease of the marker. */
+  get lease(): LeaseId {
+    return this.#session.lease;
+  }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#session[Symbol.asyncDispose]();
@@ -94,7 +121,7 @@ export class MirrorWriter implements AsyncDisposable {
 
   /** Adds up to `MAX_BATCH_CHANGES` to the batch. They are written together, unless they exceed a limit of the destination. */
   async add(transaction: readonly Change[]): Promise<void> {
-    const changes = transaction.filter(({ key }) => !equalBytes(key, this.#markerKey));
+    const changes = transaction.filter(({ key }) => !isMarkerKey(key, this.#markerKeys));
     if (changes.length === 0) return;
     const bytes = changes.reduce((sum, { key, source }) => sum + key.length + (source?.value.length ?? 0), 0);
     const isFull =
@@ -185,9 +212,9 @@ export class MirrorWriter implements AsyncDisposable {
     const guards = this.#guardsOf(writes);
     const ops = writes.map(({ op }) => op);
     try {
-      return (await this.#send([this.#isMarkerUnchanged(), ...guards], ops, call)).succeeded;
+      return (await this.#send([...this.#markerConditions(), ...guards], ops, call)).succeeded;
     } catch (error) {
-      // The conditions of a full transaction leave no room for that of the marker key.
+      // The conditions of a full transaction leave no room for those of the marker.
       const isFull = guards.length > 0 && StoreError.is(error, "TOO_MANY_OPS");
       if (isFull) return (await this.#send(guards, ops, call)).succeeded;
       if (!isTooLarge(error) || writes.length > 1) throw error;
@@ -200,21 +227,24 @@ export class MirrorWriter implements AsyncDisposable {
     return true;
   }
 
-  #isMarkerUnchanged(): Compare {
-    return compare.modRevision(this.#markerKey, "=", this.#markerRevision);
+  /** These hold while no other mirror of the prefix writes. */
+  #markerConditions(): readonly Compare[] {
+    const isUnchanged = compare.modRevision(this.#markerKey, "=", this.#markerRevision);
+    return this.#isMarkerOutside ? [isUnchanged, compare.modRevision(this.#markerKeys.inside, "=", 0)] : [isUnchanged];
   }
 
   #guardsOf(writes: readonly Write[]): readonly Compare[] {
     return this.#options.skipsLeased ? [] : writes.map(({ key, lease }) => compare.lease(key, "=", lease));
   }
 
-  /** Reads which leases the keys have in the destination. Leaves out the keys of queues, and throws if another key is held. */
+  /** Reads which leases the keys have in the destination. Leaves out markers and the keys of queues, and throws if another key is held. */
   async #withLeases(writes: readonly Write[], call: CallLimits): Promise<readonly Write[]> {
     if (this.#options.skipsLeased || writes.length === 0) return writes;
     const keys = writes.map(({ key }) => key);
     const found = await readKeys(this.#to, keys, call);
     return writes.flatMap((write, at) => {
       const { key } = write;
+      if (isMarker(found[at])) return [];
       const lease = found[at]?.lease ?? NO_LEASE;
       if (lease === NO_LEASE || isDedicated(lease, dedicatedPrefix(key))) return { ...write, lease };
       return endsWithLease({ key, lease }) ? [] : failAtHeldKey(key);
@@ -234,15 +264,16 @@ export class MirrorWriter implements AsyncDisposable {
       // The key of such a put often has a lease already. And on etcd, a failed attempt would grant leases in vain.
       let guarded = writes.some(({ hasTtl }) => hasTtl) ? await this.#withLeases(writes, call) : writes;
       for (;;) {
-        const conditions = [this.#isMarkerUnchanged(), ...this.#guardsOf(guarded)];
+        const conditions = [...this.#markerConditions(), ...this.#guardsOf(guarded)];
         const written = await this.#send(conditions, [putMarker, ...guarded.map(({ op }) => op)], call);
         // An earlier attempt may have been applied, and only its response was lost.
         const marker = written.succeeded ? written.revision : await this.#ownMarkerRevision(call);
         if (marker === undefined) {
-          onRetry("another mirror is writing to --to, or did a few seconds ago");
+          onRetry(ANOTHER_MIRROR);
           await delay(RETRY_DELAY_MS, undefined, call);
         } else if (marker === this.#markerRevision) {
-          // Nothing was written, so a key has another lease than expected.
+          // Nothing was written, so another mirror has started, or a key has another lease than expected.
+          await this.#yieldToInsideMarker(call);
           guarded = await this.#withLeases(guarded, call);
         } else {
           this.#markerRevision = marker;
@@ -250,6 +281,13 @@ export class MirrorWriter implements AsyncDisposable {
         }
       }
     });
+  }
+
+  /** Throws `SESSION_LOST` if there is one. The mirror then waits for its turn, and compares all keys again. */
+  async #yieldToInsideMarker(call: CallLimits): Promise<void> {
+    if (!this.#isMarkerOutside) return;
+    const { count } = await this.#to.get(this.#markerKeys.inside, call);
+    if (count > 0) throw new StoreError("SESSION_LOST", { message: ANOTHER_MIRROR });
   }
 
   /**
