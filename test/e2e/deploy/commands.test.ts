@@ -6,7 +6,7 @@ import { connect as connectTcp } from "node:net";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
-import { MAIN, quorate } from "../../support/cli.ts";
+import { MAIN, quorate, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { memberWithAnn } from "../../support/users.ts";
@@ -79,6 +79,19 @@ test("a wrong clock does not delete the last week's backups", () => {
 test("systemd keeps restarting after quick failures", () => {
   const unit = readFileSync(join(ROOT, "deploy/systemd/quorate.service"), "utf8");
   expect(/^\[Unit\][^[]*^StartLimitIntervalSec=0$/ms.test(unit)).toBe(true);
+});
+
+test("the image passes its health check with its own command and variables", async () => {
+  const port = String(await freeBlock(1));
+  const dockerfile = readFileSync("deploy/Dockerfile", "utf8").replaceAll("7400", port);
+  const wordsOf = (instruction: RegExp): string[] => JSON.parse(instruction.exec(dockerfile)![1]!);
+  const env = Object.fromEntries(
+    [...dockerfile.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name, value]) => [name, value]),
+  );
+  const command = wordsOf(/^CMD (.*)$/m).map((word) => (word === "/data" ? temporaryDir() : word));
+  await start(command, { env }).until(({ stdout, stderr }) => (stdout + stderr).includes("ready"));
+  const [, ...check] = wordsOf(/^HEALTHCHECK .* CMD (.*)$/m);
+  expect(await quorate(check, { env })).toMatchObject({ code: 0, stderr: "" });
 });
 
 test("the health checks in `deploy` keep passing with authentication enabled", async () => {
