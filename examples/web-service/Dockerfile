@@ -6,7 +6,7 @@ RUN npm ci --ignore-scripts
 COPY . .
 RUN npm pack
 
-# Your own image starts here, and installs quorate from the registry.
+# Your own image starts here, and installs quorate from the registry. Put your own files into the last COPY, and into CMD.
 FROM node:22-bookworm-slim
 ENV NODE_ENV=production MALLOC_ARENA_MAX=2
 WORKDIR /app

@@ -11,6 +11,10 @@ services:
     stop_grace_period: 30s
     environment:
       QUORATE_SECRET: ${QUORATE_SECRET:?set it to a random string}
+      PEER_URL: ws://0.0.0.0:7401
+      # For `docker compose exec web npx quorate status`.
+      CLIENT_URL: ws://127.0.0.1:7400
+      DATA_DIR: /data
       # Docker resolves the name of a service to all its containers.
       DISCOVERY: dns:web
       BACKUP_URL: file:/backups

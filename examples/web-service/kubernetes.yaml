@@ -79,6 +79,9 @@ spec:
             - { name: http, containerPort: 8080 }
             - { name: peer, containerPort: 7401 }
           env:
+            - { name: PEER_URL, value: "ws://0.0.0.0:7401" }
+            # For `kubectl exec POD -- npx quorate status`.
+            - { name: CLIENT_URL, value: "ws://127.0.0.1:7400" }
             - { name: DISCOVERY, value: "dns:web-peers" }
             - { name: BACKUP_URL, value: "s3://my-bucket/web" }
             - { name: DATA_DIR, value: /data/quorate }

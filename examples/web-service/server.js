@@ -48,9 +48,15 @@ async function runCron() {
       log("cron stopped", { fencingToken });
     }
   };
-  await withLeadership(client, "locks/cron", job, { signal: stop.signal }).catch((error) => {
-    if (!stop.signal.aborted) throw error;
-  });
+  while (!stop.signal.aborted) {
+    try {
+      await withLeadership(client, "locks/cron", job, { signal: stop.signal });
+    } catch (error) {
+      // The next leader may meet the same error. So a throw would end each replica in turn.
+      if (!stop.signal.aborted) log("job failed", { error: error.stack });
+      await sleep(5_000);
+    }
+  }
 }
 
 // A lock for each user: one deposit at a time, whichever replica gets the request.

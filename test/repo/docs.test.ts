@@ -4,6 +4,7 @@ import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { METRICS_PAGE, metricsText } from "../../scripts/generate-metrics.ts";
 import { ERRORS } from "../../src/base/errors.ts";
+import { COMPOSE_ENV, MANIFEST_ENV } from "../support/guide.ts";
 
 const read = (path: string): string => readFileSync(path, "utf8");
 const PAGES = [
@@ -98,12 +99,12 @@ describe("documents", () => {
     expect(read(METRICS_PAGE)).toBe(metricsText());
   });
 
-  test("the way from the README to production has at most 4,000 words, with its code", () => {
+  test("the way from the README to production has at most 3,300 words, with its code", () => {
     const wordsOf = (page: string): number => read(page).match(/\S+/g)!.length;
     expect(wordsOf("README.md")).toBeLessThanOrEqual(1_300);
     expect(wordsOf("docs/guide/production.md")).toBeLessThanOrEqual(900);
     const pages = ["README.md", "docs/guide/getting-started.md", "docs/guide/production.md"];
-    expect(pages.reduce((sum, page) => sum + wordsOf(page), 0)).toBeLessThanOrEqual(4_000);
+    expect(pages.reduce((sum, page) => sum + wordsOf(page), 0)).toBeLessThanOrEqual(3_300);
   });
 
   test("the README, the guides and the example open a replica in one way, and stop it in one way", () => {
@@ -116,6 +117,16 @@ describe("documents", () => {
     const shutdown = (file: string) =>
       /^for \(const signal of.*?^\}\);$/ms.exec(read(file))![0].replaceAll(OWN_WORK, "");
     for (const file of [...services, "docs/guide/embedding.md"]) expect(shutdown(file), file).toBe(shutdown(readme));
+  });
+
+  test("the manifest and the compose file set the variables of Going to production, whatever the image is", () => {
+    const page = read("docs/guide/production.md");
+    for (const env of [MANIFEST_ENV, COMPOSE_ENV]) {
+      expect(Object.keys(env).sort()).toEqual(["BACKUP_URL", "CLIENT_URL", "DATA_DIR", "DISCOVERY", "PEER_URL"]);
+      for (const name of ["PEER_URL", "CLIENT_URL"]) expect(page).toContain(`| \`${name}\` | \`${env[name]}\``);
+    }
+    // With 0.0.0.0, a replica advertises the address of its default route.
+    expect(page).toMatch(/^\| `PEER_URL` .* private address/m);
   });
 
   test("the README's example is examples/embedded.ts", () => {

@@ -1,27 +1,27 @@
 /** Runs the service of Getting started as it is printed, from the npm tarball, and follows Going to production with it. */
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import { connect } from "node:net";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { acquireLock, lockStatus } from "../../../src/index.ts";
 import { budget } from "../../support/budget.ts";
 import { type Running, start, temporaryDir } from "../../support/cli.ts";
+import { PROBE_PATHS, writeGuideFiles } from "../../support/guide.ts";
 import { openClient } from "../../support/node.ts";
-import { installPacked, run } from "../../support/packages.ts";
+import { installPacked, ROOT, run } from "../../support/packages.ts";
 import { freeBlock } from "../../support/ports.ts";
 
-const GUIDE = readFileSync("docs/guide/getting-started.md", "utf8");
 const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
+const EXAMPLE = "examples/web-service/server.js";
 const WAIT = { timeout: 90_000, interval: 100 };
 const LONG = { timeout: 300_000 };
 const project = temporaryDir(afterAll);
 
 beforeAll(async () => {
   await installPacked(project);
-  for (const [, code, name] of GUIDE.matchAll(/^```js\n(\/\/ ([\w.]+\.mjs)\n.*?)^```$/gms))
-    writeFileSync(join(project, name!), code!);
+  writeGuideFiles(project);
 });
 
 interface Replica {
@@ -112,8 +112,28 @@ test("a replica that waits for its cluster exits with 0 at SIGTERM", async () =>
   writeFileSync(target, "");
   const server = start([], { cwd: project, env: { ...env, BACKUP_URL: `file:${target}` }, program: ["server.mjs"] });
   await expect.poll(async () => (await fetch(`http://127.0.0.1:${env.PORT}/readyz`)).status, WAIT).toBe(503);
+  // Kubernetes must not restart it.
+  expect((await fetch(`http://127.0.0.1:${env.PORT}/healthz`)).status).toBe(200);
   server.kill("SIGTERM");
   expect(await server.ended).toMatchObject({ code: 0 });
+});
+
+test.for([
+  { source: "server.mjs", job: "bank.mjs", start: "const job = async ({ signal }) => {" },
+  { source: EXAMPLE, job: EXAMPLE, start: "const job = async ({ isOwner, signal, fencingToken }) => {" },
+])("$source logs an error of its job, runs the job again, and passes the manifest's probes", async (files) => {
+  const dir = join(project, `failing-${basename(files.source)}`);
+  mkdirSync(dir);
+  for (const file of new Set([files.source, files.job])) {
+    const code = readFileSync(file === EXAMPLE ? join(ROOT, file) : join(project, file), "utf8");
+    const failing = code.replace(files.start, `$& throw new Error("a bug in the job");`);
+    writeFileSync(join(dir, basename(file).replace(/\.js$/, ".mjs")), failing);
+  }
+  const replica = (await deployment(1)).startReplica(0, { file: join(dir, "server.mjs") });
+  await replica.process.until(({ stdout, stderr }) => (stdout + stderr).split("Error: a bug in the job").length > 2);
+  for (const path of PROBE_PATHS) expect((await fetch(replica.url + path)).status, path).toBe(200);
+  replica.process.kill("SIGTERM");
+  expect(await replica.process.ended).toMatchObject({ code: 0 });
 });
 
 test("a connection that sends nothing does not keep a replica alive after SIGTERM", async () => {

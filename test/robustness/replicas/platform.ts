@@ -207,6 +207,7 @@ export class Platform {
     createInterface(child.stdout!).on("line", (line) => {
       const event: LogEvent = { ...JSON.parse(line), process: replica.label };
       if (!this.#isolated.includes(address)) this.events.push(event);
+      if (event.event === "job failed") this.problems.push(`${replica.label} ${line}`);
       replica.port ??= event.port;
       if (event.user === undefined) this.note(`${replica.label} ${line}`);
     });
