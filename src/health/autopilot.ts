@@ -21,7 +21,7 @@ export function describeStep({ action, name, replaces, reason }: AutopilotStep):
 }
 
 /** Such as "target 3 voters, 2 standbys, 1 spare, tolerates the failure of 1 voter or 1 zone, nothing to do". */
-export function describeAutopilot(status: AutopilotStatus): string {
+export function describeAutopilot(status: AutopilotStatus, members: readonly MemberStats[]): string {
   const { voters, standbys, spares, failureTolerance, zoneFailureTolerance, pending = "nothing to do" } = status;
   const counted = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? "" : "s"}`;
   let zones = "";
@@ -31,5 +31,7 @@ export function describeAutopilot(status: AutopilotStatus): string {
   const tolerated =
     failureTolerance === 0 ? "no failure" : `the failure of ${counted(failureTolerance, "voter")}${zones}`;
   const replicas = [counted(voters, "voter"), counted(standbys.length, "standby"), counted(spares.length, "spare")];
-  return `target ${replicas.join(", ")}, tolerates ${tolerated}, ${pending}`;
+  const text = `target ${replicas.join(", ")}, tolerates ${tolerated}, ${pending}`;
+  // A follower's copy may say that all is well long after the quorum was lost.
+  return members.some(({ now }) => now?.isLeader === 1) ? text : `no leader responds. The last one reported: ${text}`;
 }

@@ -14,7 +14,11 @@ export function describeBackups(members: readonly MemberStats[]): string | undef
   const { time, lastBackupAt, backupIntervalMs, backupUrl } = newest;
   const target = backupUrl === undefined ? "" : `to ${backupUrl}, `;
   const failure = all.some(({ backupFailures }) => backupFailures > 0) ? ", and the last upload has failed" : "";
-  const state = `${target}every ${backupIntervalMs / 1_000} s. ${coverage(lastBackupAt, time)}${failure}`;
+  const schedule = `${target}every ${backupIntervalMs / 1_000} s`;
+  if (lastBackupAt === 0 && !all.some(({ isLeader }) => isLeader === 1)) {
+    return `${schedule}. Only a leader knows their state, and none responds. \`quorate snapshot list ${backupUrl ?? "URL"}\` lists them`;
+  }
+  const state = `${schedule}. ${coverage(lastBackupAt, time)}${failure}`;
   const leader = all.find(({ lastUploadAt, oldestBackupAt }) => lastUploadAt > 0 && oldestBackupAt > 0);
   if (leader === undefined) return state;
   // Rounded down, so that it promises no more than there is.

@@ -85,6 +85,8 @@ export interface HealthCheck {
   readonly action: string;
   /** Replaces `action` if the cluster has the autopilot, with which nobody changes the members by hand. */
   readonly autopilotAction?: string;
+  /** Follows `action`, except in the alert. */
+  readonly note?: string;
   /** The metrics do not show this issue, so it has no alert. */
   readonly hasNoAlert?: true;
   readonly find: (cluster: Cluster, limit: number) => readonly Case[];
@@ -124,6 +126,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "no member of {cluster} responds",
     action: "Start the members. If they are running, check the network and their certificates.",
+    note: "A spare or a waiting replica has no client port. So try another replica, and read `node.status.reason`, which says why a replica waits. If the disks of most voters are lost, `quorate recover` restores the store.",
     find: ({ responding }) => once(responding.length === 0, START),
   },
   NoLeader: {
@@ -488,7 +491,7 @@ export function checkHealth(
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
   const hasAutopilot = autopilotOf(members) !== undefined;
   return (Object.entries(HEALTH_CHECKS) as [HealthCheckId, HealthCheck][]).flatMap(
-    ([id, { severity, limit, text, action, autopilotAction, find }]) =>
+    ([id, { severity, limit, text, action, autopilotAction, note, find }]) =>
       find({ all: members, responding, revision }, limit).map((found) => {
         const { member, placeholders = {} } = found;
         const isAutomatic = hasAutopilot && autopilotAction !== undefined;
@@ -501,7 +504,7 @@ export function checkHealth(
           id,
           severity,
           member: name,
-          action: isAutomatic ? autopilotAction : action,
+          action: [isAutomatic ? autopilotAction : action, note].join(" ").trimEnd(),
           command: isLocal ? withOwnCommand(complete, responding) : complete,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
@@ -513,7 +516,7 @@ export function checkHealth(
 /** `quorate cluster` runs all members on one machine, without systemd. */
 function withoutSystemd(command: string, name: string | undefined, responding: readonly Responding[]): string {
   if (command === START) {
-    if (responding.length === 0) return "quorate cluster";
+    // Never `quorate cluster`: beside a spare or a waiting replica, it would begin an empty store.
     const start = responding.flatMap(({ starts = [] }) => starts).find((each) => each.name === name);
     return start?.command ?? STATUS;
   }

@@ -1,10 +1,11 @@
 /** The part of the "Cluster" view about the autopilot: the standbys, the spares, and the last steps with their reasons. */
-import { describeAutopilot, describeStep } from "../health/autopilot.ts";
-import type { AutopilotStatus } from "../protocol/responses.ts";
+import { autopilotOf, describeAutopilot, describeStep } from "../health/autopilot.ts";
+import type { MemberStats } from "../health/stats.ts";
 import { Prose } from "./prose.tsx";
 import { timeOfDay } from "./text.ts";
 
-export function Autopilot({ status }: { readonly status: AutopilotStatus | undefined }) {
+export function Autopilot({ members }: { readonly members: readonly MemberStats[] }) {
+  const status = autopilotOf(members);
   if (status === undefined) return null;
   const { standbys, spares, steps } = status;
   return (
@@ -12,7 +13,7 @@ export function Autopilot({ status }: { readonly status: AutopilotStatus | undef
       <div class="section-header">
         <h2>Autopilot</h2>{" "}
         <span class="muted">
-          <Prose text={describeAutopilot(status)} />
+          <Prose text={describeAutopilot(status, members)} />
         </span>
       </div>
       {standbys.length + spares.length + steps.length > 0 && (

@@ -5,6 +5,7 @@ import { autopilotOf } from "../health/autopilot.ts";
 import { describeBackups } from "../health/backup.ts";
 import { checkHealth } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
+import { displayUrlOf } from "../transport/member-addresses.ts";
 import { Autopilot } from "./autopilot.tsx";
 import { chartData, latencyMs, type Metric, pathOf } from "./chart-data.ts";
 import { HealthIssues, sentence } from "./health-issues.tsx";
@@ -27,10 +28,11 @@ const byName = (members: readonly MemberStats[]): readonly MemberStats[] =>
   [...members].sort((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
 
 /** The client addresses of the members that respond. The page's own address may be that of a proxy. */
-const endpointsOf = (members: ClusterStats): readonly string[] =>
-  members
-    .flatMap(({ member, now }) => (now === undefined ? [] : member.clientUrls.slice(0, 1)))
-    .map((url) => url.replace(/^ws:\/\//, ""));
+function endpointsOf(members: ClusterStats): readonly string[] {
+  const urls = members.flatMap(({ member, now }) => (now === undefined ? [] : member.clientUrls.slice(0, 1)));
+  // Replicas on separate hosts have the same one.
+  return [...new Set(urls)].map((url) => url.replace(/^ws:\/\//, ""));
+}
 
 export function Cluster() {
   const { isEtcd, disconnectedAt } = useSession();
@@ -78,7 +80,7 @@ export function Cluster() {
         <h2>Members</h2> <span class="muted">Each bar shows a member's replication lag, in log entries.</span>
       </div>
       <Members members={members} leader={leader} />
-      <Autopilot status={autopilotOf(members)} />
+      <Autopilot members={members} />
       {isEtcd ? (
         <p class="muted">
           This is an etcd cluster. It keeps no history of its metrics. Its /metrics endpoint has the other metrics.
@@ -215,7 +217,7 @@ function Members({
                 <b>{nameOf(stats)}</b>
                 {stats === leader && <span class="chip leader">leader</span>}
                 {member.isLearner && <span class="chip">{standbys.includes(member.name) ? "standby" : "learner"}</span>}
-                <small>{(member.clientUrls[0] ?? member.peerUrls[0])?.replace(/^\w+:\/\//, "")}</small>
+                <small>{displayUrlOf(member).replace(/^\w+:\/\//, "")}</small>
               </td>
               <td>
                 <span class="lag-bar" role="img" aria-label={lagText}>

@@ -11,6 +11,7 @@ import type { ClientEvent } from "../client/events.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { type Span, spanOf } from "../protocol/range.ts";
 import { httpUrl } from "../protocol/urls.ts";
+import { usableClientUrls } from "../transport/member-addresses.ts";
 import { Changes } from "./changes.tsx";
 import { Cluster } from "./cluster.tsx";
 import { clearDrafts } from "./editor.tsx";
@@ -182,7 +183,10 @@ function App() {
     const text = find.current!.value.trim();
     if (text !== "") location.hash = `#/keys/${toAddress(encodeUtf8(text))}`;
   };
-  const others = members.filter(({ id, clientUrls }) => id !== own && clientUrls.length > 0);
+  const via = members.find(({ id }) => id === own);
+  const others = members
+    .map((member) => ({ ...member, clientUrls: usableClientUrls(member, via, location.origin) }))
+    .filter(({ id, clientUrls }) => id !== own && clientUrls.length > 0);
   const names = (Object.keys(VIEWS) as ViewName[]).filter((name) => mode !== "status" || name === "cluster");
   return (
     <>
@@ -243,7 +247,7 @@ function App() {
         {/* A member closes the connection of a user who takes long to log in. The login opens a new one. */}
         {disconnectedAt !== undefined && !showsLogin && (
           <p class="banner" role="status">
-            No connection to {members.find(({ id }) => id === own)?.name || "the member"}. Reconnecting.{" "}
+            No connection to {via?.name || "the member"}. Reconnecting.{" "}
             {others.length > 0 && "The other members also serve the web UI:"}
             {others.map(({ id, name, clientUrls }) => (
               <a key={String(id)} href={`${httpUrl(clientUrls[0]!)}/ui/${location.hash}`}>

@@ -10,10 +10,12 @@ import { expect, onTestFinished, test } from "vitest";
 import { EtcdUiBackend } from "../../src/cli/ui/etcd-adapter.ts";
 import { connect } from "../../src/index.ts";
 import { ANONYMOUS } from "../../src/protocol/identity.ts";
+import type { Response, StatsResult } from "../../src/protocol/responses.ts";
 import { CertificateFolder } from "../support/certificates.ts";
 import { MAIN } from "../support/cli.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
 
 test("quorate ui serves the web UI, and connects to the members with its certificates", async () => {
   const certs = await CertificateFolder.make();
@@ -52,4 +54,30 @@ test("with etcd, the web UI waits only once for an unresponsive member", async (
       page.dispatch({ kind: "memberList" }, { timeoutMs: 5_000 }, ANONYMOUS, { resolve, reject }),
     );
   expect(asked).toBe(1);
+});
+
+test("with etcd, the web UI does not show one member's status for another that has the same client URL", async () => {
+  const base = await freeBlock(3);
+  const peers = ["a", "b"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${base + i}` }));
+  const url = `ws://127.0.0.1:${base + 2}`;
+  const [a] = await Promise.all([
+    openNode({ name: "a", peers, listenClientUrl: url }),
+    openNode({ name: "b", peers, advertiseClientUrl: url }),
+  ]);
+  await a.client().put("a", "1", { timeoutMs: 60_000 });
+  const page = await EtcdUiBackend.open({
+    endpoints: [url.replace("ws", "http")],
+    tls: undefined,
+    dialTimeoutMs: 60_000,
+  });
+  onTestFinished(() => page.close());
+  const errors = async () => {
+    const { result } = await new Promise<Response>((resolve, reject) =>
+      page.dispatch({ kind: "stats" }, { timeoutMs: 60_000 }, ANONYMOUS, { resolve, reject }),
+    );
+    return Object.fromEntries((result as StatsResult).members.map(({ member, error }) => [member.name, error]));
+  };
+  await expect
+    .poll(errors, { timeout: 60_000 })
+    .toEqual({ a: undefined, b: expect.stringContaining("different member") });
 });

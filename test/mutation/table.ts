@@ -4229,6 +4229,12 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Links.takeReports", find: ", ...this.#justClosed.splice(0)", replace: "" }],
     probe: { kind: "rule", file: "test/unit/lifecycle/links.test.ts", name: "is returned once more" },
   },
+  {
+    id: "cli-takes-any-response",
+    what: "a command takes one member's response for that of a dead member with the same client URL",
+    edits: [{ in: "probeMembers", find: "status.header.memberId === member.id", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/cli/member-probes.test.ts", name: "is not taken for" },
+  },
   mirror(
     "drops-ttl",
     "a copy never expires",

@@ -1,7 +1,8 @@
 /** `quorate endpoint`: queries each member separately, so a member that is down only adds one error line. */
 import { ERRORS, StoreError } from "../../base/errors.ts";
-import type { Client } from "../../client/client.ts";
+import type { Client, HashKvResponse, StatusResponse } from "../../client/client.ts";
 import { USER_EMPTY } from "../../protocol/identity.ts";
+import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import type { Alarm } from "../../protocol/responses.ts";
 import { EXIT, fail, reasonOf, SilentExit, textOf } from "../exit.ts";
 import {
@@ -13,6 +14,7 @@ import {
   wholeNumber,
   withClient,
 } from "../globals.ts";
+import { type MemberProbe, probeMembers } from "../member-probes.ts";
 import type { EndpointHealth, EndpointResponse } from "../output/responses.ts";
 
 interface EndpointOptions {
@@ -31,17 +33,12 @@ export function registerEndpoint(program: QuorateCommand): void {
     .option("--cluster", "query every member of the cluster, not only --endpoints")
     .examples("$ quorate endpoint status --cluster -w table")
     .run(async (globals, options: EndpointOptions) => {
-      const { responses, failed } = await queryEndpoints(globals, options, "status", (client, at, call) =>
-        client.status(at, call),
-      );
+      const { responses, failed } = await queryEndpoints(globals, options, "status", statusOf);
       const { formatStatuses } = await import("../output/responses.ts");
       process.stdout.write(formatStatuses(responses, globals));
       if (globals.format !== "json" && responses.some(({ response }) => response.leader === undefined)) {
-        await withClient(
-          globals,
-          warnIfNoQuorum,
-          responses.map(({ endpoint }) => endpoint),
-        );
+        const reached = options.cluster === true ? globals.endpoints : responses.map(({ endpoint }) => endpoint);
+        await withClient(globals, warnIfNoQuorum, reached);
       }
       if (failed > 0) throw new SilentExit(EXIT.error);
     });
@@ -52,8 +49,8 @@ export function registerEndpoint(program: QuorateCommand): void {
     .option("--rev <n>", "up to this revision (the current one)", wholeNumber(0))
     .examples("$ quorate endpoint hashkv --cluster")
     .run(async (globals, options: EndpointOptions) => {
-      const { responses, failed } = await queryEndpoints(globals, options, "hash", (client, at, call) =>
-        client.hashKv(at, { ...call, ...(options.rev === undefined ? {} : { revision: options.rev }) }),
+      const { responses, failed } = await queryEndpoints(globals, options, "hash", (client, target, call) =>
+        hashOf(client, target, call, options.rev),
       );
       const { formatHashes } = await import("../output/responses.ts");
       process.stdout.write(formatHashes(responses, globals));
@@ -66,9 +63,9 @@ export function registerEndpoint(program: QuorateCommand): void {
     .option("--live", "liveness check: only test that each member responds, even without a quorum")
     .examples("$ quorate endpoint health --cluster")
     .run(async (globals, options: EndpointOptions) => {
-      const endpoints = await endpointsOf(globals, options);
-      const check = options.live === true ? checkLiveness : health;
-      const rows = await Promise.all(endpoints.map((at) => check(globals, at)));
+      const targets =
+        options.cluster === true ? await withClient(globals, memberTargets) : globals.endpoints.map(namedTarget);
+      const rows = await Promise.all(targets.map((target) => checkTarget(globals, target, options.live === true)));
       const { formatHealth } = await import("../output/responses.ts");
       if (globals.format === "simple") for (const row of rows) printHealth(row, options.live === true);
       else process.stdout.write(formatHealth(rows, globals));
@@ -78,47 +75,77 @@ export function registerEndpoint(program: QuorateCommand): void {
     });
 }
 
-async function endpointsOf(globals: Globals, options: EndpointOptions): Promise<readonly string[]> {
-  if (options.cluster !== true) return globals.endpoints;
-  return withClient(globals, async (client, call) => {
-    // A linearizable list needs a quorum, and this command is needed most when there is none.
-    const { members } = await client.members.list({ ...call, linearizable: false });
-    return members.flatMap((member) => member.clientUrls.slice(0, 1));
-  });
+/** An endpoint that the user has named, or a member that `--cluster` has found. */
+type Target = { readonly kind: "named"; readonly url: string } | MemberProbe;
+
+const namedTarget = (url: string): Target => ({ kind: "named", url });
+
+/** As in etcdctl, this leaves out the members without a client URL. */
+async function memberTargets(client: Client, call: CallLimits): Promise<readonly Target[]> {
+  const { probes } = await probeMembers(client, call);
+  return probes.filter(({ member }) => member.clientUrls.length > 0);
 }
 
 async function queryEndpoints<T>(
   globals: Globals,
   options: EndpointOptions,
   what: string,
-  query: (client: Client, endpoint: string, call: CallLimits) => Promise<T>,
+  query: (client: Client, target: Target, call: CallLimits) => Promise<T>,
 ): Promise<{ readonly responses: readonly EndpointResponse<T>[]; readonly failed: number }> {
-  const endpoints = await endpointsOf(globals, options);
-  const requested = await withClient(
-    globals,
-    (client, call) =>
-      Promise.all(
-        endpoints.map(async (endpoint): Promise<EndpointResponse<T> | undefined> => {
-          try {
-            return { endpoint, response: await query(client, endpoint, call) };
-          } catch (error) {
-            process.stderr.write(`Failed to get the ${what} of endpoint ${endpoint} (${textOf(error)})\n`);
-            return undefined;
-          }
-        }),
-      ),
-    endpoints,
-  );
+  const requested = await withClient(globals, async (client, call) => {
+    const targets = options.cluster === true ? await memberTargets(client, call) : globals.endpoints.map(namedTarget);
+    return Promise.all(
+      targets.map(async (target): Promise<EndpointResponse<T> | undefined> => {
+        try {
+          return { endpoint: target.url, response: await query(client, target, call) };
+        } catch (error) {
+          process.stderr.write(`Failed to get the ${what} of endpoint ${target.url} (${textOf(error)})\n`);
+          return undefined;
+        }
+      }),
+    );
+  });
   const responses = requested.filter((response) => response !== undefined);
-  return { responses, failed: endpoints.length - responses.length };
+  return { responses, failed: requested.length - responses.length };
+}
+
+async function statusOf(client: Client, target: Target, call: CallLimits): Promise<StatusResponse> {
+  if (target.kind === "named") return client.status(target.url, call);
+  if (target.kind === "failed" || target.kind === "denied") throw target.error;
+  return target.status;
+}
+
+async function hashOf(client: Client, target: Target, call: CallLimits, revision?: number): Promise<HashKvResponse> {
+  if (target.kind === "failed") throw target.error;
+  if (target.kind !== "relayed") {
+    const response = await client.hashKv(target.url, { ...call, revision });
+    if (target.kind === "named" || response.header.memberId === target.member.id) return response;
+  }
+  const { name, clientUrls } = target.member;
+  return fail("error", `from here, ${clientUrls[0]} does not lead to ${name}: ask for the hash on its host`);
+}
+
+async function checkTarget(globals: Globals, target: Target, live: boolean): Promise<EndpointHealth> {
+  const endpoint = target.url;
+  const unhealthy = (error: string): EndpointHealth => ({ endpoint, health: false, tookMs: 0, error });
+  if (target.kind === "failed") return unhealthy(textOf(target.error));
+  if (target.kind !== "relayed") return live ? checkLiveness(globals, endpoint) : health(globals, endpoint);
+  const { name } = target.member;
+  if (live) return { endpoint, health: true, tookMs: 0, relayedName: name };
+  if (target.status.leader === undefined) return unhealthy(`${name} has no leader`);
+  if (target.stats.applyLagMs > APPLY_LAG_MS_MAX) return unhealthy(`${name} is late in applying committed writes`);
+  // The quorum and the alarms are those of the cluster, so any member can check them.
+  return { ...(await health(globals, endpoint, globals.endpoints)), relayedName: name };
 }
 
 /** As in etcdctl, healthy members go to stdout and the others to stderr. */
-function printHealth({ endpoint, health, tookMs, error }: EndpointHealth, live: boolean): void {
+function printHealth({ endpoint, health, tookMs, error, relayedName }: EndpointHealth, live: boolean): void {
   const [healthyText, unhealthyText] = live
     ? ["is live", "is not responding"]
     : ["is healthy: successfully committed proposal", "is unhealthy: failed to commit proposal"];
-  if (health) process.stdout.write(`${endpoint} ${healthyText}: took = ${tookMs.toFixed(6)}ms\n`);
+  if (health && relayedName !== undefined)
+    process.stdout.write(`${endpoint} is ${live ? "live" : "healthy"}: ${relayedName} responds to its peers\n`);
+  else if (health) process.stdout.write(`${endpoint} ${healthyText}: took = ${tookMs.toFixed(6)}ms\n`);
   else process.stderr.write(`${endpoint} ${unhealthyText}: ${error}\n`);
 }
 
@@ -155,16 +182,20 @@ async function alarmsOf(client: Client, call: CallLimits): Promise<readonly Alar
 }
 
 /** etcdctl's health check: the member serves a linearizable read, and no alarm is active. */
-async function health(globals: Globals, endpoint: string): Promise<EndpointHealth> {
+async function health(
+  globals: Globals,
+  endpoint: string,
+  through: readonly string[] = [endpoint],
+): Promise<EndpointHealth> {
   const startedAt = performance.now();
   try {
     const alarms = await withClient(
       globals,
       async (client, call) => {
-        await requireRunning(client, [endpoint], call);
+        await requireRunning(client, through, call);
         return alarmsOf(client, call);
       },
-      [endpoint],
+      through,
     );
     if (alarms.length > 0) {
       const error = `Active Alarm(s): ${alarms.map(({ alarm }) => `${alarm.toUpperCase()} `).join("")}`;

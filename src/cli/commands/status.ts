@@ -1,11 +1,9 @@
 /** `quorate status`: a short, human-readable table of the members and their roles. */
-import type { MemberId } from "../../base/ids.ts";
-import type { Client, StatusResponse } from "../../client/client.ts";
 import { autopilotOf } from "../../health/autopilot.ts";
-import type { MemberStats } from "../../health/stats.ts";
-import type { Member } from "../../protocol/key-value.ts";
+import { displayUrlOf } from "../../transport/member-addresses.ts";
 import { EXIT, SilentExit } from "../exit.ts";
-import { type CallLimits, type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
+import { type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
+import { type MemberProbe, probeMembers } from "../member-probes.ts";
 import { autopilotText, backupText } from "../output/autopilot-text.ts";
 
 const NO_RESPONSE = "unreachable";
@@ -18,16 +16,15 @@ export function registerStatus(program: QuorateCommand): void {
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {
         await requireRunning(client, globals.endpoints, call);
-        // A serializable read, because this command is needed most when there is no quorum.
-        const { members } = await client.members.list({ ...call, linearizable: false });
-        const byName = members.toSorted((a, b) => (a.name < b.name ? -1 : 1));
-        // etcd has no stats, and a user may lack the permission.
-        const stats = client.stats(call).then(
-          (response) => response.members,
-          () => [],
-        );
-        const rows = await Promise.all(byName.map((member) => rowOf(client, member, stats, call)));
-        const autopilot = autopilotOf(await stats);
+        const { probes, stats } = await probeMembers(client, call);
+        const rows = probes
+          .toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
+          .map((probe) => [
+            probe.member.name,
+            withoutScheme(displayUrlOf(probe.member)),
+            stateOf(probe, stats.length > 0),
+          ]);
+        const autopilot = autopilotOf(stats);
         const spares = (autopilot?.spares ?? []).map(({ name, peerUrl, mayVote }) => [
           ...[name, withoutScheme(peerUrl)],
           mayVote ? "spare" : "spare, may not vote",
@@ -36,7 +33,7 @@ export function registerStatus(program: QuorateCommand): void {
           autopilot?.standbys.includes(row[0]!) && row[2] === "learner" ? row.with(2, "standby") : row,
         );
         const table = aligned([["NAME", "ADDRESS", "STATE"], ...named, ...spares]);
-        process.stdout.write(table + backupText(await stats) + autopilotText(autopilot));
+        process.stdout.write(table + backupText(stats) + autopilotText(stats));
         if (!rows.some(([, , state]) => state === NO_RESPONSE)) return;
         await warnIfNoQuorum(client, call);
         throw new SilentExit(EXIT.error);
@@ -44,25 +41,11 @@ export function registerStatus(program: QuorateCommand): void {
     });
 }
 
-async function rowOf(
-  client: Client,
-  member: Member,
-  stats: Promise<readonly MemberStats[]>,
-  call: CallLimits,
-): Promise<readonly string[]> {
-  const [url] = member.clientUrls;
-  if (url !== undefined) {
-    const status = await client.status(url, call).catch(() => undefined);
-    return [member.name, withoutScheme(url), status === undefined ? NO_RESPONSE : stateOf(member.id, status)];
-  }
-  // An embedded member may have no client port. Then only its peers can reach it.
-  const own = (await stats).find((each) => each.member.id === member.id);
-  const row = [member.name, member.peerUrls.join(",")];
-  if (own === undefined || member.name === "") return [...row, "not started yet"];
-  return [...row, own.now === undefined ? NO_RESPONSE : stateOf(member.id, { ...member, leader: own.leader })];
-}
-
-function stateOf(id: MemberId, { leader, isLearner }: Pick<StatusResponse, "leader" | "isLearner">): string {
+function stateOf(probe: MemberProbe, hasStats: boolean): string {
+  const { id, name, clientUrls } = probe.member;
+  if (clientUrls.length === 0 && (name === "" || !hasStats)) return "not started yet";
+  if (probe.kind === "failed" || probe.kind === "denied") return NO_RESPONSE;
+  const { leader, isLearner } = probe.status;
   if (leader === undefined) return "no leader";
   if (isLearner) return "learner";
   return leader === id ? "leader" : "follower";

@@ -1,11 +1,11 @@
 import { formatId } from "../../base/ids.ts";
-import { describeAutopilot, describeStep } from "../../health/autopilot.ts";
+import { autopilotOf, describeAutopilot, describeStep } from "../../health/autopilot.ts";
 import { describeBackups } from "../../health/backup.ts";
 import type { MemberStats } from "../../health/stats.ts";
-import type { AutopilotStatus } from "../../protocol/responses.ts";
 
 /** The lines of `status` and `doctor` about the autopilot: where it stands, and its last steps, oldest first. */
-export function autopilotText(status: AutopilotStatus | undefined): string {
+export function autopilotText(members: readonly MemberStats[]): string {
+  const status = autopilotOf(members);
   if (status === undefined) return "";
   const steps = status.steps.map((step) => {
     const time = new Date(step.time).toISOString().replace(/\.\d+/, "");
@@ -14,7 +14,7 @@ export function autopilotText(status: AutopilotStatus | undefined): string {
   const others = status.otherClusters.map(
     ({ name, clusterId }) => `  ${name} belongs to another cluster, ${formatId(clusterId)}\n`,
   );
-  return `\nautopilot: ${describeAutopilot(status)}\n${[...steps, ...others].join("")}`;
+  return `\nautopilot: ${describeAutopilot(status, members)}\n${[...steps, ...others].join("")}`;
 }
 
 /** Their line about the automatic backups. */

@@ -63,6 +63,8 @@ export interface EndpointHealth {
   readonly error?: string;
   /** The original error, if its message says more than `error`. */
   readonly cause?: StoreError;
+  /** The name of the member, if only its peers could reach it. */
+  readonly relayedName?: string;
 }
 
 export function formatResponse(response: Response, options: ResponseOptions): string | Uint8Array {
@@ -372,7 +374,7 @@ export function formatHealthIssues(
     simple: () =>
       (found.length === 0 ? `no health issues: ${summary(members)}\n` : healthIssueLines(found)) +
       backupText(members) +
-      autopilotText(autopilot),
+      autopilotText(members),
     json: () => ({
       healthy: found.length === 0,
       issues: found.map(({ id, severity, member, text, action, command, on }) => ({

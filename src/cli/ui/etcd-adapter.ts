@@ -196,7 +196,8 @@ export class EtcdUiBackend implements SocketHost {
         // connection.
         const to =
           member.id === channel.memberId ? channel : await connections.members.connectTo(member.clientUrls[0] ?? "");
-        const { result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_TIMEOUT_MS });
+        const { header, result } = await to.call({ kind: "status" }, { ...call, timeoutMs: STATUS_TIMEOUT_MS });
+        if (header.memberId !== member.id) throw new StoreError("MEMBER_MISMATCH");
         return statsOf(member, result, this.clock.wallNow());
       } catch (error) {
         const none = { version: "", clockAheadMs: 0, names: [], now: [], samples: [], peers: [] };

@@ -29,13 +29,12 @@ export function ownCommand(): OwnCommand {
 export function runnableAnywhere(command: string): string {
   const { word, directory } = ownCommand();
   if (directory === undefined) return command;
-  const isStart = command === "quorate cluster" && isClone(directory);
-  const typed = isStart ? "npm start" : command.replace(/^quorate\b/, word);
+  const typed = command.replace(/^quorate\b/, word);
   if (!isWindows) return `cd ${quoted(directory)} && ${typed}`;
   // Windows PowerShell has no `&&`, and `cd` in cmd.exe stays on its drive. So the command itself names the directory.
   return typed
     .replace(/^node quorate\b/, () => `node ${quoted(join(directory, "quorate"))}`)
-    .replace(/^(npm|npx|yarn)\b/, (tool) => `${tool} ${tool === "yarn" ? "--cwd" : "--prefix"} ${quoted(directory)}`);
+    .replace(/^(npx|yarn)\b/, (tool) => `${tool} ${tool === "yarn" ? "--cwd" : "--prefix"} ${quoted(directory)}`);
 }
 
 /** Quotes a word for a shell. On Windows, only double quotes work in cmd.exe, PowerShell and Git Bash alike. */
@@ -60,7 +59,7 @@ function projectDir(): string | undefined {
   return dir;
 }
 
-/** In a clone of quorate, `npm start` starts the cluster. */
+/** Whether this is a clone of quorate. */
 function isClone(dir: string): boolean {
   return existsSync(join(dir, "src/cli/main.ts"));
 }

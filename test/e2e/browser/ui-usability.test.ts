@@ -97,6 +97,23 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.getByRole("link", { name: "price" }).waitFor();
   });
 
+  test("does not link to a member whose client URL on loopback is that of its own member", async () => {
+    const port = await freeBlock(3);
+    const peers = ["n1", "n2"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${port + i}` }));
+    const url = `ws://127.0.0.1:${port + 2}`;
+    const [own] = await Promise.all([
+      openNode({ name: "n1", peers, listenClientUrl: url }),
+      openNode({ name: "n2", peers, advertiseClientUrl: url }),
+    ]);
+    const urls = async () => (await own.client().members.list()).members.flatMap(({ clientUrls }) => clientUrls);
+    await expect.poll(urls, { timeout: 60_000 }).toEqual([url, url]);
+    const { page } = await open("cluster", undefined, own);
+    await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
+    await own.close();
+    await page.getByText("No connection to n1").waitFor();
+    expect(await page.getByRole("link", { name: "n2" }).count()).toBe(0);
+  });
+
   test("reports an expired session at an authenticating proxy", async () => {
     const node = await memberWithKeys({ allowedOrigins: ["http://localhost"] });
     const to = { host: "127.0.0.1", port: Number(new URL(node.clientUrl!).port) };

@@ -254,8 +254,9 @@ test("an unreachable endpoint exits with code 2 and a hint", async () => {
   });
   // A new cluster in another directory would look as if the data were lost.
   expect(ran.stderr).toMatch(
-    /^Error: .*no member runs there.*restart it in the directory where it ran.*quorate cluster/,
+    /^Error: .*no member runs there.*restart it in the directory where it ran.*another replica.*node\.status\.reason.*quorate recover/,
   );
+  expect(ran.stderr).not.toContain("quorate cluster");
   expect(ran.stdout).toBe("");
   expect(ran.code).toBe(2);
 });

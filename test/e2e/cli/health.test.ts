@@ -76,19 +76,18 @@ describe("quorate doctor", () => {
     expect((await quorate(["doctor", "-w", "table"], { env })).stdout).toMatch(/\| +warning \| +n3 \|/);
   });
 
-  test("reports when no member responds", async () => {
+  test("reports when no member responds, and offers no new cluster", async () => {
     // When quorate runs through npm, it is not in the PATH.
     const none = { QUORATE_ENDPOINTS: "127.0.0.1:1,127.0.0.1:2", npm_command: "exec" };
-    for (const [cwd, start] of Object.entries({
-      [temporaryDir()]: "npx quorate cluster",
-      [process.cwd()]: "npm start",
-    })) {
+    for (const [cwd, own] of Object.entries({ [temporaryDir()]: "npx quorate", [process.cwd()]: "node quorate" })) {
       const { code, stdout, stderr } = await quorate(["doctor"], { env: none, cwd });
       expect([code, stderr]).toEqual([1, ""]);
-      expect(stdout).toBe(
-        "critical: no member of the cluster responds\n" +
-          `  Start the members. If they are running, check the network and their certificates.\n  cd ${cwd} && ${start}\n`,
-      );
+      expect(stdout.split("\n")).toEqual([
+        "critical: no member of the cluster responds",
+        expect.stringMatching(`^  Start the members\\..* another replica.*node\\.status\\.reason.*\`${own} recover\``),
+        `  cd ${cwd} && ${own} status --endpoints ${none.QUORATE_ENDPOINTS}`,
+        "",
+      ]);
     }
   });
 });

@@ -46,9 +46,10 @@ it("a suggested command can be typed as printed", async () => {
     return (await quorate(words, { program: [program], env, cwd: dir })).stdout.trim().split("\n").at(-1)?.trim();
   };
   const installed = join(project, "node_modules/.bin/quorate");
-  expect(await advised(installed, { PATH })).toBe(`cd ${project} && npx quorate cluster`);
-  expect(await advised(installed, { PATH: `${PATH}:${bin}` })).toBe("quorate cluster");
-  expect(await advised(MAIN, { PATH })).toBe(`cd ${join(built(), "..")} && npm start`);
+  const status = "quorate status --endpoints 127.0.0.1:1";
+  expect(await advised(installed, { PATH })).toBe(`cd ${project} && npx ${status}`);
+  expect(await advised(installed, { PATH: `${PATH}:${bin}` })).toBe(status);
+  expect(await advised(MAIN, { PATH })).toBe(`cd ${join(built(), "..")} && node ${status}`);
 });
 
 it("a build reports its commit", async () => {

@@ -76,7 +76,9 @@ test("`quorate mirror` and `diff` need no permission outside their prefix, and e
   await mirror.until(({ stdout }) => stdout.includes("copied 1 keys"));
   expect((await to.root.get("shop/1")).count).toBe(1);
   await mirror.until(({ stderr }) => stderr.endsWith("\n"));
-  expect(mirror.stderr).toMatch(/^warning: .* "quorate\/mirrorshop\/"\. .* the empty key "shop\/quorate\/mirror" .*\n$/);
+  expect(mirror.stderr).toMatch(
+    /^warning: .* "quorate\/mirrorshop\/"\. .* the empty key "shop\/quorate\/mirror" .*\n$/,
+  );
   expect(await quorate(["diff", ...clusters, ...users])).toMatchObject({ code: 0, stderr: "" });
 });
 

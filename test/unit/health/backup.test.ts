@@ -9,7 +9,11 @@ const REACH = { lastUploadAt: NOW - 9_000, oldestBackupAt: NOW - 300 * HOUR, bac
 
 test.each<[Partial<Stats>, string]>([
   [{}, "All writes are backed up"],
-  [{ lastBackupAt: 0 }, "No backup is known yet"],
+  [{ lastBackupAt: 0, isLeader: 1 }, "No backup is known yet"],
+  [
+    { lastBackupAt: 0, isLeader: 0 },
+    "Only a leader knows their state, and none responds. `quorate snapshot list s3://b` lists them",
+  ],
   [{ lastBackupAt: NOW - 200 }, "Writes of the last 1 s may not be backed up yet"],
   [
     { lastBackupAt: NOW - 130_000, backupFailures: 3 },

@@ -309,7 +309,7 @@ test("no command needs systemd on a single-machine cluster that systemd does not
   expect(commands.filter((command) => /systemctl/.test(command))).toEqual([]);
   expect(commands).toContain("quorate status");
   expect(commands).toContain("npm install -g quorate@1.10.0");
-  expect(commands).toContain("quorate cluster");
+  expect(commands).not.toContain("quorate cluster");
 });
 
 test("members that are never at the same index compare state hashes at an older one", () => {
