@@ -21,6 +21,8 @@ export interface RunOptions {
   readonly cwd?: string;
   /** Runs this program instead of `quorate`. */
   readonly program?: readonly string[];
+  /** Runs `program` with this instead of Node.js. */
+  readonly executable?: string;
 }
 
 /** A process whose output is collected. Use `start`, which also ends it with the test. */
@@ -33,7 +35,7 @@ export class Running {
 
   constructor(args: readonly string[], options: RunOptions = {}) {
     const inherited = Object.entries(process.env).filter(([name]) => !/^(QUORATE_|VITEST|NODE_OPTIONS)/.test(name));
-    this.child = spawn(process.execPath, [...(options.program ?? [MAIN]), ...args], {
+    this.child = spawn(options.executable ?? process.execPath, [...(options.program ?? [MAIN]), ...args], {
       cwd: options.cwd,
       env: { ...Object.fromEntries(inherited), NO_COLOR: "1", ...options.env },
       stdio: ["pipe", "pipe", "pipe"],
