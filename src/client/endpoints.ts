@@ -11,6 +11,8 @@ import { mustReauthenticate } from "../protocol/identity.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
+import { usableClientUrls } from "../transport/member-addresses.ts";
+import { endpointUrl } from "./addresses.ts";
 import type { ClientObserver } from "./events.ts";
 import { MAX_SAME_MEMBER_DIALS, Redialer } from "./redial.ts";
 import type { Route } from "./route.ts";
@@ -79,7 +81,7 @@ class Target {
 export class Endpoints implements Route {
   readonly #options: EndpointsOptions;
   #ring: Target[];
-  /** The client URLs of the members, as of the last refresh. */
+  /** The client URLs of the members that this client can use, as of the last refresh. */
   #advertisedUrls: readonly string[] = [];
   readonly #named = new Map<string, Target>();
   /** Jitter in [0, 1), so that many clients do not choose the same member, or act at the same time. */
@@ -379,7 +381,7 @@ export class Endpoints implements Route {
     target.refreshTimer?.cancel();
     if (this.#options.followsClientUrls !== false) {
       target.refreshTimer = this.#options.clock.every(MEMBER_REFRESH_MS, () => {
-        if (this.current === channel) void this.#refreshMembers(channel);
+        if (this.current === channel) void this.#refreshMembers(target, channel);
       });
     }
     channel.onLeader = (change) => {
@@ -391,10 +393,14 @@ export class Endpoints implements Route {
     this.#monitorLeader(target, channel, channel.leader);
   }
 
-  async #refreshMembers(channel: ClientChannel): Promise<void> {
+  async #refreshMembers({ endpoint }: Target, channel: ClientChannel): Promise<void> {
     const call = { timeoutMs: this.#options.dialTimeoutMs };
     const response = await channel.call({ kind: "memberList", linearizable: false }, call).catch(() => undefined);
-    if (response !== undefined) this.#advertisedUrls = response.result.members.flatMap(({ clientUrls }) => clientUrls);
+    if (response === undefined) return;
+    const { members } = response.result;
+    const via = members.find(({ id }) => id === channel.memberId);
+    const urls = members.flatMap((member) => usableClientUrls(member, via, endpointUrl(endpoint)));
+    this.#advertisedUrls = [...new Set(urls)];
   }
 
   /**

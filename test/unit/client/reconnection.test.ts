@@ -1,11 +1,14 @@
 /** A client whose members or whose own process were away for a while. */
 import { describe, expect, it, onTestFinished } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
+import { memberId } from "../../../src/base/ids.ts";
 import { type Client, ConfigWatcher, initializeOnce, putEphemeral, Session, withLock } from "../../../src/index.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import type { Connection } from "../../../src/transport/network.ts";
 import { outcome } from "../../support/failure.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { simulatedClient } from "../../support/simulated-client.ts";
+import { Member, responseOf, Script } from "./scripted.ts";
 
 // An application starts before its store (docker compose, a booting machine), or the only member restarts. Calls have a
 // 20 s timeout, and the store is back after 12 s.
@@ -108,4 +111,26 @@ describe("a paused client", () => {
       expect((await story.settle(watch.next())).value?.events[0]?.kv.text()).toBe("1");
     });
   });
+});
+
+it("a client on another host falls back to the members' client URLs, but not to those on loopback", async () => {
+  const members = ["127.0.0.1", "127.0.0.1", "10.0.0.3"].map((host, i) => ({
+    ...{ id: memberId(i + 1), name: `n${i + 1}`, isLearner: false },
+    ...{ clientUrls: [`ws://${host}:7400`], peerUrls: [`ws://10.0.0.${i + 1}:7401`] },
+  }));
+  const first = new Member(1);
+  first.respond = async () => responseOf({ kind: "members", members });
+  const dialed = new Set<string>();
+  const script = await Script.open(1, {
+    dial(endpoint) {
+      dialed.add(endpoint);
+      return endpoint === "m1" ? first.connect() : Promise.reject(new StoreError("UNAVAILABLE"));
+    },
+  });
+  await script.settle(script.client.members.list());
+  // The client refreshes the addresses once a minute.
+  await script.world.runFor(61_000);
+  first.dies();
+  await script.failure(script.client.get("a"));
+  expect([...dialed]).toEqual(["m1", "10.0.0.3:7400"]);
 });
