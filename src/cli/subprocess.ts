@@ -8,12 +8,13 @@ import { constants } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { execa } from "execa";
-import { MAX_TIMER_MS } from "../platform/node/clock.ts";
 import { isWindows } from "../platform/node/windows.ts";
 
 /** The grace period between SIGTERM and SIGKILL. */
 const GRACE_MS = 5_000;
 const POLL_MS = 20;
+/** A timer does not count the time for which the machine was suspended, but the lock does. */
+const DEADLINE_CHECK_MS = 250;
 /** SIGTSTP takes effect within this time. */
 const SUSPEND_MS = 50;
 /** How long to wait for processes that survive SIGKILL because they belong to another user. */
@@ -84,7 +85,7 @@ export async function runCommand(
     else
       deadlineTimer = setTimeout(
         checkDeadline,
-        Math.min(untilWarning > 0 ? untilWarning : untilEnd, MAX_TIMER_MS),
+        Math.min(untilWarning > 0 ? untilWarning : untilEnd, DEADLINE_CHECK_MS),
         held,
       );
   };

@@ -1,6 +1,7 @@
 /** The client of a cluster, over sockets or in process. */
 
 import { Cancellation } from "../base/abort.ts";
+import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { EMPTY } from "../base/bytes.ts";
 import { badConfig, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -25,7 +26,7 @@ import { type CallOptions, type Channel, CLOSED } from "../protocol/channel.ts";
 import { cloneRequest } from "../protocol/codec.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { isOneKey } from "../protocol/range.ts";
-import { isRead, ruleOf } from "../protocol/request-table.ts";
+import { isRead, isSerializableTxn, ruleOf } from "../protocol/request-table.ts";
 import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { HashKvResult, RangeResult, Response, ResultOf, StatusResult } from "../protocol/responses.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
@@ -71,7 +72,7 @@ interface CommonOptions extends Pick<ConnectionOptions, "timeoutMs" | "exactlyOn
   readonly writeLimits?: AdmissionLimits | undefined;
   /**
    * Lower limits for the reads in flight, for the same reason. A few slow ranges could then take all places. So reads of one
-   * key, and those of locks, get queues of their own.
+   * key, those of locks, and serializable ones get queues of their own.
    */
   readonly readLimits?: AdmissionLimits | undefined;
   /** The budget that lock calls share with those of other clients. Default: no limit. */
@@ -182,7 +183,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   readonly #listener: ClientObserver | undefined;
   readonly #warnings: WarningThrottle;
   readonly #writes: Admission;
-  readonly #reads: Readonly<Record<"ofKeys" | "ofRanges" | "ofLocks", Admission>>;
+  readonly #reads: Readonly<Record<"ofKeys" | "ofRanges" | "ofLocks" | "serializable", Admission>>;
   readonly #ttlWrites: TtlWrites | undefined;
   readonly #SnapshotStream: typeof SnapshotStream | undefined;
   /** The memory that further calls may take in all queues together. The last call may take more than is left. */
@@ -245,7 +246,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const { readLimits } = options;
     const reads = new Admission(options.clock, readLimits ?? ADMISSION);
     const ownQueue = (): Admission => (readLimits === undefined ? reads : new Admission(options.clock, readLimits));
-    this.#reads = { ofRanges: reads, ofKeys: ownQueue(), ofLocks: ownQueue() };
+    this.#reads = { ofRanges: reads, ofKeys: ownQueue(), ofLocks: ownQueue(), serializable: ownQueue() };
     this.#queueBytesLeft = options.limits?.clientQueueBytes ?? Infinity;
     this.#ttlWrites =
       options.TtlWrites &&
@@ -398,7 +399,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   snapshot(options: SnapshotOptions = {}): SnapshotStream {
     check(SNAPSHOT_OPTIONS, options);
-    if (this.#SnapshotStream === undefined) throw badConfig('for a snapshot, import `connect` from "quorate"');
+    if (IS_BROWSER_BUILD || this.#SnapshotStream === undefined)
+      throw badConfig('for a snapshot, import `connect` from "quorate"');
     const { endpoint, signal, timeoutMs = SNAPSHOT_CHUNK_TIMEOUT_MS } = options;
     const call = { signal, timeoutMs };
     const connectMs = options.timeoutMs ?? this.#timeoutMs;
@@ -479,7 +481,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: SendOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    if (this.#ttlWrites === undefined || !hasTtlPut(request)) return this.#send(request, options, priority);
+    if (IS_BROWSER_BUILD || this.#ttlWrites === undefined || !hasTtlPut(request))
+      return this.#send(request, options, priority);
     return this.#ttlWrites.send(request, options, priority) as Promise<Response<ResultOf<Q>>>;
   }
 
@@ -508,7 +511,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const registrations = ruleOf(request, "changes") === "store" ? this.#registrations : undefined;
     const admission = this.#queueOf(request, priority);
     let entered = admission?.enter(sizeOf(request)) ?? true;
-    if (entered === false && this.#queueBytesLeft <= 0) entered = admission!.rejection;
+    // Lock calls have a budget of their own.
+    if (entered === false && this.#queueBytesLeft <= 0 && priority !== "lock") entered = admission!.rejection;
     if (typeof entered !== "boolean") {
       this.#retries.recordFailure(request, 0, 0, entered.error);
       return entered.promise;
@@ -521,7 +525,12 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   #queueOf(request: Request, priority: Priority): Admission | undefined {
     if (priority === "urgent") return undefined;
     if (!isRead(request)) return LIMITED_WRITES.has(request.kind) ? this.#writes : undefined;
+    // A browser embeds no member, so its reads share one queue.
+    if (IS_BROWSER_BUILD) return this.#reads.ofRanges;
     if (priority === "lock") return this.#reads.ofLocks;
+    // Without a quorum, linearizable reads keep their places until they time out.
+    if (!ruleOf(request, "needsLeader") || (request.kind === "txn" && isSerializableTxn(request)))
+      return this.#reads.serializable;
     return request.kind === "range" && isOneKey(request) ? this.#reads.ofKeys : this.#reads.ofRanges;
   }
 

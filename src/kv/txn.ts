@@ -8,22 +8,13 @@ import { StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { spanOf, TOP } from "../protocol/range.ts";
-import type { Compare, PutRequest, RequestOp, TxnRequest } from "../protocol/requests.ts";
+import type { Compare, PutRequest, TxnRequest } from "../protocol/requests.ts";
 import type { DeleteRangeResult, OpResult, PutResult, TxnResult } from "../protocol/responses.ts";
 import { readRange } from "./range.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { type KeyWalker, type Store, stepsFor } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 import { TxnKeys } from "./txn-keys.ts";
-
-/**
- * Whether a member may serve a transaction locally, without contacting other members. It may if all operations are
- * serializable reads. As in etcd, this includes a transaction without operations.
- */
-export function isSerializableTxn(txn: TxnRequest): boolean {
-  const serializable = (op: RequestOp): boolean => op.kind === "range" && op.serializable === true;
-  return txn.success.every(serializable) && txn.failure.every(serializable);
-}
 
 /** The leases of one command's puts. The store does not know leases: `Lessor` does. */
 export interface PutLeases {

@@ -2,6 +2,7 @@
  * The request table. Each kind of request has a row: its wire format, what it changes, which member a client sends it
  * to, and which permissions it requires. A missing rule is a compile error. CONTRIBUTING.md shows how to add a request.
  */
+import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import {
@@ -385,6 +386,15 @@ export function isReadOnlyTxn({ success, failure }: TxnRequest): boolean {
   return success.every(({ kind }) => kind === "range") && failure.every(({ kind }) => kind === "range");
 }
 
+/**
+ * Whether a member may serve a transaction locally, without contacting other members. It may if all operations are
+ * serializable reads. As in etcd, this includes a transaction without operations.
+ */
+export function isSerializableTxn(txn: TxnRequest): boolean {
+  const serializable = (op: RequestOp): boolean => op.kind === "range" && op.serializable === true;
+  return txn.success.every(serializable) && txn.failure.every(serializable);
+}
+
 /** Whether the request reads keys, and does nothing else. Applications issue thousands of these. */
 export function isRead(request: Request): boolean {
   return request.kind === "range" || request.kind === "children" || (request.kind === "txn" && isReadOnlyTxn(request));
@@ -396,6 +406,8 @@ function addedByPut({ key, value, ttl }: Pick<PutRequest, "key" | "value" | "ttl
 
 /** The larger branch counts. */
 function addedByTxn({ success, failure }: TxnRequest): number {
+  // Only a member has quotas.
+  if (IS_BROWSER_BUILD) return 0;
   return Math.max(addedByOps(success), addedByOps(failure));
 }
 

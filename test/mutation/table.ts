@@ -670,8 +670,8 @@ export const MUTANTS: readonly Mutant[] = [
       { in: "kvHandlers", find: "request.serializable ||", replace: "!request.countOnly ||" },
       {
         in: "kvHandlers",
-        find: "if (!request.serializable) await raftHost.linearizable(call.deadline); const one",
-        replace: "if (request.countOnly) await raftHost.linearizable(call.deadline); const one",
+        find: "if (!request.serializable) await raftHost.linearizable(call.deadline); return read(",
+        replace: "if (request.countOnly) await raftHost.linearizable(call.deadline); return read(",
       },
     ],
     // Which seeds show it changes with every version.
@@ -2944,6 +2944,12 @@ export const MUTANTS: readonly Mutant[] = [
     "one read takes more memory than the pod has",
     { in: "ResultLimit.take", find: "this.#memoryLeft -= bytes + OVERHEAD", replace: "this.#memoryLeft -= 0" },
     "counts the object of each small key",
+  ),
+  reads(
+    "large-key",
+    "a large value of one key is in no budget",
+    { in: "ReadBudget.admit", find: "bytes <= this.#smallBytes", replace: "true" },
+    "a waiter of a long queue gets its turn w",
   ),
   reads(
     "no-budget",

@@ -1,5 +1,5 @@
-import { readFile, realpath } from "node:fs/promises";
-import { basename, dirname, join, resolve } from "node:path";
+import { readFile, readlink, realpath } from "node:fs/promises";
+import { basename, dirname, join, relative, resolve } from "node:path";
 import { StoreError } from "../../base/errors.ts";
 
 /** The files that say which volumes should be mounted, and which are. */
@@ -27,13 +27,15 @@ export async function whyNotMounted(
   directory: string,
   tables: MountTables = SYSTEM_TABLES,
 ): Promise<string | undefined> {
-  const listed = (await mountPointsIn(tables.listed, 1)).filter((point) => point !== "/");
+  const listed = (await rowsOf(tables.listed))
+    .flatMap(([, point = ""]) => (point.startsWith("/") ? [resolve(point)] : []))
+    .filter((point) => point !== "/");
   if (listed.length === 0) return undefined;
   // The kernel names mount points without symbolic links. Other volumes are not touched, because they may hang.
   const real = await realPathOf(directory);
   const expected: string[] = [];
   for (const point of listed) expected.push(contains(point, directory) ? await realPathOf(point) : point);
-  const mounted = await mountPointsIn(tables.mounted, 4);
+  const mounted = await volumesIn(tables.mounted, real);
   const [deepest] = [...expected, ...mounted]
     .filter((point) => contains(point, real))
     .sort((a, b) => b.length - a.length);
@@ -41,25 +43,43 @@ export async function whyNotMounted(
   return `${directory} belongs on the volume ${deepest} (${tables.listed}), which is not mounted`;
 }
 
-/** Empty if the file cannot be read. */
-async function mountPointsIn(file: string, column: number): Promise<readonly string[]> {
-  const text = await readFile(file, "utf8").catch(() => "");
-  return text
-    .split("\n")
-    .filter((line) => !line.trimStart().startsWith("#"))
-    .map((line) => line.trim().split(/\s+/)[column] ?? "")
-    .filter((point) => point.startsWith("/"))
-    .map((point) => resolve(point.replaceAll("\\040", " ")));
+/** The fields of each line. Empty if the file cannot be read. */
+async function rowsOf(file: string): Promise<readonly (readonly string[])[]> {
+  const lines = (await readFile(file, "utf8").catch(() => "")).split("\n").map((line) => line.trim());
+  return lines
+    .filter((line) => line !== "" && !line.startsWith("#"))
+    .map((line) => line.split(/\s+/).map((field) => field.replaceAll("\\040", " ")));
+}
+
+/** The mount points above the path, without directories that are only bound onto themselves, as by systemd's `ReadWritePaths`. */
+async function volumesIn(mountinfo: string, path: string): Promise<readonly string[]> {
+  const mounts = (await rowsOf(mountinfo))
+    .map(([, , device, root = "", point = ""]) => ({ device, root, point }))
+    .filter(({ point }) => contains(point, path));
+  const isSelfBound = ({ device, root, point }: (typeof mounts)[number]): boolean =>
+    mounts.some((outer) => {
+      const isAbove = outer.device === device && outer.point !== point && contains(outer.point, point);
+      return isAbove && join(outer.root, relative(outer.point, point)) === root;
+    });
+  return mounts.filter((mount) => !isSelfBound(mount)).map(({ point }) => point);
 }
 
 function contains(mountPoint: string, path: string): boolean {
   return mountPoint === "/" || `${path}/`.startsWith(`${mountPoint}/`);
 }
 
-/** The end of the path need not exist. */
+/** The end of the path need not exist, and nor need the target of a symbolic link. */
 async function realPathOf(path: string): Promise<string> {
-  const parent = dirname(path);
-  return realpath(path).catch(async () => (parent === path ? path : join(await realPathOf(parent), basename(path))));
+  try {
+    return await realpath(path);
+  } catch (error) {
+    if (dirname(path) === path) return path;
+    const parent = await realPathOf(dirname(path));
+    // A loop of links has another code.
+    const isMissing = (error as NodeJS.ErrnoException).code === "ENOENT";
+    const target = isMissing ? await readlink(path).catch(() => undefined) : undefined;
+    return target === undefined ? join(parent, basename(path)) : realPathOf(resolve(parent, target));
+  }
 }
 
 /**

@@ -1,15 +1,15 @@
 /** The KV handlers, with etcd's checks in etcd's order (etcd-semantics 0.1). */
 
 import { StoreError } from "../../base/errors.ts";
-import { isSerializableTxn } from "../../kv/txn.ts";
 import { mayExceed } from "../../kv/txn-keys.ts";
 import { checkChildren, checkKey, checkPut, checkRange, checkTxn } from "../../kv/validate.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Limits } from "../../platform/limits.ts";
 import type { Random } from "../../platform/random.ts";
+import { PackedRange } from "../../protocol/fast-path.ts";
 import { isOneKey } from "../../protocol/range.ts";
-import { isReadOnlyTxn } from "../../protocol/request-table.ts";
+import { isReadOnlyTxn, isSerializableTxn } from "../../protocol/request-table.ts";
 import type { PutRequest, RangeRequest, Request, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { hasTtlPut, replaceTtlPuts, type TtlPut, ttlPutsOf } from "../../protocol/ttl-puts.ts";
@@ -47,15 +47,22 @@ export function kvHandlers({
 }: KvOptions): Pick<Handlers, "range" | "children" | "put" | "txn" | "compact" | "register"> {
   async function range(request: RangeRequest, call: Call): Promise<Response> {
     if (!request.serializable) await raftHost.linearizable(call.deadline);
+    return read(request, call);
+  }
+  function read(request: RangeRequest, call: Call): Response | Promise<Response> {
     const one = raftHost.machine.rangeOne(request);
-    if (one !== undefined) return responder.respond(one);
+    return one !== undefined && reads.admit(one, bytesOfOne(one))
+      ? responder.respond(one)
+      : readInSlices(request, call);
+  }
+  async function readInSlices(request: RangeRequest, call: Call): Promise<Response> {
     const startedAt = clock.now();
     let isRead = false;
     try {
       const start = (heldBytesMax: number) => raftHost.machine.startRange(request, heldBytesMax, responseBytes);
-      const read = await reads.run(start, call);
+      const result = await reads.run(start, call);
       isRead = true;
-      return responder.respond(read);
+      return responder.respond(result);
     } finally {
       metrics.range((clock.now() - startedAt) / 1_000, isRead);
     }
@@ -76,7 +83,7 @@ export function kvHandlers({
       checkRange(request);
       if (request.serializable || !isOneKey(request)) return range(request, call);
       // This is the most frequent request, and an async function would cost more than the read itself.
-      return raftHost.linearizable(call.deadline).then(() => responder.respond(raftHost.machine.rangeOne(request)!));
+      return raftHost.linearizable(call.deadline).then(() => read(request, call));
     },
     children: async (request, call) => {
       checkChildren(request);
@@ -108,6 +115,11 @@ export function kvHandlers({
       return responder.write({ kind: "clientRegister", id }, { deadline, signal, user });
     },
   };
+}
+
+/** The size of a result with at most one key. It decodes nothing. */
+function bytesOfOne(result: RangeResult): number {
+  return (result instanceof PackedRange ? result.packed[0] : result.kvs[0]?.value)?.length ?? 0;
 }
 
 /** Checks that the request is well-formed. etcd does this before it authenticates the caller. */

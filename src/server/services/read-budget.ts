@@ -84,6 +84,14 @@ export class ReadBudget {
     }
   }
 
+  /** For a result that was read in one step. If it is large and lacks room, the caller must drop it, and use `run`. */
+  admit(result: object, bytes: number): boolean {
+    if (bytes <= this.#smallBytes) return true;
+    if (this.#waiting.size > 0 || this.bytes + bytes > this.#limitBytes) return false;
+    this.#keep(result, bytes);
+    return true;
+  }
+
   /** See `Service.retain`. */
   retain(result: object): (() => void) | undefined {
     const kept = this.#results.get(result);

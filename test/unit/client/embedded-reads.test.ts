@@ -62,6 +62,15 @@ test("a get of one key does not wait behind ranges", async () => {
   await expect(story.settle(client.getText("key"))).resolves.toBeUndefined();
 });
 
+test("a serializable read does not wait behind reads that need a quorum", async () => {
+  const { story, client, flood } = await embedded(256);
+  await flood("gets", 200);
+  await flood("ranges", 200);
+  const options = { serializable: true, prefix: true };
+  const reads = [client.get("key", options), client.txn().then(op.get("key", options)).commit()];
+  await expect(story.settle(Promise.all(reads))).resolves.toHaveLength(2);
+});
+
 test("the reads of locks do not wait behind those of the application", async () => {
   const { story, client, seen, flood } = await embedded(256);
   await flood("gets", 200);

@@ -1,7 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
-import { isSerializableTxn } from "../../../src/kv/txn.ts";
-import { isReadOnlyTxn } from "../../../src/protocol/request-table.ts";
+import { isReadOnlyTxn, isSerializableTxn } from "../../../src/protocol/request-table.ts";
 import type { Compare, CompareResult, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { TxnResult } from "../../../src/protocol/responses.ts";
 import { bytes, del, finishRead, Member, put, resultOrCode, show, txn } from "../../support/state.ts";

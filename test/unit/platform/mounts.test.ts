@@ -1,4 +1,4 @@
-import { mkdirSync, realpathSync, symlinkSync } from "node:fs";
+import { appendFileSync, mkdirSync, realpathSync, symlinkSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { isInContainer, whyNotMounted } from "../../../src/platform/node/mounts.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -35,6 +35,22 @@ describe.skipIf(process.platform === "win32")("a volume that is not mounted", ()
     expect(await missing("/nas/backups/app", TABLE, "/nas/backups")).toBeUndefined();
     expect(await missing("/nas/other", TABLE, "/nas/backups")).toBe("/nas");
     expect(await missing("/nas/my disk/data", TABLE, "/nas")).toBe("/nas/my disk");
+  });
+
+  test("a directory that a sandbox binds onto itself is no volume", async () => {
+    for (const point of ["/nas", "/nas/backups"]) {
+      const tables = mountTables(TABLE);
+      appendFileSync(tables.mounted, `9 1 8:1 ${point} ${point} rw - ext4 /dev/sda rw\n`);
+      expect(await whyNotMounted("/nas/backups/app", tables)).toContain("the volume /nas (");
+      appendFileSync(tables.mounted, "10 1 0:50 / /nas rw - nfs nas:/ rw\n");
+      expect(await whyNotMounted("/nas/backups/app", tables)).toBeUndefined();
+    }
+  });
+
+  test("a symbolic link into a missing volume names that volume", async () => {
+    const link = `${realpathSync(temporaryDir())}/link`;
+    symlinkSync("/nas/backups/app", link);
+    expect(await missing(link, TABLE)).toBe("/nas");
   });
 
   test("a symbolic link hides no volume, and no mount", async () => {

@@ -134,14 +134,17 @@ test("a waiter of a long queue gets its turn while large reads wait", async () =
   const large: TxnRequest = { kind: "txn", compare: [], success: Array(9).fill(first(1)), failure: [] };
   const release = await world.settle(ask(large).then(({ result }) => server.retain(result)!));
   let isRead = false;
-  const waiting = ask(large).then(() => (isRead = true));
+  const waiting = [ask(large).then(() => (isRead = true))];
+  await world.runFor(100);
+  // A large value of one key waits too.
+  waiting.push(ask({ kind: "range", key: bytes(name(0)) }).then(() => (isRead = true)));
   await world.runFor(100);
 
   const turn = ask({ kind: "awaitTurn", ...lock, token: header.revision, waitMs: 1_000 });
   await expect(world.settle(turn)).resolves.toMatchObject({ result: { state: "first" } });
   expect(isRead).toBe(false);
   release();
-  await world.settle(waiting);
+  await world.settle(Promise.all(waiting));
 });
 
 function contentOf(result: ReadResult): string {
