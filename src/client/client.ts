@@ -248,12 +248,12 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const ownQueue = (): Admission => (readLimits === undefined ? reads : new Admission(options.clock, readLimits));
     this.#reads = { ofRanges: reads, ofKeys: ownQueue(), ofLocks: ownQueue(), serializable: ownQueue() };
     this.#queueBytesLeft = options.limits?.clientQueueBytes ?? Infinity;
-    this.#ttlWrites =
-      options.TtlWrites &&
-      new options.TtlWrites({
+    if (!IS_BROWSER_BUILD && options.TtlWrites !== undefined) {
+      this.#ttlWrites = new options.TtlWrites({
         ...this.host,
         send: (request, call, priority) => this.#send(request, call, priority),
       });
+    }
     this.members = new Members(
       (request, call) => this.#sendCopy(request, call),
       (url, call) => this.status(url, call),
@@ -536,7 +536,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   #runWhenAdmitted<Q extends Request>(call: Call<Q>, admission: Admission): Promise<Response<ResultOf<Q>>> {
     const { request, startedAt, deadline, signal, trace } = call;
-    const bytes = memoryOf(request);
+    // A browser has no memory limit.
+    const bytes = IS_BROWSER_BUILD ? 0 : memoryOf(request);
     this.#queueBytesLeft -= bytes;
     return admission.wait(sizeOf(request), deadline, signal).then(
       (until) => {

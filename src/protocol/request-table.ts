@@ -401,12 +401,13 @@ export function isRead(request: Request): boolean {
 }
 
 function addedByPut({ key, value, ttl }: Pick<PutRequest, "key" | "value" | "ttl">): number {
+  // Only a member has quotas.
+  if (IS_BROWSER_BUILD) return 0;
   return 256 + key.length + value.length + (ttl === undefined ? 0 : ADDED_BY_GRANT);
 }
 
 /** The larger branch counts. */
 function addedByTxn({ success, failure }: TxnRequest): number {
-  // Only a member has quotas.
   if (IS_BROWSER_BUILD) return 0;
   return Math.max(addedByOps(success), addedByOps(failure));
 }

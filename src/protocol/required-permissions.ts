@@ -31,22 +31,27 @@ interface KeyRange {
   readonly rangeEnd?: Uint8Array | undefined;
 }
 
+// Only a member checks permissions, but the request table would bring this code into browsers too.
+
 export const mayRead = ({ key, rangeEnd }: KeyRange, permissions: Permissions): boolean =>
   permissions.read(key, rangeEnd);
 
 /** The keys of a lock's queue start with `<name>/`. */
 export function mayReadQueue({ name }: { readonly name: Uint8Array }, permissions: Permissions): boolean {
+  if (IS_BROWSER_BUILD) return false;
   const prefix = concatBytes([name, encodeUtf8("/")]);
   return permissions.read(prefix, prefixEnd(prefix));
 }
 
 export function mayPut({ key, prevKv, lease = NO_LEASE }: PutRequest, permissions: Permissions): boolean {
+  if (IS_BROWSER_BUILD) return false;
   if (!permissions.write(key)) return false;
   if (prevKv === true && !permissions.read(key)) return false;
   return lease === NO_LEASE || permissions.useLease(lease);
 }
 
 export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, permissions: Permissions): boolean {
+  if (IS_BROWSER_BUILD) return false;
   return permissions.write(key, rangeEnd) && (prevKv !== true || permissions.read(key, rangeEnd));
 }
 
@@ -58,7 +63,6 @@ export function mayRunTxn(
   permissions: Permissions,
   leases: Set<LeaseId> = new Set(),
 ): boolean {
-  // Only a member checks permissions, but the request table would bring this code into browsers too.
   if (IS_BROWSER_BUILD) return false;
   const mayCompare = (one: Compare): boolean => mayRead(one, permissions);
   const mayRun = (op: RequestOp): boolean => mayRunOp(op, permissions, leases);
