@@ -20,8 +20,8 @@ RUN ln -s /quorate/dist/cli/main.js /usr/local/bin/quorate && install -d -o node
 USER 1000
 VOLUME /data
 EXPOSE 7400 7401
-# Otherwise, commands also try the other two ports of `quorate cluster`, and the health check fails.
-ENV QUORATE_ENDPOINTS=127.0.0.1:7400
+# Otherwise, commands also try the other two ports of `quorate cluster`, and the health check fails. QUORATE_ENDPOINTS overrides it.
+ENV ETCDCTL_ENDPOINTS=127.0.0.1:7400
 # Checks that this member responds. QUORATE_ENDPOINTS, QUORATE_CACERT, QUORATE_CERT and QUORATE_KEY say how to connect.
 HEALTHCHECK --interval=15s --timeout=10s --start-period=30s CMD ["quorate", "endpoint", "health", "--live"]
 # The member is PID 1. So it gets the signal of `docker stop`, transfers leadership and shuts down.

@@ -6,7 +6,8 @@ RUN npm ci --ignore-scripts
 COPY . .
 RUN npm pack
 
-# Your own image starts here, and installs quorate from the registry. Put your own files into the last COPY, and into CMD.
+# Your own image starts here. Run `npm pack` in your clone of quorate, put the file beside your own, and remove `--from=build /quorate/`
+# from the first COPY. Put your own files into the last COPY, and into CMD.
 FROM node:22-bookworm-slim
 ENV NODE_ENV=production MALLOC_ARENA_MAX=2
 WORKDIR /app

@@ -425,6 +425,14 @@ describe("the marker", () => {
     await until(() => keysOf(to.root)).toEqual(["quorate/mirrorshop/", "shop/first"]);
   });
 
+  test("inside the prefix makes an idle mirror compare all keys again", async () => {
+    const [one, two, to] = [(await openNode()).client(), (await openNode()).client(), await memberWithAnn()];
+    await Promise.all([one.put("shop/1", "first"), two.put("shop/1", "second")]);
+    await run(one, to.root).copied;
+    expect(await run(two, to.ann, { mode: "once" }).copied).toMatchObject({ copied: 1 });
+    await until(() => to.root.getText("shop/1")).toBe("first");
+  });
+
   test("of another prefix is not copied, compared or deleted, unlike data with such a name", async () => {
     const { from, to, start, caughtUp } = await setUp();
     const mark = async (client: Client, ...keys: string[]) => {

@@ -80,10 +80,10 @@ type Target = { readonly kind: "named"; readonly url: string } | MemberProbe;
 
 const namedTarget = (url: string): Target => ({ kind: "named", url });
 
-/** As in etcdctl, this leaves out the members without a client URL. */
+/** As in etcdctl, this leaves out the members without a client URL. But one that has run and is down counts. */
 async function memberTargets(client: Client, call: CallLimits): Promise<readonly Target[]> {
   const { probes } = await probeMembers(client, call);
-  return probes.filter(({ member }) => member.clientUrls.length > 0);
+  return probes.filter(({ kind, member }) => member.clientUrls.length > 0 || (kind === "failed" && member.name !== ""));
 }
 
 async function queryEndpoints<T>(

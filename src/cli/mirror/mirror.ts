@@ -153,6 +153,7 @@ class Replication {
       // Under load, the next changes have arrived by now. Write them in the same transaction.
       if (!arrived.signal.aborted) await this.#writer.flush();
       do {
+        this.#writer.requireAlone();
         await this.#extendDue();
         await delay(CHECK_INTERVAL_MS, undefined, arrived).catch(() => {});
       } while (!arrived.signal.aborted);

@@ -58,7 +58,7 @@ interface Write {
  * transaction is applied only once, and a second mirror is fenced off.
  *
  * A mirror whose marker is inside the prefix cannot see a marker outside of it. So the mirror with the outside marker
- * yields: it writes only while the inside key does not exist.
+ * yields: it writes only while the inside key does not exist, and starts over if that key has existed meanwhile.
  */
 export class MirrorWriter implements AsyncDisposable {
   readonly #to: Client;
@@ -70,6 +70,9 @@ export class MirrorWriter implements AsyncDisposable {
   #markerKey: Uint8Array;
   /** The mod revision of the marker key. */
   #markerRevision = 0;
+  readonly #closed = new AbortController();
+  /** Set once a mirror with the inside marker may have written. */
+  #isDisplaced = false;
   /** The source's transactions that are not written yet, and their size. */
   #batch = { transactions: [] as (readonly Change[])[], changes: 0, bytes: 0 };
 
@@ -88,6 +91,7 @@ export class MirrorWriter implements AsyncDisposable {
     const writer = new MirrorWriter(to, expiries, options, session);
     try {
       await writer.#putMarker();
+      if (writer.#isMarkerOutside) void writer.#watchInsideMarker();
       return writer;
     } catch (error) {
       await writer[Symbol.asyncDispose]();
@@ -106,6 +110,20 @@ export class MirrorWriter implements AsyncDisposable {
     }
   }
 
+  /** The other mirror may come and go while this one is idle. A watch that fails may have missed it. */
+  async #watchInsideMarker(): Promise<void> {
+    try {
+      const options = { startRevision: this.#markerRevision + 1, signal: this.#closed.signal };
+      for await (const { events } of this.#to.watch(this.#markerKeys.inside, options)) if (events.length > 0) break;
+    } catch {}
+    this.#isDisplaced = true;
+  }
+
+  /** Throws `SESSION_LOST` if another mirror may have written. The mirror then waits for its turn, and compares all keys again. */
+  requireAlone(): void {
+    if (this.#isDisplaced) throw new StoreError("SESSION_LOST", { message: ANOTHER_MIRROR });
+  }
+
   get #isMarkerOutside(): boolean {
     return !equalBytes(this.#markerKey, this.#markerKeys.inside);
   }
@@ -116,6 +134,7 @@ export class MirrorWriter implements AsyncDisposable {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
+    this.#closed.abort();
     return this.#session[Symbol.asyncDispose]();
   }
 

@@ -64,6 +64,25 @@ test("a dead member fails, although another one responds at its client URL", asy
   expect(idsIn(statuses.stdout)).toEqual([ids[0], ids[2]].sort());
 });
 
+test("a member without a client URL counts only while it is down", async () => {
+  const base = await freeBlock(4);
+  const peers = ["n1", "n2", "n3"].map((name, i) => ({ name, peerUrl: `ws://127.0.0.1:${base + i}` }));
+  const listenClientUrl = `ws://127.0.0.1:${base + 3}`;
+  const nodes = await Promise.all(
+    peers.map(({ name }, i) => openNode({ name, peers, listenClientUrl: i === 0 ? listenClientUrl : undefined })),
+  );
+  const client = nodes[0]!.client();
+  const published = async () => (await client.members.list()).members.flatMap(({ clientUrls }) => clientUrls);
+  await expect.poll(published, { timeout: 60_000 }).toEqual([listenClientUrl]);
+  const health = () => quorate(["endpoint", "health", "--cluster", "--endpoints", listenClientUrl]);
+  expect(await health()).toMatchObject({ code: 0, stderr: "" });
+  await nodes[1]!.close();
+  expect(await health()).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining("n2 does not respond to its peers"),
+  });
+});
+
 test("a silent client URL that is not on loopback fails, although its member runs", async () => {
   const { run } = await cluster(hostname());
   expect(await run("status")).toMatchObject({ code: 1, stdout: expect.stringMatching(/^n3 +\S+ +unreachable$/m) });
