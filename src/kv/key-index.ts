@@ -9,10 +9,11 @@
  * There is never a full rehash: the table grows by one bucket with each new number (linear hashing).
  */
 import { EMPTY } from "../base/bytes.ts";
+import { Column } from "../base/column.ts";
 import { HalfSipHash } from "../base/half-sip-hash.ts";
 import { following } from "../protocol/range.ts";
 import { BTree } from "./btree.ts";
-import { Column, KeyRecords, SLAB } from "./key-records.ts";
+import { KeyRecords, SLAB } from "./key-records.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
 /** `find` returns this if no key has the name. */
@@ -51,7 +52,6 @@ export class KeyIndex extends KeyRecords {
     super();
     this.seed = seed;
     this.#hash = new HalfSipHash(seed);
-    this.#first.set(0, NO_KEY);
   }
 
   /**
@@ -108,7 +108,6 @@ export class KeyIndex extends KeyRecords {
     this.adopt(slab, (hash) => {
       const key = ++this.#numbers;
       this.#chains.set(hashRow(key), hash);
-      this.#first.set(key, NO_KEY);
       return key;
     });
     this.size = this.#numbers;
@@ -259,7 +258,6 @@ export class KeyIndex extends KeyRecords {
   #addBucket(): void {
     this.#numbers += 1;
     const bucket = this.#numbers;
-    this.#first.set(bucket, NO_KEY);
     const from = bucket & (0x7fff_ffff >>> Math.clz32(bucket));
     let key = this.#first.get(from);
     this.#first.set(from, NO_KEY);

@@ -11,6 +11,7 @@
  * An entry has capacity for 1, 2, 4, 8 ... records.
  */
 import { fail } from "../base/assert.ts";
+import { Column } from "../base/column.ts";
 
 // In words of 4 bytes.
 const HEAD = 3;
@@ -30,29 +31,6 @@ const WORD: number = SLAB - 1;
 /** A larger entry has a slab of its own. */
 const LARGE: number = SLAB / 4;
 const NOWHERE = 0xffff_ffff;
-
-const BLOCK_BITS = 12;
-/** The low bits of a row: its offset within its block. */
-const ROW: number = (1 << BLOCK_BITS) - 1;
-
-/**
- * A growing list of unsigned 32-bit numbers. It grows by blocks, because copying millions of numbers would block the
- * event loop.
- */
-export class Column {
-  readonly #blocks: Uint32Array[] = [];
-
-  /** `row` must not be above the highest row that was set. */
-  get(row: number): number {
-    return this.#blocks[row >>> BLOCK_BITS]![row & ROW]!;
-  }
-
-  /** New rows must be set in ascending order. */
-  set(row: number, value: number): void {
-    const block = (this.#blocks[row >>> BLOCK_BITS] ??= new Uint32Array(ROW + 1));
-    block[row & ROW] = value;
-  }
-}
 
 interface EntrySlab {
   readonly words: Uint32Array;

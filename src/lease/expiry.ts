@@ -4,37 +4,33 @@
  *
  * The guarantee: no lease expires before its TTL has passed since its last acknowledged renewal, even if the leader
  * changes. So the caller must follow three rules:
- * - Call `promote` only after applying an entry of the leader's own term. By then, all committed checkpoints are known.
+ * - Create an `Expiry` only after applying an entry of the leader's own term. By then, all committed checkpoints are known.
  * - Acknowledge a renewal only after a ReadIndex round that began after the renewal arrived, because a deposed leader
- *   cannot complete such a round. If `renew` returns "checkpointed", also wait for that checkpoint.
+ *   cannot complete such a round. Only "renewed" may be acknowledged.
  * - Put the leader's term into the proposals for `due` and `checkpointsDue`, and never forward them. Then an entry of
  *   a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
  */
-import { NO_LEASE } from "../base/ids.ts";
-import { Lease } from "./lease.ts";
+import type { LeaseId } from "../base/ids.ts";
+import type { Lease } from "./lease.ts";
+import type { Lessor } from "./lessor.ts";
+import { Timers } from "./timers.ts";
 
 /** A lease that was not renewed for this long gets a checkpoint, as in etcd. A lease with less time left needs none. */
 export const CHECKPOINT_INTERVAL_MS: number = 5 * 60_000;
 
 export type Renewal =
   /** The deadline has moved. Acknowledge the renewal after the ReadIndex round. */
-  | { readonly kind: "renewed" }
+  | "renewed"
   /**
    * The deadline has moved, but a new leader would start from an older checkpoint. So propose a checkpoint of the full
-   * TTL, and pass `mark` to `cleared` once it is applied. Renewals with the same mark may share one proposal.
+   * TTL, and renew again once it is applied.
    */
-  | { readonly kind: "checkpointed"; readonly mark: number }
+  | "checkpointed"
   /** A revoke of this lease is in flight. If it is applied, respond with TTL 0. If it fails, renew again. */
-  | { readonly kind: "revoking" }
-  /** This member is not the leader. */
-  | { readonly kind: "demoted" };
-
-const RENEWED: Renewal = { kind: "renewed" };
-const REVOKING: Renewal = { kind: "revoking" };
-const DEMOTED: Renewal = { kind: "demoted" };
+  | "revoking";
 
 export interface Checkpoint {
-  readonly lease: Lease;
+  readonly id: LeaseId;
   /** Seconds. */
   readonly remainingTtl: number;
 }
@@ -45,30 +41,35 @@ export interface TimeToLive {
   readonly grantedTtl: number;
 }
 
+/** The timers of one leader, in one term. */
 export class Expiry {
-  /** A binary min-heap by deadline. Each lease knows its index, so a renewal costs O(log n). */
-  #heap: Lease[] = [];
-  #revoking = new Set<Lease>();
-  /**
-   * The sentinel of a circular list of leases that may need a checkpoint, ordered by their last renewal or checkpoint.
-   */
-  #checkpointList = new Lease(NO_LEASE, 0, 0);
+  readonly #lessor: Lessor;
   readonly #checkpointIntervalMs: number;
-  isPrimary: boolean = false;
-  /** Changes with each leadership of this member. Timers from an earlier epoch are invalid. */
-  #epoch = 1;
-  /** Leases from before this leadership that have no timer yet. Their timers count from `#inheritedAt`. */
-  #inherited: Iterator<Lease> | undefined = undefined;
-  #inheritedAt = 0;
-  #now = -Infinity;
+  /** When the leader may revoke each lease. A lease has none if it is in `#revoking`, or its timers have not started. */
+  readonly #deadlines = new Timers();
+  /** When each lease needs a checkpoint. */
+  readonly #checkpointTimes = new Timers();
+  /** The leases whose revoke is in flight: their deadlines, by slot. */
+  readonly #revoking = new Map<number, number>();
+  /** The leases whose checkpoints are in flight. */
+  readonly #checkpointing = new Set<LeaseId>();
+  /** The timers of leases from before this term count from here, however late they start. */
+  readonly #promotedAt: number;
+  /** The leases up to this slot have their timers. */
+  #adopted = 0;
+  #now: number;
 
-  constructor(options: { readonly checkpointIntervalMs?: number | undefined } = {}) {
-    this.#checkpointIntervalMs = options.checkpointIntervalMs ?? CHECKPOINT_INTERVAL_MS;
-  }
-
-  /** Leases that wait for their deadline. */
-  get waiting(): number {
-    return this.#heap.length;
+  /**
+   * Each lease gets the remaining TTL of its checkpoint, or its full TTL. Call `adopt` until it returns true.
+   *
+   * Unlike etcd, this adds no election timeout to the deadlines. A leader acknowledges a renewal only after a quorum
+   * has confirmed its leadership, so all acknowledged renewals are older than this member's election.
+   */
+  constructor(lessor: Lessor, now: number, checkpointIntervalMs: number = CHECKPOINT_INTERVAL_MS) {
+    this.#lessor = lessor;
+    this.#checkpointIntervalMs = checkpointIntervalMs;
+    this.#promotedAt = now;
+    this.#now = now;
   }
 
   /** Leases that wait for their revoke to be applied. */
@@ -78,66 +79,36 @@ export class Expiry {
 
   /** When `due` or `checkpointsDue` has work next. Infinity if no lease has a timer. */
   get nextDueAt(): number {
-    const oldest = this.#checkpointList.newer;
-    const checkpointAt = oldest === this.#checkpointList ? Infinity : oldest.touchedAt + this.#checkpointIntervalMs;
-    return Math.min(this.#heap[0]?.deadline ?? Infinity, checkpointAt);
+    return Math.min(this.#deadlines.earliest, this.#checkpointTimes.earliest);
   }
 
-  /**
-   * Call this when the member has become the leader. Each lease gets the remaining TTL of its checkpoint, or its full
-   * TTL. Then call `adopt` until it returns true.
-   *
-   * Unlike etcd, this adds no election timeout to the deadlines. A leader acknowledges a renewal only after a quorum
-   * has confirmed its leadership, so all acknowledged renewals are older than this member's election.
-   */
-  promote(leases: Iterable<Lease>, now: number): void {
-    this.demote();
-    this.isPrimary = true;
-    this.#inheritedAt = this.#tick(now);
-    this.#inherited = leases[Symbol.iterator]();
-  }
-
-  /** Starts the timers of at most `count` leases from before this leadership. Returns true once all have one. */
+  /** Starts the timers of the leases in the next `count` slots. Returns true once all leases have theirs. */
   adopt(count: number): boolean {
-    for (let i = 0; i < count && this.#inherited !== undefined; i++) {
-      const next = this.#inherited.next();
-      if (next.done === true) this.#inherited = undefined;
-      else this.#ensureTimer(next.value);
+    const last = Math.min(this.#adopted + count, this.#lessor.lastSlot);
+    while (this.#adopted < last) {
+      const lease = this.#lessor.at(++this.#adopted);
+      if (lease !== undefined) this.deadlineOf(lease);
     }
-    return this.#inherited === undefined;
-  }
-
-  demote(): void {
-    this.isPrimary = false;
-    this.#epoch += 1;
-    this.#inherited = undefined;
-    this.#heap = [];
-    this.#revoking = new Set();
-    this.#checkpointList = new Lease(NO_LEASE, 0, 0);
+    return this.#adopted === this.#lessor.lastSlot;
   }
 
   granted(lease: Lease, now: number): void {
-    const at = this.#tick(now);
-    if (this.isPrimary) this.#start(lease, at + lease.grantedTtl * 1000, at);
+    this.#setDeadline(lease, this.#tick(now) + lease.grantedTtl * 1000);
   }
 
-  /** Call this on every member, leader or not. */
-  revoked(lease: Lease): void {
-    if (lease.epoch === this.#epoch) this.#remove(lease);
-    this.#revoking.delete(lease);
-    unlink(lease);
-    // With the current epoch, `#ensureTimer` starts no new timer for the lease.
-    lease.epoch = this.#epoch;
-    lease.heapIndex = -1;
-    lease.revoking = true;
+  revoked({ slot }: Lease): void {
+    this.#deadlines.set(slot, Infinity);
+    this.#checkpointTimes.set(slot, Infinity);
+    this.#revoking.delete(slot);
   }
 
-  /**
-   * Call this when a checkpoint of the full TTL is applied. `mark` is the one that `renew` returned before the
-   * checkpoint was proposed.
-   */
-  cleared(lease: Lease, mark: number): void {
-    if (lease.epoch === this.#epoch && mark > lease.cleared) lease.cleared = mark;
+  /** Starts the lease's timers if it has none yet. */
+  deadlineOf(lease: Lease): number {
+    const running = this.#revoking.get(lease.slot) ?? this.#deadlines.get(lease.slot);
+    if (running < Infinity) return running;
+    const inherited = this.#promotedAt + lease.remainingTtl * 1000;
+    this.#setDeadline(lease, inherited);
+    return inherited;
   }
 
   /**
@@ -146,19 +117,9 @@ export class Expiry {
    */
   renew(lease: Lease, now: number): Renewal {
     this.#tick(now);
-    if (!this.isPrimary) return DEMOTED;
-    this.#ensureTimer(lease);
-    if (lease.revoking) return REVOKING;
-    const deadline = now + lease.grantedTtl * 1000;
-    if (deadline > lease.deadline) {
-      lease.deadline = deadline;
-      this.#siftDown(lease.heapIndex);
-    }
-    this.#touch(lease, this.#now);
-    // A checkpoint with less than the full TTL was applied, or may still be in flight.
-    return lease.remainingTtl < lease.grantedTtl || lease.checkpoints > lease.cleared
-      ? { kind: "checkpointed", mark: lease.checkpoints }
-      : RENEWED;
+    if (this.#revoking.has(lease.slot)) return "revoking";
+    this.#setDeadline(lease, Math.max(this.deadlineOf(lease), now + lease.grantedTtl * 1000));
+    return lease.remainingTtl < lease.grantedTtl || this.#checkpointing.has(lease.id) ? "checkpointed" : "renewed";
   }
 
   /**
@@ -168,13 +129,11 @@ export class Expiry {
   due(now: number, limit: number): Lease[] {
     const at = this.#tick(now);
     const due: Lease[] = [];
-    while (due.length < limit) {
-      const first = this.#heap[0];
-      if (first === undefined || first.deadline > at) break;
-      this.#remove(first);
-      first.revoking = true;
-      this.#revoking.add(first);
-      due.push(first);
+    while (due.length < limit && this.#deadlines.earliest <= at) {
+      const slot = this.#deadlines.first();
+      this.#revoking.set(slot, this.#deadlines.earliest);
+      this.#deadlines.set(slot, Infinity);
+      due.push(this.#lessor.at(slot)!);
     }
     return due;
   }
@@ -184,38 +143,41 @@ export class Expiry {
    * may still be committed, and would remove a lease that was renewed meanwhile.
    */
   revokeRejected(lease: Lease): void {
-    if (!this.#revoking.delete(lease)) return;
-    lease.revoking = false;
-    this.#insert(lease);
+    if (!lease.exists) return;
+    this.#deadlines.set(lease.slot, this.deadlineOf(lease));
+    this.#revoking.delete(lease.slot);
   }
 
   /**
    * Returns at most `limit` checkpoints to propose, so that a new leader does not give these leases their full TTL
-   * again.
+   * again. Returns no more until `checkpointsSettled` is called.
    */
   checkpointsDue(now: number, limit: number): Checkpoint[] {
     const at = this.#tick(now);
     const due: Checkpoint[] = [];
-    while (due.length < limit) {
-      const lease = this.#checkpointList.newer;
-      if (lease === this.#checkpointList || at - lease.touchedAt < this.#checkpointIntervalMs) break;
+    if (this.#checkpointing.size > 0) return due;
+    for (let left = limit; left > 0 && this.#checkpointTimes.earliest <= at; left--) {
+      const lease = this.#lessor.at(this.#checkpointTimes.first())!;
+      const remainingMs = this.deadlineOf(lease) - at;
       // Round up: a lease may live longer than its TTL, never shorter.
-      const remainingTtl = Math.ceil((lease.deadline - at) / 1000);
-      this.#touch(lease, at);
-      if (lease.newer === lease || remainingTtl >= lease.remainingTtl) continue;
-      lease.checkpoints += 1;
-      due.push({ lease, remainingTtl });
+      const remainingTtl = Math.ceil(remainingMs / 1000);
+      this.#scheduleCheckpoint(lease);
+      if (remainingMs <= this.#checkpointIntervalMs || remainingTtl >= lease.remainingTtl) continue;
+      this.#checkpointing.add(lease.id);
+      due.push({ id: lease.id, remainingTtl });
     }
     return due;
   }
 
-  /** Undefined if this member is not the leader: only the leader has timers. */
-  timeToLive(lease: Lease | undefined, now: number): TimeToLive | undefined {
+  /** Call this once the checkpoints in flight are applied, or are certainly not in the log. */
+  checkpointsSettled(): void {
+    this.#checkpointing.clear();
+  }
+
+  timeToLive(lease: Lease | undefined, now: number): TimeToLive {
     const at = this.#tick(now);
-    if (!this.isPrimary) return undefined;
     if (lease === undefined) return { ttl: -1, grantedTtl: 0 };
-    this.#ensureTimer(lease);
-    return { ttl: Math.trunc((lease.deadline - at) / 1000) + 0, grantedTtl: lease.grantedTtl };
+    return { ttl: Math.trunc((this.deadlineOf(lease) - at) / 1000) + 0, grantedTtl: lease.grantedTtl };
   }
 
   /** Returns the highest time seen so far, so that time never goes backwards. */
@@ -224,92 +186,15 @@ export class Expiry {
     return this.#now;
   }
 
-  #ensureTimer(lease: Lease): void {
-    if (lease.epoch === this.#epoch) return;
-    this.#start(lease, this.#inheritedAt + lease.remainingTtl * 1000, this.#now);
+  #setDeadline(lease: Lease, deadline: number): void {
+    this.#deadlines.set(lease.slot, deadline);
+    this.#scheduleCheckpoint(lease);
   }
 
-  #start(lease: Lease, deadline: number, at: number): void {
-    unlink(lease);
-    lease.epoch = this.#epoch;
-    lease.deadline = deadline;
-    lease.revoking = false;
-    lease.checkpoints = 0;
-    lease.cleared = 0;
-    this.#insert(lease);
-    this.#touch(lease, at);
+  /** One interval from now, if the lease then has more than an interval left. */
+  #scheduleCheckpoint(lease: Lease): void {
+    const at = this.#now + this.#checkpointIntervalMs;
+    const isNeeded = this.deadlineOf(lease) - at > this.#checkpointIntervalMs;
+    this.#checkpointTimes.set(lease.slot, isNeeded ? at : Infinity);
   }
-
-  /** Moves a lease to the end of the checkpoint list, or removes it from the list if it has too little time left. */
-  #touch(lease: Lease, at: number): void {
-    lease.touchedAt = at;
-    unlink(lease);
-    if (lease.deadline - at <= this.#checkpointIntervalMs) return;
-    const head = this.#checkpointList;
-    lease.newer = head;
-    lease.older = head.older;
-    head.older.newer = lease;
-    head.older = lease;
-  }
-
-  #insert(lease: Lease): void {
-    lease.heapIndex = this.#heap.length;
-    this.#heap.push(lease);
-    this.#siftUp(lease.heapIndex);
-  }
-
-  #remove(lease: Lease): void {
-    const at = lease.heapIndex;
-    if (at < 0) return;
-    lease.heapIndex = -1;
-    const last = this.#heap.pop()!;
-    if (last === lease) return;
-    this.#heap[at] = last;
-    last.heapIndex = at;
-    this.#siftUp(at);
-    this.#siftDown(last.heapIndex);
-  }
-
-  #siftUp(at: number): void {
-    const heap = this.#heap;
-    const lease = heap[at]!;
-    while (at > 0) {
-      const above = (at - 1) >>> 1;
-      const parent = heap[above]!;
-      if (!comesBefore(lease, parent)) break;
-      heap[at] = parent;
-      parent.heapIndex = at;
-      at = above;
-    }
-    heap[at] = lease;
-    lease.heapIndex = at;
-  }
-
-  #siftDown(at: number): void {
-    const heap = this.#heap;
-    const lease = heap[at]!;
-    for (;;) {
-      let below = 2 * at + 1;
-      if (below >= heap.length) break;
-      if (below + 1 < heap.length && comesBefore(heap[below + 1]!, heap[below]!)) below += 1;
-      const child = heap[below]!;
-      if (!comesBefore(child, lease)) break;
-      heap[at] = child;
-      child.heapIndex = at;
-      at = below;
-    }
-    heap[at] = lease;
-    lease.heapIndex = at;
-  }
-}
-
-function comesBefore(a: Lease, b: Lease): boolean {
-  return a.deadline < b.deadline || (a.deadline === b.deadline && a.id < b.id);
-}
-
-function unlink(lease: Lease): void {
-  lease.older.newer = lease.newer;
-  lease.newer.older = lease.older;
-  lease.older = lease;
-  lease.newer = lease;
 }

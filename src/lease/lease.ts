@@ -1,68 +1,114 @@
-import type { LeaseId } from "../base/ids.ts";
+/** The replicated fields of all leases, in columns by slot, and the handle of one lease (decision 74). */
+import { fail } from "../base/assert.ts";
+import { BitColumn, WideColumn } from "../base/column.ts";
+import { formatId, type LeaseId } from "../base/ids.ts";
+import { Attachments } from "./attachments.ts";
+import { NO_SLOT, Slots } from "./slots.ts";
 
-/**
- * A lease, and the leader's timer for it. The timer's fields are here because a separate table for 100,000 leases takes
- * 200 ms to build. They are not replicated, and only `Expiry` uses them.
- */
-export class Lease {
+export interface LeaseRecord {
   readonly id: LeaseId;
-  /** Seconds. */
+  /** Seconds, at least 1. */
   readonly grantedTtl: number;
-  /** The TTL in seconds that a new leader gives the lease: the granted TTL, or less after a checkpoint. */
-  remainingTtl: number;
+  /** The TTL in seconds that a new leader gives the lease: the granted TTL, or less after a checkpoint. At least 1. */
+  readonly remainingTtl: number;
   /** The number of the user who was granted the lease; 0 if authentication was disabled. */
   readonly owner: number;
   /** False for a lease from before a recovery. It only keeps its keys until it expires (decision 61). */
-  isRenewable = true;
-  /** Most leases have one key, and a `Set` would take as much memory as the lease itself. A `Set` is never empty. */
-  #keys: number | Set<number> | undefined = undefined;
+  readonly isRenewable: boolean;
+}
 
-  /** The leadership epoch in which the fields below were written. In any other epoch they are invalid. */
-  epoch = 0;
-  /** When the leader may revoke the lease, in milliseconds of the leader's clock. */
-  deadline: number = Infinity;
-  /** Index in the heap of deadlines; -1 if it is not there. */
-  heapIndex = -1;
-  /** A revoke is in flight. */
-  revoking = false;
-  /** When the lease was last granted, renewed or checkpointed. */
-  touchedAt: number = -Infinity;
-  /** Neighbours in the circular list of leases that may need a checkpoint. The lease itself if it is in no list. */
-  older: Lease = this;
-  newer: Lease = this;
-  /**
-   * How many checkpoints of this lease the leader has proposed. A checkpoint of the full TTL has replaced the first
-   * `cleared` of them.
-   */
-  checkpoints = 0;
-  cleared = 0;
+/** Only the lessor and its loader change the table. */
+export class LeaseTable {
+  readonly slots: Slots;
+  readonly attachments: Attachments = new Attachments();
+  readonly grantedTtls: WideColumn = new WideColumn();
+  readonly remainingTtls: WideColumn = new WideColumn();
+  readonly owners: WideColumn = new WideColumn();
+  /** The opposite of `isRenewable`, because zeros take no memory. */
+  readonly areLost: BitColumn = new BitColumn();
 
-  constructor(id: LeaseId, grantedTtl: number, remainingTtl: number, owner: number = 0) {
+  /** `seed`: 8 random bytes for the hash table of ids. */
+  constructor(seed: Uint8Array) {
+    this.slots = new Slots(seed);
+  }
+
+  lookup(id: LeaseId): Lease | undefined {
+    const slot = this.slots.find(id);
+    return slot === NO_SLOT ? undefined : new Lease(this, slot, id);
+  }
+
+  /** Undefined if the slot is free. */
+  at(slot: number): Lease | undefined {
+    return this.slots.isFree(slot) ? undefined : new Lease(this, slot, this.slots.idOf(slot));
+  }
+
+  /** The id must be new. */
+  add({ id, grantedTtl, remainingTtl, owner, isRenewable }: LeaseRecord): Lease {
+    const slot = this.slots.add(id);
+    this.grantedTtls.set(slot, grantedTtl);
+    this.remainingTtls.set(slot, remainingTtl);
+    this.owners.set(slot, owner);
+    this.areLost.set(slot, !isRenewable);
+    return new Lease(this, slot, id);
+  }
+}
+
+/**
+ * A handle of a lease. Each lookup returns a new one, so do not compare handles. After a revoke, another lease may get
+ * the slot, the id, or both. So check `exists` after an `await` or a `yield`: without the lease, only `id` can be read.
+ */
+export class Lease implements LeaseRecord {
+  readonly id: LeaseId;
+  readonly #table: LeaseTable;
+  readonly #slot: number;
+  readonly #generation: number;
+
+  constructor(table: LeaseTable, slot: number, id: LeaseId) {
     this.id = id;
-    this.grantedTtl = grantedTtl;
-    this.remainingTtl = remainingTtl;
-    this.owner = owner;
+    this.#table = table;
+    this.#slot = slot;
+    this.#generation = table.slots.generationOf(slot);
+  }
+
+  /** False for ever once the lease is revoked. */
+  get exists(): boolean {
+    return this.#table.slots.generationOf(this.#slot) === this.#generation;
+  }
+
+  /** Slots differ between members, so the effect of a log entry must not depend on them. */
+  get slot(): number {
+    if (!this.exists) fail("lease-handle", `lease ${formatId(this.id)} is used after its revoke`);
+    return this.#slot;
+  }
+
+  get grantedTtl(): number {
+    return this.#table.grantedTtls.get(this.slot);
+  }
+
+  get remainingTtl(): number {
+    return this.#table.remainingTtls.get(this.slot);
+  }
+
+  get owner(): number {
+    return this.#table.owners.get(this.slot);
+  }
+
+  get isRenewable(): boolean {
+    return !this.#table.areLost.get(this.slot);
   }
 
   /** The attached keys, by their numbers in the index. Not sorted. */
   get keys(): Iterable<number> {
-    return typeof this.#keys === "object" ? this.#keys : this.#keys === undefined ? [] : [this.#keys];
+    return this.#table.attachments.keysOf(this.slot);
   }
 
   get keyCount(): number {
-    return typeof this.#keys === "object" ? this.#keys.size : this.#keys === undefined ? 0 : 1;
+    return this.#table.attachments.countOf(this.slot);
   }
 
-  /** Only the lessor calls this. The key must not be attached yet. */
-  addKey(key: number): void {
-    if (this.#keys === undefined) this.#keys = key;
-    else if (typeof this.#keys === "number") this.#keys = new Set<number>().add(this.#keys).add(key);
-    else this.#keys.add(key);
-  }
-
-  /** Only the lessor calls this. The key must be attached. */
-  deleteKey(key: number): void {
-    if (typeof this.#keys === "object" && this.#keys.size > 1) this.#keys.delete(key);
-    else this.#keys = undefined;
+  /** A copy, which does not change with the lease. */
+  toRecord(): LeaseRecord {
+    const { id, grantedTtl, remainingTtl, owner, isRenewable } = this;
+    return { id, grantedTtl, remainingTtl, owner, isRenewable };
   }
 }

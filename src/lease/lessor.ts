@@ -8,23 +8,12 @@ import { fail } from "../base/assert.ts";
 import { StoreError } from "../base/errors.ts";
 import { formatId, type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
-import { Lease } from "./lease.ts";
-
-export interface LeaseRecord {
-  readonly id: LeaseId;
-  /** Seconds, at least 1. */
-  readonly grantedTtl: number;
-  /** Seconds, at least 1. Less than `grantedTtl` only after a checkpoint. */
-  readonly remainingTtl: number;
-  /** The number of the user who was granted the lease. */
-  readonly owner: number;
-  /** False for a lease from before a recovery, which only keeps its keys until it expires. */
-  readonly isRenewable: boolean;
-}
+import { type Lease, type LeaseRecord, LeaseTable } from "./lease.ts";
+import { NO_SLOT } from "./slots.ts";
 
 export interface LeaseRecords {
-  /** `isNew`: there is no record with this id yet. */
-  write(record: LeaseRecord, isNew: boolean): void;
+  /** `previous` has the values that were last written, if there is a record with this id. */
+  write(record: LeaseRecord, previous: LeaseRecord | undefined): void;
   /** `record` has the values that were last written. */
   delete(record: LeaseRecord): void;
 }
@@ -32,6 +21,7 @@ export interface LeaseRecords {
 /** Called while a log entry is applied. An observer must not change the lessor. */
 export interface LeaseObserver {
   granted(lease: Lease): void;
+  /** The lease exists until this returns. */
   revoked(lease: Lease): void;
 }
 
@@ -42,96 +32,88 @@ export interface EmptiedLease {
 }
 
 /**
- * The heap for a lease, measured on Node.js 20 and 24: the `Lease`, its id, its entry in the map, and the leader's timer.
- * Followers count the timer too, because each may become the leader.
+ * What a lease counts: its rows in the table, and the leader's timers. Followers count the timers too, because each may
+ * become the leader. Decision 74 adds up the bytes.
  */
-const LEASE_BYTES = 256;
-/** The heap for an attached key: its entries in `Attachments`, and in the set of its lease. */
-const ATTACHMENT_BYTES = 48;
+const LEASE_BYTES = 43;
+/** What an attached key counts: its rows in `Attachments`. */
+const ATTACHMENT_BYTES = 12;
 
-/** Tables by key number have blocks of this many keys. The loader yields after each block. */
+/** The loader's table by key number has blocks of this many keys. It yields after each block. */
 export const KEYS_PER_SLICE = 256;
 const blockOf = (key: number): number => Math.floor(key / KEYS_PER_SLICE);
 const rowOf = (key: number): number => key % KEYS_PER_SLICE;
-
-/** The lease of each key. The index numbers its keys densely, so arrays take a fraction of a `Map`'s memory. */
-class Attachments {
-  size = 0;
-  readonly #blocks: ((Lease | undefined)[] | undefined)[] = [];
-
-  leaseOf(key: number): Lease | undefined {
-    return this.#blocks[blockOf(key)]?.[rowOf(key)];
-  }
-
-  /** The key must have no lease. */
-  add(key: number, lease: Lease): void {
-    (this.#blocks[blockOf(key)] ??= new Array(KEYS_PER_SLICE))[rowOf(key)] = lease;
-    lease.addKey(key);
-    this.size += 1;
-  }
-
-  /** The key must have this lease. */
-  delete(key: number, lease: Lease): void {
-    this.#blocks[blockOf(key)]![rowOf(key)] = undefined;
-    lease.deleteKey(key);
-    this.size -= 1;
-  }
-}
-
-export interface LoadedLeases {
-  readonly leases: Map<LeaseId, Lease>;
-  readonly attachments: Attachments;
-}
 
 export class Lessor {
   /** The leader's timers. */
   observer: LeaseObserver | undefined = undefined;
   readonly #records: LeaseRecords;
-  readonly #leases: Map<LeaseId, Lease>;
-  readonly #attachments: Attachments;
-  #emptied: EmptiedLease[] | undefined;
+  readonly #table: LeaseTable;
+  /** The slot and the key of each `EmptiedLease`. One command may empty all leases, so these are no objects. */
+  #emptied: number[] | undefined;
 
-  constructor(records: LeaseRecords, loaded?: LoadedLeases) {
+  constructor(records: LeaseRecords, table: LeaseTable) {
     this.#records = records;
-    this.#leases = loaded?.leases ?? new Map();
-    this.#attachments = loaded?.attachments ?? new Attachments();
+    this.#table = table;
   }
 
   get size(): number {
-    return this.#leases.size;
+    return this.#table.slots.size;
   }
 
   /** The number of keys that have a lease. */
   get attached(): number {
-    return this.#attachments.size;
+    return this.#table.attachments.size;
   }
 
-  /** An estimate of the heap that the leases and their attachments take. It is the same on all members. */
+  /** An estimate of the memory that the leases and their attachments take. It is the same on all members. */
   get leaseBytes(): number {
     return LEASE_BYTES * this.size + ATTACHMENT_BYTES * this.attached;
   }
 
+  /** The slots from 1 to this one have all leases. A lease keeps its slot, so a scan may yield between two slots. */
+  get lastSlot(): number {
+    return this.#table.slots.last;
+  }
+
   lookup(id: LeaseId): Lease | undefined {
-    return this.#leases.get(id);
+    return this.#table.lookup(id);
+  }
+
+  /** Undefined if the slot is free. */
+  at(slot: number): Lease | undefined {
+    return this.#table.at(slot);
   }
 
   /** The order differs between members, so the effect of a log entry must not depend on it. */
-  leases(): IterableIterator<Lease> {
-    return this.#leases.values();
+  *leases(): Generator<Lease, void, undefined> {
+    for (let slot = 1; slot <= this.lastSlot; slot++) {
+      const lease = this.at(slot);
+      if (lease !== undefined) yield lease;
+    }
   }
 
   /** Ascending. */
   list(): LeaseId[] {
-    return [...this.#leases.keys()].sort((a, b) => (a < b ? -1 : a > b ? 1 : 0));
+    return [...this.sortedIds()];
+  }
+
+  /** Like `list`, but the copy is off the heap. */
+  sortedIds(): Iterable<LeaseId> {
+    const ids = new BigInt64Array(this.size);
+    let count = 0;
+    for (const { id } of this.leases()) ids[count++] = id;
+    return ids.sort() as Iterable<bigint> as Iterable<LeaseId>;
   }
 
   leaseOf(key: number): LeaseId {
-    return this.#attachments.leaseOf(key)?.id ?? NO_LEASE;
+    const slot = this.#table.attachments.slotOf(key);
+    return slot === NO_SLOT ? NO_LEASE : this.#table.slots.idOf(slot);
   }
 
   /** Not sorted. Do not call this while an entry is applied, because it would show only some of the entry's changes. */
   keys(id: LeaseId): number[] {
-    return [...(this.#leases.get(id)?.keys ?? [])];
+    return [...(this.lookup(id)?.keys ?? [])];
   }
 
   /**
@@ -141,11 +123,10 @@ export class Lessor {
   grant(id: LeaseId, ttl: number, owner: number = 0): Lease {
     if (id === NO_LEASE) throw notFound(id);
     if (ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
-    if (this.#leases.has(id)) throw new StoreError("LEASE_EXISTS", { details: { leaseId: id } });
-    const effective = Math.max(1, ttl);
-    const lease = new Lease(id, effective, effective, owner);
-    this.#leases.set(id, lease);
-    this.#write(lease, true);
+    if (this.lookup(id) !== undefined) throw new StoreError("LEASE_EXISTS", { details: { leaseId: id } });
+    const grantedTtl = Math.max(1, ttl);
+    const lease = this.#table.add({ id, grantedTtl, remainingTtl: grantedTtl, owner, isRenewable: true });
+    this.#records.write(lease, undefined);
     this.observer?.granted(lease);
     return lease;
   }
@@ -153,33 +134,45 @@ export class Lessor {
   /** The caller has already deleted the attached keys, in etcd's order (by name). Throws `LEASE_NOT_FOUND`. */
   revoke(id: LeaseId): void {
     const lease = this.#require(id);
-    for (const key of lease.keys) this.#attachments.delete(key, lease);
-    this.#leases.delete(id);
+    if (lease.keyCount > 0) for (const key of lease.keys) this.#table.attachments.delete(key);
     this.#records.delete(lease);
     this.observer?.revoked(lease);
+    this.#table.slots.remove(lease.slot);
   }
 
   /** Detaches `key` from its previous lease, and attaches it to this one. The lease must exist. */
   attach(key: number, id: LeaseId): void {
-    const lease = this.#leases.get(id);
-    if (lease === undefined) fail("lease-attach", `no lease ${formatId(id)}`);
-    if (this.#attachments.leaseOf(key) === lease) return;
+    const { slots, attachments } = this.#table;
+    const slot = slots.find(id);
+    if (slot === NO_SLOT) fail("lease-attach", `no lease ${formatId(id)}`);
+    if (attachments.slotOf(key) === slot) return;
     this.detach(key);
-    this.#attachments.add(key, lease);
+    attachments.add(key, slot);
   }
 
   detach(key: number): void {
-    const lease = this.#attachments.leaseOf(key);
-    if (lease === undefined) return;
-    this.#attachments.delete(key, lease);
-    if (lease.keyCount === 0) (this.#emptied ??= []).push({ lease, key });
+    const { attachments } = this.#table;
+    const slot = attachments.slotOf(key);
+    if (slot === NO_SLOT) return;
+    attachments.delete(key);
+    if (attachments.countOf(slot) === 0) (this.#emptied ??= []).push(slot, key);
   }
 
-  /** The leases that have lost their last key since the last call. They may have got another one since. */
-  takeEmptied(): EmptiedLease[] | undefined {
+  /**
+   * The leases that have lost their last key since the last call. They may have got another one since. A lease that is
+   * revoked meanwhile is left out. No lease may be granted before the iteration has ended.
+   */
+  takeEmptied(): Iterable<EmptiedLease> | undefined {
     const emptied = this.#emptied;
     this.#emptied = undefined;
-    return emptied;
+    return emptied && this.#existing(emptied);
+  }
+
+  *#existing(emptied: readonly number[]): Generator<EmptiedLease, void, undefined> {
+    for (let at = 0; at < emptied.length; at += 2) {
+      const lease = this.at(emptied[at]!);
+      if (lease !== undefined) yield { lease, key: emptied[at + 1]! };
+    }
   }
 
   /**
@@ -187,12 +180,13 @@ export class Lessor {
    * was revoked after the checkpoint was proposed.
    */
   checkpoint(id: LeaseId, remainingTtl: number): boolean {
-    const lease = this.#leases.get(id);
+    const lease = this.lookup(id);
     if (lease === undefined) return false;
     const remaining = remainingTtl <= 0 ? lease.grantedTtl : Math.min(remainingTtl, lease.grantedTtl);
     if (remaining !== lease.remainingTtl) {
-      lease.remainingTtl = remaining;
-      this.#write(lease, false);
+      const previous = lease.toRecord();
+      this.#table.remainingTtls.set(lease.slot, remaining);
+      this.#records.write(lease, previous);
     }
     return true;
   }
@@ -201,37 +195,38 @@ export class Lessor {
   endRenewals(id: LeaseId): void {
     const lease = this.#require(id);
     if (!lease.isRenewable) return;
-    lease.isRenewable = false;
-    this.#write(lease, false);
+    const previous = lease.toRecord();
+    this.#table.areLost.set(lease.slot, true);
+    this.#records.write(lease, previous);
   }
 
   #require(id: LeaseId): Lease {
-    const lease = this.#leases.get(id);
+    const lease = this.lookup(id);
     if (lease === undefined) throw notFound(id);
     return lease;
-  }
-
-  #write({ id, grantedTtl, remainingTtl, owner, isRenewable }: Lease, isNew: boolean): void {
-    this.#records.write({ id, grantedTtl, remainingTtl, owner, isRenewable }, isNew);
   }
 }
 
 /** Rebuilds the lessor from the persisted state. Leases and keys may come in any order (B50). */
 export class LessorLoader {
-  readonly #granted = new Map<LeaseId, Lease>();
+  readonly #table: LeaseTable;
   /** The lease in the newest record of each key. The history may name millions of other leases, which are gone. */
   readonly #ids: (BigInt64Array | undefined)[] = [];
 
+  /** `seed`: 8 random bytes for the hash table of ids. */
+  constructor(seed: Uint8Array) {
+    this.#table = new LeaseTable(seed);
+  }
+
   /** Throws `STATE_CORRUPT` for values that no lessor writes. */
-  lease({ id, grantedTtl, remainingTtl, owner, isRenewable }: LeaseRecord): void {
+  lease(record: LeaseRecord): void {
+    const { id, grantedTtl, remainingTtl } = record;
     const isTtl = (ttl: number): boolean => Number.isSafeInteger(ttl) && ttl >= 1 && ttl <= TTL_MAX;
     if (id === NO_LEASE || !isTtl(grantedTtl) || !isTtl(remainingTtl) || remainingTtl > grantedTtl) {
       throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s and has ${remainingTtl} s left`);
     }
-    if (this.#granted.has(id)) throw corrupt(`lease ${formatId(id)} appears twice`);
-    const lease = new Lease(id, grantedTtl, remainingTtl, owner);
-    lease.isRenewable = isRenewable;
-    this.#granted.set(id, lease);
+    if (this.#table.lookup(id) !== undefined) throw corrupt(`lease ${formatId(id)} appears twice`);
+    this.#table.add(record);
   }
 
   /**
@@ -252,22 +247,20 @@ export class LessorLoader {
   }
 
   /** The time-sliced form of `finish`: it yields after every `KEYS_PER_SLICE` keys. */
-  *finishInSlices(): Generator<undefined, LoadedLeases, undefined> {
-    const attachments = new Attachments();
-    let lease: Lease | undefined;
+  *finishInSlices(): Generator<undefined, LeaseTable, undefined> {
+    const { slots, attachments } = this.#table;
     for (const [block, ids] of this.#ids.entries()) {
       if (ids === undefined) continue;
       for (let row = 0; row < KEYS_PER_SLICE; row++) {
         const id = ids[row] as LeaseId;
         if (id === NO_LEASE) continue;
-        // Consecutive keys often have the same lease, and looking up a bigint is expensive.
-        if (lease?.id !== id) lease = this.#granted.get(id);
-        if (lease === undefined) throw corrupt(`a key has lease ${formatId(id)}, which does not exist`);
-        attachments.add(block * KEYS_PER_SLICE + row, lease);
+        const slot = slots.find(id);
+        if (slot === NO_SLOT) throw corrupt(`a key has lease ${formatId(id)}, which does not exist`);
+        attachments.add(block * KEYS_PER_SLICE + row, slot);
       }
       yield;
     }
-    return { leases: this.#granted, attachments };
+    return this.#table;
   }
 }
 

@@ -34,7 +34,7 @@ export interface Quotas {
   readonly diskBytes: number;
   /** For the key index, the leases, and the records of a store without a data directory. */
   readonly memoryBytes: number;
-  /** For the leases, which are on the JavaScript heap. */
+  /** For the leases of a store without a data directory, whose records are on the JavaScript heap. */
   readonly heapBytes: number;
 }
 

@@ -55,6 +55,7 @@ import { Dispatcher } from "./services/dispatcher.ts";
 import { Responder } from "./services/handlers.ts";
 import { kvHandlers, readNow, validateRequest } from "./services/kv.ts";
 import { leaseHandlers } from "./services/lease.ts";
+import { LeaseService } from "./services/lease-service.ts";
 import { LockDelay } from "./services/lock-delay.ts";
 import { LockService } from "./services/locks.ts";
 import { hashKv, maintenanceHandlers } from "./services/maintenance.ts";
@@ -107,7 +108,7 @@ export class Server implements Service {
   readonly #responder: Responder;
   readonly #dispatcher: Dispatcher;
   readonly #authenticator: Authenticator;
-  readonly #leases: LeaseExpirer;
+  readonly #leases: LeaseService;
   readonly #publisher: Publisher;
   readonly #watches: Watches;
   readonly #inProcessWindow: SharedWindow;
@@ -205,7 +206,8 @@ export class Server implements Service {
       maxMessageBytes: options.maxRequestBytes + REQUEST_OVERHEAD,
     };
     const retention = parseRetention(options.autoCompactionMode, options.autoCompactionRetention);
-    const leases = (this.#leases = new LeaseExpirer(deps));
+    const leaseExpirer = new LeaseExpirer(deps);
+    const leases = (this.#leases = new LeaseService(deps, leaseExpirer));
     const quota = (this.#quota = new QuotaEnforcer({ ...deps, notifyWatchers: () => this.#watches.notifyAll() }));
     const snapshots = new SnapshotSessions(deps);
     const { backup } = options;
@@ -266,8 +268,9 @@ export class Server implements Service {
       this.#status,
       this.#corruptionCheck,
       this.#stats,
-      // A new leader becomes the primary lessor at the first entry of its term, before any client can request a lease.
       leases,
+      // A new leader becomes the primary lessor at the first entry of its term, before any client can request a lease.
+      leaseExpirer,
       // Checks the size of the state after each entry.
       quota,
       // The next two get no events from the log, so their position does not matter.

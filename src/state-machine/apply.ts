@@ -79,7 +79,7 @@ export function startCommand(
       store.beginWrite();
       const result = runPut(store, command, leases, resultLimit);
       const emptied = context.lessor.takeEmptied();
-      if (emptied !== undefined) revokeIfDedicated(context, emptied[0]!);
+      if (emptied !== undefined) for (const one of emptied) revokeIfDedicated(context, one);
       store.endWrite();
       counts.puts += 1;
       return { result };
@@ -231,7 +231,7 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
     const delay = lockDelayLease(recovery.revision);
     if (recovery.lockDelay > 0 && lessor.lookup(delay) === undefined)
       lessor.grant(delay, recovery.lockDelay, SYSTEM_USER);
-    for (const lease of lessor.list()) {
+    for (const lease of lessor.sortedIds()) {
       const keys = lessor.keys(lease);
       budget.left -= 1 + keys.length;
       if (keys.some((key) => endsWithLease({ key: store.keys.nameOf(key), lease }))) {

@@ -78,17 +78,15 @@ export class CommandLeases implements PutLeases {
  */
 export function revokeIfDedicated({ store, lessor, counts }: LeaseContext, { lease, key }: EmptiedLease): void {
   if (lease.keyCount > 0 || !isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key)))) return;
-  // One command may empty a lease twice.
-  if (lessor.lookup(lease.id) !== lease) return;
   lessor.revoke(lease.id);
   counts.leasesRevoked += 1;
 }
 
 export function* revokeDedicated(context: LeaseContext, budget: Budget): Slices<void> {
-  // The list shrinks as it goes, because it would keep each revoked lease in memory.
-  const pending = context.lessor.takeEmptied()?.reverse() ?? [];
-  while (pending.length > 0) {
-    revokeIfDedicated(context, pending.pop()!);
+  const pending = context.lessor.takeEmptied();
+  if (pending === undefined) return;
+  for (const emptied of pending) {
+    revokeIfDedicated(context, emptied);
     if (--budget.left <= 0) yield;
   }
 }

@@ -10,7 +10,8 @@ import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { Slab } from "../base/slab.ts";
 import type { Change } from "../kv/history.ts";
 import { type RecordStore, tombstoneOf } from "../kv/store.ts";
-import type { LeaseRecord, LeaseRecords, Lessor } from "../lease/lessor.ts";
+import type { LeaseRecord } from "../lease/lease.ts";
+import type { LeaseRecords, Lessor } from "../lease/lessor.ts";
 import type { MsgpackWriter, PackedKeyValue } from "../protocol/fast-path.ts";
 import type { KeyValue, Member } from "../protocol/key-value.ts";
 import type { AlarmType } from "../protocol/requests.ts";
@@ -377,13 +378,12 @@ export class StateLeases implements LeaseRecords {
     this.#hash = hash;
   }
 
-  write(record: LeaseRecord, isNew: boolean): void {
+  write(record: LeaseRecord, previous: LeaseRecord | undefined): void {
     const key = leaseKey(record.id);
     const bytes = encodeLease(record);
     this.#hash.bytes(key);
     this.#hash.bytes(bytes);
-    if (isNew) this.#store.replace(key, undefined, bytes);
-    else this.#store.write(key, bytes);
+    this.#store.replace(key, previous && encodeLease(previous), bytes);
   }
 
   delete(record: LeaseRecord): void {

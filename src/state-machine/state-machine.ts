@@ -26,7 +26,8 @@ import { Store } from "../kv/store.ts";
 import { type Budget, runSlice, type Slices } from "../kv/time-slicing.ts";
 import { runTxn } from "../kv/txn.ts";
 import { KeyUsage } from "../kv/usage.ts";
-import { KEYS_PER_SLICE, Lessor, LessorLoader, type LoadedLeases } from "../lease/lessor.ts";
+import type { LeaseTable } from "../lease/lease.ts";
+import { KEYS_PER_SLICE, Lessor, LessorLoader } from "../lease/lessor.ts";
 import { childrenSpan } from "../protocol/folders.ts";
 import { ANONYMOUS } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -167,7 +168,7 @@ export class StateMachineLoader {
   readonly #keys: KeyIndex;
   readonly #members: MemberRecord[] = [];
   readonly #alarms: Alarm[] = [];
-  readonly #leases = new LessorLoader();
+  readonly #leases: LessorLoader;
   readonly #clients: ClientRecord[] = [];
   readonly #users: UsersRecord[] = [];
   #meta: StateMachineMeta = EMPTY_META;
@@ -177,9 +178,10 @@ export class StateMachineLoader {
   #highestRevision = 0;
   #isFromCheckpoint = false;
 
-  /** `seed`: 8 random bytes for the hash table of keys. */
+  /** `seed`: 8 random bytes for the hash tables of keys and leases. */
   constructor(seed: Uint8Array) {
     this.#keys = new KeyIndex(seed);
+    this.#leases = new LessorLoader(seed);
   }
 
   /** Loads the next part from `StateMachine.saveIndex`, and may keep its bytes. The seed must be that of the index. */
@@ -266,7 +268,7 @@ export class StateMachineLoader {
     });
   }
 
-  *#attachLeases(budget: Budget): Slices<LoadedLeases> {
+  *#attachLeases(budget: Budget): Slices<LeaseTable> {
     const work = this.#leases.finishInSlices();
     for (;;) {
       const { done, value } = work.next();
@@ -283,7 +285,7 @@ interface LoadedState {
   readonly usage: KeyUsage;
   /** The highest sub revision of each revision since the last compaction, newest first. Empty if all records were verified. */
   readonly lastSubs: Uint32Array;
-  readonly leases: LoadedLeases;
+  readonly leases: LeaseTable;
   readonly meta: StateMachineMeta;
   readonly compacted: number;
   readonly clusterId: ClusterId;
@@ -301,7 +303,6 @@ export class StateMachine {
   readonly store: Store;
   readonly #members: MemberStore;
   readonly alarms: AlarmStore;
-  /** The `Lease` objects of the lessor also hold the leader's timers. */
   readonly lessor: Lessor;
   readonly clientSessions: ClientSessions;
   readonly users: Users;

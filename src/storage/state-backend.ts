@@ -30,6 +30,7 @@ import { LARGEST_LIMITS } from "../platform/limits.ts";
 import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
+import { MANY_RECORDS } from "./named-records.ts";
 import { firstPair } from "./read-ahead.ts";
 import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
@@ -378,8 +379,10 @@ export class StateBackend {
     const name = toByteString(key);
     const { named, replaced } = this.#buffer;
     const buffered = named.get(name);
-    if (buffered === undefined) replaced.set(name, this.#shortLived(current));
-    else if (value === undefined && replaced.get(name) === ABSENT) {
+    if (buffered === undefined) {
+      // The flush reads the other old values, which would take too much heap.
+      if (current === undefined || named.size < MANY_RECORDS) replaced.set(name, this.#shortLived(current));
+    } else if (value === undefined && replaced.get(name) === ABSENT) {
       named.delete(name);
       replaced.delete(name);
       this.#newBytes -= sizeOf(name, buffered);
@@ -710,9 +713,13 @@ export class StateBackend {
     // Update the cache only now: LevelDB must have the new records before the cache may evict them.
     // The caller of `replace` knows its records, so only those that are cached already need an update.
     const cached = new Map<string, Uint8Array>();
-    for (const [name, record] of named) {
-      if (!replaced.has(name)) cached.set(name, record);
-      else if (this.#cache.get(name) !== undefined) cached.set(name, record === ABSENT ? ABSENT : record.slice());
+    // So many records would block the event loop, and the cache would not hold them anyway.
+    if (named.size > MANY_RECORDS) this.#cache.clearValues();
+    else {
+      for (const [name, record] of named) {
+        if (!replaced.has(name)) cached.set(name, record);
+        else if (this.#cache.get(name) !== undefined) cached.set(name, record === ABSENT ? ABSENT : record.slice());
+      }
     }
     this.#cache.addFlushed(cached, revisions);
     await pin.drop();

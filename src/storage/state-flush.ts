@@ -7,6 +7,7 @@ import type { DatabaseWriter } from "../platform/disk.ts";
 import { type Block, Packer } from "./blocks.ts";
 import { stateCorrupt } from "./corruption.ts";
 import { type KeyspaceChecksum, REVISION_KEY_BYTES } from "./keyspace-checksum.ts";
+import { NamedRecords } from "./named-records.ts";
 import { putRevisionKey, RevisionList } from "./revision-list.ts";
 import type { Inventory } from "./state-inventory.ts";
 import type { StateReader } from "./state-reader.ts";
@@ -26,7 +27,7 @@ export class BufferedWrites {
   /** New revisions. `ABSENT` replaces one that was dropped before this flush. */
   readonly revisions: RevisionList = new RevisionList();
   /** All other records, by the byte strings of their keys. */
-  readonly named: Map<string, Uint8Array> = new Map();
+  readonly named: NamedRecords = new NamedRecords();
   /** For some of `named`: the record that earlier flushes have left, so that this flush need not read it. Without its CRC. */
   readonly replaced: Map<string, Uint8Array> = new Map();
   /** Revisions that an earlier flush wrote, and that are removed now. `sizes` has the bytes of each, with its key. */

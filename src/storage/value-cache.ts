@@ -104,6 +104,11 @@ export class ValueCache {
     for (const [name, value] of values) this.#set(name, value);
   }
 
+  /** Forgets all but the revisions. The bytes count until their segments are evicted. */
+  clearValues(): void {
+    for (const { values } of this.#segments) values.clear();
+  }
+
   #put<N, V extends RevisionRecord>(segment: CacheSegment, values: Map<N, V>, name: N, value: V): void {
     const old = values.get(name);
     values.set(name, value);

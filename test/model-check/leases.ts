@@ -1,6 +1,6 @@
 /**
  * Model checking of leases: a lease lives for its full TTL after each renewal, and expires without one. Two members run
- * the real `LeaseExpirer` on the real state machine. The log, the leader, time and the holder of one lease are
+ * the real `LeaseExpirer` and `LeaseService` on the real state machine. The log, the leader, time and the holder of one lease are
  * modelled.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -14,7 +14,8 @@ import type { SoftState } from "../../src/raft/ready.ts";
 import { PendingRevokes } from "../../src/raft-host/pending-revokes.ts";
 import { Proposals } from "../../src/raft-host/proposals.ts";
 import { Reads } from "../../src/raft-host/reads.ts";
-import { LeaseExpirer } from "../../src/server/background/lease-expiry.ts";
+import { LeaseExpirer, type LeaseExpirerOptions } from "../../src/server/background/lease-expiry.ts";
+import { LeaseService, type LeaseServiceOptions } from "../../src/server/services/lease-service.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
@@ -143,6 +144,7 @@ class Member implements Live<Input & Moment, Output> {
   /** By index. */
   #committed: RaftEntry[] = [];
   #expirer!: LeaseExpirer;
+  #service!: LeaseService;
   /** The reads in flight, and the functions that wait for them. */
   #pendingReads: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
   readonly #readers = new Set<{ readonly name: string; readonly round: number }>();
@@ -223,6 +225,7 @@ class Member implements Live<Input & Moment, Output> {
   state(): string {
     const parts = [
       this.#expirer,
+      this.#service,
       this.#proposals,
       this.#reads,
       this.#revokes,
@@ -246,10 +249,8 @@ class Member implements Live<Input & Moment, Output> {
 
   #keep(): void {
     const member = this;
-    this.#expirer = new LeaseExpirer({
+    const options: LeaseExpirerOptions & LeaseServiceOptions = {
       clock: this.#clock,
-      random: { next: () => 0, bytes: (length) => new Uint8Array(length) },
-      electionTimeoutMs: 1_000,
       // A timer that is a step late is not late.
       heartbeatIntervalMs: STEP_MS / 3,
       leaseCheckpointIntervalMs: STEP_MS,
@@ -276,7 +277,9 @@ class Member implements Live<Input & Moment, Output> {
             .finally(() => this.#readers.delete(asker));
         },
       },
-    });
+    };
+    this.#expirer = new LeaseExpirer(options);
+    this.#service = new LeaseService(options, this.#expirer);
     this.#expirer.start();
   }
 
@@ -284,7 +287,7 @@ class Member implements Live<Input & Moment, Output> {
     const holder = `${number} ${this.#clock.time}`;
     this.#holders.add(holder);
     try {
-      const answer = await this.#expirer.serve({ kind: "leaseKeepAlive", id: LEASE }, Infinity);
+      const answer = await this.#service.serve({ kind: "leaseKeepAlive", id: LEASE }, Infinity);
       const { ttl } = answer as LeaseKeepAliveResult;
       this.#renewals.push({ number, isDone: ttl > 0 });
     } catch (error) {
@@ -346,6 +349,7 @@ class Member implements Live<Input & Moment, Output> {
 
   #restart(): void {
     const stopped = new StoreError("STOPPED");
+    this.#service.stop();
     this.#expirer.stop();
     this.#proposals.failAll("STOPPED", stopped);
     this.#reads.failAll(stopped);
@@ -364,8 +368,8 @@ class Member implements Live<Input & Moment, Output> {
  */
 const WITHOUT = [
   "_options_",
-  "_records",
-  "_inheritedAt",
+  "_lessor_",
+  "_promotedAt",
   "requestedAt",
   "renew",
   "_failed",

@@ -129,6 +129,8 @@ export function print(value: unknown, without: readonly string[] = [], seen: unk
       ),
     );
   if (value instanceof Uint8Array) return `<${Buffer.from(value).toString("base64")}>`;
+  // A block of timers, of which few are set.
+  if (value instanceof Float64Array) return `<${value.subarray(0, value.findLastIndex(Number.isFinite) + 1).join()}>`;
   if (Array.isArray(value) || value instanceof Set) return `[${Array.from(value, each).join()}]`;
   if (value instanceof Map) {
     const entries = Array.from(value, ([key, one]) => (isRef(key) ? each(one) : `${each(key)}:${each(one)}`));

@@ -1174,9 +1174,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-short-inheritance",
     what: "a new leader gives the leases it finds only a part of their TTL",
-    edits: [
-      { in: "Expiry.#ensureTimer", find: "lease.remainingTtl * 1000", replace: "lease.remainingTtl * 300 - 1000" },
-    ],
+    edits: [{ in: "Expiry.deadlineOf", find: "lease.remainingTtl * 1000", replace: "lease.remainingTtl * 300 - 1000" }],
     probe: LEASES,
   },
   {
@@ -1196,7 +1194,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a keep-alive is acknowledged without a ReadIndex round, even by a deposed leader",
     edits: [
       {
-        in: "LeaseExpirer.#keepAlive",
+        in: "LeaseService.#keepAlive",
         find: 'case "renewed": await raftHost.linearizable(deadline, id);',
         replace: 'case "renewed":',
       },
@@ -1226,11 +1224,23 @@ export const MUTANTS: readonly Mutant[] = [
     probe: LEASES_QUIET,
   },
   {
+    id: "l-stale-handle",
+    what: "the handle of a revoked lease shows the next lease in its slot",
+    edits: [{ in: "Slots.remove", find: "this.#generations.get(slot) + 1", replace: "0" }],
+    probe: { kind: "rule", file: "test/unit/lease/lessor.test.ts", name: "notices the revoke of its lease" },
+  },
+  {
+    id: "l-stale-timer",
+    what: "the next lease in a slot inherits the pending revoke of the last one",
+    edits: [{ in: "Expiry.revoked", find: "this.#revoking.delete(slot);", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "makes keep-alives wait until it is applied" },
+  },
+  {
     id: "l-attachments-lost",
     catalogue: ["B50"],
     what: "a restarted member has forgotten which keys belong to which lease",
     edits: [
-      { in: "LessorLoader.finishInSlices", find: "attachments.add(block * KEYS_PER_SLICE + row, lease);", replace: "" },
+      { in: "LessorLoader.finishInSlices", find: "attachments.add(block * KEYS_PER_SLICE + row, slot);", replace: "" },
     ],
     probe: LEASES_CRASH,
   },
@@ -1742,13 +1752,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-renewed-too-late",
     what: "a keep-alive renews a lease whose revoke is already proposed",
-    edits: [{ in: "Expiry.renew", find: "return REVOKING;", replace: "this.revokeRejected(lease);" }],
+    edits: [{ in: "Expiry.renew", find: 'return "revoking";', replace: "this.revokeRejected(lease);" }],
     probe: LEASE,
   },
   {
     id: "l-checkpoint-stays",
     what: "a new leader counts from a checkpoint that is older than the last renewal",
-    edits: [{ in: "Expiry.renew", find: "lease.checkpoints > lease.cleared", replace: "false" }],
+    edits: [{ in: "Expiry.renew", find: "this.#checkpointing.has(lease.id)", replace: "false" }],
     probe: LEASE,
   },
   {
@@ -1760,13 +1770,15 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-nobody-counts",
     what: "a new leader starts no timer for the leases that it finds",
-    edits: [{ in: "Expiry.adopt", find: "this.#ensureTimer(next.value)", replace: "void next.value" }],
+    edits: [{ in: "Expiry.adopt", find: "this.deadlineOf(lease)", replace: "void lease" }],
     probe: LEASE,
   },
   {
     id: "l-answered-by-another",
     what: "a deposed leader acknowledges a renewal because the new leader has confirmed its read",
-    edits: [{ in: "LeaseExpirer.#keepAlive", find: "!this.#isPrimary(term)", replace: "false" }],
+    edits: [
+      { in: "LeaseService.#keepAlive", find: "this.#requireCurrent(primary); this.renewed", replace: "this.renewed" },
+    ],
     probe: LEASE,
   },
   // Each of these mutants still reads its own output. Only the recorded bytes detect them.
@@ -2847,8 +2859,8 @@ export const MUTANTS: readonly Mutant[] = [
     "a lease from before a recovery can be renewed again after a restart",
     {
       in: "LessorLoader.lease",
-      find: "lease.isRenewable = isRenewable;",
-      replace: "",
+      find: "this.#table.add(record);",
+      replace: "this.#table.add({ ...record, isRenewable: true });",
     },
     "stays lost over a clean restart",
   ),

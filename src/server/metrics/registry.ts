@@ -17,8 +17,8 @@ import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../../transport/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Backups } from "../background/backups.ts";
-import type { LeaseExpirer } from "../background/lease-expiry.ts";
 import type { QuotaEnforcer } from "../quota/enforcer.ts";
+import type { LeaseService } from "../services/lease-service.ts";
 import type { SnapshotSessions } from "../services/snapshot-sessions.ts";
 import type { MemberStatus } from "../services/status.ts";
 import type { Watches } from "../watch/streams.ts";
@@ -30,7 +30,7 @@ export interface MetricSources {
   readonly raftHost: RaftHost;
   readonly counts: RaftHostMetrics & StateMachineMetrics;
   readonly status: MemberStatus;
-  readonly leases: LeaseExpirer;
+  readonly leases: LeaseService;
   readonly quota: QuotaEnforcer;
   readonly watches: Watches;
   readonly authenticator: Authenticator;

@@ -4,11 +4,15 @@ import { quotasOf } from "../../platform/limits.ts";
 import type { Resources } from "../../platform/world.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 
+/** What a disk in memory has on the heap for the record of a lease, besides its bytes. */
+const LEASE_OBJECTS_BYTES = 304;
+
 /** What one byte of each kind counts against a quota. */
 interface Weights {
   readonly index: number;
   readonly records: number;
   readonly leases: number;
+  readonly leaseObjects: number;
 }
 
 type Source = Pick<RaftHost, "machine" | "otherRecordBytes">;
@@ -68,7 +72,9 @@ export class Quota {
 
   /** All but the keys. */
   #otherBytes({ lessor }: Source["machine"]): number {
-    return this.#weights.records * this.#source.otherRecordBytes + this.#weights.leases * lessor.leaseBytes;
+    const { records, leases, leaseObjects } = this.#weights;
+    const objectBytes = LEASE_OBJECTS_BYTES * lessor.size;
+    return records * this.#source.otherRecordBytes + leases * lessor.leaseBytes + leaseObjects * objectBytes;
   }
 
   #weigh({ indexBytes, recordBytes }: Size): number {
@@ -80,11 +86,11 @@ export type MemberQuotas = readonly [disk: Quota, memory: Quota, heap: Quota];
 
 export function memberQuotas(resources: Resources, quotaBackendBytes: number, source: Source): MemberQuotas {
   const quotas = quotasOf(resources, quotaBackendBytes);
-  // A disk in memory keeps up to one dead byte for each live one, and has an object for the record of each lease.
-  const [records, leases] = resources.isDiskInMemory === true ? [2, 2] : [0, 1];
+  // A disk in memory keeps up to one dead byte for each live one.
+  const [records, leaseObjects] = resources.isDiskInMemory === true ? [2, 1] : [0, 0];
   return [
-    new Quota("disk", quotas.diskBytes, { index: 0, records: 1, leases: 0 }, source),
-    new Quota("memory", quotas.memoryBytes, { index: 1, records, leases }, source),
-    new Quota("heap", quotas.heapBytes, { index: 0, records: 0, leases }, source),
+    new Quota("disk", quotas.diskBytes, { index: 0, records: 1, leases: 0, leaseObjects: 0 }, source),
+    new Quota("memory", quotas.memoryBytes, { index: 1, records, leases: 1, leaseObjects }, source),
+    new Quota("heap", quotas.heapBytes, { index: 0, records: 0, leases: 0, leaseObjects }, source),
   ];
 }

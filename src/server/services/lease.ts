@@ -1,29 +1,48 @@
-/** The lease handlers. Grants and revokes go through the log. The leader's `LeaseExpirer` renews leases. */
+/** The lease handlers. Grants and revokes go through the log. The leader's `LeaseService` renews leases. */
 import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
-import type { LeaseId } from "../../base/ids.ts";
+import { type LeaseId, leaseId, NO_LEASE } from "../../base/ids.ts";
 import { runSlice, sortInSlices } from "../../kv/time-slicing.ts";
+import type { Lessor } from "../../lease/lessor.ts";
+import { effectiveTtl } from "../../lease/ttl.ts";
+import type { Random } from "../../platform/random.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
+import type { LeaseGrantRequest } from "../../protocol/requests.ts";
+import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import type { LeaseExpirer } from "../background/lease-expiry.ts";
+import type { LeaseGrantCommand } from "../../state-machine/command.ts";
 import type { Handlers, Responder } from "./handlers.ts";
+import type { LeaseService } from "./lease-service.ts";
 
 export interface LeaseOptions {
   readonly raftHost: RaftHost;
   readonly responder: Responder;
-  readonly leases: LeaseExpirer;
+  readonly leases: LeaseService;
+  readonly random: Random;
+  readonly electionTimeoutMs: number;
 }
 
-export function leaseHandlers({
-  raftHost,
-  responder,
-  leases,
-}: LeaseOptions): Pick<
-  Handlers,
-  "leaseGrant" | "leaseRevoke" | "leaseKeepAlive" | "leaseTimeToLive" | "leaseList" | "leases"
-> {
+/** Throws `LEASE_TTL_TOO_LARGE`. */
+export function grantCommand(
+  request: LeaseGrantRequest,
+  lessor: Lessor,
+  { random, electionTimeoutMs }: Pick<LeaseOptions, "random" | "electionTimeoutMs">,
+): LeaseGrantCommand {
+  const ttl = effectiveTtl(request.ttl, electionTimeoutMs);
+  let id = request.id ?? NO_LEASE;
+  const isChosenHere = id === NO_LEASE;
+  while (id === NO_LEASE || (isChosenHere && lessor.lookup(id) !== undefined)) {
+    id = leaseId(BigInt.asUintN(63, randomId(random)));
+  }
+  return { kind: "leaseGrant", id, ttl };
+}
+
+export function leaseHandlers(
+  options: LeaseOptions,
+): Pick<Handlers, "leaseGrant" | "leaseRevoke" | "leaseKeepAlive" | "leaseTimeToLive" | "leaseList" | "leases"> {
+  const { raftHost, responder, leases } = options;
   return {
-    leaseGrant: async (request, call) => responder.write(leases.grantCommand(request), call),
+    leaseGrant: async (request, call) => responder.write(grantCommand(request, raftHost.machine.lessor, options), call),
     leaseRevoke: ({ id, ifEmpty, createRevision }) => ({ kind: "leaseRevoke", id, ifEmpty, createRevision }),
     leaseKeepAlive: async (request, { deadline, user }) => {
       if (raftHost.machine.users.isEnabled && raftHost.soft.role !== "leader") {

@@ -4,6 +4,7 @@ import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/crc32.ts";
 import { prng } from "../../../src/base/prng.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
+import { MANY_RECORDS } from "../../../src/storage/named-records.ts";
 import { SnapshotReceiver } from "../../../src/storage/snapshot-stream.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { META_KEY } from "../../../src/storage/state-meta.ts";
@@ -107,6 +108,25 @@ export function stateSuite(name: string, create: DiskFactory): void {
       await database.batch([value === undefined ? { kind: "del", key } : { kind: "put", key, value }], { sync: true });
       await database.close();
     }
+
+    test("one flush writes or deletes very many records", { tags: ["nightly"] }, async () => {
+      const keys = Array.from({ length: MANY_RECORDS + 100 }, (_, i) => Uint8Array.of(...lease(9), i >>> 8, i));
+      const value = text("value");
+      await state.flush(at(6, 1));
+      const { recordBytes } = state;
+      for (const key of keys) state.write(key, value);
+      expect(state.read(keys.at(-1)!)).toEqual(value);
+      await state.flush(at(7, 1));
+      expect((await reopen().then(scan)).get(toHex(keys.at(-1)!))).toBe("value");
+      // The cache has this record now.
+      expect(state.read(keys[0]!)).toEqual(value);
+      for (const key of keys) state.replace(key, value, undefined);
+      await state.flush(at(8, 1));
+      expect(state.read(keys[0]!)).toBeUndefined();
+      expect(state.recordBytes).toBe(recordBytes);
+      // Opening and scanning verify the checksums of the key spaces.
+      expect((await reopen().then(scan)).has(toHex(keys.at(-1)!))).toBe(false);
+    });
 
     test("replace has the effect of write and delete, also while a flush is in flight", async () => {
       const random = prng(seed);

@@ -2,11 +2,11 @@ import { describe, expect, test } from "vitest";
 import { Compactor } from "../../../src/kv/compaction.ts";
 import { KeyIndex } from "../../../src/kv/key-index.ts";
 import { Store } from "../../../src/kv/store.ts";
-import { Lessor } from "../../../src/lease/lessor.ts";
 import { decodeHead, StateRecords } from "../../../src/state-machine/records.ts";
 import { StateHash } from "../../../src/state-machine/state-hash.ts";
 import { KEY_SPACE } from "../../../src/state-machine/state-store.ts";
 import { bytes, Member, MemoryState, openMachine, resultOrCode, show, text } from "../../support/state.ts";
+import { emptyLessor } from "../lease/records.ts";
 
 const put = (member: Member, key: string, value = ""): object =>
   member.ask({ kind: "put", key: bytes(key), value: bytes(value) });
@@ -224,7 +224,7 @@ describe("dropping", () => {
       state.writeRevision(2, sub, new Uint8Array(20));
       state.writeRevision(gone, 0, new Uint8Array(20));
     }
-    const records = new StateRecords(state, new StateHash(), new Lessor({ write() {}, delete() {} }));
+    const records = new StateRecords(state, new StateHash(), emptyLessor());
     const store = new Store(records, { keys, liveKeys: 0, revision: 9, compactRevision: -1 }, 0, 8 << 20);
     const finished: number[] = [];
     const compactor = new Compactor(store, -1, (revision) => finished.push(revision));

@@ -9,11 +9,11 @@ import { CompactedTombstones } from "../../../src/kv/compacted-tombstones.ts";
 import { Compactor } from "../../../src/kv/compaction.ts";
 import { KeyIndex } from "../../../src/kv/key-index.ts";
 import { Store } from "../../../src/kv/store.ts";
-import { Lessor } from "../../../src/lease/lessor.ts";
 import { StateRecords } from "../../../src/state-machine/records.ts";
 import { StateHash } from "../../../src/state-machine/state-hash.ts";
 import { retainedBy } from "../../support/memory.ts";
 import { bytes, MemoryState } from "../../support/state.ts";
+import { emptyLessor } from "../lease/records.ts";
 
 const QUOTA = 4 << 20;
 
@@ -32,11 +32,7 @@ class Filler {
   #puts = 0;
 
   constructor(nameOf: (i: number) => string) {
-    const records = new StateRecords(
-      new StateWithoutValues(),
-      new StateHash(),
-      new Lessor({ write() {}, delete() {} }),
-    );
+    const records = new StateRecords(new StateWithoutValues(), new StateHash(), emptyLessor());
     const keys = new KeyIndex(new Uint8Array(8));
     this.store = new Store(records, { keys, liveKeys: 0, revision: 1, compactRevision: -1 }, 0, 0);
     this.#compactor = new Compactor(this.store, -1, () => {});

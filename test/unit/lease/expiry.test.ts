@@ -1,25 +1,32 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { leaseId } from "../../../src/base/ids.ts";
+import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
 import { CHECKPOINT_INTERVAL_MS, Expiry } from "../../../src/lease/expiry.ts";
 import type { Lease } from "../../../src/lease/lease.ts";
-import { Lessor } from "../../../src/lease/lessor.ts";
+import type { Lessor } from "../../../src/lease/lessor.ts";
 import { testSeed } from "../../support/seed.ts";
-import { MapRecords } from "./records.ts";
+import { emptyLessor } from "./records.ts";
 
 const seed = testSeed();
 
-function promote(expiry: Expiry, lessor: Lessor, now: number): void {
-  expiry.promote(lessor.leases(), now);
+/** The timers of a new leader, none of which has started. */
+function elect(lessor: Lessor, now: number): Expiry {
+  const expiry = new Expiry(lessor, now);
+  lessor.observer = { granted() {}, revoked: (lease) => expiry.revoked(lease) };
+  return expiry;
+}
+
+function promote(lessor: Lessor, now: number): Expiry {
+  const expiry = elect(lessor, now);
   expect(expiry.adopt(Infinity)).toBe(true);
+  return expiry;
 }
 
 /** A leader from time 0 on, with an empty lessor. */
 function leader(): { lessor: Lessor; expiry: Expiry; grant: (id: number, ttl: number, now: number) => Lease } {
-  const lessor = new Lessor(new MapRecords());
-  const expiry = new Expiry();
-  promote(expiry, lessor, 0);
+  const lessor = emptyLessor();
+  const expiry = promote(lessor, 0);
   return {
     lessor,
     expiry,
@@ -44,7 +51,7 @@ describe("deadlines", () => {
   test("a keep-alive moves the deadline to its arrival plus the TTL", () => {
     const { expiry, grant } = leader();
     const lease = grant(1, 10, 0);
-    expect(expiry.renew(lease, 9_999)).toEqual({ kind: "renewed" });
+    expect(expiry.renew(lease, 9_999)).toBe("renewed");
     expect(expiry.due(19_998, 10)).toEqual([]);
     expect(idsOf(expiry.due(19_999, 10))).toEqual([1]);
   });
@@ -60,11 +67,11 @@ describe("deadlines", () => {
   test("a keep-alive between the deadline and the revoke's proposal still counts", () => {
     const { expiry, grant } = leader();
     const lease = grant(1, 10, 0);
-    expect(expiry.renew(lease, 12_000)).toEqual({ kind: "renewed" });
+    expect(expiry.renew(lease, 12_000)).toBe("renewed");
     expect(expiry.due(21_999, 10)).toEqual([]);
   });
 
-  test("returns due leases by deadline, then id, up to the limit", () => {
+  test("returns due leases by deadline, then slot, up to the limit", () => {
     const { expiry, grant } = leader();
     for (const [id, ttl] of [
       [5, 3],
@@ -75,11 +82,11 @@ describe("deadlines", () => {
     ] as const) {
       grant(id, ttl, 0);
     }
-    expect(idsOf(expiry.due(5_000, 3))).toEqual([2, 1, 9]);
+    expect(idsOf(expiry.due(5_000, 3))).toEqual([2, 9, 1]);
     expect(idsOf(expiry.due(5_000, 3))).toEqual([5]);
     expect(idsOf(expiry.due(5_000, 3))).toEqual([]);
     expect(expiry.pendingRevokes).toBe(4);
-    expect(expiry.waiting).toBe(1);
+    expect(expiry.nextDueAt).toBe(9_000);
   });
 
   test("a clock that went backwards expires nothing early", () => {
@@ -93,10 +100,7 @@ describe("deadlines", () => {
   test("a revoked lease is never due", () => {
     const { lessor, expiry, grant } = leader();
     const leases = [1, 2, 3, 4, 5].map((id) => grant(id, id, 0));
-    for (const lease of [leases[0]!, leases[4]!, leases[2]!]) {
-      lessor.revoke(lease.id);
-      expiry.revoked(lease);
-    }
+    for (const lease of [leases[0]!, leases[4]!, leases[2]!]) lessor.revoke(lease.id);
     expect(idsOf(expiry.due(99_000, 10))).toEqual([2, 4]);
   });
 });
@@ -107,7 +111,7 @@ describe("a proposed revoke", () => {
     const lease = grant(1, 10, 0);
     expiry.due(10_000, 1);
     expect(expiry.pendingRevokes).toBe(1);
-    expect(expiry.renew(lease, 10_001)).toEqual({ kind: "revoking" });
+    expect(expiry.renew(lease, 10_001)).toBe("revoking");
     expiry.revoked(lease);
     expect(expiry.pendingRevokes).toBe(0);
     expect(expiry.due(99_000, 10)).toEqual([]);
@@ -120,91 +124,65 @@ describe("a proposed revoke", () => {
     expiry.revokeRejected(first);
     expiry.revokeRejected(second);
     expiry.revokeRejected(second);
-    expect(expiry.waiting).toBe(2);
-    expect(expiry.renew(second, 10_100)).toEqual({ kind: "renewed" });
+    expect(expiry.pendingRevokes).toBe(0);
+    expect(expiry.renew(second, 10_100)).toBe("renewed");
     expect(idsOf(expiry.due(10_200, 10))).toEqual([1]);
     expect(idsOf(expiry.due(20_100, 10))).toEqual([2]);
   });
 
-  test("that is lost after this member stopped leading changes nothing", () => {
-    const { expiry, grant } = leader();
-    const lease = grant(1, 10, 0);
+  test("that is lost after a client's revoke leaves the next lease in its slot alone", () => {
+    const { lessor, expiry, grant } = leader();
+    const old = grant(1, 10, 0);
     expiry.due(10_000, 10);
-    expiry.demote();
-    expiry.revokeRejected(lease);
-    expect(expiry.waiting).toBe(0);
-    expect(expiry.due(99_000, 10)).toEqual([]);
+    lessor.revoke(old.id);
+    const next = grant(1, 5, 10_000);
+    expect(expiry.due(14_999, 10)).toEqual([]);
+    expect(idsOf(expiry.due(15_000, 10))).toEqual([1]);
+    expiry.revokeRejected(old);
+    expect(expiry.renew(next, 15_001)).toBe("revoking");
   });
 });
 
 describe("a change of leader", () => {
   test("resets each lease to its TTL, or to its checkpoint", () => {
-    const { lessor, expiry, grant } = leader();
+    const { lessor, grant } = leader();
     grant(1, 10, 0);
     grant(2, 10, 0);
     lessor.checkpoint(leaseId(2), 4);
-    expiry.demote();
-    promote(expiry, lessor, 100_000);
+    const expiry = promote(lessor, 100_000);
     expect(expiry.due(103_999, 10)).toEqual([]);
     expect(idsOf(expiry.due(104_000, 10))).toEqual([2]);
     expect(expiry.due(109_999, 10)).toEqual([]);
     expect(idsOf(expiry.due(110_000, 10))).toEqual([1]);
   });
 
-  test("forgets pending revokes", () => {
-    const { lessor, expiry, grant } = leader();
-    const lease = grant(1, 10, 0);
-    expiry.due(10_000, 1);
-    promote(expiry, lessor, 10_000);
-    expect(expiry.pendingRevokes).toBe(0);
-    expect(expiry.renew(lease, 10_500)).toEqual({ kind: "renewed" });
-  });
-
   test("starts timers in batches, all from the time of the change, and on demand first", () => {
-    const { lessor, expiry, grant } = leader();
+    const { lessor, grant } = leader();
     const leases = [1, 2, 3, 4, 5].map((id) => grant(id, 10, 0));
-    expiry.promote(lessor.leases(), 1_000);
+    const expiry = elect(lessor, 1_000);
+    expect(expiry.nextDueAt).toBe(Infinity);
     expect(expiry.adopt(2)).toBe(false);
-    expect(expiry.waiting).toBe(2);
     expect(expiry.timeToLive(leases[4], 2_000)).toEqual({ ttl: 9, grantedTtl: 10 });
-    expect(expiry.renew(leases[3]!, 4_000)).toEqual({ kind: "renewed" });
-    expect(expiry.waiting).toBe(4);
+    expect(expiry.renew(leases[3]!, 4_000)).toBe("renewed");
     lessor.revoke(leases[4]!.id);
-    expiry.revoked(leases[4]!);
-    grant(6, 10, 4_500);
-    expect(expiry.adopt(10)).toBe(true);
-    expect(expiry.waiting).toBe(5);
+    expiry.granted(lessor.grant(leaseId(6), 10), 4_500);
     expect(expiry.due(10_999, 10)).toEqual([]);
-    expect(idsOf(expiry.due(11_000, 10))).toEqual([1, 2, 3]);
+    expect(idsOf(expiry.due(11_000, 10))).toEqual([1, 2]);
+    expect(expiry.adopt(10)).toBe(true);
+    expect(idsOf(expiry.due(11_000, 10))).toEqual([3]);
     expect(idsOf(expiry.due(14_000, 10))).toEqual([4]);
     expect(idsOf(expiry.due(14_500, 10))).toEqual([6]);
   });
 
   test("a lease that is revoked before its timer starts never gets one", () => {
-    const { lessor, expiry, grant } = leader();
+    const { lessor, grant } = leader();
     const leases = [grant(1, 10, 0), grant(2, 10, 0)];
-    // Pass an array: unlike the lessor, it still holds the lease when its timer would start.
-    expiry.promote(leases, 1_000);
+    const expiry = elect(lessor, 1_000);
     expiry.timeToLive(leases[1], 1_000);
-    for (const lease of leases) {
-      lessor.revoke(lease.id);
-      expiry.revoked(lease);
-    }
-    expect(expiry.adopt(10)).toBe(true);
-    expect(expiry.waiting).toBe(0);
-  });
-
-  test("a follower tracks no deadlines", () => {
-    const { expiry, grant } = leader();
-    const lease = grant(1, 10, 0);
-    expiry.demote();
-    const later = grant(2, 10, 0);
-    expect(expiry.isPrimary).toBe(false);
-    expect(expiry.due(99_000, 10)).toEqual([]);
-    expect(expiry.checkpointsDue(999_000, 10)).toEqual([]);
-    expect(expiry.renew(lease, 99_000)).toEqual({ kind: "demoted" });
-    expect(expiry.timeToLive(later, 99_000)).toBeUndefined();
-    expect(expiry.timeToLive(undefined, 99_000)).toBeUndefined();
+    for (const lease of leases) lessor.revoke(lease.id);
+    // Free slots count too, because there may be millions.
+    expect([expiry.adopt(1), expiry.adopt(1)]).toEqual([false, true]);
+    expect(expiry.nextDueAt).toBe(Infinity);
   });
 });
 
@@ -231,8 +209,14 @@ describe("timeToLive", () => {
 
 describe("checkpoints", () => {
   const INTERVAL = CHECKPOINT_INTERVAL_MS;
-  const taken = (expiry: Expiry, now: number, limit = 10): [number, number][] =>
-    expiry.checkpointsDue(now, limit).map(({ lease, remainingTtl }) => [Number(lease.id), remainingTtl]);
+  const propose = (expiry: Expiry, now: number, limit = 10): [number, number][] =>
+    expiry.checkpointsDue(now, limit).map(({ id, remainingTtl }) => [Number(id), remainingTtl]);
+
+  function taken(expiry: Expiry, now: number, limit = 10): [number, number][] {
+    const checkpoints = propose(expiry, now, limit);
+    expiry.checkpointsSettled();
+    return checkpoints;
+  }
 
   test("are taken each interval while more than the interval is left, rounded up", () => {
     const { lessor, expiry, grant } = leader();
@@ -284,46 +268,48 @@ describe("checkpoints", () => {
   test("must be cleared before the next keep-alive, whether applied or in flight", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 900, 0);
-    taken(expiry, INTERVAL);
-    const first = expiry.renew(lease, INTERVAL + 1);
-    expect(first).toEqual({ kind: "checkpointed", mark: 1 });
+    propose(expiry, INTERVAL);
+    expect(expiry.renew(lease, INTERVAL + 1)).toBe("checkpointed");
     lessor.checkpoint(lease.id, 600);
-    expect(expiry.renew(lease, INTERVAL + 2)).toEqual(first);
+    expiry.checkpointsSettled();
+    expect(expiry.renew(lease, INTERVAL + 2)).toBe("checkpointed");
     lessor.checkpoint(lease.id, 900);
-    expiry.cleared(lease, 1);
-    expect(expiry.renew(lease, INTERVAL + 3)).toEqual({ kind: "renewed" });
+    expect(expiry.renew(lease, INTERVAL + 3)).toBe("renewed");
   });
 
   test("are not cleared by a clearing checkpoint that was proposed earlier", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 2_000, 0);
     taken(expiry, INTERVAL);
-    expect(expiry.renew(lease, INTERVAL + 1)).toEqual({ kind: "checkpointed", mark: 1 });
-    expect(taken(expiry, 2 * INTERVAL + 1)).toEqual([[1, 1_700]]);
-    // Log order: 1,700 left, the clearing checkpoint, 1,700 left.
+    lessor.checkpoint(lease.id, 1_700);
+    expect(expiry.renew(lease, INTERVAL + 1)).toBe("checkpointed");
     lessor.checkpoint(lease.id, 2_000);
-    expiry.cleared(lease, 1);
-    expect(expiry.renew(lease, 2 * INTERVAL + 2)).toEqual({ kind: "checkpointed", mark: 2 });
+    expect(propose(expiry, 2 * INTERVAL + 1)).toEqual([[1, 1_700]]);
+    expect(expiry.renew(lease, 2 * INTERVAL + 2)).toBe("checkpointed");
+  });
+
+  test("wait for those in flight", () => {
+    const { expiry, grant } = leader();
+    for (const id of [1, 2]) grant(id, 900, 0);
+    expect([propose(expiry, INTERVAL, 1), propose(expiry, INTERVAL, 1)]).toEqual([[[1, 600]], []]);
   });
 
   test("from an earlier leader must be cleared before a keep-alive", () => {
-    const { lessor, expiry, grant } = leader();
+    const { lessor, grant } = leader();
     const lease = grant(1, 900, 0);
     lessor.checkpoint(lease.id, 600);
-    promote(expiry, lessor, 1_000);
-    expect(expiry.renew(lease, 2_000)).toEqual({ kind: "checkpointed", mark: 0 });
+    const expiry = promote(lessor, 1_000);
+    expect(expiry.renew(lease, 2_000)).toBe("checkpointed");
     lessor.checkpoint(lease.id, 900);
-    expect(expiry.renew(lease, 2_001)).toEqual({ kind: "renewed" });
+    expect(expiry.renew(lease, 2_001)).toBe("renewed");
   });
 
   test("limit successive leaders to extending a lease by its remaining TTL (B50)", () => {
     const { lessor, expiry, grant } = leader();
     grant(1, 900, 0);
-    for (const { lease, remainingTtl } of expiry.checkpointsDue(INTERVAL, 10)) {
-      lessor.checkpoint(lease.id, remainingTtl);
-    }
-    for (const now of [INTERVAL + 1_000, INTERVAL + 2_000]) promote(expiry, lessor, now);
-    expect(idsOf(expiry.due(INTERVAL + 2_000 + 600_000, 10))).toEqual([1]);
+    for (const { id, remainingTtl } of expiry.checkpointsDue(INTERVAL, 10)) lessor.checkpoint(id, remainingTtl);
+    promote(lessor, INTERVAL + 1_000);
+    expect(idsOf(promote(lessor, INTERVAL + 2_000).due(INTERVAL + 2_000 + 600_000, 10))).toEqual([1]);
   });
 });
 
@@ -333,7 +319,7 @@ type Step =
   | { readonly kind: "grant" | "renew" | "revoke" | "lost"; readonly id: number; readonly ttl: number }
   | { readonly kind: "due"; readonly limit: number }
   | { readonly kind: "advance"; readonly ms: number }
-  | { readonly kind: "promote" | "demote" };
+  | { readonly kind: "promote" };
 
 const aStep: fc.Arbitrary<Step> = fc.oneof(
   {
@@ -349,7 +335,7 @@ const aStep: fc.Arbitrary<Step> = fc.oneof(
     weight: 3,
     arbitrary: fc.record({ kind: fc.constant("advance" as const), ms: fc.integer({ min: 0, max: 4_000 }) }),
   },
-  fc.record({ kind: fc.constantFrom("promote" as const, "demote" as const) }),
+  fc.record({ kind: fc.constant("promote" as const) }),
 );
 
 interface ModelLease {
@@ -362,10 +348,11 @@ describe("Expiry", () => {
   test(`behaves like a list of deadlines (seed ${seed})`, () => {
     fc.assert(
       fc.property(fc.array(aStep, { maxLength: 80 }), (steps) => {
-        const { lessor, expiry } = leader();
+        const lessor = emptyLessor();
+        let expiry = promote(lessor, 0);
+        const slotOf = (id: number): number => lessor.lookup(leaseId(id))!.slot;
         const model = new Map<number, ModelLease>();
         let now = 0;
-        let leads = true;
         for (const step of steps) {
           const id = "id" in step ? leaseId(step.id) : leaseId(0);
           const lease = lessor.lookup(id);
@@ -378,13 +365,12 @@ describe("Expiry", () => {
               break;
             case "renew":
               if (lease === undefined || known === undefined) break;
-              expect(expiry.renew(lease, now).kind).toBe(!leads ? "demoted" : known.revoking ? "revoking" : "renewed");
-              if (leads && !known.revoking) known.deadline = Math.max(known.deadline, now + known.ttl * 1_000);
+              expect(expiry.renew(lease, now)).toBe(known.revoking ? "revoking" : "renewed");
+              if (!known.revoking) known.deadline = Math.max(known.deadline, now + known.ttl * 1_000);
               break;
             case "revoke":
               if (lease === undefined) break;
               lessor.revoke(id);
-              expiry.revoked(lease);
               model.delete(Number(id));
               break;
             case "lost":
@@ -394,8 +380,8 @@ describe("Expiry", () => {
               break;
             case "due": {
               const expected = [...model]
-                .filter(([, { deadline, revoking }]) => leads && !revoking && deadline <= now)
-                .sort(([a, x], [b, y]) => x.deadline - y.deadline || a - b)
+                .filter(([, { deadline, revoking }]) => !revoking && deadline <= now)
+                .sort(([a, x], [b, y]) => x.deadline - y.deadline || slotOf(a) - slotOf(b))
                 .slice(0, step.limit);
               expect(idsOf(expiry.due(now, step.limit))).toEqual(expected.map(([one]) => one));
               for (const [, one] of expected) one.revoking = true;
@@ -405,23 +391,18 @@ describe("Expiry", () => {
               now += step.ms;
               break;
             case "promote":
-              leads = true;
-              promote(expiry, lessor, now);
+              expiry = promote(lessor, now);
               for (const one of model.values()) {
                 one.deadline = now + one.ttl * 1_000;
                 one.revoking = false;
               }
-              break;
-            case "demote":
-              leads = false;
-              expiry.demote();
-              for (const one of model.values()) one.revoking = false;
           }
           const revoking = [...model.values()].filter((one) => one.revoking).length;
           expect(expiry.pendingRevokes).toBe(revoking);
-          expect(expiry.waiting).toBe(leads ? model.size - revoking : 0);
+          const waiting = [...model.values()].filter((one) => !one.revoking);
+          expect(expiry.nextDueAt).toBe(Math.min(...waiting.map(({ deadline }) => deadline)));
           for (const [one, { deadline, ttl }] of model) {
-            const expected = leads ? { ttl: Math.trunc((deadline - now) / 1_000) + 0, grantedTtl: ttl } : undefined;
+            const expected = { ttl: Math.trunc((deadline - now) / 1_000) + 0, grantedTtl: ttl };
             expect(expiry.timeToLive(lessor.lookup(leaseId(one)), now)).toEqual(expected);
           }
         }
@@ -433,21 +414,20 @@ describe("Expiry", () => {
   test("a hundred thousand leases, renewed and revoked at random, expire in order and leak nothing", () => {
     const random = prng(seed);
     const { lessor, expiry, grant } = leader();
-    const deadlines = new Map<Lease, number>();
+    const deadlines = new Map<LeaseId, number>();
     for (let id = 1; id <= 100_000; id++) {
       const ttl = randomInt(random, 2, 60);
-      deadlines.set(grant(id, ttl, 0), ttl * 1_000);
+      deadlines.set(grant(id, ttl, 0).id, ttl * 1_000);
     }
-    for (const lease of [...deadlines.keys()]) {
+    for (const lease of lessor.leases()) {
       const chance = random();
       if (chance < 0.1) {
         lessor.revoke(lease.id);
-        expiry.revoked(lease);
-        deadlines.delete(lease);
+        deadlines.delete(lease.id);
       } else if (chance < 0.6) {
         const arrival = randomInt(random, 1, 1_000);
         expiry.renew(lease, arrival);
-        deadlines.set(lease, arrival + lease.grantedTtl * 1_000);
+        deadlines.set(lease.id, arrival + lease.grantedTtl * 1_000);
       }
     }
     let previous = 0;
@@ -455,17 +435,17 @@ describe("Expiry", () => {
     for (let now = 1_000; now <= 62_000; now += 250) {
       for (let turn = expiry.due(now, 500); turn.length > 0; turn = expiry.due(now, 500)) {
         for (const lease of turn) {
-          const deadline = deadlines.get(lease)!;
+          const deadline = deadlines.get(lease.id)!;
           if (deadline > now || deadline <= now - 250 || deadline < previous) {
             expect.fail(`lease ${lease.id} with deadline ${deadline} was due at ${now}, after one of ${previous}`);
           }
           previous = deadline;
           ended += 1;
-          expiry.revoked(lease);
+          lessor.revoke(lease.id);
         }
       }
     }
     expect(ended).toBe(deadlines.size);
-    expect([expiry.waiting, expiry.pendingRevokes]).toEqual([0, 0]);
+    expect([expiry.nextDueAt, expiry.pendingRevokes]).toEqual([Infinity, 0]);
   });
 });

@@ -1,12 +1,13 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../../src/base/assert.ts";
-import { type LeaseId, leaseId, NO_LEASE } from "../../../src/base/ids.ts";
-import { type LeaseRecord, Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
+import { compareIds, type LeaseId, leaseId, NO_LEASE } from "../../../src/base/ids.ts";
+import type { LeaseRecord } from "../../../src/lease/lease.ts";
+import { type Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
 import { effectiveTtl, minimumTtl } from "../../../src/lease/ttl.ts";
 import { TTL_MAX } from "../../../src/protocol/requests.ts";
 import { testSeed } from "../../support/seed.ts";
-import { MapRecords } from "./records.ts";
+import { emptyLessor, MapRecords, SEED } from "./records.ts";
 
 const seed = testSeed();
 const A = leaseId(0xa);
@@ -17,7 +18,7 @@ const L = 2;
 
 function lessorOf(...grants: readonly (readonly [LeaseId, number])[]): { lessor: Lessor; records: MapRecords } {
   const records = new MapRecords();
-  const lessor = new Lessor(records);
+  const lessor = emptyLessor(records);
   for (const [id, ttl] of grants) lessor.grant(id, ttl);
   return { lessor, records };
 }
@@ -55,7 +56,7 @@ describe("Lessor.grant", () => {
     };
     const lease = lessor.grant(A, 10);
     expect(lease).toMatchObject({ id: A, grantedTtl: 10, remainingTtl: 10, owner: 0, isRenewable: true });
-    expect(lessor.lookup(A)).toBe(lease);
+    expect(lessor.lookup(A)?.slot).toBe(lease.slot);
     expect([...records.byId.values()]).toEqual([
       { id: A, grantedTtl: 10, remainingTtl: 10, owner: 0, isRenewable: true },
     ]);
@@ -96,6 +97,46 @@ describe("Lessor.grant", () => {
     expect(lessor.keys(A)).toEqual([]);
     expect(lessor.leaseOf(K)).toBe(NO_LEASE);
   });
+});
+
+describe("a handle", () => {
+  test("notices the revoke of its lease, even if another lease has got its slot and its id", () => {
+    const { lessor } = lessorOf();
+    const old = lessor.grant(A, 10);
+    const { slot } = old;
+    lessor.revoke(A);
+    const next = lessor.grant(A, 20);
+    expect([next.slot, next.exists, old.exists, old.id]).toEqual([slot, true, false, A]);
+    expect(() => old.grantedTtl).toThrow(InvariantError);
+  });
+
+  test("shows nothing of the slot's earlier lease", () => {
+    const { lessor } = lessorOf();
+    lessor.grant(A, TTL_MAX, 2 ** 40);
+    lessor.attach(K, A);
+    lessor.endRenewals(A);
+    expect(lessor.lookup(A)).toMatchObject({ grantedTtl: TTL_MAX, owner: 2 ** 40, isRenewable: false, keyCount: 1 });
+    lessor.revoke(A);
+    expect(lessor.grant(B, 5)).toMatchObject({ grantedTtl: 5, owner: 0, isRenewable: true, keyCount: 0 });
+  });
+});
+
+test("finds each of many leases, while others come and go", () => {
+  const lessor = emptyLessor();
+  // Each half of an id is 0 in some of them, and equal in many.
+  const ids = Array.from({ length: 10_000 }, (_, i) =>
+    leaseId((BigInt((i % 100) - 50) << 32n) + BigInt(Math.floor(i / 100))),
+  );
+  const granted = new Set<LeaseId>();
+  for (const step of [1, 3, 2]) {
+    for (const id of ids.filter((id, i) => id !== NO_LEASE && i % step === 0)) {
+      if (granted.delete(id)) lessor.revoke(id);
+      else granted.add(lessor.grant(id, 10).id);
+    }
+    expect(ids.filter((id) => (lessor.lookup(id) !== undefined) !== granted.has(id))).toEqual([]);
+    expect(lessor.list()).toEqual([...granted].sort(compareIds));
+  }
+  expect(lessor.lastSlot).toBe(ids.length - 1);
 });
 
 describe("Lessor.list", () => {
@@ -251,7 +292,7 @@ describe("LessorLoader", () => {
       },
     ];
     for (const order of orders) {
-      const loader = new LessorLoader();
+      const loader = new LessorLoader(SEED);
       order(loader);
       const records = new MapRecords();
       const lessor = loader.finish(records);
@@ -263,7 +304,7 @@ describe("LessorLoader", () => {
   });
 
   test("the newest record of a key decides", () => {
-    const loader = new LessorLoader();
+    const loader = new LessorLoader(SEED);
     for (const id of [A, B]) loader.lease({ id, grantedTtl: 5, remainingTtl: 5, owner: 0, isRenewable: true });
     loader.key(K, A);
     loader.key(K, B);
@@ -274,7 +315,7 @@ describe("LessorLoader", () => {
   });
 
   test("a key may name a lease that is gone, as long as a newer record does not", () => {
-    const loader = new LessorLoader();
+    const loader = new LessorLoader(SEED);
     loader.key(K, A);
     loader.key(K, NO_LEASE);
     expect(loader.finish(new MapRecords()).size).toBe(0);
@@ -287,14 +328,14 @@ describe("LessorLoader", () => {
     ["the id of none", { id: NO_LEASE, grantedTtl: 5, remainingTtl: 5, owner: 0, isRenewable: true }],
     ["a TTL above the limit", { id: A, grantedTtl: TTL_MAX + 1, remainingTtl: 5, owner: 0, isRenewable: true }],
   ])("%s is corruption", (_name, record) => {
-    expect(() => new LessorLoader().lease(record)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
+    expect(() => new LessorLoader(SEED).lease(record)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
   });
 
   test("a duplicate lease is corruption, and so is a key whose lease is missing", () => {
-    const twice = new LessorLoader();
+    const twice = new LessorLoader(SEED);
     twice.lease(lease);
     expect(() => twice.lease(lease)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
-    const dangling = new LessorLoader();
+    const dangling = new LessorLoader(SEED);
     dangling.lease(lease);
     dangling.key(K, B);
     expect(() => dangling.finish(new MapRecords())).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
@@ -342,7 +383,7 @@ describe("Lessor", () => {
       fc.property(fc.array(aStep, { maxLength: 60 }), (steps) => {
         const model = new Model();
         let records = new MapRecords();
-        let lessor = new Lessor(records);
+        let lessor = emptyLessor(records);
         for (const step of steps) {
           switch (step.kind) {
             case "grant":
@@ -385,7 +426,7 @@ describe("Lessor", () => {
               break;
             }
             case "reload": {
-              const loader = new LessorLoader();
+              const loader = new LessorLoader(SEED);
               const stored = [...records.byId.values()];
               if (step.leasesFirst) for (const record of stored) loader.lease(record);
               for (const { key, id } of model.keys) loader.key(key, id);
@@ -401,7 +442,7 @@ describe("Lessor", () => {
           expect(lessor.list()).toEqual(facts.map(({ id }) => id));
           expect([...records.byId.values()].sort(byId)).toEqual(facts);
           for (const { id, grantedTtl, remainingTtl } of facts) {
-            expect(lessor.lookup(id)).toMatchObject({ grantedTtl, remainingTtl });
+            expect(lessor.lookup(id)).toMatchObject({ grantedTtl, remainingTtl, keyCount: model.keysOf(id).length });
             expect(lessor.keys(id).sort()).toEqual(model.keysOf(id));
           }
           for (const { key, id } of model.keys) expect(lessor.leaseOf(key)).toBe(id);

@@ -6,11 +6,10 @@
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
-import { Expiry } from "../../../src/lease/expiry.ts";
+import { type Checkpoint, Expiry } from "../../../src/lease/expiry.ts";
 import type { Lease } from "../../../src/lease/lease.ts";
-import { Lessor } from "../../../src/lease/lessor.ts";
 import { testSeed } from "../../support/seed.ts";
-import { MapRecords } from "./records.ts";
+import { emptyLessor } from "./records.ts";
 
 const seed = testSeed();
 const MEMBERS = 3;
@@ -20,19 +19,21 @@ type Entry = { readonly term: number; committedAt: number } & (
   | { readonly kind: "noop" }
   | { readonly kind: "grant"; readonly id: LeaseId; readonly ttl: number }
   | { readonly kind: "revoke"; readonly id: LeaseId }
-  | { readonly kind: "checkpoint"; readonly id: LeaseId; readonly remaining: number; readonly mark: number | undefined }
+  | { readonly kind: "checkpoint"; readonly checkpoints: readonly Checkpoint[] }
+  | { readonly kind: "clear"; readonly id: LeaseId }
 );
 
 interface KeepAlive {
   readonly id: LeaseId;
-  readonly promised: number;
-  /** The clearing checkpoint that must be applied first. */
+  readonly arrivedAt: number;
+  readonly isCleared: boolean;
+  /** The clearing checkpoint after which it must be renewed again. */
   readonly after: Entry | undefined;
 }
 
 class Member {
-  readonly lessor = new Lessor(new MapRecords());
-  readonly expiry = new Expiry({ checkpointIntervalMs: CHECKPOINT_MS });
+  readonly lessor = emptyLessor();
+  expiry: Expiry | undefined;
   readonly clockOffset: number;
   applied = 0;
   /** The term in which this member believes it is the leader. */
@@ -40,7 +41,7 @@ class Member {
   /** Uncommitted entries in its log. */
   unsettled: Entry[] = [];
   keepAlives: KeepAlive[] = [];
-  readonly clears = new Map<LeaseId, { readonly mark: number; readonly entry: Entry }>();
+  readonly clears = new Map<LeaseId, Entry>();
   readonly done = new Set<Entry>();
 
   constructor(clockOffset: number) {
@@ -52,7 +53,7 @@ class Member {
     this.unsettled = [];
     this.keepAlives = [];
     this.clears.clear();
-    this.expiry.demote();
+    this.expiry = undefined;
   }
 }
 
@@ -72,8 +73,8 @@ class Cluster {
     this.#members = Array.from({ length: MEMBERS }, () => new Member(randomInt(random, 0, 1_000_000)));
     for (const member of this.#members) {
       member.lessor.observer = {
-        granted: (lease) => member.expiry.granted(lease, this.#clock(member)),
-        revoked: (lease) => member.expiry.revoked(lease),
+        granted: (lease) => member.expiry?.granted(lease, this.#clock(member)),
+        revoked: (lease) => member.expiry?.revoked(lease),
       };
     }
     this.#leader = this.#members[0]!;
@@ -91,7 +92,7 @@ class Cluster {
     else if (chance < 0.5) this.#turn(member);
     else if (chance < 0.65) this.#commit();
     else if (chance < 0.8) this.#apply(member);
-    else if (chance < 0.82) member.expiry.adopt(2);
+    else if (chance < 0.82) member.expiry?.adopt(2);
     else if (chance < 0.97) this.#acknowledge();
     else if (chance < 0.985) this.#elect();
     else if (anyone !== this.#leader && anyone.leadsIn !== undefined) anyone.stepDown();
@@ -118,28 +119,30 @@ class Cluster {
   #keepAlive(member: Member): void {
     const leases = [...member.lessor.leases()];
     const lease = leases[randomInt(this.#random, 0, 3)];
-    if (member.leadsIn === undefined || lease === undefined) return;
-    const { id } = lease;
-    const renewal = member.expiry.renew(lease, this.#clock(member));
-    if (renewal.kind !== "renewed" && renewal.kind !== "checkpointed") return;
-    const after = renewal.kind === "checkpointed" ? this.#clear(member, lease, renewal.mark) : undefined;
-    member.keepAlives.push({ id, promised: this.#now + lease.grantedTtl * 1_000, after });
+    if (lease !== undefined) this.#renew(member, lease, this.#now, false);
   }
 
-  /** Keep-alives with the same mark share a proposal. */
-  #clear(member: Member, { id, grantedTtl }: Lease, mark: number): Entry | undefined {
-    const inFlight = member.clears.get(id);
-    if (inFlight?.mark === mark) return inFlight.entry;
-    const entry = this.#propose(member, { kind: "checkpoint", id, remaining: grantedTtl, mark });
-    if (entry !== undefined) member.clears.set(id, { mark, entry });
+  #renew(member: Member, lease: Lease, arrivedAt: number, isCleared: boolean): void {
+    const { id } = lease;
+    const renewal = member.expiry?.renew(lease, arrivedAt + member.clockOffset);
+    if (renewal !== "renewed" && renewal !== "checkpointed") return;
+    const after = renewal === "checkpointed" ? this.#clear(member, id) : undefined;
+    member.keepAlives.push({ id, arrivedAt, isCleared, after });
+  }
+
+  /** Keep-alives share a proposal. */
+  #clear(member: Member, id: LeaseId): Entry {
+    const entry = member.clears.get(id) ?? this.#propose(member, { kind: "clear", id })!;
+    member.clears.set(id, entry);
     return entry;
   }
 
   #turn(member: Member): void {
-    for (const { id } of member.expiry.due(this.#clock(member), 2)) this.#propose(member, { kind: "revoke", id });
-    for (const { lease, remainingTtl } of member.expiry.checkpointsDue(this.#clock(member), 2)) {
-      this.#propose(member, { kind: "checkpoint", id: lease.id, remaining: remainingTtl, mark: undefined });
-    }
+    const { expiry } = member;
+    if (expiry === undefined) return;
+    for (const { id } of expiry.due(this.#clock(member), 2)) this.#propose(member, { kind: "revoke", id });
+    const checkpoints = expiry.checkpointsDue(this.#clock(member), 2);
+    if (checkpoints.length > 0) this.#propose(member, { kind: "checkpoint", checkpoints });
   }
 
   #commit(): void {
@@ -171,7 +174,7 @@ class Cluster {
     const { lessor, expiry } = member;
     switch (entry.kind) {
       case "noop":
-        if (entry.term === member.leadsIn) expiry.promote(lessor.leases(), this.#clock(member));
+        if (entry.term === member.leadsIn) member.expiry = new Expiry(lessor, this.#clock(member), CHECKPOINT_MS);
         break;
       case "grant":
         lessor.grant(entry.id, entry.ttl);
@@ -180,12 +183,14 @@ class Cluster {
         // Two leaders may each have committed a revoke.
         if (lessor.lookup(entry.id) !== undefined) lessor.revoke(entry.id);
         break;
-      case "checkpoint": {
-        lessor.checkpoint(entry.id, entry.remaining);
-        const lease = lessor.lookup(entry.id);
-        if (entry.mark === undefined) this.seen.checkpoints += 1;
-        else if (lease !== undefined && entry.term === member.leadsIn) expiry.cleared(lease, entry.mark);
-      }
+      case "checkpoint":
+        for (const { id, remainingTtl } of entry.checkpoints) lessor.checkpoint(id, remainingTtl);
+        this.seen.checkpoints += entry.checkpoints.length;
+        expiry?.checkpointsSettled();
+        break;
+      case "clear":
+        lessor.checkpoint(entry.id, 0);
+        member.clears.delete(entry.id);
     }
   }
 
@@ -193,17 +198,18 @@ class Cluster {
   #acknowledge(): void {
     const { lessor, done, applied, keepAlives } = this.#leader;
     if (applied < this.#log.length) return;
-    const still: KeepAlive[] = [];
+    this.#leader.keepAlives = [];
     for (const keepAlive of keepAlives) {
-      const { id, promised, after } = keepAlive;
-      if (after !== undefined && !done.has(after)) still.push(keepAlive);
-      else if (lessor.lookup(id) !== undefined) {
+      const { id, arrivedAt, isCleared, after } = keepAlive;
+      const lease = lessor.lookup(id);
+      if (lease === undefined) continue;
+      if (after === undefined) {
         this.seen.acknowledged += 1;
-        if (after !== undefined) this.seen.cleared += 1;
-        this.#promised.set(id, Math.max(this.#promised.get(id)!, promised));
-      }
+        if (isCleared) this.seen.cleared += 1;
+        this.#promised.set(id, Math.max(this.#promised.get(id)!, arrivedAt + lease.grantedTtl * 1_000));
+      } else if (done.has(after)) this.#renew(this.#leader, lease, arrivedAt, true);
+      else this.#leader.keepAlives.push(keepAlive);
     }
-    this.#leader.keepAlives = still;
   }
 
   /** A member with all committed entries becomes leader, and inherits some of the old leader's in-flight entries. */

@@ -1,14 +1,20 @@
 /** Lease records in a Map, in place of the state backend. */
 import type { LeaseId } from "../../../src/base/ids.ts";
-import type { LeaseRecord, LeaseRecords } from "../../../src/lease/lessor.ts";
+import { type LeaseRecord, LeaseTable } from "../../../src/lease/lease.ts";
+import { type LeaseRecords, Lessor } from "../../../src/lease/lessor.ts";
+
+export const SEED: Uint8Array = new Uint8Array(8);
+export const NO_RECORDS: LeaseRecords = { write() {}, delete() {} };
+
+export const emptyLessor = (records: LeaseRecords = NO_RECORDS): Lessor => new Lessor(records, new LeaseTable(SEED));
 
 export class MapRecords implements LeaseRecords {
   readonly byId = new Map<LeaseId, LeaseRecord>();
   writes = 0;
 
-  write(record: LeaseRecord): void {
+  write({ id, grantedTtl, remainingTtl, owner, isRenewable }: LeaseRecord): void {
     this.writes += 1;
-    this.byId.set(record.id, record);
+    this.byId.set(id, { id, grantedTtl, remainingTtl, owner, isRenewable });
   }
 
   delete({ id }: LeaseRecord): void {

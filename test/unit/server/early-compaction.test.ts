@@ -449,18 +449,18 @@ describe("a full store", () => {
     },
   );
 
-  test("leases reach the heap quota", () => {
+  test("leases reach the heap quota only without a directory", () => {
     const member = new Member();
-    const [, memory, heap] = memberQuotas({ memoryLimitBytes: 8_192 * MIB, heapLimitBytes: 12 * MIB }, 0, {
-      machine: member.machine,
-      otherRecordBytes: 0,
-    });
+    const limits = { memoryLimitBytes: 8_192 * MIB, heapLimitBytes: 12 * MIB };
+    const source = { machine: member.machine, otherRecordBytes: 0 };
+    const [, memory, heap] = memberQuotas({ ...limits, isDiskInMemory: true }, 0, source);
     member.ask(put("plain"));
     expect(heap.usedBytes).toBe(0);
     for (let id = 1; id <= 20_000; id++) member.apply({ kind: "leaseGrant", id: leaseId(id), ttl: 60 });
     expect(heap.liveBytes).toBeGreaterThan(heap.bytes);
     expect(memory.liveBytes).toBeGreaterThan(heap.liveBytes);
     expect(memory.liveBytes).toBeLessThan(memory.bytes);
+    expect(memberQuotas(limits, 0, source)[2].usedBytes).toBe(0);
   });
 
   test("heals at once when one call deletes all keys", async () => {

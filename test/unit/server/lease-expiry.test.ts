@@ -3,8 +3,11 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, memberId, term } from "../../../src/base/ids.ts";
+import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
 import type { SoftState } from "../../../src/raft/ready.ts";
-import { LeaseExpirer } from "../../../src/server/background/lease-expiry.ts";
+import { LeaseExpirer, type LeaseExpirerOptions } from "../../../src/server/background/lease-expiry.ts";
+import { grantCommand } from "../../../src/server/services/lease.ts";
+import { LeaseService, type LeaseServiceOptions } from "../../../src/server/services/lease-service.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
@@ -29,6 +32,7 @@ class Rig {
   readsAtOnce = true;
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
   readonly expirer: LeaseExpirer;
+  readonly service: LeaseService;
   readonly sent: bigint[] = [];
   /** Milliseconds for which the process was paused. */
   stalledMs = 0;
@@ -39,8 +43,7 @@ class Rig {
     const rig = this;
     const { clock } = this.world;
     const now = (): number => clock.now() + this.stalledMs;
-    let drawn = 0;
-    this.expirer = new LeaseExpirer({
+    const options: LeaseExpirerOptions & LeaseServiceOptions = {
       clock: {
         now,
         wallNow: now,
@@ -48,8 +51,6 @@ class Rig {
         every: (ms, callback) => clock.every(ms, callback),
         defer: (callback) => clock.defer(callback),
       },
-      random: { next: () => 0, bytes: (length) => new Uint8Array(length).fill(++drawn < 3 ? 0x80 : drawn) },
-      electionTimeoutMs: ELECTION_MS,
       heartbeatIntervalMs: 100,
       raftHost: {
         get soft() {
@@ -76,7 +77,9 @@ class Rig {
           return read.promise;
         },
       },
-    });
+    };
+    this.expirer = new LeaseExpirer(options);
+    this.service = new LeaseService(options, this.expirer);
     this.expirer.start();
     onTestFinished(() => this.expirer.stop());
   }
@@ -157,7 +160,7 @@ describe("expiry", () => {
     await rig.run(4_000);
     expect([rig.proposed.length, rig.reads.length]).toEqual([0, 1]);
     // The keep-alive that waited in the socket is handled first.
-    const alive = rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
+    const alive = rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
     await rig.run(0);
     for (const read of rig.reads) read.resolve();
     rig.readsAtOnce = true;
@@ -212,7 +215,7 @@ describe("keep-alive", () => {
     rig.expirer.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
-    const alive = rig.caught(rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
+    const alive = rig.caught(rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
     await rig.run(0);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
     rig.expirer.onRoleChange();
@@ -225,7 +228,7 @@ describe("keep-alive", () => {
     rig.expirer.onRoleChange();
     rig.grant(1);
     rig.readsAtOnce = false;
-    const alive = rig.caught(rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
+    const alive = rig.caught(rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000));
     await rig.run(0);
     rig.soft = { role: "leader", term: term(3), leader: SELF };
     for (const read of rig.reads) read.resolve();
@@ -238,7 +241,7 @@ describe("keep-alive", () => {
     rig.grant(1);
     rig.readsAtOnce = false;
     let answer: unknown;
-    void rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000).then((result) => {
+    void rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000).then((result) => {
       answer = result;
     });
     await rig.run(1_000);
@@ -254,7 +257,7 @@ describe("keep-alive", () => {
     rig.grant(2);
     await rig.run(5_300);
     const answers = [100n, 101n].map((id) =>
-      rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(id) }, rig.world.clock.now() + 20_000),
+      rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(id) }, rig.world.clock.now() + 20_000),
     );
     await rig.run(3_000);
     rig.apply(rig.proposed[0]!);
@@ -263,12 +266,25 @@ describe("keep-alive", () => {
     expect(results).toMatchObject([{ ttl: 0 }, { ttl: 5 }]);
   });
 
+  test("does not report a lease as renewed that was revoked and granted again during its read", async () => {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    rig.grant(1);
+    rig.readsAtOnce = false;
+    const alive = rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, 100_000);
+    await rig.run(0);
+    rig.member.apply({ kind: "leaseRevoke", id: leaseId(100n) });
+    rig.grant(1);
+    rig.reads[0]!.resolve();
+    expect(await rig.world.settle(alive)).toMatchObject({ ttl: 0 });
+  });
+
   test("times out while it waits for a pending revoke", async () => {
     const rig = new Rig();
     rig.expirer.onRoleChange();
     rig.grant(1);
     await rig.run(5_300);
-    const asked = rig.expirer.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, rig.world.clock.now() + 2_000);
+    const asked = rig.service.serve({ kind: "leaseKeepAlive", id: leaseId(100n) }, rig.world.clock.now() + 2_000);
     expect(await rig.caught(asked)).toMatchObject({ code: "TIMEOUT", outcome: "rejected" });
   });
 
@@ -276,12 +292,12 @@ describe("keep-alive", () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
     const begun = rig.world.clock.now();
-    const error = await rig.caught(rig.expirer.handle({ kind: "leaseKeepAlive", id: ID }, begun + 1_000));
+    const error = await rig.caught(rig.service.handle({ kind: "leaseKeepAlive", id: ID }, begun + 1_000));
     expect(error).toMatchObject({ code: "NO_LEADER", outcome: "rejected" });
     expect(rig.world.clock.now() - begun).toBeGreaterThan(900);
     rig.soft = { role: "follower", term: term(2), leader: memberId(2n) };
     const later = rig.world.clock.now();
-    await rig.caught(rig.expirer.handle({ kind: "leaseKeepAlive", id: ID }, later + 1_000));
+    await rig.caught(rig.service.handle({ kind: "leaseKeepAlive", id: ID }, later + 1_000));
     expect(rig.sent.length).toBeGreaterThan(10);
     expect(new Set(rig.sent)).toEqual(new Set([2n]));
   });
@@ -289,25 +305,34 @@ describe("keep-alive", () => {
   test("fails when the member stops", async () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
-    const ended = rig.caught(rig.expirer.handle({ kind: "leaseKeepAlive", id: ID }, 100_000));
+    const ended = rig.caught(rig.service.handle({ kind: "leaseKeepAlive", id: ID }, 100_000));
     await rig.run(100);
-    rig.expirer.stop();
+    rig.service.stop();
     expect(await ended).toMatchObject({ code: "STOPPED", outcome: "rejected" });
   });
 });
 
 describe("grant", () => {
+  function commandOf(rig: Rig, request: LeaseGrantRequest): ReturnType<typeof grantCommand> {
+    let drawn = 0;
+    const random = {
+      next: () => 0,
+      bytes: (length: number) => new Uint8Array(length).fill(++drawn < 3 ? 0x80 : drawn),
+    };
+    return grantCommand(request, rig.member.machine.lessor, { random, electionTimeoutMs: ELECTION_MS });
+  }
+
   test("chooses a positive id that is free, and raises the TTL to the minimum", () => {
     const rig = new Rig();
     // The first random draws have the top bit of each byte set. The highest byte is omitted, so that the id is
     // positive.
     const taken = leaseId(0x0080_8080_8080_8080n);
     rig.member.apply({ kind: "leaseGrant", id: taken, ttl: 5 });
-    const { id, ttl } = rig.expirer.grantCommand({ kind: "leaseGrant", ttl: -5 });
+    const { id, ttl } = commandOf(rig, { kind: "leaseGrant", ttl: -5 });
     expect(id).toBeGreaterThan(0n);
     expect(id).not.toBe(taken);
     expect(ttl).toBe(2);
-    expect(rig.expirer.grantCommand({ kind: "leaseGrant", ttl: 60, id: leaseId(-3n) })).toEqual({
+    expect(commandOf(rig, { kind: "leaseGrant", ttl: 60, id: leaseId(-3n) })).toEqual({
       kind: "leaseGrant",
       id: -3n,
       ttl: 60,
@@ -318,7 +343,7 @@ describe("grant", () => {
     "rejects %s",
     (_name, request, code) => {
       const rig = new Rig();
-      expect(() => rig.expirer.grantCommand({ kind: "leaseGrant", ...request })).toThrow(
+      expect(() => commandOf(rig, { kind: "leaseGrant", ...request })).toThrow(
         expect.objectContaining({ code, outcome: "rejected" }),
       );
     },
