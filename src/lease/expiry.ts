@@ -9,14 +9,22 @@
  *   cannot complete such a round. Only "renewed" may be acknowledged.
  * - Put the leader's term into the proposals for `due` and `checkpointsDue`, and never forward them. Then an entry of
  *   a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
+ *
+ * A leader runs the lease clock on from the time that it finds in the state (decision 75). It rounds the clock down,
+ * and a checkpoint up. So the next leader never finds less time between them than the lease has left.
  */
 import type { LeaseId } from "../base/ids.ts";
-import type { Lease } from "./lease.ts";
+import { type Lease, NO_CHECKPOINT } from "./lease.ts";
 import type { Lessor } from "./lessor.ts";
 import { Timers } from "./timers.ts";
 
-/** A lease that was not renewed for this long gets a checkpoint, as in etcd. A lease with less time left needs none. */
+/**
+ * A lease that was not renewed for this long gets a checkpoint, as in etcd, and the lease clock advances this often. A
+ * lease with less time left needs neither, because a new leader gives it this much.
+ */
 export const CHECKPOINT_INTERVAL_MS: number = 5 * 60_000;
+/** How many slots one call searches for a lease that needs the lease clock. That takes about a millisecond. */
+const SEARCH_SLOTS = 50_000;
 
 export type Renewal =
   /** The deadline has moved. Acknowledge the renewal after the ReadIndex round. */
@@ -29,10 +37,17 @@ export type Renewal =
   /** A revoke of this lease is in flight. If it is applied, respond with TTL 0. If it fails, renew again. */
   | "revoking";
 
-export interface Checkpoint {
+interface Checkpoint {
   readonly id: LeaseId;
   /** Seconds. */
   readonly remainingTtl: number;
+}
+
+/** What one entry of the log says. Without checkpoints, it only advances the lease clock. */
+export interface Checkpoints {
+  /** The time of the lease clock from which the remaining TTLs count. */
+  readonly clock: number;
+  readonly checkpoints: readonly Checkpoint[];
 }
 
 export interface TimeToLive {
@@ -47,20 +62,27 @@ export class Expiry {
   readonly #checkpointIntervalMs: number;
   /** When the leader may revoke each lease. A lease has none if it is in `#revoking`, or its timers have not started. */
   readonly #deadlines = new Timers();
-  /** When each lease needs a checkpoint. */
+  /** When each lease needs its checkpoint. It needs only one until it is renewed. */
   readonly #checkpointTimes = new Timers();
   /** The leases whose revoke is in flight: their deadlines, by slot. */
   readonly #revoking = new Map<number, number>();
-  /** The leases whose checkpoints are in flight. */
-  readonly #checkpointing = new Set<LeaseId>();
+  /** The leases of the `Checkpoints` in flight, if there are any. */
+  #checkpointing: Set<LeaseId> | undefined;
   /** The timers of leases from before this term count from here, however late they start. */
   readonly #promotedAt: number;
+  /** The lease clock at `#promotedAt`. */
+  readonly #promotedClock: number;
+  /** When the lease clock must advance, unless no lease needs that by then. */
+  #clockDueAt = Infinity;
+  /** No lease up to this slot needs that. */
+  #searched = 0;
   /** The leases up to this slot have their timers. */
   #adopted = 0;
   #now: number;
 
   /**
-   * Each lease gets the remaining TTL of its checkpoint, or its full TTL. Call `adopt` until it returns true.
+   * Each lease gets its full TTL, or what its checkpoint has left, but at least the checkpoint interval.
+   * Call `adopt` until it returns true.
    *
    * Unlike etcd, this adds no election timeout to the deadlines. A leader acknowledges a renewal only after a quorum
    * has confirmed its leadership, so all acknowledged renewals are older than this member's election.
@@ -69,6 +91,7 @@ export class Expiry {
     this.#lessor = lessor;
     this.#checkpointIntervalMs = checkpointIntervalMs;
     this.#promotedAt = now;
+    this.#promotedClock = lessor.clock;
     this.#now = now;
   }
 
@@ -79,7 +102,7 @@ export class Expiry {
 
   /** When `due` or `checkpointsDue` has work next. Infinity if no lease has a timer. */
   get nextDueAt(): number {
-    return Math.min(this.#deadlines.earliest, this.#checkpointTimes.earliest);
+    return Math.min(this.#deadlines.earliest, this.#checkpointTimes.earliest, this.#clockDueAt);
   }
 
   /** Starts the timers of the leases in the next `count` slots. Returns true once all leases have theirs. */
@@ -106,9 +129,15 @@ export class Expiry {
   deadlineOf(lease: Lease): number {
     const running = this.#revoking.get(lease.slot) ?? this.#deadlines.get(lease.slot);
     if (running < Infinity) return running;
-    const inherited = this.#promotedAt + lease.remainingTtl * 1000;
-    this.#setDeadline(lease, inherited);
-    return inherited;
+    const ttlMs = lease.grantedTtl * 1000;
+    if (lease.expiresAt === NO_CHECKPOINT) this.#setDeadline(lease, this.#promotedAt + ttlMs);
+    else {
+      // The holder may have been unable to renew the lease during the election, so it needs time for that.
+      const leftMs = Math.max((lease.expiresAt - this.#promotedClock) * 1000, this.#checkpointIntervalMs);
+      this.#deadlines.set(lease.slot, this.#promotedAt + Math.min(leftMs, ttlMs));
+      this.#clockDueAt = Math.min(this.#clockDueAt, this.#promotedAt + this.#checkpointIntervalMs);
+    }
+    return this.#deadlines.get(lease.slot);
   }
 
   /**
@@ -119,7 +148,8 @@ export class Expiry {
     this.#tick(now);
     if (this.#revoking.has(lease.slot)) return "revoking";
     this.#setDeadline(lease, Math.max(this.deadlineOf(lease), now + lease.grantedTtl * 1000));
-    return lease.remainingTtl < lease.grantedTtl || this.#checkpointing.has(lease.id) ? "checkpointed" : "renewed";
+    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.#checkpointing?.has(lease.id) === true;
+    return hasCheckpoint ? "checkpointed" : "renewed";
   }
 
   /**
@@ -149,29 +179,38 @@ export class Expiry {
   }
 
   /**
-   * Returns at most `limit` checkpoints to propose, so that a new leader does not give these leases their full TTL
-   * again. Returns no more until `checkpointsSettled` is called.
+   * Returns the entry to propose, if one is due, so that a new leader does not give leases their full TTL again. It has
+   * at most `limit` checkpoints. Returns no other until `checkpointsSettled` is called.
    */
-  checkpointsDue(now: number, limit: number): Checkpoint[] {
+  checkpointsDue(now: number, limit: number): Checkpoints | undefined {
     const at = this.#tick(now);
-    const due: Checkpoint[] = [];
-    if (this.#checkpointing.size > 0) return due;
+    if (this.#checkpointing !== undefined) return undefined;
+    const clock = this.#promotedClock + Math.floor(this.#secondsUntil(at));
+    const checkpoints: Checkpoint[] = [];
     for (let left = limit; left > 0 && this.#checkpointTimes.earliest <= at; left--) {
       const lease = this.#lessor.at(this.#checkpointTimes.first())!;
-      const remainingMs = this.deadlineOf(lease) - at;
-      // Round up: a lease may live longer than its TTL, never shorter.
-      const remainingTtl = Math.ceil(remainingMs / 1000);
-      this.#scheduleCheckpoint(lease);
-      if (remainingMs <= this.#checkpointIntervalMs || remainingTtl >= lease.remainingTtl) continue;
-      this.#checkpointing.add(lease.id);
-      due.push({ id: lease.id, remainingTtl });
+      const deadline = this.deadlineOf(lease);
+      this.#checkpointTimes.set(lease.slot, Infinity);
+      if (!this.#isFarAway(deadline, at)) continue;
+      const expiresAt = this.#promotedClock + Math.ceil(this.#secondsUntil(deadline));
+      checkpoints.push({ id: lease.id, remainingTtl: expiresAt - clock });
     }
-    return due;
+    if (checkpoints.length === 0 && !this.#isClockDue(at)) return undefined;
+    this.#checkpointing = new Set(checkpoints.map(({ id }) => id));
+    this.#scheduleClock(at + this.#checkpointIntervalMs);
+    return { clock, checkpoints };
   }
 
-  /** Call this once the checkpoints in flight are applied, or are certainly not in the log. */
+  /** Call this once the entry in flight is applied, or is certainly not in the log. */
   checkpointsSettled(): void {
-    this.#checkpointing.clear();
+    for (const id of this.#checkpointing ?? []) {
+      const lease = this.#lessor.lookup(id);
+      // The entry was rejected, so try again. A lease that was renewed meanwhile has its next time already.
+      if (lease?.expiresAt === NO_CHECKPOINT && this.#checkpointTimes.get(lease.slot) === Infinity) {
+        this.#scheduleCheckpoint(lease);
+      }
+    }
+    this.#checkpointing = undefined;
   }
 
   timeToLive(lease: Lease | undefined, now: number): TimeToLive {
@@ -191,10 +230,36 @@ export class Expiry {
     this.#scheduleCheckpoint(lease);
   }
 
-  /** One interval from now, if the lease then has more than an interval left. */
   #scheduleCheckpoint(lease: Lease): void {
     const at = this.#now + this.#checkpointIntervalMs;
-    const isNeeded = this.deadlineOf(lease) - at > this.#checkpointIntervalMs;
-    this.#checkpointTimes.set(lease.slot, isNeeded ? at : Infinity);
+    this.#checkpointTimes.set(lease.slot, this.#isFarAway(this.deadlineOf(lease), at) ? at : Infinity);
+  }
+
+  #scheduleClock(at: number): void {
+    this.#clockDueAt = at;
+    this.#searched = 0;
+  }
+
+  /** Searches for a checkpoint that the lease clock would shorten. Without one, the clock stops and the store is idle. */
+  #isClockDue(at: number): boolean {
+    if (this.#clockDueAt > at) return false;
+    const last = Math.min(this.#searched + SEARCH_SLOTS, this.#lessor.lastSlot);
+    while (this.#searched < last) {
+      const deadline = this.#deadlines.get(++this.#searched);
+      if (deadline === Infinity || !this.#isFarAway(deadline, at)) continue;
+      if (this.#lessor.at(this.#searched)!.expiresAt !== NO_CHECKPOINT) return true;
+    }
+    if (this.#searched === this.#lessor.lastSlot) this.#scheduleClock(Infinity);
+    return false;
+  }
+
+  /** Whether the lease has more time left than a new leader gives it anyway. */
+  #isFarAway(deadline: number, at: number): boolean {
+    return deadline - at > this.#checkpointIntervalMs;
+  }
+
+  /** From the start of this term. */
+  #secondsUntil(time: number): number {
+    return (time - this.#promotedAt) / 1000;
   }
 }

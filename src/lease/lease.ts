@@ -5,12 +5,14 @@ import { formatId, type LeaseId } from "../base/ids.ts";
 import { Attachments } from "./attachments.ts";
 import { NO_SLOT, Slots } from "./slots.ts";
 
+export const NO_CHECKPOINT = 0;
+
 export interface LeaseRecord {
   readonly id: LeaseId;
   /** Seconds, at least 1. */
   readonly grantedTtl: number;
-  /** The TTL in seconds that a new leader gives the lease: the granted TTL, or less after a checkpoint. At least 1. */
-  readonly remainingTtl: number;
+  /** The time of the lease clock (`Lessor.clock`) at which the lease's checkpoint expires, or `NO_CHECKPOINT`. */
+  readonly expiresAt: number;
   /** The number of the user who was granted the lease; 0 if authentication was disabled. */
   readonly owner: number;
   /** False for a lease from before a recovery. It only keeps its keys until it expires (decision 61). */
@@ -22,7 +24,7 @@ export class LeaseTable {
   readonly slots: Slots;
   readonly attachments: Attachments = new Attachments();
   readonly grantedTtls: WideColumn = new WideColumn();
-  readonly remainingTtls: WideColumn = new WideColumn();
+  readonly expiryTimes: WideColumn = new WideColumn();
   readonly owners: WideColumn = new WideColumn();
   /** The opposite of `isRenewable`, because zeros take no memory. */
   readonly areLost: BitColumn = new BitColumn();
@@ -43,10 +45,10 @@ export class LeaseTable {
   }
 
   /** The id must be new. */
-  add({ id, grantedTtl, remainingTtl, owner, isRenewable }: LeaseRecord): Lease {
+  add({ id, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): Lease {
     const slot = this.slots.add(id);
     this.grantedTtls.set(slot, grantedTtl);
-    this.remainingTtls.set(slot, remainingTtl);
+    this.expiryTimes.set(slot, expiresAt);
     this.owners.set(slot, owner);
     this.areLost.set(slot, !isRenewable);
     return new Lease(this, slot, id);
@@ -85,8 +87,8 @@ export class Lease implements LeaseRecord {
     return this.#table.grantedTtls.get(this.slot);
   }
 
-  get remainingTtl(): number {
-    return this.#table.remainingTtls.get(this.slot);
+  get expiresAt(): number {
+    return this.#table.expiryTimes.get(this.slot);
   }
 
   get owner(): number {
@@ -108,7 +110,7 @@ export class Lease implements LeaseRecord {
 
   /** A copy, which does not change with the lease. */
   toRecord(): LeaseRecord {
-    const { id, grantedTtl, remainingTtl, owner, isRenewable } = this;
-    return { id, grantedTtl, remainingTtl, owner, isRenewable };
+    const { id, grantedTtl, expiresAt, owner, isRenewable } = this;
+    return { id, grantedTtl, expiresAt, owner, isRenewable };
   }
 }

@@ -8,7 +8,7 @@ import { fail } from "../base/assert.ts";
 import { StoreError } from "../base/errors.ts";
 import { formatId, type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
-import { type Lease, type LeaseRecord, LeaseTable } from "./lease.ts";
+import { type Lease, type LeaseRecord, LeaseTable, NO_CHECKPOINT } from "./lease.ts";
 import { NO_SLOT } from "./slots.ts";
 
 export interface LeaseRecords {
@@ -16,6 +16,7 @@ export interface LeaseRecords {
   write(record: LeaseRecord, previous: LeaseRecord | undefined): void;
   /** `record` has the values that were last written. */
   delete(record: LeaseRecord): void;
+  clockAdvanced(clock: number): void;
 }
 
 /** Called while a log entry is applied. An observer must not change the lessor. */
@@ -49,12 +50,22 @@ export class Lessor {
   observer: LeaseObserver | undefined = undefined;
   readonly #records: LeaseRecords;
   readonly #table: LeaseTable;
+  #clock: number;
   /** The slot and the key of each `EmptiedLease`. One command may empty all leases, so these are no objects. */
   #emptied: number[] | undefined;
 
-  constructor(records: LeaseRecords, table: LeaseTable) {
+  constructor(records: LeaseRecords, table: LeaseTable, clock: number = 0) {
     this.#records = records;
     this.#table = table;
+    this.#clock = clock;
+  }
+
+  /**
+   * The lease clock, in seconds (decision 75). Checkpoints expire by this clock, so one entry that advances it shortens
+   * them all. It is never ahead of the time that the leaders have seen pass.
+   */
+  get clock(): number {
+    return this.#clock;
   }
 
   get size(): number {
@@ -125,7 +136,7 @@ export class Lessor {
     if (ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
     if (this.lookup(id) !== undefined) throw new StoreError("LEASE_EXISTS", { details: { leaseId: id } });
     const grantedTtl = Math.max(1, ttl);
-    const lease = this.#table.add({ id, grantedTtl, remainingTtl: grantedTtl, owner, isRenewable: true });
+    const lease = this.#table.add({ id, grantedTtl, expiresAt: NO_CHECKPOINT, owner, isRenewable: true });
     this.#records.write(lease, undefined);
     this.observer?.granted(lease);
     return lease;
@@ -175,17 +186,24 @@ export class Lessor {
     }
   }
 
+  advanceClock(clock: number): void {
+    if (clock <= this.#clock) return;
+    this.#clock = clock;
+    this.#records.clockAdvanced(clock);
+  }
+
   /**
-   * Records how many seconds a new leader gives this lease. 0 or less means the full TTL. Returns false if the lease
-   * was revoked after the checkpoint was proposed.
+   * Records how many seconds the lease has left at the current time of the lease clock. The full TTL, 0 or less removes
+   * the checkpoint. Returns false if the lease was revoked after the checkpoint was proposed.
    */
   checkpoint(id: LeaseId, remainingTtl: number): boolean {
     const lease = this.lookup(id);
     if (lease === undefined) return false;
-    const remaining = remainingTtl <= 0 ? lease.grantedTtl : Math.min(remainingTtl, lease.grantedTtl);
-    if (remaining !== lease.remainingTtl) {
+    const isFull = remainingTtl <= 0 || remainingTtl >= lease.grantedTtl;
+    const expiresAt = isFull ? NO_CHECKPOINT : this.#clock + remainingTtl;
+    if (expiresAt !== lease.expiresAt) {
       const previous = lease.toRecord();
-      this.#table.remainingTtls.set(lease.slot, remaining);
+      this.#table.expiryTimes.set(lease.slot, expiresAt);
       this.#records.write(lease, previous);
     }
     return true;
@@ -220,10 +238,9 @@ export class LessorLoader {
 
   /** Throws `STATE_CORRUPT` for values that no lessor writes. */
   lease(record: LeaseRecord): void {
-    const { id, grantedTtl, remainingTtl } = record;
-    const isTtl = (ttl: number): boolean => Number.isSafeInteger(ttl) && ttl >= 1 && ttl <= TTL_MAX;
-    if (id === NO_LEASE || !isTtl(grantedTtl) || !isTtl(remainingTtl) || remainingTtl > grantedTtl) {
-      throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s and has ${remainingTtl} s left`);
+    const { id, grantedTtl } = record;
+    if (id === NO_LEASE || grantedTtl < 1 || grantedTtl > TTL_MAX) {
+      throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s`);
     }
     if (this.#table.lookup(id) !== undefined) throw corrupt(`lease ${formatId(id)} appears twice`);
     this.#table.add(record);

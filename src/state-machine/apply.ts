@@ -257,6 +257,7 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
 /** Returns the leases that still exist. */
 function applyLeaseCheckpoint({ lessor }: ApplyContext, command: LeaseCheckpointCommand, term: Term): LeaseListResult {
   if (command.term !== term) throw new StoreError("LEADER_CHANGED");
+  lessor.advanceClock(command.clock ?? 0);
   const found = command.checkpoints.filter(({ id, remainingTtl }) => lessor.checkpoint(id, remainingTtl));
   return { kind: "leaseList", leases: found.map(({ id }) => id) };
 }

@@ -75,6 +75,11 @@ interface Commands extends MembershipCommands, UsersCommands {
     term: Term;
     /** `remainingTtl` is in seconds. The full TTL undoes an earlier checkpoint. */
     checkpoints: readonly { readonly id: LeaseId; readonly remainingTtl: number }[];
+    /**
+     * Advances the lease clock to this time first, which shortens all earlier checkpoints (decision 75). Members read
+     * this field since peer version 5.
+     */
+    clock?: number | undefined;
   };
   /** A member raises and clears its own alarms. An operator may do that for any member. */
   alarm: { action: "activate" | "deactivate"; member: MemberId; alarm: AlarmType };
@@ -195,7 +200,11 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   leaseRevoke: [106, { id: lease, term: optional(term), ifEmpty: flag, createRevision: optional(count) }],
   leaseCheckpoint: [
     107,
-    { term, checkpoints: listOf(tuple<{ id: LeaseId; remainingTtl: number }>({ id: lease, remainingTtl: integer })) },
+    {
+      term,
+      checkpoints: listOf(tuple<{ id: LeaseId; remainingTtl: number }>({ id: lease, remainingTtl: integer })),
+      clock: optional(count),
+    },
   ],
   clientRegister: [108, { id: optional(count) }],
   clientExpire: [

@@ -10,7 +10,7 @@ import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { Slab } from "../base/slab.ts";
 import type { Change } from "../kv/history.ts";
 import { type RecordStore, tombstoneOf } from "../kv/store.ts";
-import type { LeaseRecord } from "../lease/lease.ts";
+import { type LeaseRecord, NO_CHECKPOINT } from "../lease/lease.ts";
 import type { LeaseRecords, Lessor } from "../lease/lessor.ts";
 import type { MsgpackWriter, PackedKeyValue } from "../protocol/fast-path.ts";
 import type { KeyValue, Member } from "../protocol/key-value.ts";
@@ -30,11 +30,13 @@ const PUT_HEADER_BYTES = 21;
 
 const MEMBER_FORMAT = 1;
 const LEASE_FORMAT = 1;
+const LATE_LEASE_FORMAT = 2;
 const LEASE_BYTES = 25;
 const ALARM_FORMAT = 1;
 /** The number of an alarm on disk is its position, from 1: only append to this list. */
 const ALARM_TYPES: readonly AlarmType[] = ["nospace", "corrupt"];
 const META_FORMAT = 1;
+const CLOCK_META_FORMAT = 2;
 const CLIENT_FORMAT = 1;
 
 /** Written before each flush. */
@@ -90,6 +92,8 @@ export interface StateMachineMeta {
   readonly compactRevision: number;
   readonly hashA: number;
   readonly hashB: number;
+  /** `Lessor.clock`. Default: 0. */
+  readonly leaseClock?: number;
 }
 
 /** The part of a record that the key index holds. */
@@ -343,29 +347,37 @@ export function leaseKey(id: LeaseId): Uint8Array {
 }
 
 /**
- * version: 1 byte | granted TTL in seconds: 8 bytes | remaining TTL in seconds: 8 bytes | owner: 8 bytes
+ * version: 1 byte | granted TTL in seconds: 8 bytes | expiry on the lease clock, in seconds: 8 bytes | owner: 8 bytes
  *
  * If the lease cannot be renewed, one more byte follows, which is 0.
  *
- * `StateLeases.delete` relies on this being the only format on disk.
+ * In version 1, an expiry that equals the granted TTL means "no checkpoint". So a checkpoint that expires then or later
+ * needs version 2. Each lease has only one encoding, and `StateLeases.delete` relies on that.
  */
-export function encodeLease({ grantedTtl, remainingTtl, owner, isRenewable }: Omit<LeaseRecord, "id">): Uint8Array {
+export function encodeLease({ grantedTtl, expiresAt, owner, isRenewable }: Omit<LeaseRecord, "id">): Uint8Array {
   const bytes = new Uint8Array(isRenewable ? LEASE_BYTES : LEASE_BYTES + 1);
-  bytes[0] = LEASE_FORMAT;
+  bytes[0] = expiresAt < grantedTtl ? LEASE_FORMAT : LATE_LEASE_FORMAT;
   writeCounter(bytes, 1, grantedTtl);
-  writeCounter(bytes, 9, remainingTtl);
+  writeCounter(bytes, 9, expiresAt === NO_CHECKPOINT ? grantedTtl : expiresAt);
   writeCounter(bytes, 17, owner);
   return bytes;
 }
 
 export function decodeLease(key: Uint8Array, bytes: Uint8Array): LeaseRecord {
-  return decode("lease", LEASE_FORMAT, bytes, (reader) => ({
-    id: idOf(key, (one) => one.lease()),
-    grantedTtl: reader.counter(),
-    remainingTtl: reader.counter(),
-    owner: reader.counter(),
-    isRenewable: bytes.length === LEASE_BYTES || reader.choice([false], "flag of a lease"),
-  }));
+  const isLate = bytes[0] === LATE_LEASE_FORMAT;
+  return decode("lease", isLate ? LATE_LEASE_FORMAT : LEASE_FORMAT, bytes, (reader) => {
+    const [grantedTtl, expiry] = [reader.counter(), reader.counter()];
+    if (expiry === 0 || (isLate ? expiry < grantedTtl : expiry > grantedTtl)) {
+      throw malformed(`a lease of ${grantedTtl} s that expires at ${expiry} s`);
+    }
+    return {
+      id: idOf(key, (one) => one.lease()),
+      grantedTtl,
+      expiresAt: isLate || expiry < grantedTtl ? expiry : NO_CHECKPOINT,
+      owner: reader.counter(),
+      isRenewable: bytes.length === LEASE_BYTES || reader.choice([false], "flag of a lease"),
+    };
+  });
 }
 
 /** Each write and each delete updates the state hash. */
@@ -391,6 +403,11 @@ export class StateLeases implements LeaseRecords {
     this.#hash.bytes(key);
     this.#hash.word(0);
     this.#store.replace(key, encodeLease(record), undefined);
+  }
+
+  /** The next flush persists the clock, in `StateMachineMeta`. */
+  clockAdvanced(clock: number): void {
+    this.#hash.number(clock);
   }
 }
 
@@ -527,23 +544,32 @@ function readOperation(reader: ByteReader): OperationRecord {
   return { sequence, index, position, form, revision, bytes: hasBytes ? reader.bytes().slice() : undefined };
 }
 
-/** version: 1 byte | revision: 8 bytes | compact revision + 1: 8 bytes | hash A: 4 bytes | hash B: 4 bytes */
+/**
+ * version: 1 byte | revision: 8 bytes | compact revision + 1: 8 bytes | hash A: 4 bytes | hash B: 4 bytes
+ *
+ * Once the lease clock has advanced, the version is 2, and the clock follows: 8 bytes. So a release that does not know
+ * the clock rejects the state, and writes no checkpoint that would count from 0.
+ */
 export function encodeMeta(meta: StateMachineMeta): Uint8Array {
-  const writer = new ByteWriter(new Uint8Array(25));
-  writer.u8(META_FORMAT);
+  const { leaseClock = 0 } = meta;
+  const writer = new ByteWriter(new Uint8Array(leaseClock > 0 ? 33 : 25));
+  writer.u8(leaseClock > 0 ? CLOCK_META_FORMAT : META_FORMAT);
   writer.counter(meta.revision);
   writer.counter(meta.compactRevision + 1);
   writer.u32(meta.hashA);
   writer.u32(meta.hashB);
+  if (leaseClock > 0) writer.counter(leaseClock);
   return writer.finish();
 }
 
 export function decodeMeta(bytes: Uint8Array): StateMachineMeta {
-  return decode("machine", META_FORMAT, bytes, (reader) => ({
+  const hasClock = bytes[0] === CLOCK_META_FORMAT;
+  return decode("machine", hasClock ? CLOCK_META_FORMAT : META_FORMAT, bytes, (reader) => ({
     revision: reader.counter(),
     compactRevision: reader.counter() - 1,
     hashA: reader.u32(),
     hashB: reader.u32(),
+    leaseClock: hasClock ? reader.counter() : 0,
   }));
 }
 

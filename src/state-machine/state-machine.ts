@@ -366,7 +366,7 @@ export class StateMachine {
     for (const record of loaded.members) this.#members.load(record);
     this.alarms = new AlarmStore(options.store, this.#hash);
     for (const alarm of loaded.alarms) this.alarms.load(alarm);
-    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), loaded.leases);
+    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), loaded.leases, meta.leaseClock);
     this.clientSessions = new ClientSessions(
       options.store,
       this.#hash,
@@ -677,7 +677,8 @@ export class StateMachine {
     if (this.#current !== undefined) fail("machine-order", `saved inside entry ${this.#current.index}`);
     this.clientSessions.save();
     const { revision, compactRevision } = this.store;
-    this.#backend.write(META_KEY, encodeMeta({ revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB }));
+    const meta = { revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB, leaseClock: this.lessor.clock };
+    this.#backend.write(META_KEY, encodeMeta(meta));
   }
 
   /**

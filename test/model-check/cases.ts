@@ -8,7 +8,7 @@ import type { Options as StartupOptions } from "./autopilot-startup.ts";
 import type { Budget as ClientsBudget } from "./client-sessions.ts";
 import type { Options as FirstStartOptions } from "./first-start.ts";
 import type { Options as GenerationsOptions } from "./generations.ts";
-import type { Budget as LeasesBudget } from "./leases.ts";
+import type { Budget as LeasesBudget, Times as LeaseTimes } from "./leases.ts";
 import type { Options as LockOptions } from "./lock-queue.ts";
 import { open } from "./open.ts";
 import { RAFT_CASES } from "./raft-cases.ts";
@@ -37,9 +37,9 @@ const clientSessions = (budget: ClientsBudget) => async (): Promise<Model> => {
   return new ClientSessionsModel(budget);
 };
 
-const leases = (budget: LeasesBudget) => async (): Promise<Model> => {
+const leases = (budget: LeasesBudget, times?: LeaseTimes) => async (): Promise<Model> => {
   const { LeasesModel } = await open<typeof import("./leases.ts")>("leases.ts");
-  return new LeasesModel(budget);
+  return new LeasesModel(budget, times);
 };
 
 const lockQueue = (options: LockOptions) => async (): Promise<Model> => {
@@ -118,26 +118,26 @@ export const CASES: readonly Case[] = [
     name: "leases/renew",
     what: "a lease of 3 s, two renewals, and a second in which nothing happens",
     model: leases({ seconds: 6, renew: 2, late: 1 }),
-    worlds: 4_698,
+    worlds: 7_407,
   },
   {
     name: "leases/elect",
     what: "a lease of 3 s, a renewal, a new leader, and a second in which nothing happens",
     model: leases({ seconds: 4, renew: 1, elect: 1, late: 1 }),
-    worlds: 31_570,
+    worlds: 40_091,
     long: true,
   },
   {
     name: "leases/restart",
     what: "a lease of 3 s, a new leader that has just restarted, and a second in which nothing happens",
     model: leases({ seconds: 5, elect: 1, restart: 1, late: 1 }),
-    worlds: 4_188,
+    worlds: 4_258,
   },
   {
     name: "leases/slow-clock",
     what: "a lease of 3 s, a renewal, a new leader, and clocks that miss a second",
     model: leases({ seconds: 6, renew: 1, elect: 1, slow: 1 }),
-    worlds: 17_095,
+    worlds: 20_002,
     long: true,
   },
   {
@@ -145,6 +145,34 @@ export const CASES: readonly Case[] = [
     what: "a lease of 3 s, two renewals, a new leader, and a second in which nothing happens",
     model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }),
     worlds: 297_697,
+    long: true,
+  },
+  {
+    name: "leases/clock",
+    what: "two long leases with checkpoints, a renewal, and a new leader",
+    model: leases({ seconds: 14, renew: 1, elect: 1 }, { ttl: 7, otherTtl: 9, checkpointInterval: 2 }),
+    worlds: 41_385,
+    long: true,
+  },
+  {
+    name: "leases/clock-pause",
+    what: "a long lease with a checkpoint, a new leader that may have restarted, and two seconds in which nothing happens",
+    model: leases({ seconds: 7, elect: 1, restart: 1, late: 2 }, { ttl: 5, checkpointInterval: 1 }),
+    worlds: 56_063,
+    long: true,
+  },
+  {
+    name: "leases/clock-renew",
+    what: "a long lease with a checkpoint, a renewal, a new leader, and a second in which nothing happens",
+    model: leases({ seconds: 5, renew: 1, elect: 1, late: 1 }, { ttl: 4, checkpointInterval: 1 }),
+    worlds: 91_920,
+    long: true,
+  },
+  {
+    name: "leases/clock-leaders",
+    what: "a long lease with a checkpoint, two new leaders, and clocks that miss a second",
+    model: leases({ seconds: 8, elect: 2, slow: 1 }, { ttl: 6, checkpointInterval: 1 }),
+    worlds: 49_147,
     long: true,
   },
   {
@@ -644,7 +672,7 @@ export const CASES: readonly Case[] = [
     name: "autopilot/deploy-no-surge",
     what: "a rolling deploy of three replicas, each before its successor starts",
     model: membership({ voters: 3, spares: 0, fresh: 3, deploy: { surge: 0, unavailable: 1 }, budget: {} }),
-    worlds: 4_698,
+    worlds: 7_407,
     long: true,
   },
   {

@@ -1,7 +1,7 @@
 /**
  * Model checking of leases: a lease lives for its full TTL after each renewal, and expires without one. Two members run
  * the real `LeaseExpirer` and `LeaseService` on the real state machine. The log, the leader, time and the holder of one lease are
- * modelled.
+ * modelled. A second lease, which nobody renews, may keep the lease clock running.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { StoreError } from "../../src/base/errors.ts";
@@ -28,12 +28,22 @@ import type { Model, World } from "./search.ts";
 const STEP_MS = 1_000;
 /** The clocks of members begin here, so that no other number looks like a time. */
 const EPOCH = 1_000_000_000;
-const TTL = 3;
 const LEASE = leaseId(7n);
-const FIRST: readonly Uint8Array[] = [
+const OTHER = leaseId(8n);
+
+/** In seconds. */
+export interface Times {
+  readonly ttl: number;
+  readonly checkpointInterval: number;
+  /** The TTL of the second lease, if there is one. */
+  readonly otherTtl?: number;
+}
+
+const firstEntries = ({ ttl, otherTtl }: Times): readonly Uint8Array[] => [
   new Uint8Array(),
-  encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: LEASE, ttl: TTL })),
+  encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: LEASE, ttl })),
   encodeEnvelope(envelopeOf(put("key", "", { lease: LEASE }))),
+  ...(otherTtl === undefined ? [] : [encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: OTHER, ttl: otherTtl }))]),
 ];
 
 // -- a member ----------------------------------------------------------------------------------------------------------
@@ -69,6 +79,7 @@ interface Output {
 interface View {
   readonly applied: number;
   readonly lives: boolean;
+  readonly otherLives: boolean;
   readonly hasKey: boolean;
   /** A renewal is in flight. */
   readonly isAwaited: boolean;
@@ -134,6 +145,7 @@ const RENEWAL = new AsyncLocalStorage<string>();
 /** A member without its Raft core. It proposes, reads and applies in the order in which `Replica` does. */
 class Member implements Live<Input & Moment, Output> {
   readonly #id: number;
+  readonly #times: Times;
   readonly #state = new MemoryState();
   readonly #clock = new TurnClock();
   #machine: StateMachine = openMachine(this.#state);
@@ -157,16 +169,17 @@ class Member implements Live<Input & Moment, Output> {
   #proposed: Uint8Array[] = [];
   #renewals: { number: number; isDone: boolean }[] = [];
 
-  private constructor(id: number, leader: number) {
+  private constructor(id: number, leader: number, times: Times) {
     this.#id = id;
+    this.#times = times;
     this.#soft = softOf(id, 1, leader);
     this.#keep();
   }
 
   /** It has applied the first entries. */
-  static async open(id: number, leader: number): Promise<Member> {
-    const member = new Member(id, leader);
-    for (const [i, data] of FIRST.entries()) {
+  static async open(id: number, leader: number, times: Times): Promise<Member> {
+    const member = new Member(id, leader, times);
+    for (const [i, data] of firstEntries(times).entries()) {
       await member.take({ ...member.#moment, kind: "apply", entry: { term: 1, data }, isNewTerm: i === 0 });
     }
     return member;
@@ -214,6 +227,7 @@ class Member implements Live<Input & Moment, Output> {
       view: {
         applied: applied.index,
         lives: lessor.lookup(LEASE) !== undefined,
+        otherLives: lessor.lookup(OTHER) !== undefined,
         hasKey: this.#machine.metrics.keys > 0,
         isAwaited: this.#holders.size > 0,
         asks: this.#pendingReads.some(({ index }) => index === undefined),
@@ -253,7 +267,7 @@ class Member implements Live<Input & Moment, Output> {
       clock: this.#clock,
       // A timer that is a step late is not late.
       heartbeatIntervalMs: STEP_MS / 3,
-      leaseCheckpointIntervalMs: STEP_MS,
+      leaseCheckpointIntervalMs: STEP_MS * this.#times.checkpointInterval,
       raftHost: {
         get soft() {
           return member.#soft;
@@ -366,18 +380,7 @@ class Member implements Live<Input & Moment, Output> {
  * Fields that do not affect future behaviour: the expirer's options, what the state hash covers, counters, and request
  * ids, which follow from their log positions.
  */
-const WITHOUT = [
-  "_options_",
-  "_lessor_",
-  "_promotedAt",
-  "requestedAt",
-  "renew",
-  "_failed",
-  "ref",
-  "data",
-  "nextRef",
-  "_next",
-];
+const WITHOUT = ["_options_", "_lessor_", "requestedAt", "renew", "_failed", "ref", "data", "nextRef", "_next"];
 
 const softOf = (member: number, inTerm: number, leader: number): SoftState => ({
   role: leader === member ? "leader" : "follower",
@@ -423,17 +426,30 @@ const RENEWALS = OF_MEMBERS + 4 * MEMBERS.length;
 export class LeasesModel implements Model {
   readonly start: World;
   readonly #budget: Budget;
-  readonly #logs = new Logs(MEMBERS.length, 1, FIRST);
-  readonly #members = MEMBERS.map((id) => new Part(() => Member.open(id, 1)));
+  readonly #times: Times;
+  readonly #logs: Logs;
+  readonly #members = MEMBERS.map((id) => new Part(() => Member.open(id, 1, this.#times)));
   readonly #views: View[][];
 
-  constructor(budget: Budget) {
+  constructor(budget: Budget, times: Times = { ttl: 3, checkpointInterval: 1 }) {
+    const first = firstEntries(times);
     this.#budget = budget;
-    const view = { applied: FIRST.length, lives: true, hasKey: true, isAwaited: false, asks: false, hears: false };
+    this.#times = times;
+    this.#logs = new Logs(MEMBERS.length, 1, first);
+    const otherLives = times.otherTtl !== undefined;
+    const view = {
+      applied: first.length,
+      lives: true,
+      otherLives,
+      hasKey: true,
+      isAwaited: false,
+      asks: false,
+      hears: false,
+    };
     this.#views = MEMBERS.map(() => [view]);
     const start = new Array<number>(RENEWALS + (budget.renew ?? 0)).fill(0);
     start[LOG] = this.#logs.start;
-    start[PROMISED] = TTL;
+    start[PROMISED] = times.ttl;
     this.start = start;
   }
 
@@ -659,7 +675,9 @@ export class LeasesModel implements Model {
     const entry = this.#logs.entry(number);
     const isNewTerm = entry.term > this.#logs.termAt(log, applied);
     this.#take(world, member, `apply ${number} ${isNewTerm}`, () => ({ kind: "apply", entry, isNewTerm }));
-    const { lives, hasKey } = this.#view(world, member);
+    const { lives, otherLives, hasKey } = this.#view(world, member);
+    if (!otherLives && world[NOW]! < (this.#times.otherTtl ?? 0))
+      throw new Error(`lease-early: the second lease expired after ${world[NOW]} s`);
     if (lives !== hasKey)
       throw new Error(`lease-keys: the lease ${lives ? "is alive" : "has expired"}, its key does not agree`);
     if (lived && !lives && world[ENDED] === 0) world[ENDED] = world[NOW]! + 1;
@@ -683,7 +701,7 @@ export class LeasesModel implements Model {
     this.#views[member - 1]![next] = out.view;
     for (const data of out.proposed) world[LOG] = this.#logs.append(world[LOG]!, member, data);
     for (const { number, isDone } of out.renewals) {
-      if (isDone) world[PROMISED] = Math.max(world[PROMISED]!, world[RENEWALS + number]! + TTL);
+      if (isDone) world[PROMISED] = Math.max(world[PROMISED]!, world[RENEWALS + number]! + this.#times.ttl);
       world[RENEWALS + number] = 0;
     }
     this.#judge(world);
@@ -699,8 +717,14 @@ export class LeasesModel implements Model {
   #end(world: World): void {
     const leader = this.#logs.leader(world[LOG]!);
     const seconds = world[NOW]! - world[BEGUN]! - world[at(leader, MISSED)]!;
-    if (seconds > TTL && this.#view(world, leader).lives)
+    if (seconds > this.#times.ttl && this.#view(world, leader).lives)
       throw new Error(`lease-stays: the lease is still alive ${seconds} s after its last renewal`);
+    // In its last two intervals, a lease may get all of them again.
+    const { otherTtl = 0, checkpointInterval } = this.#times;
+    const delays =
+      2 * checkpointInterval * this.#used(world, "elect") + this.#used(world, "late") + this.#used(world, "slow");
+    if (world[NOW]! > otherTtl + delays && this.#view(world, leader).otherLives)
+      throw new Error(`lease-stays: the second lease is still alive after ${world[NOW]} s`);
   }
 
   /** The member leads, or believes so, or owes the holder a response. */

@@ -1174,7 +1174,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-short-inheritance",
     what: "a new leader gives the leases it finds only a part of their TTL",
-    edits: [{ in: "Expiry.deadlineOf", find: "lease.remainingTtl * 1000", replace: "lease.remainingTtl * 300 - 1000" }],
+    edits: [{ in: "Expiry.deadlineOf", find: "lease.grantedTtl * 1000", replace: "lease.grantedTtl * 300 - 1000" }],
     probe: LEASES,
   },
   {
@@ -1758,8 +1758,97 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-checkpoint-stays",
     what: "a new leader counts from a checkpoint that is older than the last renewal",
-    edits: [{ in: "Expiry.renew", find: "this.#checkpointing.has(lease.id)", replace: "false" }],
+    edits: [{ in: "Expiry.renew", find: "this.#checkpointing?.has(lease.id) === true", replace: "false" }],
     probe: LEASE,
+  },
+  {
+    id: "l-clock-charges-checkpoint",
+    what: "a lease is charged for the time between the last entry and its checkpoint",
+    edits: [
+      { in: "applyLeaseCheckpoint", find: "lessor.advanceClock(command.clock ?? 0);", replace: "" },
+      { in: "applyLeaseCheckpoint", find: "return {", replace: "lessor.advanceClock(command.clock ?? 0); return {" },
+    ],
+    probe: { kind: "small", cases: ["leases/clock-pause"] },
+  },
+  {
+    id: "l-clock-charges-renewal",
+    what: "a renewal between two entries leaves the checkpoint, which the lease clock then shortens",
+    edits: [{ in: "Expiry.renew", find: "lease.expiresAt !== NO_CHECKPOINT", replace: "false" }],
+    probe: { kind: "small", cases: ["leases/clock"] },
+  },
+  {
+    id: "l-clock-adds-up",
+    what: "the times of entries add up, so the same time is charged twice",
+    edits: [{ in: "Lessor.advanceClock", find: "this.#clock = clock;", replace: "this.#clock += clock;" }],
+    probe: { kind: "small", cases: ["leases/clock-pause"] },
+  },
+  {
+    id: "l-clock-entries-queue",
+    what: "entries queue up in a pause, and a renewal overlooks the checkpoints of the first",
+    edits: [{ in: "Expiry.checkpointsDue", find: "this.#checkpointing !== undefined", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "wait for the entry in flight" },
+  },
+  {
+    id: "l-clock-deposed-leader",
+    what: "the entry of a deposed leader advances the lease clock",
+    edits: [{ in: "applyLeaseCheckpoint", find: "command.term !== term", replace: "false" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/leases.test.ts",
+      name: "of a deposed leader changes nothing",
+    },
+  },
+  {
+    id: "l-clock-first-entry",
+    what: "the first entry of a new leader charges an interval more than it has led",
+    edits: [
+      {
+        in: "Expiry.checkpointsDue",
+        find: "this.#secondsUntil(at)",
+        replace: "this.#secondsUntil(at + this.#checkpointIntervalMs)",
+      },
+    ],
+    probe: { kind: "small", cases: ["leases/clock-leaders"] },
+  },
+  {
+    id: "l-clock-lazy-timer",
+    what: "a timer that starts late is charged for the time since the election twice",
+    edits: [{ in: "Expiry.deadlineOf", find: "this.#promotedClock", replace: "this.#lessor.clock" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "is not charged twice" },
+  },
+  {
+    id: "l-clock-half-restored",
+    what: "a restore resets the lease clock, but not the checkpoints",
+    edits: [{ in: "restoredPayload", find: "expiresAt: NO_CHECKPOINT,", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/restore.test.ts", name: "full lease TTLs and the new members" },
+  },
+  {
+    id: "l-clock-not-saved",
+    what: "a restart forgets the lease clock",
+    edits: [{ in: "StateMachine.save", find: "this.lessor.clock", replace: "0" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/leases.test.ts",
+      name: "counts from the lease clock of its own entry",
+    },
+  },
+  {
+    id: "l-clock-rounds-up",
+    what: "the lease clock is ahead of the time that has passed",
+    edits: [{ in: "Expiry.checkpointsDue", find: "Math.floor", replace: "Math.ceil" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "round the lease clock down" },
+  },
+  {
+    id: "l-clock-no-minimum",
+    what: "a new leader gives a lease less than five minutes",
+    edits: [{ in: "Expiry.deadlineOf", find: "* 1000, this.#checkpointIntervalMs)", replace: "* 1000, 0)" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "gets five minutes" },
+  },
+  {
+    id: "l-clock-never-idle",
+    what: "the lease clock advances although no lease has a checkpoint",
+    edits: [{ in: "Expiry.#isClockDue", find: ".expiresAt !== NO_CHECKPOINT", replace: ".exists" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "leave the store idle" },
   },
   {
     id: "l-leads-too-soon",
@@ -1805,8 +1894,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "encodeLease",
-        find: "writeCounter(bytes, 1, grantedTtl);\n  writeCounter(bytes, 9, remainingTtl);",
-        replace: "writeCounter(bytes, 1, remainingTtl);\n  writeCounter(bytes, 9, grantedTtl);",
+        find: "writeCounter(bytes, 1, grantedTtl);\n  writeCounter(bytes, 9,",
+        replace: "writeCounter(bytes, 9, grantedTtl);\n  writeCounter(bytes, 1,",
       },
     ],
     probe: { kind: "rule", file: "test/unit/state-machine/records.test.ts", name: "golden bytes" },

@@ -52,7 +52,7 @@ export function mayServeUnconfirmed(members: readonly Member[]): boolean {
  * The peer protocol version. A member accepts a higher one, so that a later release can raise it and still connect.
  * That release then knows what this member reads.
  */
-const VERSION = 4;
+const VERSION = 5;
 const SNAPSHOT_HEADER_VERSION = 2;
 const HELLO_HEADER_BYTES = 14;
 
@@ -69,12 +69,17 @@ export function encodeHello(hello: Hello): Uint8Array {
   return bytes;
 }
 
-/** A newer member may append more fields. Throws `RangeError` for malformed bytes. */
+/** A newer member may append more fields. Throws `PROTOCOL_VERSION` for an older one, and `RangeError` for malformed bytes. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const view = viewOf(bytes);
   const end =
     bytes.length < HELLO_HEADER_BYTES ? Number.POSITIVE_INFINITY : HELLO_HEADER_BYTES + 8 * view.getUint32(10);
-  if (bytes.length < end || bytes[0]! < VERSION || bytes[1]! > 1) throw new RangeError("malformed hello");
+  if (bytes.length < end || bytes[1]! > 1) throw new RangeError("malformed hello");
+  const version = bytes[0]!;
+  if (version < VERSION) {
+    const message = `quorate: a member with peer version ${version} cannot run beside one with version ${VERSION}. Stop all older members, then start the new ones`;
+    throw new StoreError("PROTOCOL_VERSION", { message, details: { version } });
+  }
   const seenMembers: MemberId[] = [];
   for (let at = HELLO_HEADER_BYTES; at < end; at += 8) seenMembers.push(memberId(view.getBigUint64(at)));
   return { holdsData: bytes[1] === 1, seenMembers, clusterId: view.getBigUint64(2) as ClusterId };

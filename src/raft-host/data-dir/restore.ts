@@ -5,6 +5,7 @@
  */
 import { badConfig, StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId } from "../../base/ids.ts";
+import { NO_CHECKPOINT } from "../../lease/lease.ts";
 import type { World } from "../../platform/world.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import { encodeConfState } from "../../raft/codec.ts";
@@ -210,6 +211,7 @@ async function* recordsOf(
   const hash = new StateHash(found.hashA, found.hashB);
   hash.number(revision);
   hash.number(compactRevision);
+  // No lease has a checkpoint any more, so the lease clock starts again too.
   yield [MACHINE_KEY, encodeMeta({ revision, compactRevision, hashA: hash.a, hashB: hash.b })];
 }
 
@@ -232,7 +234,7 @@ function restoredPayload(key: Uint8Array, payload: Uint8Array, withoutUsers: boo
       const lease = decodeLease(key, payload);
       // With `withoutUsers`, a new user will get the number of an old one. So remove the owner, or the lease would
       // belong to the new user.
-      return encodeLease({ ...lease, remainingTtl: lease.grantedTtl, owner: withoutUsers ? ANONYMOUS : lease.owner });
+      return encodeLease({ ...lease, expiresAt: NO_CHECKPOINT, owner: withoutUsers ? ANONYMOUS : lease.owner });
     }
     case KEY_SPACE.member:
     case KEY_SPACE.conf:

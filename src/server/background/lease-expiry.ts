@@ -210,17 +210,22 @@ export class LeaseExpirer implements RaftHostObserver {
     if (this.isCurrent(primary)) this.#revokeDue(primary);
   }
 
-  #checkpointDue({ term, expiry }: Primary): void {
-    const checkpoints = expiry.checkpointsDue(this.#options.clock.now(), CHECKPOINTS_MAX);
-    if (checkpoints.length === 0) return;
+  #checkpointDue(primary: Primary): void {
+    const { term, expiry } = primary;
+    const due = expiry.checkpointsDue(this.#options.clock.now(), CHECKPOINTS_MAX);
+    if (due === undefined) return;
+    const settled = (): void => {
+      if (!this.isCurrent(primary)) return;
+      expiry.checkpointsSettled();
+      this.#scheduleRound();
+    };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
     // renewed, the keep-alive undoes it (`clearCheckpoint`). Only the end of the term makes its outcome unknown.
-    this.#options.raftHost.propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term }).then(
-      () => expiry.checkpointsSettled(),
-      (error) => {
-        if (isRejected(error)) expiry.checkpointsSettled();
-      },
-    );
+    this.#options.raftHost
+      .propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term })
+      .then(settled, (error) => {
+        if (isRejected(error)) settled();
+      });
   }
 
   #adopt(primary: Primary): void {

@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
-import { CHECKPOINT_INTERVAL_MS, Expiry } from "../../../src/lease/expiry.ts";
+import { CHECKPOINT_INTERVAL_MS, type Checkpoints, Expiry } from "../../../src/lease/expiry.ts";
 import type { Lease } from "../../../src/lease/lease.ts";
 import type { Lessor } from "../../../src/lease/lessor.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -144,16 +144,28 @@ describe("a proposed revoke", () => {
 });
 
 describe("a change of leader", () => {
-  test("resets each lease to its TTL, or to its checkpoint", () => {
+  test.each([
+    ["no checkpoint gets its TTL", 900, 0, 0, 900],
+    ["a checkpoint gets what that has left", 900, 600, 0, 600],
+    ["a checkpoint gets less once the lease clock has advanced", 900, 600, 200, 400],
+    ["less than five minutes left gets five minutes", 900, 600, 5_000, 300],
+    ["a TTL below five minutes gets only that", 10, 4, 0, 10],
+  ])("a lease with %s", (_name, ttl, remainingTtl, clock, expected) => {
     const { lessor, grant } = leader();
-    grant(1, 10, 0);
-    grant(2, 10, 0);
-    lessor.checkpoint(leaseId(2), 4);
+    lessor.checkpoint(grant(1, ttl, 0).id, remainingTtl);
+    lessor.advanceClock(clock);
     const expiry = promote(lessor, 100_000);
-    expect(expiry.due(103_999, 10)).toEqual([]);
-    expect(idsOf(expiry.due(104_000, 10))).toEqual([2]);
-    expect(expiry.due(109_999, 10)).toEqual([]);
-    expect(idsOf(expiry.due(110_000, 10))).toEqual([1]);
+    expect(expiry.due(100_000 + 1_000 * expected - 1, 10)).toEqual([]);
+    expect(idsOf(expiry.due(100_000 + 1_000 * expected, 10))).toEqual([1]);
+  });
+
+  test("a timer that starts after the lease clock has advanced is not charged twice", () => {
+    const { lessor, grant } = leader();
+    const lease = grant(1, 2_000, 0);
+    lessor.checkpoint(lease.id, 1_700);
+    const expiry = elect(lessor, 0);
+    lessor.advanceClock(300);
+    expect(expiry.timeToLive(lease, 300_000).ttl).toBe(1_400);
   });
 
   test("starts timers in batches, all from the time of the change, and on demand first", () => {
@@ -209,68 +221,130 @@ describe("timeToLive", () => {
 
 describe("checkpoints", () => {
   const INTERVAL = CHECKPOINT_INTERVAL_MS;
-  const propose = (expiry: Expiry, now: number, limit = 10): [number, number][] =>
-    expiry.checkpointsDue(now, limit).map(({ id, remainingTtl }) => [Number(id), remainingTtl]);
+  const entry = (clock: number, ...checkpoints: (readonly [id: number, remainingTtl: number])[]): Checkpoints => ({
+    clock,
+    checkpoints: checkpoints.map(([id, remainingTtl]) => ({ id: leaseId(id), remainingTtl })),
+  });
 
-  function taken(expiry: Expiry, now: number, limit = 10): [number, number][] {
-    const checkpoints = propose(expiry, now, limit);
-    expiry.checkpointsSettled();
-    return checkpoints;
+  function apply(lessor: Lessor, { clock, checkpoints }: Checkpoints): void {
+    lessor.advanceClock(clock);
+    for (const { id, remainingTtl } of checkpoints) lessor.checkpoint(id, remainingTtl);
   }
 
-  test("are taken each interval while more than the interval is left, rounded up", () => {
-    const { lessor, expiry, grant } = leader();
-    grant(1, 900, 0);
-    grant(2, 300, 0);
-    expect(taken(expiry, INTERVAL - 1)).toEqual([]);
-    expect(taken(expiry, INTERVAL + 1)).toEqual([[1, 600]]);
-    lessor.checkpoint(leaseId(1), 600);
-    expect(taken(expiry, 2 * INTERVAL)).toEqual([]);
-    // 299.999 s are left, so the lease expires before the next interval.
-    expect(taken(expiry, 2 * INTERVAL + 1)).toEqual([]);
-    expect(taken(expiry, 890_000)).toEqual([]);
+  /** Applies the entry that is due, if there is one. */
+  function take(
+    { lessor, expiry }: { lessor: Lessor; expiry: Expiry },
+    now: number,
+    limit = 10,
+  ): Checkpoints | undefined {
+    const due = expiry.checkpointsDue(now, limit);
+    if (due === undefined) return undefined;
+    apply(lessor, due);
+    expiry.checkpointsSettled();
+    return due;
+  }
+
+  test("are taken once, and then the lease clock advances each interval while more than the interval is left", () => {
+    const one = leader();
+    one.grant(1, 1_500, 0);
+    one.grant(2, 600, 0);
+    expect(take(one, INTERVAL - 1)).toBeUndefined();
+    expect(take(one, INTERVAL)).toEqual(entry(300, [1, 1_200]));
+    expect(take(one, 2 * INTERVAL - 1)).toBeUndefined();
+    expect([2, 3, 4].map((count) => take(one, count * INTERVAL))).toEqual([entry(600), entry(900), undefined]);
+  });
+
+  test("round the lease clock down, and the expiry up", () => {
+    const one = leader();
+    const lease = one.grant(1, 900, 100);
+    expect(take(one, INTERVAL + 900)).toEqual(entry(300, [1, 601]));
+    expect(lease.expiresAt).toBe(901);
+  });
+
+  test("do not charge a lease for the time before its checkpoint", () => {
+    const one = leader();
+    one.grant(1, 3_600, 0);
+    const later = one.grant(2, 3_600, 200_000);
+    expect([300_000, 500_000, 799_999, 800_000].map((now) => take(one, now))).toEqual([
+      entry(300, [1, 3_300]),
+      entry(500, [2, 3_300]),
+      undefined,
+      entry(800),
+    ]);
+    expect(promote(one.lessor, 0).timeToLive(later, 0).ttl).toBe(3_000);
+  });
+
+  test("charge a long pause in one entry", () => {
+    const one = leader();
+    one.grant(1, 86_400, 0);
+    take(one, INTERVAL);
+    expect([take(one, 10 * INTERVAL), take(one, 10 * INTERVAL)]).toEqual([entry(3_000), undefined]);
+  });
+
+  test("of a new leader go on from the lease clock that it finds", () => {
+    const { lessor, grant } = leader();
+    const lease = grant(1, 86_400, 0);
+    apply(lessor, entry(1_000, [1, 5_000]));
+    const next = { lessor, expiry: promote(lessor, 7_000_000) };
+    expect(next.expiry.nextDueAt).toBe(7_000_000 + INTERVAL);
+    expect(take(next, 7_000_000 + INTERVAL)).toEqual(entry(1_300));
+    expect(promote(lessor, 0).timeToLive(lease, 0).ttl).toBe(4_700);
   });
 
   test("skip a lease that is kept alive", () => {
-    const { expiry, grant } = leader();
-    const lease = grant(1, 900, 0);
-    expiry.renew(lease, INTERVAL - 1);
-    expect(taken(expiry, INTERVAL)).toEqual([]);
-    expect(taken(expiry, 2 * INTERVAL - 1)).toEqual([[1, 600]]);
+    const one = leader();
+    one.expiry.renew(one.grant(1, 900, 0), INTERVAL - 1_000);
+    expect(take(one, INTERVAL)).toBeUndefined();
+    expect(take(one, 2 * INTERVAL - 1_000)).toEqual(entry(599, [1, 600]));
   });
 
-  test("are limited per call, least recently updated first", () => {
-    const { expiry, grant } = leader();
-    for (let id = 1; id <= 5; id++) grant(id, 900, id);
-    expect(taken(expiry, INTERVAL + 5, 2)).toEqual([
-      [1, 600],
-      [2, 600],
-    ]);
-    expect(taken(expiry, INTERVAL + 5, 2).map(([id]) => id)).toEqual([3, 4]);
-    expect(taken(expiry, INTERVAL + 5, 2).map(([id]) => id)).toEqual([5]);
-    expect(taken(expiry, INTERVAL + 5, 2)).toEqual([]);
-  });
-
-  test("are skipped if they would not help a new leader", () => {
-    const { lessor, expiry, grant } = leader();
-    grant(1, 900, 0);
-    lessor.checkpoint(leaseId(1), 500);
-    expect(taken(expiry, INTERVAL)).toEqual([]);
+  test("are limited per call, least recently renewed first", () => {
+    const one = leader();
+    for (let id = 1; id <= 5; id++) one.grant(id, 900, id);
+    const ids = () => take(one, INTERVAL + 5, 2)?.checkpoints.map(({ id }) => Number(id));
+    expect([ids(), ids(), ids(), ids()]).toEqual([[1, 2], [3, 4], [5], undefined]);
   });
 
   test("stop when the lease is revoked", () => {
-    const { expiry, grant } = leader();
-    const lease = grant(1, 900, 0);
-    expiry.revoked(lease);
-    expect(taken(expiry, INTERVAL)).toEqual([]);
+    const one = leader();
+    one.lessor.revoke(one.grant(1, 900, 0).id);
+    expect(take(one, INTERVAL)).toBeUndefined();
+  });
+
+  test("leave the store idle once the only lease with a checkpoint is renewed", () => {
+    const one = leader();
+    const lease = one.grant(1, 86_400, 0);
+    take(one, INTERVAL);
+    one.expiry.renew(lease, INTERVAL + 1_000);
+    one.lessor.checkpoint(lease.id, 0);
+    expect(take(one, 2 * INTERVAL)).toBeUndefined();
+    one.lessor.revoke(lease.id);
+    expect(one.expiry.nextDueAt).toBe(Infinity);
+  });
+
+  test("search a large store in several calls for a lease that needs the lease clock", () => {
+    const lessor = emptyLessor();
+    for (let id = 1; id <= 50_001; id++) lessor.grant(leaseId(id), 86_400);
+    lessor.checkpoint(leaseId(50_001), 5_000);
+    const one = { lessor, expiry: elect(lessor, 0) };
+    one.expiry.deadlineOf(lessor.lookup(leaseId(50_001))!);
+    expect([take(one, INTERVAL), take(one, INTERVAL)]).toEqual([undefined, entry(300)]);
+  });
+
+  test("that are rejected are proposed again", () => {
+    const one = leader();
+    one.grant(1, 3_600, 0);
+    one.expiry.checkpointsDue(INTERVAL, 10);
+    one.expiry.checkpointsSettled();
+    expect(take(one, 2 * INTERVAL)).toEqual(entry(600, [1, 3_000]));
   });
 
   test("must be cleared before the next keep-alive, whether applied or in flight", () => {
     const { lessor, expiry, grant } = leader();
     const lease = grant(1, 900, 0);
-    propose(expiry, INTERVAL);
+    const due = expiry.checkpointsDue(INTERVAL, 10)!;
     expect(expiry.renew(lease, INTERVAL + 1)).toBe("checkpointed");
-    lessor.checkpoint(lease.id, 600);
+    apply(lessor, due);
     expiry.checkpointsSettled();
     expect(expiry.renew(lease, INTERVAL + 2)).toBe("checkpointed");
     lessor.checkpoint(lease.id, 900);
@@ -278,20 +352,21 @@ describe("checkpoints", () => {
   });
 
   test("are not cleared by a clearing checkpoint that was proposed earlier", () => {
-    const { lessor, expiry, grant } = leader();
-    const lease = grant(1, 2_000, 0);
-    taken(expiry, INTERVAL);
-    lessor.checkpoint(lease.id, 1_700);
-    expect(expiry.renew(lease, INTERVAL + 1)).toBe("checkpointed");
-    lessor.checkpoint(lease.id, 2_000);
-    expect(propose(expiry, 2 * INTERVAL + 1)).toEqual([[1, 1_700]]);
-    expect(expiry.renew(lease, 2 * INTERVAL + 2)).toBe("checkpointed");
+    const one = leader();
+    const lease = one.grant(1, 2_000, 0);
+    take(one, INTERVAL);
+    expect(one.expiry.renew(lease, INTERVAL)).toBe("checkpointed");
+    expect(one.expiry.checkpointsDue(2 * INTERVAL, 10)).toEqual(entry(600, [1, 1_700]));
+    one.lessor.checkpoint(lease.id, 2_000);
+    expect(one.expiry.renew(lease, 2 * INTERVAL + 2)).toBe("checkpointed");
   });
 
-  test("wait for those in flight", () => {
+  test("wait for the entry in flight, so that a pause queues none up", () => {
     const { expiry, grant } = leader();
-    for (const id of [1, 2]) grant(id, 900, 0);
-    expect([propose(expiry, INTERVAL, 1), propose(expiry, INTERVAL, 1)]).toEqual([[[1, 600]], []]);
+    const [first] = [1, 2].map((id) => grant(id, 86_400, 0));
+    expect(expiry.checkpointsDue(INTERVAL, 1)).toEqual(entry(300, [1, 86_100]));
+    expect(expiry.checkpointsDue(5 * INTERVAL, 1)).toBeUndefined();
+    expect(expiry.renew(first!, 5 * INTERVAL)).toBe("checkpointed");
   });
 
   test("from an earlier leader must be cleared before a keep-alive", () => {
@@ -305,11 +380,11 @@ describe("checkpoints", () => {
   });
 
   test("limit successive leaders to extending a lease by its remaining TTL (B50)", () => {
-    const { lessor, expiry, grant } = leader();
-    grant(1, 900, 0);
-    for (const { id, remainingTtl } of expiry.checkpointsDue(INTERVAL, 10)) lessor.checkpoint(id, remainingTtl);
-    promote(lessor, INTERVAL + 1_000);
-    expect(idsOf(promote(lessor, INTERVAL + 2_000).due(INTERVAL + 2_000 + 600_000, 10))).toEqual([1]);
+    const one = leader();
+    one.grant(1, 900, 0);
+    take(one, INTERVAL);
+    promote(one.lessor, INTERVAL + 1_000);
+    expect(idsOf(promote(one.lessor, INTERVAL + 2_000).due(INTERVAL + 2_000 + 600_000, 10))).toEqual([1]);
   });
 });
 

@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../../src/base/assert.ts";
 import { compareIds, type LeaseId, leaseId, NO_LEASE } from "../../../src/base/ids.ts";
-import type { LeaseRecord } from "../../../src/lease/lease.ts";
+import { type LeaseRecord, NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import { type Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
 import { effectiveTtl, minimumTtl } from "../../../src/lease/ttl.ts";
 import { TTL_MAX } from "../../../src/protocol/requests.ts";
@@ -55,10 +55,10 @@ describe("Lessor.grant", () => {
       revoked: ({ id }) => notifications.push(`revoked ${id}`),
     };
     const lease = lessor.grant(A, 10);
-    expect(lease).toMatchObject({ id: A, grantedTtl: 10, remainingTtl: 10, owner: 0, isRenewable: true });
+    expect(lease).toMatchObject({ id: A, grantedTtl: 10, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true });
     expect(lessor.lookup(A)?.slot).toBe(lease.slot);
     expect([...records.byId.values()]).toEqual([
-      { id: A, grantedTtl: 10, remainingTtl: 10, owner: 0, isRenewable: true },
+      { id: A, grantedTtl: 10, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
     ]);
     lessor.revoke(A);
     expect(notifications).toEqual([`granted ${A}`, `revoked ${A}`]);
@@ -115,9 +115,16 @@ describe("a handle", () => {
     lessor.grant(A, TTL_MAX, 2 ** 40);
     lessor.attach(K, A);
     lessor.endRenewals(A);
+    lessor.checkpoint(A, 3);
     expect(lessor.lookup(A)).toMatchObject({ grantedTtl: TTL_MAX, owner: 2 ** 40, isRenewable: false, keyCount: 1 });
     lessor.revoke(A);
-    expect(lessor.grant(B, 5)).toMatchObject({ grantedTtl: 5, owner: 0, isRenewable: true, keyCount: 0 });
+    expect(lessor.grant(B, 5)).toMatchObject({
+      grantedTtl: 5,
+      expiresAt: NO_CHECKPOINT,
+      owner: 0,
+      isRenewable: true,
+      keyCount: 0,
+    });
   });
 });
 
@@ -245,16 +252,23 @@ describe("attaching", () => {
 describe("Lessor.checkpoint", () => {
   test.each([
     ["less than the TTL is kept", 7, 7],
-    ["the TTL itself clears", 10, 10],
-    ["more than the TTL clears", 11, 10],
-    ["0 clears, as in etcd", 0, 10],
-    ["a negative one never shortens", -1, 10],
+    ["the TTL itself clears", 10, NO_CHECKPOINT],
+    ["more than the TTL clears", 11, NO_CHECKPOINT],
+    ["0 clears, as in etcd", 0, NO_CHECKPOINT],
+    ["a negative one never shortens", -1, NO_CHECKPOINT],
   ])("%s", (_name, remaining, expected) => {
     const { lessor, records } = lessorOf([A, 10]);
     lessor.checkpoint(A, 3);
     expect(lessor.checkpoint(A, remaining)).toBe(true);
-    expect(lessor.lookup(A)?.remainingTtl).toBe(expected);
-    expect(records.byId.get(A)).toEqual({ id: A, grantedTtl: 10, remainingTtl: expected, owner: 0, isRenewable: true });
+    expect(lessor.lookup(A)?.expiresAt).toBe(expected);
+    expect(records.byId.get(A)).toEqual({ id: A, grantedTtl: 10, expiresAt: expected, owner: 0, isRenewable: true });
+  });
+
+  test("counts from the lease clock, which never goes back", () => {
+    const { lessor } = lessorOf([A, 10]);
+    for (const clock of [100, 99]) lessor.advanceClock(clock);
+    lessor.checkpoint(A, 7);
+    expect([lessor.clock, lessor.lookup(A)?.expiresAt]).toEqual([100, 107]);
   });
 
   test("of a lease that no longer exists changes nothing", () => {
@@ -271,7 +285,7 @@ describe("Lessor.checkpoint", () => {
 });
 
 describe("LessorLoader", () => {
-  const lease = { id: A, grantedTtl: 10, remainingTtl: 4, owner: 0, isRenewable: true };
+  const lease = { id: A, grantedTtl: 10, expiresAt: 4, owner: 0, isRenewable: true };
 
   test("gives the same result in any order of leases and keys (B50)", () => {
     const orders: ((loader: LessorLoader) => void)[] = [
@@ -305,7 +319,7 @@ describe("LessorLoader", () => {
 
   test("the newest record of a key decides", () => {
     const loader = new LessorLoader(SEED);
-    for (const id of [A, B]) loader.lease({ id, grantedTtl: 5, remainingTtl: 5, owner: 0, isRenewable: true });
+    for (const id of [A, B]) loader.lease({ id, grantedTtl: 5, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true });
     loader.key(K, A);
     loader.key(K, B);
     loader.key(L, A);
@@ -322,11 +336,12 @@ describe("LessorLoader", () => {
   });
 
   test.each<[string, LeaseRecord]>([
-    ["a TTL of 0", { id: A, grantedTtl: 0, remainingTtl: 0, owner: 0, isRenewable: true }],
-    ["more left than granted", { id: A, grantedTtl: 5, remainingTtl: 6, owner: 0, isRenewable: true }],
-    ["nothing left", { id: A, grantedTtl: 5, remainingTtl: 0, owner: 0, isRenewable: true }],
-    ["the id of none", { id: NO_LEASE, grantedTtl: 5, remainingTtl: 5, owner: 0, isRenewable: true }],
-    ["a TTL above the limit", { id: A, grantedTtl: TTL_MAX + 1, remainingTtl: 5, owner: 0, isRenewable: true }],
+    ["a TTL of 0", { id: A, grantedTtl: 0, expiresAt: 0, owner: 0, isRenewable: true }],
+    ["the id of none", { id: NO_LEASE, grantedTtl: 5, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true }],
+    [
+      "a TTL above the limit",
+      { id: A, grantedTtl: TTL_MAX + 1, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
+    ],
   ])("%s is corruption", (_name, record) => {
     expect(() => new LessorLoader(SEED).lease(record)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
   });
@@ -365,7 +380,7 @@ const aStep: fc.Arbitrary<Step> = fc.oneof(
 
 /** Every lease and every key in plain lists. */
 class Model {
-  leases: { id: LeaseId; grantedTtl: number; remainingTtl: number; owner: 0; isRenewable: true }[] = [];
+  leases: { id: LeaseId; grantedTtl: number; expiresAt: number; owner: 0; isRenewable: true }[] = [];
   keys: { key: number; id: LeaseId }[] = [];
 
   has = (id: LeaseId): boolean => this.leases.some((lease) => lease.id === id);
@@ -393,7 +408,7 @@ describe("Lessor", () => {
                 model.leases.push({
                   id: step.id,
                   grantedTtl: step.ttl,
-                  remainingTtl: step.ttl,
+                  expiresAt: NO_CHECKPOINT,
                   owner: 0,
                   isRenewable: true,
                 });
@@ -420,8 +435,8 @@ describe("Lessor", () => {
               const lease = model.leases.find(({ id }) => id === step.id);
               expect(lessor.checkpoint(step.id, step.remaining)).toBe(lease !== undefined);
               if (lease !== undefined) {
-                lease.remainingTtl =
-                  step.remaining >= 1 && step.remaining < lease.grantedTtl ? step.remaining : lease.grantedTtl;
+                lease.expiresAt =
+                  step.remaining >= 1 && step.remaining < lease.grantedTtl ? step.remaining : NO_CHECKPOINT;
               }
               break;
             }
@@ -441,8 +456,8 @@ describe("Lessor", () => {
           const facts = [...model.leases].sort(byId);
           expect(lessor.list()).toEqual(facts.map(({ id }) => id));
           expect([...records.byId.values()].sort(byId)).toEqual(facts);
-          for (const { id, grantedTtl, remainingTtl } of facts) {
-            expect(lessor.lookup(id)).toMatchObject({ grantedTtl, remainingTtl, keyCount: model.keysOf(id).length });
+          for (const { id, grantedTtl, expiresAt } of facts) {
+            expect(lessor.lookup(id)).toMatchObject({ grantedTtl, expiresAt, keyCount: model.keysOf(id).length });
             expect(lessor.keys(id).sort()).toEqual(model.keysOf(id));
           }
           for (const { key, id } of model.keys) expect(lessor.leaseOf(key)).toBe(id);

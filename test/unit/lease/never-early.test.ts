@@ -6,7 +6,7 @@
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
-import { type Checkpoint, Expiry } from "../../../src/lease/expiry.ts";
+import { type Checkpoints, Expiry } from "../../../src/lease/expiry.ts";
 import type { Lease } from "../../../src/lease/lease.ts";
 import { testSeed } from "../../support/seed.ts";
 import { emptyLessor } from "./records.ts";
@@ -19,7 +19,7 @@ type Entry = { readonly term: number; committedAt: number } & (
   | { readonly kind: "noop" }
   | { readonly kind: "grant"; readonly id: LeaseId; readonly ttl: number }
   | { readonly kind: "revoke"; readonly id: LeaseId }
-  | { readonly kind: "checkpoint"; readonly checkpoints: readonly Checkpoint[] }
+  | ({ readonly kind: "checkpoint" } & Checkpoints)
   | { readonly kind: "clear"; readonly id: LeaseId }
 );
 
@@ -58,7 +58,7 @@ class Member {
 }
 
 class Cluster {
-  readonly seen = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0 };
+  readonly seen = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0, clockOnly: 0 };
   readonly #random: RandomSource;
   readonly #members: Member[];
   readonly #log: Entry[] = [];
@@ -141,8 +141,8 @@ class Cluster {
     const { expiry } = member;
     if (expiry === undefined) return;
     for (const { id } of expiry.due(this.#clock(member), 2)) this.#propose(member, { kind: "revoke", id });
-    const checkpoints = expiry.checkpointsDue(this.#clock(member), 2);
-    if (checkpoints.length > 0) this.#propose(member, { kind: "checkpoint", checkpoints });
+    const due = expiry.checkpointsDue(this.#clock(member), 2);
+    if (due !== undefined) this.#propose(member, { kind: "checkpoint", ...due });
   }
 
   #commit(): void {
@@ -184,6 +184,8 @@ class Cluster {
         if (lessor.lookup(entry.id) !== undefined) lessor.revoke(entry.id);
         break;
       case "checkpoint":
+        lessor.advanceClock(entry.clock);
+        if (entry.checkpoints.length === 0) this.seen.clockOnly += 1;
         for (const { id, remainingTtl } of entry.checkpoints) lessor.checkpoint(id, remainingTtl);
         this.seen.checkpoints += entry.checkpoints.length;
         expiry?.checkpointsSettled();
@@ -232,7 +234,7 @@ type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K>
 
 describe("a lease never expires early", () => {
   test(`across leader changes, lost entries and delayed messages (seed ${seed})`, () => {
-    const total = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0 };
+    const total = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0, clockOnly: 0 };
     for (let run = 0; run < 150; run++) {
       const cluster = new Cluster(prng(seed + run));
       for (let step = 0; step < 1_500; step++) cluster.step();

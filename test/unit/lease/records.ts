@@ -4,7 +4,7 @@ import { type LeaseRecord, LeaseTable } from "../../../src/lease/lease.ts";
 import { type LeaseRecords, Lessor } from "../../../src/lease/lessor.ts";
 
 export const SEED: Uint8Array = new Uint8Array(8);
-export const NO_RECORDS: LeaseRecords = { write() {}, delete() {} };
+export const NO_RECORDS: LeaseRecords = { write() {}, delete() {}, clockAdvanced() {} };
 
 export const emptyLessor = (records: LeaseRecords = NO_RECORDS): Lessor => new Lessor(records, new LeaseTable(SEED));
 
@@ -12,10 +12,12 @@ export class MapRecords implements LeaseRecords {
   readonly byId = new Map<LeaseId, LeaseRecord>();
   writes = 0;
 
-  write({ id, grantedTtl, remainingTtl, owner, isRenewable }: LeaseRecord): void {
+  write({ id, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): void {
     this.writes += 1;
-    this.byId.set(id, { id, grantedTtl, remainingTtl, owner, isRenewable });
+    this.byId.set(id, { id, grantedTtl, expiresAt, owner, isRenewable });
   }
+
+  clockAdvanced(): void {}
 
   delete({ id }: LeaseRecord): void {
     this.byId.delete(id);

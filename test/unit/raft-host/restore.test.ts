@@ -8,6 +8,7 @@
 import { describe, expect, test } from "vitest";
 import { decodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId, NO_CLUSTER, term } from "../../../src/base/ids.ts";
+import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
 import { LARGEST_LIMITS } from "../../../src/platform/limits.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
@@ -29,7 +30,12 @@ const seed = testSeed();
 function fill(member: Member): void {
   for (let i = 0; i < 12; i++) member.ask({ kind: "put", key: bytes(`k${i % 10}`), value: bytes("v".repeat(100_000)) });
   member.apply({ kind: "leaseGrant", id: leaseId(77), ttl: 600 });
-  member.apply({ kind: "leaseCheckpoint", term: term(1), checkpoints: [{ id: leaseId(77), remainingTtl: 5 }] });
+  member.apply({
+    kind: "leaseCheckpoint",
+    term: term(1),
+    checkpoints: [{ id: leaseId(77), remainingTtl: 5 }],
+    clock: 1_000,
+  });
   member.ask({ kind: "put", key: bytes("leased"), value: bytes("1"), lease: leaseId(77) });
   member.ask({ kind: "deleteRange", key: bytes("k3") });
   member.ask({ kind: "compact", revision: 7 });
@@ -97,7 +103,8 @@ test("a restored state has bumped and compacted revisions, full lease TTLs and t
   const { kvs, count } = finishRead(machine.startRange({ kind: "range", key: bytes("\0"), rangeEnd: bytes("\0") }));
   expect(count).toBe(10);
   expect(kvs.map(({ modRevision }) => modRevision).every((at) => at <= 15)).toBe(true);
-  expect(machine.lessor.lookup(leaseId(77))).toMatchObject({ grantedTtl: 600, remainingTtl: 600 });
+  expect(machine.lessor.lookup(leaseId(77))?.toRecord()).toMatchObject({ grantedTtl: 600, expiresAt: NO_CHECKPOINT });
+  expect(machine.lessor.clock).toBe(0);
   expect(machine.leaseKeys(leaseId(77)).map(decodeUtf8)).toEqual(["leased"]);
   expect(
     machine

@@ -177,6 +177,7 @@ test("golden bytes of the commands", () => {
     "leaseRevoke of an empty lease only": { kind: "leaseRevoke", id: leaseId(5), ifEmpty: true },
 
     leaseCheckpoint: { kind: "leaseCheckpoint", term: term(9), checkpoints: [{ id: leaseId(5), remainingTtl: 7 }] },
+    "leaseCheckpoint of the lease clock": { kind: "leaseCheckpoint", term: term(9), checkpoints: [], clock: 300 },
     clientRegister: { kind: "clientRegister" },
     clientExpire: { kind: "clientExpire", term: term(9), clients: [{ id: 17, lastSequence: 5 }] },
     alarm: { kind: "alarm", action: "deactivate", member: memberId(0xb2n), alarm: "corrupt" },

@@ -1,8 +1,9 @@
 /** Leases in the state machine: their keys, what a revoke deletes, and what an entry of another term may not do. */
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId, logIndex, term } from "../../../src/base/ids.ts";
+import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { PutRequest, RequestOp } from "../../../src/protocol/requests.ts";
-import type { Command } from "../../../src/state-machine/command.ts";
+import type { Command, LeaseCheckpointCommand } from "../../../src/state-machine/command.ts";
 import { encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import { leaseKey } from "../../../src/state-machine/records.ts";
 import { bytes, envelopeOf, Member, text } from "../../support/state.ts";
@@ -172,7 +173,7 @@ describe("revoke", () => {
 });
 
 describe("checkpoint", () => {
-  const checkpoint = (at: number, remainingTtl: number, ...ids: LeaseId[]): Command => ({
+  const checkpoint = (at: number, remainingTtl: number, ...ids: LeaseId[]): LeaseCheckpointCommand => ({
     kind: "leaseCheckpoint",
     term: term(at),
     checkpoints: ids.map((id) => ({ id, remainingTtl })),
@@ -181,18 +182,32 @@ describe("checkpoint", () => {
   test("survives a restart, skips missing leases, and is cleared by the full TTL", () => {
     const member = new Member();
     resultOf(member, grant(ONE));
-    const remaining = (): number => member.machine.lessor.lookup(ONE)!.remainingTtl;
+    const expiresAt = (): number => member.machine.lessor.lookup(ONE)!.expiresAt;
     expect(resultOf(member, checkpoint(1, 20, OTHER, ONE))).toEqual({ kind: "leaseList", leases: [ONE] });
-    everywhere(member, () => expect(remaining()).toBe(20));
+    everywhere(member, () => expect(expiresAt()).toBe(20));
     resultOf(member, checkpoint(1, 60, ONE));
-    everywhere(member, () => expect(remaining()).toBe(60));
+    everywhere(member, () => expect(expiresAt()).toBe(NO_CHECKPOINT));
   });
 
-  test("of another term changes nothing", () => {
+  test("counts from the lease clock of its own entry, which survives a restart", () => {
     const member = new Member();
     resultOf(member, grant(ONE));
-    expect(resultOf(member, checkpoint(2, 20, ONE))).toMatchObject({ error: "LEADER_CHANGED" });
-    expect(member.machine.lessor.lookup(ONE)!.remainingTtl).toBe(60);
+    const times = () => [member.machine.lessor.clock, member.machine.lessor.lookup(ONE)!.expiresAt];
+    // The expiry equals the granted TTL, and is a checkpoint all the same.
+    resultOf(member, { ...checkpoint(1, 20, ONE), clock: 40 });
+    everywhere(member, () => expect(times()).toEqual([40, 60]));
+    resultOf(member, { ...checkpoint(1, 0), clock: 50 });
+    everywhere(member, () => expect(times()).toEqual([50, 60]));
+    resultOf(member, checkpoint(1, 60, ONE));
+    everywhere(member, () => expect(times()).toEqual([50, NO_CHECKPOINT]));
+  });
+
+  test("of a deposed leader changes nothing", () => {
+    const member = new Member();
+    resultOf(member, grant(ONE));
+    expect(resultOf(member, { ...checkpoint(2, 20, ONE), clock: 40 })).toMatchObject({ error: "LEADER_CHANGED" });
+    const { lessor } = member.machine;
+    expect([lessor.clock, lessor.lookup(ONE)!.expiresAt]).toEqual([0, NO_CHECKPOINT]);
   });
 });
 
@@ -202,7 +217,8 @@ test("the state hash distinguishes leases, their remaining TTLs, and how they en
     for (const command of commands) resultOf(member, command);
     return member.machine.stateHash;
   };
-  const left = (remainingTtl: number): Command => ({
+  const left = (remainingTtl: number, clock?: number): Command => ({
+    clock,
     kind: "leaseCheckpoint",
     term: term(1),
     checkpoints: [{ id: ONE, remainingTtl }],
@@ -213,6 +229,7 @@ test("the state hash distinguishes leases, their remaining TTLs, and how they en
     hashOf(grant(ONE, 61), put("a")),
     hashOf(grant(ONE), left(60)),
     hashOf(grant(ONE), left(59)),
+    hashOf(grant(ONE), left(60, 1)),
     hashOf(grant(ONE), put("a", ONE)),
     hashOf(grant(ONE), revoke(ONE)),
     hashOf(grant(ONE), revoke(ONE, 1)),
@@ -220,7 +237,7 @@ test("the state hash distinguishes leases, their remaining TTLs, and how they en
     hashOf(grant(ONE), put("a", ONE), revoke(ONE, 1)),
   ];
   // Revoking an empty lease gives the same hash with or without expiry, because the mark is on the keys.
-  expect(hashes[6]).toBe(hashes[7]);
+  expect(hashes[7]).toBe(hashes[8]);
   expect(new Set(hashes).size).toBe(hashes.length - 1);
 });
 

@@ -55,7 +55,7 @@ const kv: KeyValue = {
   lease: NO_LEASE,
 };
 const cluster = clusterId(0xc1n);
-const lease = { grantedTtl: 60, remainingTtl: 60, owner: 0, isRenewable: true };
+const lease = { grantedTtl: 60, expiresAt: 0, owner: 0, isRenewable: true };
 const client: ClientRecord = {
   id: 17,
   user: 3,
@@ -90,11 +90,15 @@ describe("golden bytes", () => {
     expect(toHex(encodeGeneration({ ...generation, rolledBackTo: 6 })), FROZEN).toBe(`${hex}0000000000000006`);
   });
   test("leases", () => {
+    expect(toHex(encodeLease(lease)), FROZEN).toBe("01" + "000000000000003c" + "000000000000003c" + "0000000000000000");
+    expect(toHex(encodeLease({ ...lease, expiresAt: 60 })), FROZEN).toBe(
+      "02" + "000000000000003c" + "000000000000003c" + "0000000000000000",
+    );
     expect(toHex(leaseKey(leaseId(-2))), FROZEN).toBe("02" + "fffffffffffffffe");
-    expect(toHex(encodeLease({ grantedTtl: 60, remainingTtl: 7, owner: 5, isRenewable: true })), FROZEN).toBe(
+    expect(toHex(encodeLease({ grantedTtl: 60, expiresAt: 7, owner: 5, isRenewable: true })), FROZEN).toBe(
       "01" + "000000000000003c" + "0000000000000007" + "0000000000000005",
     );
-    expect(toHex(encodeLease({ grantedTtl: 60, remainingTtl: 7, owner: 5, isRenewable: false })), FROZEN).toBe(
+    expect(toHex(encodeLease({ grantedTtl: 60, expiresAt: 7, owner: 5, isRenewable: false })), FROZEN).toBe(
       "01" + "000000000000003c" + "0000000000000007" + "0000000000000005" + "00",
     );
   });
@@ -141,6 +145,9 @@ describe("golden bytes", () => {
     );
     expect(toHex(encodeMeta({ revision: 9, compactRevision: 2 ** 33, hashA: 0, hashB: 0 })), FROZEN).toBe(
       "01" + "0000000000000009" + "0000000200000001" + "00000000" + "00000000",
+    );
+    expect(toHex(encodeMeta({ revision: 9, compactRevision: -1, hashA: 1, hashB: 2, leaseClock: 300 })), FROZEN).toBe(
+      "02" + "0000000000000009" + "0000000000000000" + "00000001" + "00000002" + "000000000000012c",
     );
     expect(toHex(encodeCompacted(-1)), FROZEN).toBe("01" + "0000000000000000");
     expect(toHex(encodeCompacted(2 ** 33)), FROZEN).toBe("01" + "0000000200000001");
@@ -268,8 +275,8 @@ describe("round trip", () => {
     const id = fc.bigInt({ min: -(1n << 63n), max: (1n << 63n) - 1n }).map(leaseId);
     const any = fc.record({
       id,
-      grantedTtl: counter,
-      remainingTtl: counter,
+      grantedTtl: counter.filter((ttl) => ttl > 0),
+      expiresAt: counter,
       owner: counter,
       isRenewable: fc.boolean(),
     });
@@ -301,11 +308,14 @@ describe("round trip", () => {
     const word = fc.integer({ min: 0, max: 0xffff_ffff });
     const compactRevision = fc.integer({ min: -1, max: 2 ** 50 });
     fc.assert(
-      fc.property(fc.record({ revision: counter, compactRevision, hashA: word, hashB: word }), (meta) => {
-        expect(decodeMeta(encodeMeta(meta))).toEqual(meta);
-        expect(decodeCompacted(encodeCompacted(meta.compactRevision))).toBe(meta.compactRevision);
-        expect(decodeCluster(encodeCluster(cluster))).toBe(cluster);
-      }),
+      fc.property(
+        fc.record({ revision: counter, compactRevision, hashA: word, hashB: word, leaseClock: counter }),
+        (meta) => {
+          expect(decodeMeta(encodeMeta(meta))).toEqual(meta);
+          expect(decodeCompacted(encodeCompacted(meta.compactRevision))).toBe(meta.compactRevision);
+          expect(decodeCluster(encodeCluster(cluster))).toBe(cluster);
+        },
+      ),
       { seed },
     );
   });
@@ -344,6 +354,15 @@ describe("an invalid record is reported, never served", () => {
     ["a lease at a short key", () => decodeLease(leaseKey(leaseId(1)).subarray(1), encodeLease(lease))],
     ["a lease that ends early", () => decodeLease(leaseKey(leaseId(1)), encodeLease(lease).subarray(0, 16))],
     ["a lease with an unknown flag", () => decodeLease(leaseKey(leaseId(1)), Uint8Array.of(...encodeLease(lease), 1))],
+    [
+      "a lease with more left than granted",
+      () => decodeLease(leaseKey(leaseId(1)), encodeLease({ ...lease, expiresAt: 61 }).with(0, 1)),
+    ],
+    ["a lease with nothing left", () => decodeLease(leaseKey(leaseId(1)), encodeLease(lease).with(16, 0))],
+    [
+      "a lease in the wrong version",
+      () => decodeLease(leaseKey(leaseId(1)), encodeLease({ ...lease, expiresAt: 59 }).with(0, 2)),
+    ],
     ["an empty lease", () => decodeLease(leaseKey(leaseId(1)), hex(""))],
     ["an alarm at a short key", () => decodeAlarm(alarmAt.subarray(1), encodeAlarm())],
     ["an empty alarm", () => decodeAlarm(alarmAt, hex(""))],
@@ -397,7 +416,8 @@ describe("an invalid record is reported, never served", () => {
       () => decodeHead(key, Buffer.concat([hex("14"), encodePut(kv).subarray(1)])),
       1,
     ],
-    ["machine", () => decodeMeta(hex("02")), 2],
+    ["machine", () => decodeMeta(hex("03")), 3],
+    ["lease", () => decodeLease(leaseKey(leaseId(1)), hex("03")), 3],
     ["compaction", () => decodeCompacted(hex("09")), 9],
     ["cluster", () => decodeCluster(hex("02")), 2],
     ["member", () => decodeMember(memberAt, hex("0500")), 5],

@@ -83,6 +83,7 @@ const leaseCommand: fc.Arbitrary<Command> = fc.oneof(
       kind: fc.constant("leaseCheckpoint" as const),
       term: fc.constantFrom(term(1), term(2)),
       checkpoints: fc.array(fc.record({ id: lease, remainingTtl: fc.nat(9) }), { maxLength: 2 }),
+      clock: fc.option(fc.nat(20), { nil: undefined }),
     }),
   },
 );
@@ -267,7 +268,7 @@ describe("one log, one state", () => {
         for (const member of [whole, receiver]) member.dropAll();
         expect([...receiver.flushed().records].sort()).toEqual([...whole.flushed().records].sort());
         const attached = ({ machine }: Member): object[] =>
-          machine.lessor.list().map((id) => [id, machine.lessor.lookup(id)!.remainingTtl, machine.leaseKeys(id)]);
+          machine.lessor.list().map((id) => [id, machine.lessor.lookup(id)!.expiresAt, machine.leaseKeys(id)]);
         expect(attached(receiver)).toEqual(attached(whole));
         expect(receiver.machine.members()).toEqual(whole.machine.members());
         expect(receiver.machine.removedMembers).toEqual(whole.machine.removedMembers);
