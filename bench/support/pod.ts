@@ -51,6 +51,10 @@ export class Pod implements AsyncDisposable {
     return pod;
   }
 
+  get pid(): number {
+    return this.#child.pid!;
+  }
+
   async call(command: string, ...args: readonly unknown[]): Promise<unknown> {
     this.#child.send({ command, args });
     return (await once(this.#child, "message", this.#exited))[0].result;
@@ -63,7 +67,7 @@ export class Pod implements AsyncDisposable {
   }
 
   #nowMib(): number {
-    return Math.round(anonymousMb(this.#child.pid!));
+    return Math.round(anonymousMb(this.pid));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

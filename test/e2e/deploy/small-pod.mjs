@@ -1,4 +1,4 @@
-// A replica of an application, for small-pods.test.ts and bench/capacity.ts. It runs the commands that the test sends, and closes at SIGTERM.
+// A replica of an application, for small-pods.test.ts and benchmarks. It runs the commands that the test sends, and closes at SIGTERM.
 import { randomUUID } from "node:crypto";
 
 const { module, memoryLimitBytes, options } = JSON.parse(process.argv[2]);
