@@ -5,6 +5,8 @@
  * The data directory is that of a killed member. Its first run left a flushed state, and its second a WAL with every
  * kind of entry. A second directory is that of a replica with the autopilot, which has taken over another's vote. A third
  * is sealed, and has a checkpoint. Its backup target has one snapshot, and then a log of two generations.
+ *
+ * It takes five minutes, because it waits for the checkpoints of the leases.
  */
 import { execFileSync, fork } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -15,6 +17,7 @@ import { fileURLToPath } from "node:url";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { type Client, compare, connect, listBackups, Node, op, saveSnapshot, withLock } from "../../../src/index.ts";
+import { CHECKPOINT_INTERVAL_MS } from "../../../src/lease/expiry.ts";
 import { enableUsers } from "../../support/users.ts";
 import { contentsOf, REPLICA, ROOT, sealedOptions } from "./contents.ts";
 
@@ -46,6 +49,7 @@ async function live(made: string): Promise<never> {
   const node = await Node.open(options);
   const client = await connect({ endpoints: node.clientUrl });
   await writeAll(client, "second/");
+  await Promise.all([shipAndSeal(made), leaseCheckpoints()]);
   await enableUsers(client, { reader: "first/" });
   const root = await connect({ endpoints: node.clientUrl, ...ROOT });
   await saveSnapshot(root, join(made, "backup.snap"));
@@ -54,9 +58,12 @@ async function live(made: string): Promise<never> {
   const contents = await contentsOf(root, revisions);
   writeFileSync(join(made, "contents.json"), JSON.stringify({ revisions, contents }, undefined, 1));
   await takeOverVote(join(made, "replica"));
-  await shipAndSeal(made);
   process.kill(process.pid, "SIGKILL");
   return await new Promise(() => {});
+}
+
+function leaseCheckpoints(): Promise<void> {
+  return sleep(CHECKPOINT_INTERVAL_MS + 5_000);
 }
 
 async function shipAndSeal(made: string): Promise<void> {
@@ -75,6 +82,7 @@ async function shipAndSeal(made: string): Promise<void> {
     await node.ready();
     await using client = await connect({ endpoints: node.clientUrl });
     await writeAll(client, "second/");
+    await leaseCheckpoints();
     // Only a store with many revisions gets a checkpoint.
     const puts = Array.from({ length: 20 }, (_, at) => op.put(`many/${at}`, ""));
     for (let i = 0; i < 600; i++)
