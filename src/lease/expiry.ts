@@ -30,8 +30,8 @@ export type Renewal =
   /** The deadline has moved. Acknowledge the renewal after the ReadIndex round. */
   | "renewed"
   /**
-   * The deadline has moved, but a new leader would start from an older checkpoint. So propose a checkpoint of the full
-   * TTL, and renew again once it is applied.
+   * The deadline has moved, but a new leader would start from an older checkpoint. So propose to remove it,
+   * and renew again once that is applied.
    */
   | "checkpointed"
   /** A revoke of this lease is in flight. If it is applied, respond with TTL 0. If it fails, renew again. */
@@ -135,7 +135,8 @@ export class Expiry {
       // The holder may have been unable to renew the lease during the election, so it needs time for that.
       const leftMs = Math.max((lease.expiresAt - this.#promotedClock) * 1000, this.#checkpointIntervalMs);
       this.#deadlines.set(lease.slot, this.#promotedAt + Math.min(leftMs, ttlMs));
-      this.#clockDueAt = Math.min(this.#clockDueAt, this.#promotedAt + this.#checkpointIntervalMs);
+      // Also restarts a search that has passed this slot before its timer had started.
+      this.#scheduleClock(Math.min(this.#clockDueAt, this.#promotedAt + this.#checkpointIntervalMs));
     }
     return this.#deadlines.get(lease.slot);
   }
@@ -148,7 +149,7 @@ export class Expiry {
     this.#tick(now);
     if (this.#revoking.has(lease.slot)) return "revoking";
     this.#setDeadline(lease, Math.max(this.deadlineOf(lease), now + lease.grantedTtl * 1000));
-    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.#checkpointing?.has(lease.id) === true;
+    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.isCheckpointing(lease.id);
     return hasCheckpoint ? "checkpointed" : "renewed";
   }
 
@@ -199,6 +200,11 @@ export class Expiry {
     this.#checkpointing = new Set(checkpoints.map(({ id }) => id));
     this.#scheduleClock(at + this.#checkpointIntervalMs);
     return { clock, checkpoints };
+  }
+
+  /** Whether the entry in flight has a checkpoint for this id. */
+  isCheckpointing(id: LeaseId): boolean {
+    return this.#checkpointing?.has(id) === true;
   }
 
   /** Call this once the entry in flight is applied, or is certainly not in the log. */

@@ -672,7 +672,7 @@ export const CASES: readonly Case[] = [
     name: "autopilot/deploy-no-surge",
     what: "a rolling deploy of three replicas, each before its successor starts",
     model: membership({ voters: 3, spares: 0, fresh: 3, deploy: { surge: 0, unavailable: 1 }, budget: {} }),
-    worlds: 7_407,
+    worlds: 4_698,
     long: true,
   },
   {

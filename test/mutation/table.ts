@@ -1758,7 +1758,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-checkpoint-stays",
     what: "a new leader counts from a checkpoint that is older than the last renewal",
-    edits: [{ in: "Expiry.renew", find: "this.#checkpointing?.has(lease.id) === true", replace: "false" }],
+    edits: [{ in: "Expiry.renew", find: "this.isCheckpointing(lease.id)", replace: "false" }],
     probe: LEASE,
   },
   {
@@ -1775,6 +1775,14 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a renewal between two entries leaves the checkpoint, which the lease clock then shortens",
     edits: [{ in: "Expiry.renew", find: "lease.expiresAt !== NO_CHECKPOINT", replace: "false" }],
     probe: { kind: "small", cases: ["leases/clock"] },
+  },
+  {
+    id: "l-inherits-checkpoint",
+    what: "a lease keeps the checkpoint of an earlier lease with its id",
+    edits: [
+      { in: "LeaseExpirer.onSnapshotInstalled", find: "primary.expiry.isCheckpointing(lease.id)", replace: "false" },
+    ],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "does not keep its checkpoint" },
   },
   {
     id: "l-clock-adds-up",

@@ -39,7 +39,7 @@ export interface Primary {
   readonly expiry: Expiry;
   /** By slot, the callers that wait for a revoke. */
   readonly revokeWaiters: Map<number, Set<() => void>>;
-  /** By slot, the checkpoints of the full TTL that are in flight. */
+  /** By slot, the removals of checkpoints that are in flight. */
   readonly clearing: Map<number, Promise<void>>;
 }
 
@@ -83,8 +83,11 @@ export class LeaseExpirer implements RaftHostObserver {
     this.#lessor = machine.lessor;
     this.#lessor.observer = {
       granted: (lease) => {
-        this.#primary?.expiry.granted(lease, this.#options.clock.now());
+        const primary = this.#primary;
+        if (primary === undefined) return;
+        primary.expiry.granted(lease, this.#options.clock.now());
         this.#scheduleRound();
+        if (primary.expiry.isCheckpointing(lease.id)) this.#clearInheritedCheckpoint(primary, lease);
       },
       revoked: (lease) => {
         if (this.#primary === undefined) return;
@@ -125,11 +128,12 @@ export class LeaseExpirer implements RaftHostObserver {
     return () => waiting.delete(callback);
   }
 
-  /** Proposes a checkpoint with the full TTL, which replaces the old one. Concurrent callers share one proposal. */
-  clearCheckpoint({ term, clearing }: Primary, { id, slot, grantedTtl }: Lease): Promise<void> {
+  /** Proposes to remove the lease's checkpoint. Concurrent callers share one proposal. */
+  clearCheckpoint({ term, clearing }: Primary, { id, slot }: Lease): Promise<void> {
     const pending = clearing.get(slot);
     if (pending !== undefined) return pending;
-    const checkpoints = [{ id, remainingTtl: grantedTtl }];
+    // Not the full TTL, which would be a checkpoint for a longer lease that gets this id meanwhile.
+    const checkpoints = [{ id, remainingTtl: 0 }];
     const done = this.#options.raftHost
       .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term })
       .then(({ outcome }) => {
@@ -138,6 +142,14 @@ export class LeaseExpirer implements RaftHostObserver {
       .finally(() => clearing.delete(slot));
     clearing.set(slot, done);
     return done;
+  }
+
+  /** A checkpoint for an earlier lease with this id is in flight, and would shorten this one at the next election. */
+  #clearInheritedCheckpoint(primary: Primary, lease: Lease): void {
+    this.#options.clock.defer(() => {
+      // After a rejection, the next renewal removes it.
+      if (this.isCurrent(primary) && lease.exists) this.clearCheckpoint(primary, lease).catch(() => {});
+    });
   }
 
   /** Sleeps until the next deadline. Call this whenever that may have become earlier. */

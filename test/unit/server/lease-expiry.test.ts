@@ -3,6 +3,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, memberId, term } from "../../../src/base/ids.ts";
+import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
 import type { SoftState } from "../../../src/raft/ready.ts";
 import { LeaseExpirer, type LeaseExpirerOptions } from "../../../src/server/background/lease-expiry.ts";
@@ -206,6 +207,40 @@ describe("expiry", () => {
     rig.expirer.onRoleChange();
     await rig.run(10_000);
     expect(rig.proposed).toEqual([]);
+  });
+});
+
+describe("a lease that gets the id of a revoked one", () => {
+  const id = leaseId(100n);
+  async function withCheckpointInFlight(): Promise<Rig> {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    rig.grant(1, 700);
+    await rig.run(301_000);
+    expect(rig.proposed.map(({ command }) => command.kind)).toEqual(["leaseCheckpoint"]);
+    return rig;
+  }
+  async function grantAgain(rig: Rig): Promise<void> {
+    rig.member.apply({ kind: "leaseRevoke", id });
+    rig.grant(1, 86_400);
+    await rig.run(0);
+    for (const proposed of rig.proposed.splice(0)) rig.apply(proposed);
+  }
+
+  test("does not keep its checkpoint", async () => {
+    const rig = await withCheckpointInFlight();
+    await grantAgain(rig);
+    expect(rig.member.machine.lessor.lookup(id)!.expiresAt).toBe(NO_CHECKPOINT);
+  });
+
+  test("gets no checkpoint from its renewal", async () => {
+    const rig = await withCheckpointInFlight();
+    rig.apply(rig.proposed.shift()!);
+    rig.service.serve({ kind: "leaseKeepAlive", id }, 400_000).catch(() => {});
+    await rig.run(0);
+    expect(rig.proposed).toHaveLength(1);
+    await grantAgain(rig);
+    expect(rig.member.machine.lessor.lookup(id)!.expiresAt).toBe(NO_CHECKPOINT);
   });
 });
 
