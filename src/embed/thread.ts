@@ -81,20 +81,7 @@ async function workerFile(): Promise<string> {
   }
 }
 
-/**
- * When a worker ends, Node.js unloads the native addons that no other thread has loaded. But LevelDB's thread for
- * compactions never ends, and would crash the process if it ran without its code. So this thread loads LevelDB too.
- */
-function keepLevelLoaded(file: string): void {
-  try {
-    requireFrom(file)("level");
-  } catch {
-    // The worker cannot load it either, and says why.
-  }
-}
-
 function startWorker(file: string, quorateMember: ThreadData): Worker {
-  if (quorateMember.plan.options.dir !== undefined) keepLevelLoaded(file);
   // The worker does not inherit the application's flags, which may preload its code. Only a clone runs TypeScript.
   const execArgv = file.endsWith(".ts") ? ["--require", join(dirname(file), "../../scripts/run-ts.cjs")] : [];
   const resourceLimits = { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB };

@@ -4968,7 +4968,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "level-is-unloaded",
     what: "Node.js unloads LevelDB's code while its thread for compactions still exists",
-    edits: [{ in: "keepLevelLoaded", find: 'requireFrom(file)("level");', replace: "" }],
+    edits: [{ in: "pinLevelAddon", find: "addon !== undefined", replace: "false" }],
     probe: { kind: "rule", file: "test/integration/thread.test.ts", name: "stays loaded" },
   },
   sharedWindow(

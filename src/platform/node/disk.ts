@@ -46,6 +46,7 @@ import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
 import { findTableCorruption, type VerifyOptions } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
+import { pinLevelAddon } from "./pin-addon.ts";
 import { setImmediate } from "./real-time.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
 
@@ -80,6 +81,7 @@ interface StoreOptions {
 
 async function openStore(directory: string, { writeBufferBytes, ...options }: StoreOptions): Promise<LevelStore> {
   const { Level } = await loadLevel();
+  pinLevelAddon();
   const store = new Level<Uint8Array, Uint8Array>(directory, {
     ...VIEW,
     ...options,

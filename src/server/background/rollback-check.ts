@@ -319,8 +319,8 @@ export class RollbackCheck implements RaftHostObserver {
     } catch (error) {
       // The leader may have merged the object into a new one.
       state.listing = undefined;
-      const mayPass = StoreError.is(error, "UNAVAILABLE") && ++state.failedReads < READ_ATTEMPTS;
-      if (mayPass || !StoreError.is(error) || error.code === "CANCELLED") throw error;
+      const isTransient = StoreError.is(error, "UNAVAILABLE") && ++state.failedReads < READ_ATTEMPTS;
+      if (isTransient || !StoreError.is(error) || error.code === "CANCELLED") throw error;
       return undefined;
     }
   }
