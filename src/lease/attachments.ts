@@ -5,7 +5,8 @@ import { NO_SLOT } from "./slots.ts";
 const NO_KEY = 0;
 
 /**
- * The keys of a lease are a doubly linked list. Most leases have one key. Its links are 0, and so take no memory.
+ * The keys of a lease are a doubly linked list, in the order in which they were attached. Most leases have one key. Its
+ * links are 0, and so take no memory.
  */
 export class Attachments {
   size: number = 0;
@@ -13,8 +14,9 @@ export class Attachments {
   readonly #first = new Column();
   // The other columns are by key.
   readonly #slots = new Column();
+  /** The last key of a list has no next one. Its row has the number of the other keys instead. */
   readonly #next = new Column();
-  /** The first key of a list has no previous one. Its row has the number of the other keys instead. */
+  /** The row of the first key has the last one instead, unless that is the same. */
   readonly #previous = new Column();
 
   /** `NO_SLOT` if the key has no lease. */
@@ -24,12 +26,13 @@ export class Attachments {
 
   countOf(slot: number): number {
     const first = this.#first.get(slot);
-    return first === NO_KEY ? 0 : 1 + this.#previous.get(first);
+    return first === NO_KEY ? 0 : 1 + this.#next.get(this.#lastAfter(first));
   }
 
   /** The caller may detach the key that it has just got, but must change nothing else of the lease. */
   *keysOf(slot: number): Generator<number, void, undefined> {
-    for (let key = this.#first.get(slot); key !== NO_KEY; ) {
+    let key = this.#first.get(slot);
+    for (let left = this.countOf(slot); left > 0; left--) {
       const next = this.#next.get(key);
       yield key;
       key = next;
@@ -41,9 +44,9 @@ export class Attachments {
     const first = this.#first.get(slot);
     if (first === NO_KEY) this.#first.set(slot, key);
     else {
-      this.#link(key, this.#next.get(first));
-      this.#link(first, key);
-      this.#previous.set(first, this.#previous.get(first) + 1);
+      const count = this.countOf(slot);
+      this.#link(this.#lastAfter(first), key);
+      this.#setEnds(slot, first, key, count + 1);
     }
     this.#slots.set(key, slot);
     this.size += 1;
@@ -52,18 +55,35 @@ export class Attachments {
   /** The key must have a lease. */
   delete(key: number): void {
     const slot = this.#slots.get(key);
-    const left = this.countOf(slot) - 1;
-    if (key === this.#first.get(slot)) this.#first.set(slot, this.#next.get(key));
-    else this.#link(this.#previous.get(key), this.#next.get(key));
-    if (left > 0) this.#previous.set(this.#first.get(slot), left - 1);
+    const first = this.#first.get(slot);
+    const last = this.#lastAfter(first);
+    const count = this.countOf(slot);
+    if (count === 1) this.#first.set(slot, NO_KEY);
+    else if (key === first) this.#setEnds(slot, this.#next.get(key), last, count - 1);
+    else if (key === last) this.#setEnds(slot, first, this.#previous.get(key), count - 1);
+    else {
+      this.#link(this.#previous.get(key), this.#next.get(key));
+      this.#setEnds(slot, first, last, count - 1);
+    }
     this.#slots.set(key, NO_SLOT);
     this.#next.set(key, NO_KEY);
     this.#previous.set(key, NO_KEY);
     this.size -= 1;
   }
 
+  #lastAfter(first: number): number {
+    const last = this.#previous.get(first);
+    return last === NO_KEY ? first : last;
+  }
+
   #link(key: number, next: number): void {
     this.#next.set(key, next);
-    if (next !== NO_KEY) this.#previous.set(next, key);
+    this.#previous.set(next, key);
+  }
+
+  #setEnds(slot: number, first: number, last: number, count: number): void {
+    this.#first.set(slot, first);
+    this.#previous.set(first, last === first ? NO_KEY : last);
+    this.#next.set(last, count - 1);
   }
 }
