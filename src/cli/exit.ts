@@ -93,7 +93,7 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
     return "start the new member as `quorate member add` printed. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
   // A removed member has only a description.
   const flag = `--name ${name.includes(" ") ? "NAME" : name}`;
-  return `restart it on its host, with its old data directory: \`systemctl start quorate\`, or \`quorate server ${flag} --config FILE\`; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
+  return `restart it on its host, with its old data directory: \`systemctl start quorate\`, or \`quorate server ${flag} --config FILE\`, or the application that embeds it; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
 }
 
 /**
