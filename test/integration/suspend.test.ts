@@ -104,6 +104,17 @@ describe("ClientClock", () => {
     for (const timer of timers) timer.cancel();
     expect(fired).toEqual(["1 h", "1.5 h"]);
   });
+
+  test("after a suspend, each timer that is left fires, in whatever order the others were cancelled", async () => {
+    const { clock, suspend } = machine(() => performance.now());
+    const fired: number[] = [];
+    const timers = [0, 1, 2, 3, 4, 5, 6].map((i) => clock.after(HOUR_MS + 1_000 * i, () => fired.push(i)));
+    for (const i of [0, 6, 0, 3, 5]) timers[i]!.cancel();
+    suspend(2 * HOUR_MS);
+    for (const ms of [1_100, 10, 0]) await sleep(new NodeClock(), ms);
+    for (const timer of timers) timer.cancel();
+    expect(fired).toEqual([1, 2, 4]);
+  });
 });
 
 describe("a client with that clock", () => {

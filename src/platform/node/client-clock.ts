@@ -28,7 +28,7 @@ export interface SystemClocks {
 export class ClientClock extends NodeClock {
   readonly #system: SystemClocks;
   /** Those that are longer than `CHECK_MS`. */
-  readonly #timers = new Set<NodeTimer>();
+  readonly #timers: NodeTimer[] = [];
   #isChecking = false;
   #suspendedMs = 0;
   #comparedAt = -Infinity;
@@ -97,7 +97,7 @@ export class ClientClock extends NodeClock {
     const check = (): void => {
       this.#isChecking = false;
       this.now();
-      if (this.#timers.size > 0) this.#keepChecking();
+      if (this.#timers.length > 0) this.#keepChecking();
     };
     setTimeout(check, CHECK_MS).unref();
   }

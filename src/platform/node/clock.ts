@@ -12,22 +12,24 @@ const LONG_MS = 50;
 export class NodeTimer implements Timer {
   readonly due: number;
   readonly #clock: Pick<Clock, "now">;
-  /** The timer is in this set while it waits. */
-  readonly #pending: Set<NodeTimer> | undefined;
+  /** The timer is in this array while it waits. A `Set` would double what a lock costs the garbage collector. */
+  readonly #pending: NodeTimer[] | undefined;
+  /** Its index there, or -1. */
+  #index = -1;
   readonly #callback: () => void;
   #timeout: NodeJS.Timeout;
   #afterIo: NodeJS.Immediate | undefined;
 
-  constructor(clock: Pick<Clock, "now">, ms: number, callback: () => void, pending?: Set<NodeTimer>) {
+  constructor(clock: Pick<Clock, "now">, ms: number, callback: () => void, pending?: NodeTimer[]) {
     this.due = clock.now() + ms;
     this.#clock = clock;
-    this.#pending = pending?.add(this);
+    this.#pending = pending;
     this.#callback = callback;
     this.#timeout = this.#arm(ms);
   }
 
   cancel(): void {
-    this.#pending?.delete(this);
+    this.#leavePending();
     clearTimeout(this.#timeout);
     clearImmediate(this.#afterIo);
   }
@@ -38,19 +40,28 @@ export class NodeTimer implements Timer {
     this.#timeout = this.#arm(Math.max(1, this.due - time));
   }
 
+  #leavePending(): void {
+    if (this.#pending === undefined || this.#index < 0) return;
+    const last = this.#pending.pop()!;
+    if (last !== this) {
+      this.#pending[this.#index] = last;
+      last.#index = this.#index;
+    }
+    this.#index = -1;
+  }
+
   #arm(ms: number): NodeJS.Timeout {
+    if (this.#pending !== undefined && this.#index < 0) this.#index = this.#pending.push(this) - 1;
     return setTimeout(() => this.#fire(), Math.min(Math.ceil(ms) + (ms >= LONG_MS ? 1 : 0), MAX_TIMER_MS));
   }
 
   #fire(): void {
+    this.#leavePending();
     // Node's timers may fire up to a millisecond early.
-    this.#pending?.delete(this);
     const left = this.due - this.#clock.now();
     const callback = this.#callback;
-    if (left > 0) {
-      this.#pending?.add(this);
-      this.#timeout = this.#arm(left);
-    } else if (left > -LATE_MS) callback();
+    if (left > 0) this.#timeout = this.#arm(left);
+    else if (left > -LATE_MS) callback();
     // Node.js runs timers before it reads sockets, and the response that the callback waits for may already have
     // arrived.
     else this.#afterIo = setImmediate(callback);
