@@ -12,6 +12,7 @@ import { Cancellation, onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
 import { isError, StoreError } from "../base/errors.ts";
 import { type MemberId, NO_CLUSTER } from "../base/ids.ts";
+import { NumberMap } from "../base/number-map.ts";
 import type { Clock } from "../platform/clock.ts";
 import { LARGEST_LIMITS } from "../platform/limits.ts";
 import {
@@ -423,7 +424,7 @@ export interface PortMember {
 interface Served {
   readonly identity: Identity | undefined;
   /** Only for reads, and for requests that may wait for others. The member finishes all other requests anyway. */
-  readonly cancellable: Map<number, Cancellation>;
+  readonly cancellable: NumberMap<Cancellation>;
   readonly streams: Map<number, WatchFlow>;
 }
 
@@ -471,7 +472,7 @@ export class PortListener {
     }
     const id = message[1];
     if (message[0] === "open") {
-      this.#served.set(id, { identity: message[2], cancellable: new Map(), streams: new Map() });
+      this.#served.set(id, { identity: message[2], cancellable: new NumberMap(), streams: new Map() });
       return;
     }
     const served = this.#served.get(id);
