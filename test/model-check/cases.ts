@@ -144,7 +144,7 @@ export const CASES: readonly Case[] = [
     name: "leases/two-renewals",
     what: "a lease of 3 s, two renewals, a new leader, and a second in which nothing happens",
     model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }),
-    worlds: 297_697,
+    worlds: 494_241,
     long: true,
   },
   {

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { Case } from "./cases.ts";
 import { search } from "./search.ts";
 
-/** The largest case takes two minutes of CPU time. The timeout only catches hangs. */
+/** The largest case takes four minutes of CPU time. The timeout only catches hangs. */
 const TIMEOUT_MS = 900_000;
 
 /**
