@@ -23,7 +23,7 @@ export interface LeaseGrantResponse {
 export interface LeaseKeepAliveResponse extends LeaseGrantResponse {
   /**
    * The lease is guaranteed to live until this time, in milliseconds of `performance.now()`. It is the time when the
-   * keep-alive was sent, plus the TTL. That clock may stand still while the machine is suspended.
+   * keep-alive was sent, plus the TTL. That clock may pause while the machine is suspended.
    */
   readonly deadline: number;
 }

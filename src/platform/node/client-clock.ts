@@ -1,5 +1,5 @@
 /**
- * The clock of clients. Node.js's monotonic clock and its timers stand still while the machine is suspended, but leases
+ * The clock of clients. Node.js's monotonic clock and its timers pause while the machine is suspended, but leases
  * keep expiring. So this clock counts that time too (docs/internals/decisions/0071).
  */
 import { uptime } from "node:os";
