@@ -30,15 +30,18 @@ export class Column {
 /** Safe integers from 0 on. Those below 2^32 take only four bytes. */
 export class WideColumn {
   readonly #low = new Column();
-  readonly #high = new Column();
+  /** Undefined until a row needs it. */
+  #high: Column | undefined;
 
   get(row: number): number {
-    return this.#high.get(row) * 2 ** 32 + this.#low.get(row);
+    const low = this.#low.get(row);
+    return this.#high === undefined ? low : this.#high.get(row) * 2 ** 32 + low;
   }
 
   set(row: number, value: number): void {
     this.#low.set(row, value >>> 0);
-    this.#high.set(row, Math.floor(value / 2 ** 32));
+    if (value >= 2 ** 32) this.#high ??= new Column();
+    this.#high?.set(row, Math.floor(value / 2 ** 32));
   }
 }
 

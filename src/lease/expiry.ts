@@ -213,7 +213,7 @@ export class Expiry {
       const lease = this.#lessor.lookup(id);
       // The entry was rejected, so try again. A lease that was renewed meanwhile has its next time already.
       if (lease?.expiresAt === NO_CHECKPOINT && this.#checkpointTimes.get(lease.slot) === Infinity) {
-        this.#scheduleCheckpoint(lease);
+        this.#scheduleCheckpoint(lease.slot, this.deadlineOf(lease));
       }
     }
     this.#checkpointing = undefined;
@@ -231,14 +231,14 @@ export class Expiry {
     return this.#now;
   }
 
-  #setDeadline(lease: Lease, deadline: number): void {
-    this.#deadlines.set(lease.slot, deadline);
-    this.#scheduleCheckpoint(lease);
+  #setDeadline({ slot }: Lease, deadline: number): void {
+    this.#deadlines.set(slot, deadline);
+    this.#scheduleCheckpoint(slot, deadline);
   }
 
-  #scheduleCheckpoint(lease: Lease): void {
+  #scheduleCheckpoint(slot: number, deadline: number): void {
     const at = this.#now + this.#checkpointIntervalMs;
-    this.#checkpointTimes.set(lease.slot, this.#isFarAway(this.deadlineOf(lease), at) ? at : Infinity);
+    this.#checkpointTimes.set(slot, this.#isFarAway(deadline, at) ? at : Infinity);
   }
 
   #scheduleClock(at: number): void {

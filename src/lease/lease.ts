@@ -110,7 +110,14 @@ export class Lease implements LeaseRecord {
 
   /** A copy, which does not change with the lease. */
   toRecord(): LeaseRecord {
-    const { id, grantedTtl, expiresAt, owner, isRenewable } = this;
-    return { id, grantedTtl, expiresAt, owner, isRenewable };
+    const { id, slot } = this;
+    const { grantedTtls, expiryTimes, owners, areLost } = this.#table;
+    return {
+      id,
+      grantedTtl: grantedTtls.get(slot),
+      expiresAt: expiryTimes.get(slot),
+      owner: owners.get(slot),
+      isRenewable: !areLost.get(slot),
+    };
   }
 }

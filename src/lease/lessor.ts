@@ -135,9 +135,9 @@ export class Lessor {
     if (id === NO_LEASE) throw notFound(id);
     if (ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
     if (this.lookup(id) !== undefined) throw new StoreError("LEASE_EXISTS", { details: { leaseId: id } });
-    const grantedTtl = Math.max(1, ttl);
-    const lease = this.#table.add({ id, grantedTtl, expiresAt: NO_CHECKPOINT, owner, isRenewable: true });
-    this.#records.write(lease, undefined);
+    const record = { id, grantedTtl: Math.max(1, ttl), expiresAt: NO_CHECKPOINT, owner, isRenewable: true };
+    const lease = this.#table.add(record);
+    this.#records.write(record, undefined);
     this.observer?.granted(lease);
     return lease;
   }
@@ -146,7 +146,7 @@ export class Lessor {
   revoke(id: LeaseId): void {
     const lease = this.#require(id);
     if (lease.keyCount > 0) for (const key of lease.keys) this.#table.attachments.delete(key);
-    this.#records.delete(lease);
+    this.#records.delete(lease.toRecord());
     this.observer?.revoked(lease);
     this.#table.slots.remove(lease.slot);
   }
@@ -204,7 +204,7 @@ export class Lessor {
     if (expiresAt !== lease.expiresAt) {
       const previous = lease.toRecord();
       this.#table.expiryTimes.set(lease.slot, expiresAt);
-      this.#records.write(lease, previous);
+      this.#records.write(lease.toRecord(), previous);
     }
     return true;
   }
@@ -215,7 +215,7 @@ export class Lessor {
     if (!lease.isRenewable) return;
     const previous = lease.toRecord();
     this.#table.areLost.set(lease.slot, true);
-    this.#records.write(lease, previous);
+    this.#records.write(lease.toRecord(), previous);
   }
 
   #require(id: LeaseId): Lease {

@@ -30,10 +30,13 @@ export class Slots {
   readonly #next = new Column();
   #lastBucket = 0;
   #free = NO_SLOT;
+  /** The id that was hashed last. A put with a `ttl` needs the bucket of its lease four times. */
+  readonly #hashed = { low: 0, high: 0, hash: 0 };
 
   /** `seed`: 8 random bytes. They affect only which bucket a slot is in. */
   constructor(seed: Uint8Array) {
     this.#hash = new HalfSipHash(seed);
+    this.#hashed.hash = this.#hash.of(new Uint8Array(BYTES.length)) | 0;
   }
 
   /** `NO_LEASE` if the slot is free. */
@@ -106,12 +109,22 @@ export class Slots {
   /** The bucket of the id in `ID`. The low bits of its hash select it. If that bucket does not exist yet, one bit less. */
   #bucket(): number {
     const mask = (1 << (32 - Math.clz32(this.#lastBucket))) - 1;
-    const bucket = this.#hash.of(BYTES) & mask;
+    const bucket = this.#hashOfId() & mask;
     return bucket <= this.#lastBucket ? bucket : bucket & (mask >>> 1);
   }
 
+  #hashOfId(): number {
+    const hashed = this.#hashed;
+    if (hashed.low !== HALVES[0] || hashed.high !== HALVES[1]) {
+      hashed.low = HALVES[0]!;
+      hashed.high = HALVES[1]!;
+      hashed.hash = this.#hash.of(BYTES) | 0;
+    }
+    return hashed.hash;
+  }
+
+  /** The slot's id must be in `ID`. */
   #link(slot: number): void {
-    this.#load(slot);
     const bucket = this.#bucket();
     this.#next.set(slot, this.#first.get(bucket));
     this.#first.set(bucket, slot);
@@ -125,6 +138,7 @@ export class Slots {
     this.#first.set(from, NO_SLOT);
     while (slot !== NO_SLOT) {
       const next = this.#next.get(slot);
+      this.#load(slot);
       this.#link(slot);
       slot = next;
     }

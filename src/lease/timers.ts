@@ -31,15 +31,16 @@ export class Timers {
       blockOf(top, 0)[0] = this.earliest;
       this.#levels.push(top);
     }
-    let row = slot;
+    const levels = this.#levels;
     let earliest = time;
-    for (const level of this.#levels) {
-      const block = blockOf(level, row);
-      if (block[row & ROW] === earliest) return;
+    for (let level = 0, row = slot; level < levels.length; level++, row >>>= FAN_OUT_BITS) {
+      const block = blockOf(levels[level]!, row);
+      const before = block[row & ROW]!;
       block[row & ROW] = earliest;
-      const first = row & ROW & -FAN_OUT;
-      for (let at = first; at < first + FAN_OUT; at++) if (block[at]! < earliest) earliest = block[at]!;
-      row >>>= FAN_OUT_BITS;
+      const above = level + 1 < levels.length ? timeAt(levels[level + 1]!, row >>> FAN_OUT_BITS) : this.earliest;
+      // Only if the earliest of the 16 rows gets later are the others read.
+      if (before === above && earliest > above) earliest = earliestAround(block, row);
+      else if (earliest >= above) return;
     }
     this.earliest = earliest;
   }
@@ -58,6 +59,14 @@ export class Timers {
 function timeAt(level: Level, row: number): number {
   const block = level[row >>> BLOCK_BITS];
   return block === undefined ? Infinity : block[row & ROW]!;
+}
+
+/** The earliest time of the 16 rows that share a row of the next level. */
+function earliestAround(block: Float64Array, row: number): number {
+  const first = row & ROW & -FAN_OUT;
+  let earliest = Infinity;
+  for (let at = first; at < first + FAN_OUT; at++) if (block[at]! < earliest) earliest = block[at]!;
+  return earliest;
 }
 
 function blockOf(level: Level, row: number): Float64Array {

@@ -92,7 +92,8 @@ export function kvHandlers({
     },
     put: (request) => {
       checkPut(request);
-      return request.ttl === undefined ? request : withTtls(request);
+      const { ttl } = request;
+      return ttl === undefined || effectiveTtl(ttl, electionTimeoutMs) === ttl ? request : withTtls(request);
     },
     txn: (request, call) => {
       checkTxn(request, maxTxnOps);
