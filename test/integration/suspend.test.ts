@@ -110,8 +110,9 @@ describe("ClientClock", () => {
     const fired: number[] = [];
     const timers = [0, 1, 2, 3, 4, 5, 6].map((i) => clock.after(HOUR_MS + 1_000 * i, () => fired.push(i)));
     for (const i of [0, 6, 0, 3, 5]) timers[i]!.cancel();
+    const lastFired = new Promise<void>((resolve) => clock.after(HOUR_MS + 7_000, resolve));
     suspend(2 * HOUR_MS);
-    for (const ms of [1_100, 10, 0]) await sleep(new NodeClock(), ms);
+    await lastFired;
     for (const timer of timers) timer.cancel();
     expect(fired).toEqual([1, 2, 4]);
   });
