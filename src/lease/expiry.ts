@@ -149,7 +149,7 @@ export class Expiry {
     this.#tick(now);
     if (this.#revoking.has(lease.slot)) return "revoking";
     this.#setDeadline(lease, Math.max(this.deadlineOf(lease), now + lease.grantedTtl * 1000));
-    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.isCheckpointing(lease.id);
+    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.#checkpointing?.has(lease.id) === true;
     return hasCheckpoint ? "checkpointed" : "renewed";
   }
 
@@ -202,19 +202,16 @@ export class Expiry {
     return { clock, checkpoints };
   }
 
-  /** Whether the entry in flight has a checkpoint for this id. */
-  isCheckpointing(id: LeaseId): boolean {
-    return this.#checkpointing?.has(id) === true;
-  }
-
-  /** Call this once the entry in flight is applied, or is certainly not in the log. */
-  checkpointsSettled(): void {
+  /** Call this once the entry in flight is applied, or is certainly not in the log. A rejected entry is due again at once. */
+  checkpointsSettled(outcome: "applied" | "rejected"): void {
+    if (outcome === "rejected") this.#scheduleClock(this.#now);
     for (const id of this.#checkpointing ?? []) {
       const lease = this.#lessor.lookup(id);
-      // The entry was rejected, so try again. A lease that was renewed meanwhile has its next time already.
-      if (lease?.expiresAt === NO_CHECKPOINT && this.#checkpointTimes.get(lease.slot) === Infinity) {
-        this.#scheduleCheckpoint(lease.slot, this.deadlineOf(lease));
-      }
+      // A lease that was renewed meanwhile has its next time already.
+      if (lease?.expiresAt !== NO_CHECKPOINT || this.#checkpointTimes.get(lease.slot) < Infinity) continue;
+      if (outcome === "rejected") this.#checkpointTimes.set(lease.slot, this.#now);
+      // The remaining TTL was rounded up to the full TTL, which is no checkpoint.
+      else this.#scheduleCheckpoint(lease.slot, this.deadlineOf(lease));
     }
     this.#checkpointing = undefined;
   }

@@ -17,6 +17,7 @@ import type { Waiter } from "../base/deferred.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
+import type { Lease } from "../lease/lease.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { DropReason } from "../raft/message.ts";
@@ -36,6 +37,8 @@ export interface Proposal {
   readonly deadline: number;
   /** Only the leader of this term may propose the command. The command is never forwarded. */
   readonly onlyInTerm: Term | undefined;
+  /** The leases that must still exist when the command is applied. */
+  readonly leases: readonly Lease[] | undefined;
   readonly caller: Waiter<Applied>;
   /** The result or the error, once the proposal is settled. */
   settlement: Applied | StoreError | undefined;
@@ -86,7 +89,7 @@ export class Proposals {
     { data, envelope }: PreparedEnvelope,
     deadline: number,
     caller: Waiter<Applied>,
-    more: { readonly change?: ConfChange | undefined; readonly onlyInTerm?: Term | undefined } = {},
+    more: Partial<Pick<Proposal, "change" | "onlyInTerm" | "leases">> = {},
   ): Proposal {
     const { ref } = envelope;
     const proposal: Proposal = {
@@ -96,6 +99,7 @@ export class Proposals {
       change: more.change,
       deadline,
       onlyInTerm: more.onlyInTerm,
+      leases: more.leases,
       caller,
       settlement: undefined,
       group: undefined,
@@ -232,6 +236,11 @@ export class Proposals {
   /** The command may be proposed only by the leader of one term, and this member does not lead that term. */
   rejectWrongTerm(proposal: Proposal): void {
     if (this.#byRef.get(proposal.ref) !== undefined) this.#reject(proposal, new StoreError("NOT_LEADER"));
+  }
+
+  /** One of the command's leases is revoked, or may be before the command is applied. */
+  rejectRevokedLease(proposal: Proposal): void {
+    this.#reject(proposal, new StoreError("LEASE_NOT_FOUND"));
   }
 
   expire(now: number): void {

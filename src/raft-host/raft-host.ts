@@ -17,6 +17,7 @@ import {
   type Term,
 } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
+import type { Lease } from "../lease/lease.ts";
 import type { Clock } from "../platform/clock.ts";
 import { limitsOf } from "../platform/limits.ts";
 import type { OperationId } from "../protocol/channel.ts";
@@ -49,6 +50,11 @@ export interface ProposeOptions {
   readonly change?: ((data: Uint8Array) => ConfChange) | undefined;
   /** Propose only if this member is the leader of this term. Otherwise reject with `NOT_LEADER`. */
   readonly onlyInTerm?: Term | undefined;
+  /**
+   * The leases that the command names by their ids. Rejects with `LEASE_NOT_FOUND` if one of them may be revoked before
+   * the command is applied, because another lease could have its id by then. Requires `onlyInTerm`.
+   */
+  readonly leases?: readonly Lease[] | undefined;
   readonly operation?: OperationId | undefined;
   /** The command as bytes, if a client has sent it in this form. */
   readonly encoded?: Uint8Array | undefined;
@@ -258,7 +264,7 @@ export class RaftHost {
     command: Command,
     deadline: number,
     caller: Waiter<Applied>,
-    { operation, change, onlyInTerm, encoded, user }: SubmitOptions,
+    { operation, change, onlyInTerm, leases, encoded, user }: SubmitOptions,
   ): void {
     const { maxRequestBytes, maxPendingProposals } = this.#options;
     // The member may run for days, and the retries of its background tasks must not fill the log.
@@ -287,7 +293,7 @@ export class RaftHost {
     const isMeasured = envelope.ref % LATENCY_SAMPLE_INTERVAL === 0;
     const waiter = isMeasured ? new TimedWaiter(caller, this.#world.clock, this.#timings) : caller;
     this.#parts.driver.propose(
-      this.#parts.proposals.add(prepared, deadline, waiter, { change: change?.(data), onlyInTerm }),
+      this.#parts.proposals.add(prepared, deadline, waiter, { change: change?.(data), onlyInTerm, leases }),
     );
   }
 

@@ -1183,7 +1183,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "what a deposed leader still wants to revoke is forwarded, and applied",
     edits: [
       { in: "applyLeaseRevoke", find: "command.term !== term", replace: "false" },
-      { in: "LeaseExpirer.#revoke", find: "{ onlyInTerm: term }", replace: "{}" },
+      { in: "LeaseExpirer.#revoke", find: "onlyInTerm: term, leases: [lease]", replace: "" },
       { in: "LeaseExpirer.#round", find: "!late", replace: "true" },
     ],
     probe: sim(20, { seconds: 30, workload: "leases", faults: ["pause", "partition", "one-way partition"] }),
@@ -1758,7 +1758,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-checkpoint-stays",
     what: "a new leader counts from a checkpoint that is older than the last renewal",
-    edits: [{ in: "Expiry.renew", find: "this.isCheckpointing(lease.id)", replace: "false" }],
+    edits: [{ in: "Expiry.renew", find: "this.#checkpointing?.has(lease.id) === true", replace: "false" }],
     probe: LEASE,
   },
   {
@@ -1779,10 +1779,38 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-inherits-checkpoint",
     what: "a lease keeps the checkpoint of an earlier lease with its id",
-    edits: [
-      { in: "LeaseExpirer.onSnapshotInstalled", find: "primary.expiry.isCheckpointing(lease.id)", replace: "false" },
-    ],
-    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "does not keep its checkpoint" },
+    edits: [{ in: "LeaseExpirer.#checkpointDue", find: "onlyInTerm: term, leases", replace: "onlyInTerm: term" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "never has the earlier" },
+  },
+  {
+    id: "l-inherits-revoke",
+    what: "a lease expires with an earlier lease that had its id",
+    edits: [{ in: "LeaseExpirer.#revoke", find: "leases: [lease]", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "does not expire with" },
+  },
+  {
+    id: "l-overlooks-applied-revoke",
+    what: "the leader's revoke follows a client's revoke that is applied",
+    edits: [{ in: "Driver.#proposeBatch", find: "!lease.exists ||", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "revoke is applied" },
+  },
+  {
+    id: "l-overlooks-logged-revoke",
+    what: "the leader's revoke follows a client's revoke that is in the log",
+    edits: [{ in: "Driver.#unappliedRevokes", find: "revokedLeases(data)", replace: "[]" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "revoke is in the log" },
+  },
+  {
+    id: "l-overlooks-batched-revoke",
+    what: "the leader's revoke follows a client's revoke in the same batch",
+    edits: [{ in: "Driver.#unappliedRevokes", find: "leases === undefined", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "revoke is in its batch" },
+  },
+  {
+    id: "l-rejected-checkpoint-waits",
+    what: "one revoke delays the checkpoints of all other leases in an entry",
+    edits: [{ in: "LeaseExpirer.#checkpointDue", find: 'settled("rejected")', replace: 'settled("applied")' }],
+    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "never has the earlier" },
   },
   {
     id: "l-clock-adds-up",

@@ -3,7 +3,8 @@
  * they are due. lease/expiry.ts holds the deadlines, and services/lease-service.ts renews them.
  *
  * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
- * the new leader has renewed (B49).
+ * the new leader has renewed (B49). Revokes and checkpoints are proposed with the handles of their leases. Otherwise they
+ * could reach a later lease with the same id.
  */
 import { StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
@@ -83,11 +84,8 @@ export class LeaseExpirer implements RaftHostObserver {
     this.#lessor = machine.lessor;
     this.#lessor.observer = {
       granted: (lease) => {
-        const primary = this.#primary;
-        if (primary === undefined) return;
-        primary.expiry.granted(lease, this.#options.clock.now());
+        this.#primary?.expiry.granted(lease, this.#options.clock.now());
         this.#scheduleRound();
-        if (primary.expiry.isCheckpointing(lease.id)) this.#clearInheritedCheckpoint(primary, lease);
       },
       revoked: (lease) => {
         if (this.#primary === undefined) return;
@@ -142,14 +140,6 @@ export class LeaseExpirer implements RaftHostObserver {
       .finally(() => clearing.delete(slot));
     clearing.set(slot, done);
     return done;
-  }
-
-  /** A checkpoint for an earlier lease with this id is in flight, and would shorten this one at the next election. */
-  #clearInheritedCheckpoint(primary: Primary, lease: Lease): void {
-    this.#options.clock.defer(() => {
-      // After a rejection, the next renewal removes it.
-      if (this.isCurrent(primary) && lease.exists) this.clearCheckpoint(primary, lease).catch(() => {});
-    });
   }
 
   /** Sleeps until the next deadline. Call this whenever that may have become earlier. */
@@ -207,9 +197,10 @@ export class LeaseExpirer implements RaftHostObserver {
 
   async #revoke(primary: Primary, lease: Lease): Promise<void> {
     const { term } = primary;
+    const conditions = { onlyInTerm: term, leases: [lease] };
     try {
       // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
-      await this.#options.raftHost.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, { onlyInTerm: term });
+      await this.#options.raftHost.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, conditions);
     } catch (error) {
       if (!this.isCurrent(primary) || !isRejected(error)) return;
       primary.expiry.revokeRejected(lease);
@@ -224,20 +215,23 @@ export class LeaseExpirer implements RaftHostObserver {
 
   #checkpointDue(primary: Primary): void {
     const { term, expiry } = primary;
-    const due = expiry.checkpointsDue(this.#options.clock.now(), CHECKPOINTS_MAX);
+    const { clock, raftHost } = this.#options;
+    const due = expiry.checkpointsDue(clock.now(), CHECKPOINTS_MAX);
     if (due === undefined) return;
-    const settled = (): void => {
+    const leases = due.checkpoints.map(({ id }) => raftHost.machine.lessor.lookup(id)!);
+    const settled = (outcome: "applied" | "rejected"): void => {
       if (!this.isCurrent(primary)) return;
-      expiry.checkpointsSettled();
+      expiry.checkpointsSettled(outcome);
       this.#scheduleRound();
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
     // renewed, the keep-alive undoes it (`clearCheckpoint`). Only the end of the term makes its outcome unknown.
-    this.#options.raftHost
-      .propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term })
-      .then(settled, (error) => {
-        if (isRejected(error)) settled();
-      });
+    raftHost.propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term, leases }).then(
+      () => settled("applied"),
+      (error) => {
+        if (isRejected(error)) settled("rejected");
+      },
+    );
   }
 
   #adopt(primary: Primary): void {

@@ -240,7 +240,7 @@ describe("checkpoints", () => {
     const due = expiry.checkpointsDue(now, limit);
     if (due === undefined) return undefined;
     apply(lessor, due);
-    expiry.checkpointsSettled();
+    expiry.checkpointsSettled("applied");
     return due;
   }
 
@@ -331,12 +331,15 @@ describe("checkpoints", () => {
     expect([take(one, INTERVAL), take(one, INTERVAL)]).toEqual([undefined, entry(300)]);
   });
 
-  test("that are rejected are proposed again", () => {
+  test("that are rejected are proposed again at once", () => {
     const one = leader();
     one.grant(1, 3_600, 0);
     one.expiry.checkpointsDue(INTERVAL, 10);
-    one.expiry.checkpointsSettled();
-    expect(take(one, 2 * INTERVAL)).toEqual(entry(600, [1, 3_000]));
+    one.expiry.checkpointsSettled("rejected");
+    expect(take(one, INTERVAL + 1_000)).toEqual(entry(301, [1, 3_299]));
+    expect(one.expiry.checkpointsDue(2 * INTERVAL + 1_000, 10)).toEqual(entry(601));
+    one.expiry.checkpointsSettled("rejected");
+    expect(take(one, 2 * INTERVAL + 2_000)).toEqual(entry(602));
   });
 
   test("must be cleared before the next keep-alive, whether applied or in flight", () => {
@@ -345,7 +348,7 @@ describe("checkpoints", () => {
     const due = expiry.checkpointsDue(INTERVAL, 10)!;
     expect(expiry.renew(lease, INTERVAL + 1)).toBe("checkpointed");
     apply(lessor, due);
-    expiry.checkpointsSettled();
+    expiry.checkpointsSettled("applied");
     expect(expiry.renew(lease, INTERVAL + 2)).toBe("checkpointed");
     lessor.checkpoint(lease.id, 900);
     expect(expiry.renew(lease, INTERVAL + 3)).toBe("renewed");

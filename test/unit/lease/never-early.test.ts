@@ -188,7 +188,7 @@ class Cluster {
         if (entry.checkpoints.length === 0) this.seen.clockOnly += 1;
         for (const { id, remainingTtl } of entry.checkpoints) lessor.checkpoint(id, remainingTtl);
         this.seen.checkpoints += entry.checkpoints.length;
-        expiry?.checkpointsSettled();
+        expiry?.checkpointsSettled("applied");
         break;
       case "clear":
         lessor.checkpoint(entry.id, 0);

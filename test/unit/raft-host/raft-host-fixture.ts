@@ -184,10 +184,14 @@ export class RaftHostFixture {
     return this.propose({ kind: "put", key: encodeUtf8(key), value: new Uint8Array(bytes) }, deadline);
   }
 
-  propose(command: Command, deadline = this.world.clock.now() + 60_000): Proposed {
+  propose(
+    command: Command,
+    deadline = this.world.clock.now() + 60_000,
+    conditions: Partial<Pick<Proposal, "onlyInTerm" | "leases">> = {},
+  ): Proposed {
     const prepared = prepareEnvelope({ ...envelopeOf(command), ref: this.proposals.nextRef++ }, this.#slab);
     const caller = deferred<Applied>();
-    const proposal = this.proposals.add(prepared, deadline, caller);
+    const proposal = this.proposals.add(prepared, deadline, caller, conditions);
     this.driver.propose(proposal);
     return { proposal, applied: caller.promise };
   }

@@ -210,38 +210,21 @@ describe("expiry", () => {
   });
 });
 
-describe("a lease that gets the id of a revoked one", () => {
+test("a lease that gets the id of a revoked one gets no checkpoint from that one's renewal", async () => {
   const id = leaseId(100n);
-  async function withCheckpointInFlight(): Promise<Rig> {
-    const rig = new Rig();
-    rig.expirer.onRoleChange();
-    rig.grant(1, 700);
-    await rig.run(301_000);
-    expect(rig.proposed.map(({ command }) => command.kind)).toEqual(["leaseCheckpoint"]);
-    return rig;
-  }
-  async function grantAgain(rig: Rig): Promise<void> {
-    rig.member.apply({ kind: "leaseRevoke", id });
-    rig.grant(1, 86_400);
-    await rig.run(0);
-    for (const proposed of rig.proposed.splice(0)) rig.apply(proposed);
-  }
-
-  test("does not keep its checkpoint", async () => {
-    const rig = await withCheckpointInFlight();
-    await grantAgain(rig);
-    expect(rig.member.machine.lessor.lookup(id)!.expiresAt).toBe(NO_CHECKPOINT);
-  });
-
-  test("gets no checkpoint from its renewal", async () => {
-    const rig = await withCheckpointInFlight();
-    rig.apply(rig.proposed.shift()!);
-    rig.service.serve({ kind: "leaseKeepAlive", id }, 400_000).catch(() => {});
-    await rig.run(0);
-    expect(rig.proposed).toHaveLength(1);
-    await grantAgain(rig);
-    expect(rig.member.machine.lessor.lookup(id)!.expiresAt).toBe(NO_CHECKPOINT);
-  });
+  const rig = new Rig();
+  rig.expirer.onRoleChange();
+  rig.grant(1, 700);
+  await rig.run(301_000);
+  expect(rig.proposed.map(({ command }) => command.kind)).toEqual(["leaseCheckpoint"]);
+  rig.apply(rig.proposed.shift()!);
+  rig.service.serve({ kind: "leaseKeepAlive", id }, 400_000).catch(() => {});
+  await rig.run(0);
+  expect(rig.proposed).toHaveLength(1);
+  rig.member.apply({ kind: "leaseRevoke", id });
+  rig.grant(1, 86_400);
+  rig.apply(rig.proposed.shift()!);
+  expect(rig.member.machine.lessor.lookup(id)!.expiresAt).toBe(NO_CHECKPOINT);
 });
 
 describe("keep-alive", () => {
