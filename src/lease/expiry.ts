@@ -173,9 +173,10 @@ export class Expiry {
    * Call this if the revoke was rejected, so that it is not in the log. Do not call this after a timeout: the revoke
    * may still be committed, and would remove a lease that was renewed meanwhile.
    */
-  revokeRejected(lease: Lease): void {
+  revokeRejected(lease: Lease, now: number): void {
     if (!lease.exists) return;
-    this.#deadlines.set(lease.slot, this.deadlineOf(lease));
+    // Behind the other expired leases, because a client can have this one rejected again and again.
+    this.#deadlines.set(lease.slot, Math.max(this.deadlineOf(lease), this.#tick(now)));
     this.#revoking.delete(lease.slot);
   }
 
@@ -202,15 +203,18 @@ export class Expiry {
     return { clock, checkpoints };
   }
 
-  /** Call this once the entry in flight is applied, or is certainly not in the log. A rejected entry is due again at once. */
-  checkpointsSettled(outcome: "applied" | "rejected"): void {
+  /**
+   * Call this once the entry in flight is applied, or is certainly not in the log. A rejected entry is due again at once.
+   * The lease that was the `cause` of the rejection waits for an interval, so that it cannot hold up the others.
+   */
+  checkpointsSettled(outcome: "applied" | "rejected", cause?: LeaseId): void {
     if (outcome === "rejected") this.#scheduleClock(this.#now);
     for (const id of this.#checkpointing ?? []) {
       const lease = this.#lessor.lookup(id);
       // A lease that was renewed meanwhile has its next time already.
       if (lease?.expiresAt !== NO_CHECKPOINT || this.#checkpointTimes.get(lease.slot) < Infinity) continue;
-      if (outcome === "rejected") this.#checkpointTimes.set(lease.slot, this.#now);
-      // The remaining TTL was rounded up to the full TTL, which is no checkpoint.
+      // An applied entry leaves no checkpoint if the remaining TTL was rounded up to the full TTL.
+      if (outcome === "rejected" && id !== cause) this.#checkpointTimes.set(lease.slot, this.#now);
       else this.#scheduleCheckpoint(lease.slot, this.deadlineOf(lease));
     }
     this.#checkpointing = undefined;

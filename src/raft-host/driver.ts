@@ -349,8 +349,9 @@ export class Driver {
         continue;
       }
       // Only now is it known which commands come before this one.
-      if (leases?.some(mayBeGone)) {
-        proposals.rejectRevokedLease(proposal);
+      const gone = leases?.find(mayBeGone);
+      if (gone !== undefined) {
+        proposals.rejectRevokedLease(proposal, gone.id);
         continue;
       }
       if (change !== undefined) {

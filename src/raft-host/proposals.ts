@@ -15,7 +15,7 @@
  */
 import type { Waiter } from "../base/deferred.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
-import type { LogIndex, Term } from "../base/ids.ts";
+import type { LeaseId, LogIndex, Term } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
 import type { Lease } from "../lease/lease.ts";
 import type { EntryId } from "../raft/entry.ts";
@@ -239,8 +239,8 @@ export class Proposals {
   }
 
   /** One of the command's leases is revoked, or may be before the command is applied. */
-  rejectRevokedLease(proposal: Proposal): void {
-    this.#reject(proposal, new StoreError("LEASE_NOT_FOUND"));
+  rejectRevokedLease(proposal: Proposal, leaseId: LeaseId): void {
+    this.#reject(proposal, new StoreError("LEASE_NOT_FOUND", { details: { leaseId } }));
   }
 
   expire(now: number): void {

@@ -51,8 +51,8 @@ export interface ProposeOptions {
   /** Propose only if this member is the leader of this term. Otherwise reject with `NOT_LEADER`. */
   readonly onlyInTerm?: Term | undefined;
   /**
-   * The leases that the command names by their ids. Rejects with `LEASE_NOT_FOUND` if one of them may be revoked before
-   * the command is applied, because another lease could have its id by then. Requires `onlyInTerm`.
+   * The leases that the command names by their ids. Rejects with `LEASE_NOT_FOUND` for the first one that may be revoked
+   * before the command is applied, because another lease could have its id by then. Requires `onlyInTerm`.
    */
   readonly leases?: readonly Lease[] | undefined;
   readonly operation?: OperationId | undefined;

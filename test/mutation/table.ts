@@ -1752,7 +1752,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-renewed-too-late",
     what: "a keep-alive renews a lease whose revoke is already proposed",
-    edits: [{ in: "Expiry.renew", find: 'return "revoking";', replace: "this.revokeRejected(lease);" }],
+    edits: [{ in: "Expiry.renew", find: 'return "revoking";', replace: "this.revokeRejected(lease, now);" }],
     probe: LEASE,
   },
   {
@@ -1809,8 +1809,24 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-rejected-checkpoint-waits",
     what: "one revoke delays the checkpoints of all other leases in an entry",
-    edits: [{ in: "LeaseExpirer.#checkpointDue", find: 'settled("rejected")', replace: 'settled("applied")' }],
+    edits: [{ in: "LeaseExpirer.#checkpointDue", find: 'settled("rejected",', replace: 'settled("applied",' }],
     probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "never has the earlier" },
+  },
+  {
+    id: "l-rejected-revokes-first",
+    what: "leases whose revokes are always rejected keep all others from expiring",
+    edits: [{ in: "Expiry.revokeRejected", find: ", this.#tick(now)", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "from expiring" },
+  },
+  {
+    id: "l-rejected-checkpoint-first",
+    what: "a lease whose checkpoint is always rejected keeps all others from theirs",
+    edits: [{ in: "Expiry.checkpointsSettled", find: "&& id !== cause", replace: "" }],
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/reused-lease-ids.test.ts",
+      name: "from their checkpoints",
+    },
   },
   {
     id: "l-clock-adds-up",

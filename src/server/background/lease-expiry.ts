@@ -7,7 +7,7 @@
  * could reach a later lease with the same id.
  */
 import { StoreError } from "../../base/errors.ts";
-import type { Term } from "../../base/ids.ts";
+import type { LeaseId, Term } from "../../base/ids.ts";
 import { Expiry } from "../../lease/expiry.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
@@ -203,9 +203,10 @@ export class LeaseExpirer implements RaftHostObserver {
       await this.#options.raftHost.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, conditions);
     } catch (error) {
       if (!this.isCurrent(primary) || !isRejected(error)) return;
-      primary.expiry.revokeRejected(lease);
+      const now = this.#options.clock.now();
+      primary.expiry.revokeRejected(lease, now);
       // A retry at once would be rejected again.
-      this.#lastRoundAt = this.#options.clock.now();
+      this.#lastRoundAt = now;
       this.#scheduleRound();
       if (lease.exists) wakeRevokeWaiters(primary, lease.slot);
       return;
@@ -219,9 +220,9 @@ export class LeaseExpirer implements RaftHostObserver {
     const due = expiry.checkpointsDue(clock.now(), CHECKPOINTS_MAX);
     if (due === undefined) return;
     const leases = due.checkpoints.map(({ id }) => raftHost.machine.lessor.lookup(id)!);
-    const settled = (outcome: "applied" | "rejected"): void => {
+    const settled = (outcome: "applied" | "rejected", cause?: LeaseId): void => {
       if (!this.isCurrent(primary)) return;
-      expiry.checkpointsSettled(outcome);
+      expiry.checkpointsSettled(outcome, cause);
       this.#scheduleRound();
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
@@ -229,7 +230,7 @@ export class LeaseExpirer implements RaftHostObserver {
     raftHost.propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term, leases }).then(
       () => settled("applied"),
       (error) => {
-        if (isRejected(error)) settled("rejected");
+        if (isRejected(error)) settled("rejected", error.details.leaseId as LeaseId | undefined);
       },
     );
   }
@@ -258,4 +259,4 @@ function wakeRevokeWaiters({ revokeWaiters }: Primary, slot: number): void {
 }
 
 /** Whether the proposal is certainly not in the log. */
-const isRejected = (error: unknown): boolean => StoreError.is(error) && error.outcome === "rejected";
+const isRejected = (error: unknown): error is StoreError => StoreError.is(error) && error.outcome === "rejected";

@@ -1,5 +1,6 @@
 /** A client revokes a lease and grants its id again, while the leader proposes an entry for the earlier lease. */
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
+import { EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
@@ -69,4 +70,36 @@ test.each(MEMBERS)("the new lease never has the earlier one's checkpoint (via th
     expect(story.checkpointOf(other), "the other lease of the entry").toBeGreaterThan(NO_CHECKPOINT);
     await story.settle(Promise.all([id, other].map((each) => story.send({ kind: "leaseRevoke", id: each }))));
   }
+});
+
+describe("a client that always has revokes without effect in flight", () => {
+  const other = leaseId(1_000);
+
+  /** Grants `count` leases with a key each, and then the other lease. Sends the revokes until `ms` after that. */
+  async function obstruct(story: Story, count: number, ttl: number, ms: number): Promise<void> {
+    const ids = Array.from({ length: count }, (_, i) => leaseId(1 + i));
+    const forEach = (request: (id: LeaseId) => Request) => Promise.all(ids.map((id) => story.send(request(id))));
+    await story.settle(forEach((id) => ({ kind: "leaseGrant", id, ttl })));
+    await story.settle(story.send({ kind: "leaseGrant", id: other, ttl }));
+    await story.settle(forEach((lease) => ({ kind: "put", key: encodeUtf8(`${lease}`), value: EMPTY, lease })));
+    // More often than a round trip, so that they overlap.
+    for (const end = story.now + ms; story.now < end; await story.world.runFor(DELAY_MS)) {
+      forEach((id) => ({ kind: "leaseRevoke", id, ifEmpty: true })).catch(() => {});
+    }
+  }
+
+  test("does not keep other leases from expiring", async () => {
+    const story = await Story.open();
+    // As many as the leader revokes at a time.
+    await obstruct(story, 256, 2, 3_000);
+    expect(story.checkpointOf(leaseId(1))).toBeDefined();
+    expect(story.checkpointOf(other)).toBeUndefined();
+  });
+
+  test("does not keep other leases from their checkpoints", async () => {
+    const story = await Story.open();
+    await obstruct(story, 1, 60, CHECKPOINT_MS + 1_000);
+    expect(story.checkpointOf(leaseId(1))).toBe(NO_CHECKPOINT);
+    expect(story.checkpointOf(other)).toBeGreaterThan(NO_CHECKPOINT);
+  });
 });

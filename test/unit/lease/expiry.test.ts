@@ -121,9 +121,9 @@ describe("a proposed revoke", () => {
     const { expiry, grant } = leader();
     const [first, second] = [grant(1, 10, 0), grant(2, 10, 0)];
     expiry.due(10_000, 10);
-    expiry.revokeRejected(first);
-    expiry.revokeRejected(second);
-    expiry.revokeRejected(second);
+    expiry.revokeRejected(first, 10_000);
+    expiry.revokeRejected(second, 10_000);
+    expiry.revokeRejected(second, 10_000);
     expect(expiry.pendingRevokes).toBe(0);
     expect(expiry.renew(second, 10_100)).toBe("renewed");
     expect(idsOf(expiry.due(10_200, 10))).toEqual([1]);
@@ -138,7 +138,7 @@ describe("a proposed revoke", () => {
     const next = grant(1, 5, 10_000);
     expect(expiry.due(14_999, 10)).toEqual([]);
     expect(idsOf(expiry.due(15_000, 10))).toEqual([1]);
-    expiry.revokeRejected(old);
+    expiry.revokeRejected(old, 15_000);
     expect(expiry.renew(next, 15_001)).toBe("revoking");
   });
 });
@@ -453,7 +453,8 @@ describe("Expiry", () => {
               break;
             case "lost":
               if (lease === undefined || known === undefined) break;
-              expiry.revokeRejected(lease);
+              expiry.revokeRejected(lease, now);
+              known.deadline = Math.max(known.deadline, now);
               known.revoking = false;
               break;
             case "due": {
