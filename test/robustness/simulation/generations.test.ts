@@ -572,17 +572,30 @@ describe("recover", () => {
     },
   );
 
-  test("an old voter that returns with its disk serves nothing, not even at its start", async () => {
-    const rig = await started(38, ["a"], withBackup());
-    await backedUp(rig, "a", "2");
-    killAll(rig);
-    await rig.start(["x"]);
-    await recover(rig, "x");
-    partition(rig, ["a"], ["x"]);
-    rig.world.backupTarget.latencyMs = 100;
-    await rig.start(["a"]);
-    await expect(rig.put("a", "old")).rejects.toMatchObject({ outcome: "rejected" });
-  });
+  // Several parts of a replica list the target at a start, and any of them may get its result first.
+  test.each([-1, 0, 1, 2, 3, 4, 5, 6, 7])(
+    "an old voter that returns with its disk serves nothing, not even at its start (%i)",
+    async (fastCall) => {
+      const rig = await started(38, ["a"], withBackup());
+      await backedUp(rig, "a", "2");
+      killAll(rig);
+      await rig.start(["x"]);
+      await recover(rig, "x");
+      partition(rig, ["a"], ["x"]);
+      let calls = 0;
+      let fastUntil: number | undefined;
+      // One call is fast, if any, and so is each call that follows from a fast one.
+      const latencyMs = (): number => {
+        const now = rig.world.clock.now();
+        if (calls++ !== fastCall && now !== fastUntil) return 100;
+        fastUntil = now + 1;
+        return 1;
+      };
+      Object.defineProperty(rig.world.backupTarget, "latencyMs", { get: latencyMs });
+      await rig.start(["a"]);
+      await expect(rig.put("a", "old")).rejects.toMatchObject({ outcome: "rejected" });
+    },
+  );
 
   test("fencing tokens grow over two recoveries from one backup, even if the clock has gone back", async () => {
     const rig = await started(39, ["a"], withBackup({ intervalMs: 3_600_000 }));
