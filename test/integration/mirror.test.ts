@@ -9,7 +9,9 @@ import { deferred } from "../../src/base/deferred.ts";
 import { leaseId } from "../../src/base/ids.ts";
 import { CommandError } from "../../src/cli/exit.ts";
 import { compareClusters } from "../../src/cli/mirror/diff.ts";
+import { Expiries } from "../../src/cli/mirror/expiries.ts";
 import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirror/mirror.ts";
+import { MirrorWriter } from "../../src/cli/mirror/writer.ts";
 import { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
 import type { NodeOptions } from "../../src/index.ts";
@@ -423,6 +425,17 @@ describe("the marker", () => {
     expect(await Promise.race([writes.next(), first.waits])).toBeUndefined();
     await second.stop();
     await until(() => keysOf(to.root)).toEqual(["quorate/mirrorshop/", "shop/first"]);
+  });
+
+  test("inside the prefix fails the write of a batch that was collected earlier", async () => {
+    const [from, to] = [(await openNode()).client(), (await openNode()).client()];
+    const call = { signal: new AbortController().signal, timeoutMs: 60_000 };
+    const options = { prefix: encodeUtf8("shop/"), call, onProgress() {}, onRetry() {}, skipsLeased: false };
+    await using writer = await MirrorWriter.open(to, new Expiries(from), options);
+    await writer.add([{ key: encodeUtf8("shop/1"), source: undefined }]);
+    await Promise.all([to.put("shop/1", "second"), to.put("shop/quorate/mirror", "")]);
+    await expect(writer.flush()).rejects.toMatchObject({ code: "SESSION_LOST" });
+    expect(await to.getText("shop/1")).toBe("second");
   });
 
   test("inside the prefix makes an idle mirror compare all keys again", async () => {

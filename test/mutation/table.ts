@@ -4462,7 +4462,7 @@ export const MUTANTS: readonly Mutant[] = [
     "ignores-inside-marker",
     "two mirrors of a prefix write at once if their users have different permissions",
     { in: "MirrorWriter.#markerConditions", find: "this.#isMarkerOutside", replace: "false" },
-    "stops the writes of a mirror that ran first",
+    "a batch that was collected earlier",
   ),
   mirror(
     "copies-marker",
