@@ -1,12 +1,10 @@
 /** The clock of clients, and their locks, on a machine whose clocks jump. */
 import { once } from "node:events";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Client } from "../../src/client/client.ts";
 import { acquireLock, Session } from "../../src/index.ts";
-import { sleep } from "../../src/platform/clock.ts";
 import { silent } from "../../src/platform/log.ts";
 import { ClientClock } from "../../src/platform/node/client-clock.ts";
-import { NodeClock } from "../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../src/platform/node/random.ts";
 import { connectChannel } from "../../src/transport/client-channel.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
@@ -98,11 +96,22 @@ describe("ClientClock", () => {
     const fired: string[] = [];
     clock.after(HOUR_MS, () => fired.push("cancelled")).cancel();
     const timers = [3, 1.5, 1].map((hours) => clock.after(hours * HOUR_MS, () => fired.push(`${hours} h`)));
+    onTestFinished(() => {
+      for (const timer of timers) timer.cancel();
+    });
     suspend(2 * HOUR_MS);
-    // Node.js runs timers in the order of their times, also on a busy machine.
-    for (const ms of [1_100, 10, 0]) await sleep(new NodeClock(), ms);
-    for (const timer of timers) timer.cancel();
-    expect(fired).toEqual(["1 h", "1.5 h"]);
+    await expect.poll(() => fired).toEqual(["1 h", "1.5 h"]);
+  });
+
+  test("after a suspend, a timer that is due fires before a new one", async () => {
+    const { clock, suspend } = machine(() => performance.now());
+    const due = vi.fn();
+    const timer = clock.after(HOUR_MS, due);
+    onTestFinished(() => timer.cancel());
+    suspend(2 * HOUR_MS);
+    // The callback of a late timer is deferred, so defer this one too.
+    await new Promise<void>((resolve) => clock.after(1, () => clock.defer(resolve)));
+    expect(due).toHaveBeenCalledOnce();
   });
 
   test("after a suspend, each timer that is left fires, in whatever order the others were cancelled", async () => {

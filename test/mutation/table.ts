@@ -2087,7 +2087,7 @@ export const MUTANTS: readonly Mutant[] = [
     "timers-stay",
     "timers do not count a suspend, so a signal aborts late",
     { in: "ClientClock.after", find: "ms <= CHECK_MS", replace: "true" },
-    "timers that are due fire",
+    "due fires before a new one",
   ),
   suspend(
     "late-deadlines",

@@ -13,5 +13,7 @@ export default defineConfig({
     tags: [{ name: "slow" }, { name: "nightly" }],
     // A timeout on a busy machine must not count as a detection.
     testTimeout: 120_000,
+    // As in the main configuration. With the default of one second, a baseline could fail on a busy machine.
+    expect: { poll: { timeout: 60_000 } },
   },
 });
