@@ -9,7 +9,7 @@ import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
 import { majority } from "../raft/quorum.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
-import type { Backups } from "../server/background/backups.ts";
+import type { Backups } from "../server/backup/backups.ts";
 import type { EarlyCompactor } from "../server/quota/early-compactor.ts";
 import { memberQuotas, type Quota } from "../server/quota/quota.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";

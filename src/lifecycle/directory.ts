@@ -5,7 +5,7 @@ import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import { type Disk, withoutLock } from "../platform/disk.ts";
 import { CLUSTER_MARKER, DIVERGED_MARKER } from "../raft-host/bootstrap/initial-state.ts";
-import { TERM_HISTORY } from "../server/background/term-history-file.ts";
+import { TERM_HISTORY } from "../server/backup/term-history-file.ts";
 import { isDataName } from "../storage/data-dir.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
 

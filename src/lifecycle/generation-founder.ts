@@ -24,7 +24,7 @@ import {
 import type { RaftHostWorld } from "../raft-host/options.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
 import { snapshotHeadOf } from "../raft-host/snapshot/head.ts";
-import type { Backups } from "../server/background/backups.ts";
+import type { Backups } from "../server/backup/backups.ts";
 import type { FoundCommand } from "../state-machine/command.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
 import { snapshotFile } from "../storage/snapshot-file.ts";

@@ -7,7 +7,7 @@ import { isEmpty } from "../backup/catalog.ts";
 import { isSealedElsewhere, MARKERS, targetTooNew } from "../backup/names.ts";
 import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
-import { waitingForTarget } from "../server/background/target-guard.ts";
+import { waitingForTarget } from "../server/backup/target-guard.ts";
 import { ROLLED_BACK } from "../state-machine/state-machine.ts";
 import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";

@@ -21,7 +21,7 @@ const LAYERS = [
   "src/server  src/concurrency",
   "src/server/listeners  src/server/metrics",
   "src/server/etcd  src/server/services  src/server/watch",
-  "src/server/auth  src/server/background  src/server/quota  src/server/service.ts",
+  "src/server/auth  src/server/background  src/server/backup  src/server/quota  src/server/service.ts",
   "src/raft-host  src/client",
   "src/state-machine  src/health  src/backup",
   "src/kv  src/lease  src/storage  src/transport  src/lock-queue",
@@ -38,7 +38,7 @@ const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly b
   },
   {
     from: /^server\/(listeners|etcd)\//,
-    to: /^(server\/(services|watch|auth|background|quota)|raft-host|state-machine|kv|raft|lease)\//,
+    to: /^(server\/(services|watch|auth|background|backup|quota)|raft-host|state-machine|kv|raft|lease)\//,
     because: "listeners reach the member only through server/service.ts",
   },
   {

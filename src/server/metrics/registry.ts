@@ -16,7 +16,7 @@ import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
 import type { PeerTraffic } from "../../transport/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
-import type { Backups } from "../background/backups.ts";
+import type { Backups } from "../backup/backups.ts";
 import type { QuotaEnforcer } from "../quota/enforcer.ts";
 import type { LeaseService } from "../services/lease-service.ts";
 import type { SnapshotSessions } from "../services/snapshot-sessions.ts";

@@ -3,7 +3,7 @@ import type { Waiter } from "../../base/deferred.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
-import type { RollbackCheck } from "../background/rollback-check.ts";
+import type { RollbackCheck } from "../backup/rollback-check.ts";
 import type { Call } from "./handlers.ts";
 import { type Delay, HeldRequests, type HeldRequestsOptions } from "./held-requests.ts";
 

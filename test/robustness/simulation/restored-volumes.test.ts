@@ -5,7 +5,7 @@ import { withLock } from "../../../src/index.ts";
 import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
 import type { RecoveryRequest } from "../../../src/lifecycle/status.ts";
 import { silent } from "../../../src/platform/log.ts";
-import { TERM_HISTORY } from "../../../src/server/background/term-history-file.ts";
+import { TERM_HISTORY } from "../../../src/server/backup/term-history-file.ts";
 import { ROLLED_BACK } from "../../../src/state-machine/state-machine.ts";
 import { writeTextFile } from "../../../src/storage/text-file.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";

@@ -25,11 +25,11 @@ import type { SoftState } from "../../raft/ready.ts";
 import type { Origin } from "../../raft-host/data-dir/new-generation.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
-import type { BackupContext } from "./backup-context.ts";
-import { Retention } from "./backup-retention.ts";
-import { Shipping } from "./backup-shipping.ts";
-import { Verification } from "./backup-verification.ts";
+import type { BackupContext } from "./context.ts";
+import { Retention } from "./retention.ts";
 import { RetriedTask } from "./retried-task.ts";
+import { Shipping } from "./shipping.ts";
+import { Verification } from "./verification.ts";
 
 const SEAL_TIMEOUT_MS = 5_000;
 const RETRY_POLL_MS = 10;

@@ -15,10 +15,10 @@ import { entryAfter, type Origin } from "../../raft-host/data-dir/new-generation
 import { snapshotHeadOf } from "../../raft-host/snapshot/head.ts";
 import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY, type Generation } from "../../state-machine/records.ts";
 import { snapshotFile } from "../../storage/snapshot-file.ts";
-import { type BackupContext, pacedUpload } from "./backup-context.ts";
-import type { Retention } from "./backup-retention.ts";
-import type { Verification } from "./backup-verification.ts";
+import { type BackupContext, pacedUpload } from "./context.ts";
+import type { Retention } from "./retention.ts";
 import { targetNotUsed } from "./target-guard.ts";
+import type { Verification } from "./verification.ts";
 
 /** Once this much log is waiting, it is uploaded before the interval is over. No object is much larger. */
 const OBJECT_BYTES = 4 << 20;

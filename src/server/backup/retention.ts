@@ -12,8 +12,8 @@ import {
 } from "../../backup/retention.ts";
 import { fail } from "../../base/assert.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
-import type { BackupContext } from "./backup-context.ts";
-import type { Verification } from "./backup-verification.ts";
+import type { BackupContext } from "./context.ts";
+import type { Verification } from "./verification.ts";
 
 /** The leader reads the marker again after this many deletions. */
 const DELETE_BATCH = 32;

@@ -6,7 +6,7 @@ import { type Backup, nameOf } from "../../backup/names.ts";
 import { isOlder } from "../../backup/retention.ts";
 import { fail } from "../../base/assert.ts";
 import { serverVersionOf } from "../../storage/snapshot-file.ts";
-import { type BackupContext, paced } from "./backup-context.ts";
+import { type BackupContext, paced } from "./context.ts";
 
 /** On average, the scrub reads this much of the chain for each check. */
 const SCRUB_BYTES = 1 << 20;
