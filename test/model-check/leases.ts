@@ -1,6 +1,6 @@
 /**
  * Model checking of leases: a lease lives for its full TTL after each renewal, and expires without one. Two members run
- * the real `LeaseExpirer` and `LeaseService` on the real state machine. The log, the leader, time and the holder of one lease are
+ * the real `LeaseExpirer` and `PrimaryLessorService` on the real state machine. The log, the leader, time and the holder of one lease are
  * modelled. A second lease, which nobody renews, may keep the lease clock running.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -15,7 +15,7 @@ import { PendingRevokes } from "../../src/raft-host/pending-revokes.ts";
 import { Proposals } from "../../src/raft-host/proposals.ts";
 import { Reads } from "../../src/raft-host/reads.ts";
 import { LeaseExpirer, type LeaseExpirerOptions } from "../../src/server/background/lease-expiry.ts";
-import { LeaseService, type LeaseServiceOptions } from "../../src/server/services/lease-service.ts";
+import { PrimaryLessorService, type PrimaryLessorServiceOptions } from "../../src/server/services/primary-lessor.ts";
 import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
@@ -156,7 +156,7 @@ class Member implements Live<Input & Moment, Output> {
   /** By index. */
   #committed: RaftEntry[] = [];
   #expirer!: LeaseExpirer;
-  #service!: LeaseService;
+  #service!: PrimaryLessorService;
   /** The reads in flight, and the functions that wait for them. */
   #pendingReads: { readonly ref: number; readonly at: number; index: number | undefined }[] = [];
   readonly #readers = new Set<{ readonly name: string; readonly round: number }>();
@@ -263,7 +263,7 @@ class Member implements Live<Input & Moment, Output> {
 
   #keep(): void {
     const member = this;
-    const options: LeaseExpirerOptions & LeaseServiceOptions = {
+    const options: LeaseExpirerOptions & PrimaryLessorServiceOptions = {
       clock: this.#clock,
       // A timer that is a step late is not late.
       heartbeatIntervalMs: STEP_MS / 3,
@@ -293,7 +293,7 @@ class Member implements Live<Input & Moment, Output> {
       },
     };
     this.#expirer = new LeaseExpirer(options);
-    this.#service = new LeaseService(options, this.#expirer);
+    this.#service = new PrimaryLessorService(options, this.#expirer);
     this.#expirer.start();
   }
 

@@ -1194,7 +1194,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a keep-alive is acknowledged without a ReadIndex round, even by a deposed leader",
     edits: [
       {
-        in: "LeaseService.#keepAlive",
+        in: "PrimaryLessorService.#keepAlive",
         find: 'case "renewed": await raftHost.linearizable(deadline, id);',
         replace: 'case "renewed":',
       },
@@ -1918,7 +1918,11 @@ export const MUTANTS: readonly Mutant[] = [
     id: "l-answered-by-another",
     what: "a deposed leader acknowledges a renewal because the new leader has confirmed its read",
     edits: [
-      { in: "LeaseService.#keepAlive", find: "this.#requireCurrent(primary); this.renewed", replace: "this.renewed" },
+      {
+        in: "PrimaryLessorService.#keepAlive",
+        find: "this.#requireCurrent(primary); this.renewed",
+        replace: "this.renewed",
+      },
     ],
     probe: LEASE,
   },

@@ -1,6 +1,6 @@
 /**
  * Lease expiry. While this member is the leader, it acts as the primary lessor: it proposes revokes and checkpoints when
- * they are due. lease/expiry.ts holds the deadlines, and services/lease-service.ts renews them.
+ * they are due. lease/expiry.ts holds the deadlines, and services/primary-lessor.ts renews them.
  *
  * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
  * the new leader has renewed (B49). Revokes and checkpoints are proposed with the handles of their leases. Otherwise they

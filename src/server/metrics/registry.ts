@@ -18,7 +18,7 @@ import type { PeerTraffic } from "../../transport/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Backups } from "../backup/backups.ts";
 import type { QuotaEnforcer } from "../quota/enforcer.ts";
-import type { LeaseService } from "../services/lease-service.ts";
+import type { PrimaryLessorService } from "../services/primary-lessor.ts";
 import type { SnapshotSessions } from "../services/snapshot-sessions.ts";
 import type { MemberStatus } from "../services/status.ts";
 import type { Watches } from "../watch/streams.ts";
@@ -30,7 +30,7 @@ export interface MetricSources {
   readonly raftHost: RaftHost;
   readonly counts: RaftHostMetrics & StateMachineMetrics;
   readonly status: MemberStatus;
-  readonly leases: LeaseService;
+  readonly leases: PrimaryLessorService;
   readonly quota: QuotaEnforcer;
   readonly watches: Watches;
   readonly authenticator: Authenticator;

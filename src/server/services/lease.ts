@@ -1,4 +1,4 @@
-/** The lease handlers. Grants and revokes go through the log. The leader's `LeaseService` renews leases. */
+/** The lease handlers. Grants and revokes go through the log. The leader's `PrimaryLessorService` renews leases. */
 import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import { type LeaseId, leaseId, NO_LEASE } from "../../base/ids.ts";
@@ -12,12 +12,12 @@ import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
 import type { Handlers, Responder } from "./handlers.ts";
-import type { LeaseService } from "./lease-service.ts";
+import type { PrimaryLessorService } from "./primary-lessor.ts";
 
 export interface LeaseOptions {
   readonly raftHost: RaftHost;
   readonly responder: Responder;
-  readonly leases: LeaseService;
+  readonly leases: PrimaryLessorService;
   readonly random: Random;
   readonly electionTimeoutMs: number;
 }

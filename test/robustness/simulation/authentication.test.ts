@@ -7,7 +7,7 @@ import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
-import { LeaseService } from "../../../src/server/services/lease-service.ts";
+import { PrimaryLessorService } from "../../../src/server/services/primary-lessor.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { failure } from "../../support/failure.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
@@ -156,7 +156,7 @@ describe("a member that does not know the users yet", () => {
       const { world, follower } = await outdated();
       const calling = failure(follower.handle(request, CALL, ANONYMOUS));
       // The follower may learn the users in the meantime, and then reject the response itself.
-      const served = vi.spyOn(LeaseService.prototype, "serve");
+      const served = vi.spyOn(PrimaryLessorService.prototype, "serve");
       onTestFinished(() => served.mockRestore());
       expect((await world.settle(calling)).code).toBe("UNAUTHENTICATED");
       expect(served.mock.settledResults).toMatchObject([{ type: "rejected" }]);

@@ -8,7 +8,7 @@ import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
 import type { SoftState } from "../../../src/raft/ready.ts";
 import { LeaseExpirer, type LeaseExpirerOptions } from "../../../src/server/background/lease-expiry.ts";
 import { grantCommand } from "../../../src/server/services/lease.ts";
-import { LeaseService, type LeaseServiceOptions } from "../../../src/server/services/lease-service.ts";
+import { PrimaryLessorService, type PrimaryLessorServiceOptions } from "../../../src/server/services/primary-lessor.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
@@ -33,7 +33,7 @@ class Rig {
   readsAtOnce = true;
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
   readonly expirer: LeaseExpirer;
-  readonly service: LeaseService;
+  readonly service: PrimaryLessorService;
   readonly sent: bigint[] = [];
   /** Milliseconds for which the process was paused. */
   stalledMs = 0;
@@ -44,7 +44,7 @@ class Rig {
     const rig = this;
     const { clock } = this.world;
     const now = (): number => clock.now() + this.stalledMs;
-    const options: LeaseExpirerOptions & LeaseServiceOptions = {
+    const options: LeaseExpirerOptions & PrimaryLessorServiceOptions = {
       clock: {
         now,
         wallNow: now,
@@ -80,7 +80,7 @@ class Rig {
       },
     };
     this.expirer = new LeaseExpirer(options);
-    this.service = new LeaseService(options, this.expirer);
+    this.service = new PrimaryLessorService(options, this.expirer);
     this.expirer.start();
     onTestFinished(() => this.expirer.stop());
   }

@@ -31,13 +31,13 @@ const RETRY_MS = 50;
 
 type LeaderRequest = LeaseKeepAliveRequest | LeaseTimeToLiveRequest | LeasesRequest;
 
-export interface LeaseServiceOptions {
+export interface PrimaryLessorServiceOptions {
   readonly clock: Clock;
   readonly raftHost: Pick<RaftHost, "soft" | "machine" | "atBoundary" | "callPeer" | "linearizable">;
 }
 
-export class LeaseService implements RaftHostObserver {
-  readonly #options: LeaseServiceOptions;
+export class PrimaryLessorService implements RaftHostObserver {
+  readonly #options: PrimaryLessorServiceOptions;
   readonly #expirer: LeaseExpirer;
   /** Fails every pending wait when the member stops. */
   readonly #waits = new Set<(error: StoreError) => void>();
@@ -47,7 +47,7 @@ export class LeaseService implements RaftHostObserver {
   /** The number of keep-alives from this member's clients that renewed nothing. */
   renewalsFailed = 0;
 
-  constructor(options: LeaseServiceOptions, expirer: LeaseExpirer) {
+  constructor(options: PrimaryLessorServiceOptions, expirer: LeaseExpirer) {
     this.#options = options;
     this.#expirer = expirer;
   }
