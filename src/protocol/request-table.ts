@@ -2,7 +2,6 @@
  * The request table. Each kind of request has a row: its wire format, what it changes, which member a client sends it
  * to, and which permissions it requires. A missing rule is a compile error. CONTRIBUTING.md shows how to add a request.
  */
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import {
@@ -401,14 +400,11 @@ export function isRead(request: Request): boolean {
 }
 
 function addedByPut({ key, value, ttl }: Pick<PutRequest, "key" | "value" | "ttl">): number {
-  // Only a member has quotas.
-  if (IS_BROWSER_BUILD) return 0;
   return 256 + key.length + value.length + (ttl === undefined ? 0 : ADDED_BY_GRANT);
 }
 
 /** The larger branch counts. */
 function addedByTxn({ success, failure }: TxnRequest): number {
-  if (IS_BROWSER_BUILD) return 0;
   return Math.max(addedByOps(success), addedByOps(failure));
 }
 

@@ -2,7 +2,6 @@
  * The permissions that a request requires while authentication is enabled. A transaction requires the permissions for
  * both of its branches.
  */
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { isOneKey, prefixEnd, type Span, ZERO } from "./range.ts";
@@ -31,27 +30,22 @@ interface KeyRange {
   readonly rangeEnd?: Uint8Array | undefined;
 }
 
-// Only a member checks permissions, but the request table would bring this code into browsers too.
-
 export const mayRead = ({ key, rangeEnd }: KeyRange, permissions: Permissions): boolean =>
   permissions.read(key, rangeEnd);
 
 /** The keys of a lock's queue start with `<name>/`. */
 export function mayReadQueue({ name }: { readonly name: Uint8Array }, permissions: Permissions): boolean {
-  if (IS_BROWSER_BUILD) return false;
   const prefix = concatBytes([name, encodeUtf8("/")]);
   return permissions.read(prefix, prefixEnd(prefix));
 }
 
 export function mayPut({ key, prevKv, lease = NO_LEASE }: PutRequest, permissions: Permissions): boolean {
-  if (IS_BROWSER_BUILD) return false;
   if (!permissions.write(key)) return false;
   if (prevKv === true && !permissions.read(key)) return false;
   return lease === NO_LEASE || permissions.useLease(lease);
 }
 
 export function mayDelete({ key, rangeEnd, prevKv }: DeleteRangeRequest, permissions: Permissions): boolean {
-  if (IS_BROWSER_BUILD) return false;
   return permissions.write(key, rangeEnd) && (prevKv !== true || permissions.read(key, rangeEnd));
 }
 
@@ -63,7 +57,6 @@ export function mayRunTxn(
   permissions: Permissions,
   leases: Set<LeaseId> = new Set(),
 ): boolean {
-  if (IS_BROWSER_BUILD) return false;
   const mayCompare = (one: Compare): boolean => mayRead(one, permissions);
   const mayRun = (op: RequestOp): boolean => mayRunOp(op, permissions, leases);
   return compare.every(mayCompare) && success.every(mayRun) && failure.every(mayRun);

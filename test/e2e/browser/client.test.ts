@@ -15,9 +15,9 @@ import { openNode } from "../../support/node.ts";
 import { binaryOf } from "../../support/registry.ts";
 
 const FILE = join(built(), "client.mjs");
-const GZIP_MAX = 57_000;
+const GZIP_MAX = 57_200;
 
-test("the bundle is at most 57 KB gzipped", () => {
+test("the bundle is at most 57.2 KB gzipped", () => {
   expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
 });
 
