@@ -1,4 +1,5 @@
-# Checks each pull request on Linux, macOS and Windows. The slow tests run in `.ci/run`. See docs/operations/platforms.md.
+# Checks each pull request and each push to main: the quick tests on Linux, macOS and Windows, and the slow tests on Linux.
+# See docs/operations/platforms.md.
 name: test
 on:
   pull_request:
@@ -7,7 +8,8 @@ on:
 permissions:
   contents: read
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  # A push cancels the earlier run of its pull request, but no run on main.
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.sha }}
   cancel-in-progress: true
 jobs:
   test:
@@ -33,3 +35,13 @@ jobs:
       # The other suites use /proc, signals or tools of Linux.
       - if: runner.os != 'Linux'
         run: npx vitest run test/unit/conformance test/unit/kv test/unit/state-machine test/unit/raft
+  all:
+    runs-on: ubuntu-latest
+    container: node:20-bookworm # .ci/run installs packages of Debian
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run

@@ -49,6 +49,11 @@ describe("documents", () => {
     }
   });
 
+  test("the workflows run the suites that CONTRIBUTING.md says they run", () => {
+    expect(read(".github/workflows/test.yml")).toMatch(/^ +- run: \.ci\/run$/m);
+    expect(read(".github/workflows/nightly.yml")).toMatch(/^ +- run: \.ci\/run --nightly$/m);
+  });
+
   test("every relative link of a page leads to a file", () => {
     for (const page of PAGES) {
       for (const [, path] of read(page).matchAll(/\]\(([^):#]+)(?:#[^)]*)?\)/g)) {
