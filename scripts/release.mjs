@@ -15,6 +15,8 @@ const shell = process.platform === "win32";
 const run = (command, ...args) => execFileSync(command, args, { stdio: "inherit", shell });
 const read = (file) => readFileSync(file, "utf8");
 const UNRELEASED = "## Unreleased\n";
+const GITHUB_REMOTE = /^(?:(?:https|ssh):\/\/)?(?:[^/@]+@)?github\.com[:/]([\w-]+\/[\w.-]+?)(?:\.git)?\/?$/i;
+const NOT_ON_GITHUB = "the remote `origin` must be a repository on GitHub, such as https://github.com/OWNER/NAME.git";
 
 function fail(reason) {
   console.error(`Not released: ${reason}`);
@@ -28,8 +30,19 @@ function versionAfter(version, isBreaking) {
   return isBreaking ? `${major + 1}.0.0` : `${major}.${minor + 1}.0`;
 }
 
+/**
+ * The public address of `origin`, or undefined if that is not on GitHub. npm publishes only if this address names the repository in
+ * which the workflow runs. The remote may contain a token, so only its owner and name are copied, and it is never printed.
+ */
+function repositoryUrl() {
+  const remote = git("config", "--default=", "--get", "remote.origin.url");
+  const [, path] = GITHUB_REMOTE.exec(remote) ?? [];
+  return path === undefined ? undefined : `git+https://github.com/${path}.git`;
+}
+
 /** Writes the version and its date to every file that has them, and the `pages` whose text changes with the release. */
-function write(version, changelog, pages) {
+function write({ version, repository, changelog, pages }) {
+  if (repository !== undefined) run("npm", "pkg", "set", "repository.type=git", `repository.url=${repository}`);
   run("npm", "version", version, "--no-git-tag-version", "--allow-same-version", "--ignore-scripts");
   const source = "src/base/version.ts";
   writeFileSync(source, read(source).replace(/(?<=const RELEASE = )"[^"]+"/, `"${version}"`));
@@ -69,12 +82,13 @@ function sizeOf({ files, size, unpackedSize }) {
   return `${own}, and ${megabytes(bytes)} in ${packages.length} dependencies`;
 }
 
-function tryOut(version, changelog, changes, pages) {
+function tryOut(release, changes) {
+  const { version, repository, pages } = release;
   const [root, dir] = [process.cwd(), mkdtempSync(join(tmpdir(), "quorate-release-"))];
   try {
     git("clone", "--quiet", root, join(dir, "clone"));
     process.chdir(join(dir, "clone"));
-    write(version, changelog, pages);
+    write(release);
     const rewritten = pages.size === 0 ? "none" : git("diff", "--", ...pages.keys());
     run("npm", "run", "release:package");
     const [first, second] = [pack(join(dir, "first")), pack(join(dir, "second"))];
@@ -82,6 +96,8 @@ function tryOut(version, changelog, changes, pages) {
     console.log(`\nThe package is fine. \`npm run release\` would publish ${first.id} with the tag v${version}:`);
     console.log(`${sizeOf(first)}\n${first.integrity}\n\nChanges:\n${changes.trim()}`);
     console.log(`\nRewritten pages:\n${rewritten}`);
+    if (repository === undefined) console.warn(`\nWarning: for a release, ${NOT_ON_GITHUB}`);
+    else console.log(`\nRepository: ${repository}`);
   } finally {
     process.chdir(root);
     rmSync(dir, { recursive: true, force: true });
@@ -92,7 +108,9 @@ const words = process.argv.slice(2);
 const isTrial = words.includes("--dry-run");
 const [wanted] = words.filter((word) => word !== "--dry-run");
 if (git("status", "--porcelain") !== "") fail("commit your changes first");
+const repository = repositoryUrl();
 if (!isTrial) {
+  if (repository === undefined) fail(NOT_ON_GITHUB);
   if (git("branch", "--show-current") !== "main") fail("switch to main first");
   git("fetch", "--tags", "origin", "main");
   if (git("rev-parse", "HEAD") !== git("rev-parse", "FETCH_HEAD"))
@@ -110,19 +128,17 @@ if (git("tag", "--list", `v${version}`) !== "") fail(`v${version} exists already
 // Nobody can edit a published page, such as the README on npm.
 const { pages, stale } = publishedPages();
 if (stale.length > 0) fail(`these lines would be false. Add them to scripts/published-pages.mjs:\n${stale.join("\n")}`);
+const release = { version, repository, changelog, pages };
 
 if (isTrial) {
-  tryOut(version, changelog, changes, pages);
+  tryOut(release, changes);
   process.exit();
 }
 console.log(`Checking ${version}. This runs the nightly suite, and takes hours.`);
 run("npm", "run", "release:check");
 console.log(`The package has ${sizeOf(npmPack("--dry-run"))}.`);
 
-// npm publishes only if this address names the repository in which the workflow runs.
-const repository = git("remote", "get-url", "origin").replace(/^git@([^:]+):/, "https://$1/");
-run("npm", "pkg", "set", `repository=git+${repository}`);
-write(version, changelog, pages);
+write(release);
 git("commit", "--all", "--message", `release: ${version}`);
 git("tag", "--annotate", `v${version}`, "--message", `quorate ${version}`);
 git("push", "--atomic", "origin", "main", `v${version}`);
