@@ -255,7 +255,7 @@ export class Founder {
     const won = { kind: "opening", id: command.member.id, cluster, isFounder: true } as const;
     if (sealed !== undefined) return { ...won, source: { kind: "in place", origin: originAfter(sealed, command) } };
     await commitFounding(disk);
-    return { ...won, source: { kind: "copy" } };
+    return { ...won, source: { kind: "copy", preloaded: copy!.preloaded } };
   }
 
   /** Creates the first member beside the old data. */

@@ -142,7 +142,9 @@ export class MemberHost {
       }
     }
     if (source.kind !== "in place") {
-      this.#hosted = { kind: "loaded", opened: await openMember(world, this.#serverOptions, new Promise(() => {})) };
+      const preloaded = source.kind === "copy" ? source.preloaded : undefined;
+      const opened = await openMember(world, this.#serverOptions, new Promise(() => {}), preloaded);
+      this.#hosted = { kind: "loaded", opened };
     }
     const { dir, machine } = this.#loaded;
     const { memberId, clusterId: peerId } = dir.identity;

@@ -12,6 +12,7 @@ import type { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { Origin } from "../raft-host/data-dir/new-generation.ts";
+import type { Preloaded } from "../raft-host/state/loading.ts";
 import type { Founding } from "./generations.ts";
 
 interface Identity {
@@ -99,7 +100,7 @@ export interface Opening extends Identity {
     /** An empty learner with the id `id`, which gets a snapshot. */
     | { readonly kind: "join"; readonly members: readonly Member[] }
     /** The copy that the founder has prepared replaces what the directory has. */
-    | { readonly kind: "copy" }
+    | { readonly kind: "copy"; readonly preloaded?: Preloaded | undefined }
     /** The sealed state becomes that of the member `id`. */
     | { readonly kind: "in place"; readonly origin: Origin };
 }

@@ -241,22 +241,18 @@ export class StateMachineLoader {
     return this.finishInSlices(options, { left: Infinity }).next().value as StateMachine;
   }
 
-  /** Time-sliced, because a million keys take seconds. */
-  *finishInSlices(options: StateMachineOptions, budget: Budget): Slices<StateMachine> {
-    const leases = yield* this.#attachLeases(budget);
+  /** Time-sliced, because a million keys take seconds. With `known`, the loader needs no revision and no lease. */
+  *finishInSlices(options: StateMachineOptions, budget: Budget, known?: Indexes): Slices<StateMachine> {
+    const indexes = known ?? (yield* this.#finishIndexes(budget));
     const clientSessions = yield* loadClientSessions(this.#clients, budget);
     if (this.#highestRevision > this.#meta.revision) {
       throw new StoreError("STATE_CORRUPT", {
         message: `quorate: the state database is corrupt: it has revision ${this.#highestRevision}, but should end at ${this.#meta.revision}`,
       });
     }
-    const usage = new KeyUsage(this.#keys);
-    yield* usage.load(this.#compacted, budget);
     return new StateMachine(options, {
-      keys: this.#keys,
-      usage,
+      indexes,
       lastSubs: this.#isFromCheckpoint ? yield* lastSubsOf(this.#keys, this.#meta, budget) : new Uint32Array(0),
-      leases,
       meta: this.#meta,
       compacted: this.#compacted,
       clusterId: this.#clusterId,
@@ -266,6 +262,13 @@ export class StateMachineLoader {
       clientSessions,
       users: this.#users,
     });
+  }
+
+  *#finishIndexes(budget: Budget): Slices<Indexes> {
+    const leases = yield* this.#attachLeases(budget);
+    const usage = new KeyUsage(this.#keys);
+    yield* usage.load(this.#compacted, budget);
+    return { keys: this.#keys, usage, leases };
   }
 
   *#attachLeases(budget: Budget): Slices<LeaseTable> {
@@ -279,13 +282,18 @@ export class StateMachineLoader {
   }
 }
 
-/** The content of the state when it was opened. */
-interface LoadedState {
+/** What a state machine has in memory about its revisions and leases. Building it takes most of a start. */
+export interface Indexes {
   readonly keys: KeyIndex;
   readonly usage: KeyUsage;
+  readonly leases: LeaseTable;
+}
+
+/** The content of the state when it was opened. */
+interface LoadedState {
+  readonly indexes: Indexes;
   /** The highest sub revision of each revision since the last compaction, newest first. Empty if all records were verified. */
   readonly lastSubs: Uint32Array;
-  readonly leases: LeaseTable;
   readonly meta: StateMachineMeta;
   readonly compacted: number;
   readonly clusterId: ClusterId;
@@ -299,6 +307,8 @@ interface LoadedState {
 export class StateMachine {
   readonly #backend: StateStore;
   readonly #records: StateRecords;
+  /** Another state machine may take them over, once this one is flushed and no longer used. */
+  readonly indexes: Indexes;
   /** Watches use it too, but only read and pin revisions. */
   readonly store: Store;
   readonly #members: MemberStore;
@@ -355,7 +365,8 @@ export class StateMachine {
   #isDenied = false;
 
   constructor(options: StateMachineOptions, loaded: LoadedState) {
-    const { meta } = loaded;
+    const { meta, indexes } = loaded;
+    this.indexes = indexes;
     this.#backend = options.store;
     this.#applied = options.applied;
     this.#opened = { revision: meta.revision, lastSubs: loaded.lastSubs };
@@ -366,7 +377,7 @@ export class StateMachine {
     for (const record of loaded.members) this.#members.load(record);
     this.alarms = new AlarmStore(options.store, this.#hash);
     for (const alarm of loaded.alarms) this.alarms.load(alarm);
-    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), loaded.leases, meta.leaseClock);
+    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), indexes.leases, meta.leaseClock);
     this.clientSessions = new ClientSessions(
       options.store,
       this.#hash,
@@ -378,9 +389,9 @@ export class StateMachine {
     this.store = new Store(
       this.#records,
       {
-        keys: loaded.keys,
-        usage: loaded.usage,
-        liveKeys: loaded.keys.live,
+        keys: indexes.keys,
+        usage: indexes.usage,
+        liveKeys: indexes.keys.live,
         revision: meta.revision,
         compactRevision: meta.compactRevision,
       },

@@ -31,7 +31,7 @@ import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./bloc
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { MANY_RECORDS } from "./named-records.ts";
-import { firstPair } from "./read-ahead.ts";
+import { firstPair, readAhead } from "./read-ahead.ts";
 import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
 import { BufferedWrites, Flush } from "./state-flush.ts";
@@ -276,6 +276,11 @@ export class StateBackend {
     return totalsOf(this.#inventory, this.#values?.usage ?? new Map());
   }
 
+  /** Describes the flushed state. Do not change it. */
+  get inventory(): Inventory {
+    return this.#inventory;
+  }
+
   get #values(): ValueLog | undefined {
     return this.#reader.values;
   }
@@ -509,6 +514,27 @@ export class StateBackend {
     } finally {
       await pin.drop();
     }
+  }
+
+  /**
+   * Instead of `scan`, for a state that this process has closed with this inventory, and that had no value log. Passes
+   * only the records from `gte` on to `visit`. Throws `STATE_CORRUPT` if one is corrupt. Only a scrub detects a lost one.
+   */
+  async scanFrom(gte: Uint8Array, inventory: Inventory, visit: RecordVisitor): Promise<void> {
+    try {
+      for await (const pairs of readAhead(this.#database.iterate({ gte, lt: META_KEY }), READ_AHEAD_RECORDS)) {
+        for (const [key, stored] of pairs) {
+          const value = openRecord(key, stored, this.#checksum);
+          if (value === undefined) throw corruptRecord(this.path, key);
+          visit(key, value);
+        }
+      }
+    } catch (error) {
+      throw asCorruption(error, stateCorrupt, this.path);
+    }
+    this.#inventory = inventory;
+    this.#hasInventory = true;
+    this.#values?.resetLiveCounts();
   }
 
   /**

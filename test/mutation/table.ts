@@ -4682,6 +4682,13 @@ export const MUTANTS: readonly Mutant[] = [
     "backup-history",
   ),
   pilot(
+    "replayed-state-is-not-scrubbed",
+    "a founder never verifies the records that it has not read back",
+    { in: "openMember", find: "checkpoint: { weight: 0 }", replace: "checkpoint: undefined" },
+    "has lost a record that the replay has written",
+    "loading-memory",
+  ),
+  pilot(
     "replay-keeps-history",
     "a restore keeps the history that the cluster has compacted",
     { in: "replay", find: "await compact(state, machine, clock, flushBytes);", replace: "" },

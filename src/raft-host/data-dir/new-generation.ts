@@ -26,7 +26,7 @@ import { readSnapshotFile } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
 import { openRecord } from "../../storage/state-record.ts";
 import { BOOTSTRAP_ENTRY, NO_CONF } from "../bootstrap/initial-state.ts";
-import { CONF_KEY, LOAD_STEPS_PER_SLICE } from "../state/loading.ts";
+import { CONF_KEY, LOAD_STEPS_PER_SLICE, type Preloaded } from "../state/loading.ts";
 import { type ReplayWorld, replay } from "./replay.ts";
 
 /**
@@ -172,6 +172,8 @@ export interface FounderCopy {
   readonly recoveryRevision: number;
   /** Undefined if the state was not loaded. */
   readonly isAuthEnabled?: boolean;
+  /** With it, the founder does not load the state a second time. */
+  readonly preloaded?: Preloaded;
 }
 
 /** Like `createFounder`, with the state that a chain of backups gives. Throws the errors of `replay`. */
@@ -201,7 +203,8 @@ export async function restoreFounder(
     entries: [entryAfter(base, command)],
   });
   const recoveryRevision = command.recovery?.revision ?? machine.generation.recoveryRevision;
-  return { recoveryRevision, isAuthEnabled: machine.users.isEnabled };
+  const preloaded = { indexes: machine.indexes, inventory: state.inventory };
+  return { recoveryRevision, isAuthEnabled: machine.users.isEnabled, preloaded };
 }
 
 function baseAfter(last: EntryId): EntryId {

@@ -23,7 +23,7 @@ import {
 import { readOwnUrls } from "../membership/own-address.ts";
 import type { RaftHostOptions, RaftHostWorld } from "../options.ts";
 import { type LoadedCheckpoint, loadWithCheckpoint } from "../state/checkpoint.ts";
-import { CONF_KEY } from "../state/loading.ts";
+import { CONF_KEY, loadPreloaded, type Preloaded } from "../state/loading.ts";
 import { leaveSeal, type Origin } from "./new-generation.ts";
 
 /** A world whose timers are cancelled when the member stops. */
@@ -60,12 +60,13 @@ export function createMember(
 
 /**
  * A member without data may first have to wait for the responses of all others. `aborted` cancels the wait. A failure
- * leaves nothing open.
+ * leaves nothing open. `preloaded` must be of the state in the directory.
  */
 export async function openMember(
   world: OwnedWorld,
   options: RaftHostOptions,
   aborted: Promise<void>,
+  preloaded?: Preloaded,
 ): Promise<OpenedMember> {
   const limits = limitsOf(world);
   const { disk, checksum, log, clock, segmentBytes = limits.segmentBytes } = world;
@@ -94,7 +95,10 @@ export async function openMember(
     throw withRecoveryHint(error, name, listed);
   });
   try {
-    const { machine, checkpoint } = await loadWithCheckpoint(dir, world);
+    const { machine, checkpoint } =
+      preloaded === undefined
+        ? await loadWithCheckpoint(dir, world)
+        : { machine: await loadPreloaded(dir.state, world, preloaded), checkpoint: { weight: 0 } };
     const origin = await leaveSeal(dir, machine, clock);
     const applied = machine.applied.index;
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };

@@ -36,7 +36,7 @@ export type CheckpointWorld = Pick<
   Resources;
 
 export interface LoadedCheckpoint {
-  /** The work of reading its revisions at a start (`weightOf`). 0 if the checkpoint came with a snapshot, and so is not on this member's disk. */
+  /** The work of reading its revisions at a start (`weightOf`). 0 if it is not on this member's disk: the index came with a snapshot, or from a replay. */
   readonly weight: number;
 }
 

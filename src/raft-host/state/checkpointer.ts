@@ -76,10 +76,11 @@ export class Checkpointer {
   /** Call this before the first flush, so that the scrub reads the state that the start has loaded. */
   start(): void {
     const { world, state, loaded } = this.#options;
-    if (world.checkpointRevisions === undefined || this.#isStopped) return;
+    if (this.#isStopped) return;
+    if (loaded !== undefined) this.scrubbed = this.#scrub(state.totals);
+    if (world.checkpointRevisions === undefined) return;
     this.#waitsSince = world.clock.now();
     this.#timer = world.clock.every(CHECK_INTERVAL_MS, () => this.check());
-    if (loaded !== undefined) this.scrubbed = this.#scrub(state.totals);
   }
 
   /** Starts the work that is due. Call this after each flush: under load, there is no other time between two flushes. */

@@ -7,9 +7,10 @@ import { limitsOf } from "../../platform/limits.ts";
 import type { Resources, World } from "../../platform/world.ts";
 import { decodeConfState } from "../../raft/codec.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
-import { type StateMachine, StateMachineLoader } from "../../state-machine/state-machine.ts";
+import { type Indexes, type StateMachine, StateMachineLoader } from "../../state-machine/state-machine.ts";
 import { KEY_SPACE } from "../../state-machine/state-store.ts";
 import type { StateBackend } from "../../storage/state-backend.ts";
+import type { Inventory } from "../../storage/state-inventory.ts";
 
 /** The key of the Raft configuration at the applied index. */
 export const CONF_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.conf);
@@ -31,15 +32,33 @@ export async function loadStateMachine(
   return await finishStateMachine(loader, state, world);
 }
 
+/** What this process still has in memory of a state that it has flushed and closed. */
+export interface Preloaded {
+  readonly indexes: Indexes;
+  readonly inventory: Inventory;
+}
+
+/** Like `loadStateMachine`, but reads no revision and no lease. A scrub must verify them later. */
+export async function loadPreloaded(
+  state: StateBackend,
+  world: Pick<World, "clock" | "random" | "hashSeed"> & Resources,
+  { indexes, inventory }: Preloaded,
+): Promise<StateMachine> {
+  const loader = stateMachineLoader(world);
+  await state.scanFrom(Uint8Array.of(KEY_SPACE.lease + 1), inventory, (key, value) => loader.record(key, value));
+  return await finishStateMachine(loader, state, world, indexes);
+}
+
 /** The rest of `loadStateMachine`, once `loader` has got all records of the state. */
 export function finishStateMachine(
   loader: StateMachineLoader,
   state: StateBackend,
   world: Pick<World, "clock"> & Resources,
+  known?: Indexes,
 ): Promise<StateMachine> {
   const applied = { index: state.appliedIndex, term: state.appliedTerm };
   const options = { store: state, applied, limits: limitsOf(world) };
-  return loadInSlices(world.clock, (budget) => loader.finishInSlices(options, budget));
+  return loadInSlices(world.clock, (budget) => loader.finishInSlices(options, budget, known));
 }
 
 export async function loadInSlices<T>(clock: Clock, start: (budget: Budget) => Slices<T>): Promise<T> {

@@ -5,6 +5,8 @@ import { Catalog } from "../../../src/backup/catalog.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import { withLock } from "../../../src/index.ts";
 import { replay } from "../../../src/raft-host/data-dir/replay.ts";
+import { KEY_SPACE } from "../../../src/state-machine/state-store.ts";
+import { firstPair } from "../../../src/storage/read-ahead.ts";
 import { StateBackend } from "../../../src/storage/state-backend.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { survivorsOf } from "../../support/memory.ts";
@@ -72,6 +74,56 @@ describe("the replay of a backup", () => {
     };
     expect(await flushesWith(8_192 * MIB)).toBe(1);
     expect(await flushesWith(256 * MIB)).toBeGreaterThanOrEqual(3);
+  });
+});
+
+describe("a replica that starts from a sealed backup", () => {
+  /** The backup has a snapshot, and a log that grants leases and compacts. */
+  async function sealed(seed: number): Promise<Rig> {
+    const rig = await started(seed, ["a"], withBackup());
+    const { client } = rig.replicas.get("a");
+    await rig.world.runFor(500);
+    for (let i = 0; i < 20; i++) await rig.world.settle(client.put(`leased/${i % 15}`, "v", { ttl: 600 }));
+    await rig.world.settle(client.delete("leased/0"));
+    await rig.world.settle(client.compact((await rig.put("a", "2")).header.revision));
+    await rig.close("a");
+    return rig;
+  }
+
+  test("loads the state once, and has what a restart loads", async () => {
+    const rig = await sealed(7);
+    const scan = vi.spyOn(StateBackend.prototype, "scan");
+    onTestFinished(() => scan.mockRestore());
+    const loaded = async () => {
+      await rig.start(["x"]);
+      await rig.ready(10_000);
+      const { store, lessor } = raftHostOf(rig, "x").machine;
+      const { kvs } = await rig.world.settle(rig.replicas.get("x").client.get("", { prefix: true }));
+      return { kvs, leases: lessor.size, attached: lessor.attached, live: { ...store.usage.live } };
+    };
+    const first = await loaded();
+    expect(scan).not.toHaveBeenCalled();
+    expect(first).toMatchObject({ leases: 14, attached: 14 });
+    await rig.world.runFor(2_000);
+    rig.replicas.kill("x");
+    expect(await loaded()).toEqual(first);
+    expect(rig.replicas.failures).toEqual([]);
+  });
+
+  test("stops if the disk has lost a record that the replay has written", async () => {
+    const rig = await sealed(8);
+    const { disk } = rig.world.host("x");
+    const openDatabase = disk.openDatabase.bind(disk);
+    vi.spyOn(disk, "openDatabase").mockImplementation(async (path, options) => {
+      const database = await openDatabase(path, options);
+      if (path !== "state-1") return database;
+      const [key] = (await firstPair(database.iterate({ gte: Uint8Array.of(KEY_SPACE.lease) })))!;
+      await database.batch([{ kind: "del", key }], { sync: true });
+      return database;
+    });
+    await rig.start(["x"]);
+    await rig.world.runFor(10_000);
+    expect(rig.replicas.failures).toEqual([expect.stringMatching(/STATE_CORRUPT.*should hold 14 records/)]);
   });
 });
 
