@@ -65,7 +65,7 @@ export interface CreateOptions {
   /** The initial records of the state. */
   readonly seed?: readonly StateRecord[];
   /** More records, if the member does not start empty. Their keys must differ from those in `seed`. */
-  readonly records?: AsyncIterable<StateRecord>;
+  readonly records?: AsyncIterable<Iterable<StateRecord>>;
   /** Instead of `seed` and `records`: the path of a closed state that ends at `base`. It is moved. */
   readonly state?: string;
   readonly checksum: Checksum;
@@ -268,7 +268,10 @@ async function closeAll(opened: readonly { close(): Promise<void> }[]): Promise<
   for (const end of ends) if (end.status === "rejected") throw end.reason;
 }
 
-async function* firstRecords({ seed = [], records }: CreateOptions): AsyncGenerator<StateRecord, void, undefined> {
+async function* firstRecords({
+  seed = [],
+  records,
+}: CreateOptions): AsyncGenerator<Iterable<StateRecord>, void, undefined> {
   if (records !== undefined) yield* records;
-  yield* seed;
+  yield seed;
 }

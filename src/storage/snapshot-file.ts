@@ -34,6 +34,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import { tooNew } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
+import type { StateRecord } from "./state-backend.ts";
 
 /** `etcdctl` accepts a snapshot file as complete if its length is a multiple of this, plus the digest. */
 export const SNAPSHOT_PAGE_BYTES = 512;
@@ -154,9 +155,6 @@ function corrupt(what: string, cause?: unknown): StoreError {
   return new StoreError("SNAPSHOT_CORRUPT", { message: `quorate: the snapshot cannot be used: ${what}`, cause });
 }
 
-/** A record as the state database stores it. */
-export type StoredRecord = readonly [key: Uint8Array, stored: Uint8Array];
-
 /**
  * Yields the records of a file in key order, and returns its summary. The digest is verified last, so do not rely on
  * any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of `source`. Without
@@ -166,16 +164,16 @@ export async function* readSnapshotFile(
   source: AsyncIterable<Uint8Array>,
   checksum: Checksum,
   { yieldsRecords = true }: { readonly yieldsRecords?: boolean } = {},
-): AsyncGenerator<readonly StoredRecord[], SnapshotSummary, undefined> {
+): AsyncGenerator<readonly StateRecord[], SnapshotSummary, undefined> {
   const digest = createSha256();
-  let records: StoredRecord[] = [];
+  let records: StateRecord[] = [];
   let count = 0;
   const reader = new SnapshotReader({
     session: SESSION,
     path: "the snapshot",
     checksum,
-    onRecord: (key, stored) => {
-      if (yieldsRecords) records.push([key, stored]);
+    onRecord: (key, _stored, payload) => {
+      if (yieldsRecords) records.push([key, payload]);
       count += 1;
     },
   });
@@ -222,14 +220,14 @@ export async function* readSnapshotFile(
       if (head !== undefined) asCorrupt(() => reader.chunk(next));
       else if ((next[0] ?? 0) > VERSION) newerVersion = next[0];
       else head = decodeHead(next);
+      // One list for each chunk. The list of a whole piece would survive minor GCs.
+      if (records.length === 0) continue;
+      yield records;
+      records = [];
     }
     if (newerVersion !== undefined) digest.update(take(Math.max(0, buffered.length - DIGEST_BYTES))!);
     if (reader.ended && buffered.length >= SNAPSHOT_PAGE_BYTES + DIGEST_BYTES)
       throw corrupt("there are bytes after its end");
-    if (records.length > 0) {
-      yield records;
-      records = [];
-    }
   }
   if (newerVersion !== undefined) {
     if (!equalBytes(buffered, digest.digest())) throw corrupt("its digest does not match");

@@ -38,7 +38,7 @@ import { BufferedWrites, Flush } from "./state-flush.ts";
 import { encodeInventory, Inventory, type RecordVisitor, StateScan, totalsOf } from "./state-inventory.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { StateReader } from "./state-reader.ts";
-import { openRecord, RECORD_CRC_BYTES, withHeadroom, withRecordCrc } from "./state-record.ts";
+import { openRecord, RECORD_CRC_BYTES, withHeadroom, writeRecordCrc } from "./state-record.ts";
 import { ABSENT, ValueCache } from "./value-cache.ts";
 import { POINTER_BYTES, type ValueLog } from "./value-log.ts";
 import type { Pace } from "./value-upkeep.ts";
@@ -399,10 +399,7 @@ export class StateBackend {
 
   /** A record with headroom, which must not outlive its flush. A small array of its own is slow to pass to LevelDB. */
   #shortLived(value: Uint8Array | undefined): Uint8Array {
-    if (value === undefined) return ABSENT;
-    const record = this.#slab.allocate(RECORD_CRC_BYTES + value.length);
-    record.set(value, RECORD_CRC_BYTES);
-    return record;
+    return value === undefined ? ABSENT : withHeadroom(value, this.#slab);
   }
 
   checksum(bytes: Uint8Array): number {
@@ -787,12 +784,15 @@ class Pin {
   }
 }
 
-/** Writes the initial records of a new state. `META_KEY` comes last: without it, the database does not open. */
+/**
+ * Writes the initial records of a new state. `META_KEY` comes last: without it, the database does not open. A stream
+ * has lists of records, because an `await` for each record would cost more than its write.
+ */
 export async function createState(
   disk: Disk,
   path: string,
   at: { readonly index: LogIndex; readonly term: Term },
-  records: Iterable<StateRecord> | AsyncIterable<StateRecord>,
+  records: Iterable<StateRecord> | AsyncIterable<Iterable<StateRecord>>,
   checksum: Checksum,
 ): Promise<Inventory> {
   const database = await disk.openDatabase(path, { create: true });
@@ -806,23 +806,31 @@ export async function createState(
     bytes += key.length + stored.length;
   };
   const packer = new Packer(checksum, put);
+  const slab = new Slab();
+  const add = ([key, payload]: StateRecord): void => {
+    if (!(key[0]! < META_KEY[0]!)) fail("state", `no record may have the key ${key.join(".")}`);
+    const record = withHeadroom(payload, slab);
+    if (key[0] === REVISION_SPACE) {
+      const [main, sub] = [mainOf(key), get32(key, 9)];
+      tally.advanceHighest(main, sub);
+      inventory.addRevision(main, key.length + record.length);
+      packer.add(main, sub, record);
+    } else {
+      inventory.namedBytes += key.length + record.length;
+      writeRecordCrc(key, record, checksum);
+      put(key, record);
+    }
+  };
   try {
-    for await (const [key, value] of records) {
-      if (!(key[0]! < META_KEY[0]!)) fail("state", `no record may have the key ${key.join(".")}`);
-      if (key[0] === REVISION_SPACE) {
-        const [main, sub] = [mainOf(key), get32(key, 9)];
-        tally.advanceHighest(main, sub);
-        inventory.addRevision(main, key.length + RECORD_CRC_BYTES + value.length);
-        packer.add(main, sub, withHeadroom(value));
-      } else {
-        inventory.namedBytes += key.length + RECORD_CRC_BYTES + value.length;
-        put(key, withRecordCrc(key, value, checksum));
+    for await (const list of Symbol.asyncIterator in records ? records : [records]) {
+      for (const record of list) {
+        add(record);
+        if (bytes < CREATE_BATCH_BYTES) continue;
+        // Fsync every batch, because LevelDB does not sync the log file that it leaves behind.
+        await writer.write({ sync: true });
+        writer = database.writer();
+        bytes = 0;
       }
-      if (bytes < CREATE_BATCH_BYTES) continue;
-      // Fsync every batch, because LevelDB does not sync the log file that it leaves behind.
-      await writer.write({ sync: true });
-      writer = database.writer();
-      bytes = 0;
     }
     packer.end();
     inventory.blocks.change(packer.blocks);

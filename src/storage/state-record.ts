@@ -3,6 +3,7 @@
  * corrupt record without an error.
  */
 import { get32, put32 } from "../base/bytes.ts";
+import type { Slab } from "../base/slab.ts";
 import type { Checksum } from "../platform/checksum.ts";
 
 export const RECORD_CRC_BYTES = 4;
@@ -14,8 +15,9 @@ export function withRecordCrc(key: Uint8Array, payload: Uint8Array, checksum: Ch
 }
 
 /** A copy of the payload, with headroom for the checksum in front of it. */
-export function withHeadroom(payload: Uint8Array): Uint8Array {
-  const record = new Uint8Array(RECORD_CRC_BYTES + payload.length);
+export function withHeadroom(payload: Uint8Array, slab?: Slab): Uint8Array {
+  const length = RECORD_CRC_BYTES + payload.length;
+  const record = slab === undefined ? new Uint8Array(length) : slab.allocate(length);
   record.set(payload, RECORD_CRC_BYTES);
   return record;
 }

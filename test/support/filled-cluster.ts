@@ -5,6 +5,7 @@ import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { Readable } from "node:stream";
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { NO_LEASE, revision } from "../../src/base/ids.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
@@ -25,7 +26,7 @@ import { freeBlock } from "./ports.ts";
 const AT = revision(2);
 
 /** A thousand folders of a thousand keys, from `sensors/000/000` on, with empty values. */
-async function* records(): AsyncGenerator<StateRecord, void, undefined> {
+function* records(): Generator<StateRecord, void, undefined> {
   for (let i = 0; i < 1_000_000; i++) {
     const digits = String(i).padStart(6, "0");
     const key = encodeUtf8(`sensors/${digits.slice(0, 3)}/${digits.slice(3)}`);
@@ -50,7 +51,7 @@ async function createDirs(dir: string, members: readonly StaticMember[]): Promis
       identity: { memberId, clusterId, incarnation: 0 },
       checksum: world.checksum,
       seenMembers: conf.voters.filter((id) => id !== memberId),
-      ...(name === first ? { records: records() } : {}),
+      ...(name === first ? { records: Readable.from([records()]) } : {}),
       seed: [...memberRecords(seeds), [Uint8Array.of(KEY_SPACE.conf), encodeConfState(conf)]],
     });
     await lock.close();

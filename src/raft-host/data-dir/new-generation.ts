@@ -24,7 +24,6 @@ import type { StateMachine } from "../../state-machine/state-machine.ts";
 import { createDataDir, type DataDir, rebaseDataDir } from "../../storage/data-dir.ts";
 import { readSnapshotFile } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
-import { openRecord } from "../../storage/state-record.ts";
 import { BOOTSTRAP_ENTRY, NO_CONF } from "../bootstrap/initial-state.ts";
 import { CONF_KEY, LOAD_STEPS_PER_SLICE, type Preloaded } from "../state/loading.ts";
 import { type ReplayWorld, replay } from "./replay.ts";
@@ -137,7 +136,7 @@ export async function createFounder(
   if (predecessor !== undefined && entries.length === 0) base = baseAfter(base);
   let inherited = 0;
 
-  async function* records(): AsyncGenerator<StateRecord, void, undefined> {
+  async function* records(): AsyncGenerator<readonly StateRecord[], void, undefined> {
     if (predecessor === undefined) return;
     const reading = readSnapshotFile(predecessor.file, checksum);
     for (let next = await reading.next(); ; next = await reading.next()) {
@@ -145,12 +144,10 @@ export async function createFounder(
         if (next.value.index === predecessor.base.index && next.value.term === predecessor.base.term) return;
         throw new StoreError("SNAPSHOT_CORRUPT", { message: "quorate: the backup is not the one that its name says" });
       }
-      for (const [key, stored] of next.value) {
-        const payload = openRecord(key, stored, checksum)!;
-        if (equalBytes(key, GENERATION_KEY)) inherited = decodeGeneration(payload).recoveryRevision;
-        // A member without a cluster id serves nobody. So nobody sees the state before the last entry is applied.
-        if (!equalBytes(key, CLUSTER_KEY) && !equalBytes(key, CONF_KEY)) yield [key, payload];
-      }
+      const generation = next.value.find(([key]) => equalBytes(key, GENERATION_KEY));
+      if (generation !== undefined) inherited = decodeGeneration(generation[1]).recoveryRevision;
+      // A member without a cluster id serves nobody. So nobody sees the state before the last entry is applied.
+      yield next.value.filter(([key]) => !equalBytes(key, CLUSTER_KEY) && !equalBytes(key, CONF_KEY));
     }
   }
 

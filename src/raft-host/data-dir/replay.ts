@@ -10,7 +10,6 @@ import type { Resources, World } from "../../platform/world.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 import { readSnapshotFile, type SnapshotHead } from "../../storage/snapshot-file.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "../../storage/state-backend.ts";
-import { openRecord } from "../../storage/state-record.ts";
 import { finishStateMachine, LOAD_STEPS_PER_SLICE, stateMachineLoader } from "../state/loading.ts";
 import { RECLAIM_THRESHOLD_BYTES } from "../state/reclaimer.ts";
 
@@ -46,15 +45,12 @@ export async function replay(world: ReplayWorld, chain: ChainContent): Promise<R
   const loader = stateMachineLoader(world);
   let head: SnapshotHead | undefined;
 
-  async function* records(): AsyncGenerator<StateRecord, void, undefined> {
+  async function* records(): AsyncGenerator<readonly StateRecord[], void, undefined> {
     const reading = readSnapshotFile(chain.file, checksum);
     let next = await reading.next();
     for (; next.done !== true; next = await reading.next()) {
-      for (const [key, stored] of next.value) {
-        const payload = openRecord(key, stored, checksum)!;
-        loader.record(key, payload);
-        yield [key, payload];
-      }
+      for (const [key, payload] of next.value) loader.record(key, payload);
+      yield next.value;
     }
     head = next.value;
     if (head.index !== chain.base.index || head.term !== chain.base.term) {

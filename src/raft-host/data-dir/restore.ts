@@ -25,7 +25,6 @@ import { KEY_SPACE } from "../../state-machine/state-store.ts";
 import { clearCreation, createDataDir, leftoversOfCreation, probeDataDir } from "../../storage/data-dir.ts";
 import { inspectSnapshot, readSnapshotFile, type SnapshotSummary } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
-import { openRecord } from "../../storage/state-record.ts";
 import { initialStateOf, restoredClusterId } from "../bootstrap/initial-state.ts";
 import type { Bootstrap } from "../options.ts";
 import { CONF_KEY } from "../state/loading.ts";
@@ -174,7 +173,7 @@ async function* recordsOf(
   expected: SnapshotSummary,
   bumpRevision: number,
   withoutUsers: boolean,
-): AsyncGenerator<StateRecord, void, undefined> {
+): AsyncGenerator<readonly StateRecord[], void, undefined> {
   const reading = readSnapshotFile(source, checksum);
   let meta: StateMachineMeta | undefined;
   try {
@@ -186,14 +185,15 @@ async function* recordsOf(
         if (next.value.hash !== expected.hash || next.value.revision !== expected.revision) throw snapshotChanged();
         break;
       }
-      for (const [key, stored] of next.value) {
-        const payload = openRecord(key, stored, checksum)!;
+      const records: StateRecord[] = [];
+      for (const [key, payload] of next.value) {
         if (key[0] === KEY_SPACE.machine && key[1] === MACHINE_KEY[1]) meta = decodeMeta(payload);
         else if (key[0] !== KEY_SPACE.machine || (key[1] !== CLUSTER_KEY[1] && key[1] !== GENERATION_KEY[1])) {
           const kept = restoredPayload(key, payload, withoutUsers);
-          if (kept !== undefined) yield [key, kept];
+          if (kept !== undefined) records.push([key, kept]);
         }
       }
+      yield records;
     }
   } finally {
     await reading.return(expected);
@@ -212,7 +212,7 @@ async function* recordsOf(
   hash.number(revision);
   hash.number(compactRevision);
   // No lease has a checkpoint any more, so the lease clock starts again too.
-  yield [MACHINE_KEY, encodeMeta({ revision, compactRevision, hashA: hash.a, hashB: hash.b })];
+  yield [[MACHINE_KEY, encodeMeta({ revision, compactRevision, hashA: hash.a, hashB: hash.b })]];
 }
 
 function snapshotChanged(): StoreError {

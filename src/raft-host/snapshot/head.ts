@@ -6,7 +6,6 @@ import { decodeMeta, META_KEY } from "../../state-machine/records.ts";
 import { StateHash } from "../../state-machine/state-hash.ts";
 import { readSnapshotFile, type SnapshotHead } from "../../storage/snapshot-file.ts";
 import type { StateSnapshot } from "../../storage/state-backend.ts";
-import { openRecord } from "../../storage/state-record.ts";
 
 /** The head of the snapshot file for a state of this member. */
 export async function snapshotHeadOf(
@@ -24,8 +23,8 @@ export async function snapshotHeadOf(
 export async function stateHashOfSnapshot(source: AsyncIterable<Uint8Array>, checksum: Checksum): Promise<string> {
   let meta = { hashA: 0, hashB: 0 };
   for await (const records of readSnapshotFile(source, checksum)) {
-    const stored = records.find(([key]) => equalBytes(key, META_KEY))?.[1];
-    if (stored !== undefined) meta = decodeMeta(openRecord(META_KEY, stored, checksum)!);
+    const payload = records.find(([key]) => equalBytes(key, META_KEY))?.[1];
+    if (payload !== undefined) meta = decodeMeta(payload);
   }
   return new StateHash(meta.hashA, meta.hashB).toString();
 }
