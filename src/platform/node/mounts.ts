@@ -8,6 +8,21 @@ export interface MountTables {
   readonly mounted: string;
 }
 
+/** A line of `/etc/fstab`. */
+interface Listed {
+  readonly source: string;
+  readonly point: string;
+  readonly options: readonly string[];
+}
+
+/** A line of `/proc/self/mountinfo`. */
+interface Mount extends Listed {
+  readonly device: string;
+  /** The directory of the file system that appears at `point`. */
+  readonly root: string;
+  readonly type: string;
+}
+
 /** Only Linux has both. */
 const SYSTEM_TABLES: MountTables = { listed: "/etc/fstab", mounted: "/proc/self/mountinfo" };
 
@@ -28,15 +43,18 @@ export async function whyNotMounted(
   tables: MountTables = SYSTEM_TABLES,
 ): Promise<string | undefined> {
   const listed = (await rowsOf(tables.listed))
-    .flatMap(([, point = ""]) => (point.startsWith("/") ? [resolve(point)] : []))
-    .filter((point) => point !== "/");
+    .map(([source = "", point = "", , options = ""]) => ({ source, point, options: options.split(",") }))
+    .filter((line) => line.point.startsWith("/") && resolve(line.point) !== "/" && !bindsOntoItself(line));
   if (listed.length === 0) return undefined;
   // The kernel names mount points without symbolic links. Other volumes are not touched, because they may hang.
   const real = await realPathOf(directory);
-  const expected: string[] = [];
-  for (const point of listed) expected.push(contains(point, directory) ? await realPathOf(point) : point);
-  const mounted = await volumesIn(tables.mounted, real);
-  const [deepest] = [...expected, ...mounted]
+  const expected: Listed[] = [];
+  for (const line of listed) {
+    const point = resolve(line.point);
+    expected.push({ ...line, point: contains(point, directory) ? await realPathOf(point) : point });
+  }
+  const mounted = await volumesIn(tables.mounted, real, expected);
+  const [deepest] = [...expected.map(({ point }) => point), ...mounted]
     .filter((point) => contains(point, real))
     .sort((a, b) => b.length - a.length);
   if (mounted.length === 0 || deepest === undefined || mounted.includes(deepest)) return undefined;
@@ -51,17 +69,44 @@ async function rowsOf(file: string): Promise<readonly (readonly string[])[]> {
     .map((line) => line.split(/\s+/).map((field) => field.replaceAll("\\040", " ")));
 }
 
+/** Such a line only adds options like `nodev`. The directory has the same content without it. */
+function bindsOntoItself({ source, point, options }: Listed): boolean {
+  const isBind = options.includes("bind") || options.includes("rbind");
+  return isBind && source.startsWith("/") && resolve(source) === resolve(point);
+}
+
 /** The mount points above the path, without directories that are only bound onto themselves, as by systemd's `ReadWritePaths`. */
-async function volumesIn(mountinfo: string, path: string): Promise<readonly string[]> {
-  const mounts = (await rowsOf(mountinfo))
-    .map(([, , device, root = "", point = ""]) => ({ device, root, point }))
-    .filter(({ point }) => contains(point, path));
-  const isSelfBound = ({ device, root, point }: (typeof mounts)[number]): boolean =>
+async function volumesIn(mountinfo: string, path: string, listed: readonly Listed[]): Promise<readonly string[]> {
+  const mounts = (await rowsOf(mountinfo)).map(mountOf).filter(({ point }) => contains(point, path));
+  const looksSelfBound = ({ device, source, root, point }: Mount): boolean =>
     mounts.some((outer) => {
-      const isAbove = outer.device === device && outer.point !== point && contains(outer.point, point);
-      return isAbove && join(outer.root, relative(outer.point, point)) === root;
+      const isAbove = outer.point !== point && contains(outer.point, point);
+      const isSameVolume = outer.device === device && outer.source === source;
+      return isAbove && isSameVolume && join(outer.root, relative(outer.point, point)) === root;
     });
-  return mounts.filter((mount) => !isSelfBound(mount)).map(({ point }) => point);
+  return mounts
+    .filter((mount) => !looksSelfBound(mount) || listed.some((line) => isSubvolumeOf(line, mount)))
+    .map(({ point }) => point);
+}
+
+function mountOf(fields: readonly string[]): Mount {
+  const [, , device = "", root = "", point = ""] = fields;
+  const [type = "", source = "", options = ""] = fields.slice(fields.indexOf("-") + 1);
+  return { device, root, point, type, source, options: options.split(",") };
+}
+
+/** Whether this is the btrfs subvolume that the line names. `@/var` below a root of `@` looks bound onto itself. */
+function isSubvolumeOf(line: Listed, mount: Mount): boolean {
+  // A bound directory has the options of the subvolume around it.
+  const isWholeSubvolume = mount.type === "btrfs" && optionOf(mount, "subvol") === mount.root;
+  if (line.point !== mount.point || !isWholeSubvolume) return false;
+  const [name, id] = [optionOf(line, "subvol"), optionOf(line, "subvolid")];
+  if (name !== undefined) return resolve("/", name) === mount.root;
+  return id !== undefined && id === optionOf(mount, "subvolid");
+}
+
+function optionOf({ options }: Listed, name: string): string | undefined {
+  return options.findLast((each) => each.startsWith(`${name}=`))?.slice(name.length + 1);
 }
 
 function contains(mountPoint: string, path: string): boolean {
