@@ -1,6 +1,7 @@
 /** A backup target in a directory, such as a volume that all replicas mount. */
 import { randomUUID } from "node:crypto";
-import { link, mkdir, readdir, rm, stat } from "node:fs/promises";
+import type { Dir } from "node:fs";
+import { link, mkdir, opendir, readdir, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { StoreError } from "../../base/errors.ts";
 import type { BackupTarget } from "../backup-target.ts";
@@ -9,6 +10,14 @@ import { type MountTables, whyNotMounted } from "./mounts.ts";
 
 /** A killed process leaves the file that it was writing. No upload pauses for this long. */
 const ABANDONED_MS = 3_600_000;
+
+/** A listing reports its progress after this many names, and lets other calls run. */
+const PAGE_NAMES = 32;
+/** A directory that was listed within this time needs no pages, because a call may take eight seconds. */
+const FAST_LISTING_MS = 2_000;
+
+/** Runs one short step of a call when it is its turn. */
+type InTurn = <T>(step: () => Promise<T>) => Promise<T>;
 
 const unless =
   (code: string) =>
@@ -44,12 +53,27 @@ export function fileTarget(root: string, tables?: MountTables): BackupTarget {
   };
   let lastCall = Promise.resolve();
   /** Short calls run one at a time. Otherwise each of the overlapping calls of a probe could block a thread. */
+  const inTurn = <T>(signal: AbortSignal, step: () => Promise<T>): Promise<T> => {
+    const result = lastCall.then(() => signal.throwIfAborted()).then(step);
+    lastCall = Promise.allSettled([result]).then(() => {});
+    return result;
+  };
   const serialized = <T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> =>
-    guarded(signal, () => {
-      const result = lastCall.then(() => signal.throwIfAborted()).then(() => ifMounted(work));
-      lastCall = Promise.allSettled([result]).then(() => {});
-      return result;
-    });
+    guarded(signal, () => inTurn(signal, () => ifMounted(work)));
+  /** Only `opendir` shows progress. But it calls `lstatSync` for each name whose type a volume omits, as NFS may. */
+  const fastPrefixes = new Set<string>();
+  const list: BackupTarget["list"] = async (prefix, signal, onProgress = () => {}) => {
+    const [path, startedAt] = [join(root, prefix), performance.now()];
+    const turn: InTurn = (step) => inTurn(signal, step);
+    let names: readonly string[] | undefined;
+    if (fastPrefixes.delete(prefix)) names = await turn(() => ifMounted(() => readdir(path).catch(unless("ENOENT"))));
+    else {
+      const dir = await turn(() => ifMounted(() => opendir(path).catch(unless("ENOENT"))));
+      names = dir && (await readPages(dir, turn, onProgress));
+    }
+    if (names !== undefined && performance.now() - startedAt < FAST_LISTING_MS) fastPrefixes.add(prefix);
+    return (names ?? []).filter((name) => !name.endsWith(".part")).map((name) => prefix + name);
+  };
   async function* read(signal: AbortSignal, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     const end = begin(signal);
     try {
@@ -63,12 +87,31 @@ export function fileTarget(root: string, tables?: MountTables): BackupTarget {
     create: (name, bytes, signal) => serialized(signal, () => target.create(name, bytes, signal)),
     get: (name, signal) =>
       serialized(signal, () => target.get(name, signal)).then((found) => found && read(signal, found)),
-    list: (prefix, signal) => serialized(signal, () => target.list(prefix, signal)),
+    list: (prefix, signal, onProgress) => guarded(signal, () => list(prefix, signal, onProgress)),
     delete: (name, signal) => serialized(signal, () => target.delete(name, signal)),
   };
 }
 
-function unguarded(root: string): BackupTarget {
+/** Closes the directory. */
+async function readPages(dir: Dir, turn: InTurn, onProgress: () => void): Promise<readonly string[]> {
+  const names: string[] = [];
+  const readPage = async (): Promise<boolean> => {
+    for (let count = 0; count < PAGE_NAMES; count++) {
+      const entry = await dir.read();
+      if (entry === null) return false;
+      names.push(entry.name);
+    }
+    return true;
+  };
+  try {
+    while (await turn(readPage)) onProgress();
+    return names;
+  } finally {
+    await dir.close();
+  }
+}
+
+function unguarded(root: string): Omit<BackupTarget, "list"> {
   const write = async (path: string, chunks: AsyncIterable<Uint8Array>): Promise<void> => {
     const dir = dirname(path);
     if ((await mkdir(dir, { recursive: true, mode: 0o700 })) !== undefined) await syncDirectory(dirname(dir));
@@ -89,10 +132,6 @@ function unguarded(root: string): BackupTarget {
       return isCreated === true;
     },
     get: async (name) => (await stat(join(root, name)).catch(unless("ENOENT"))) && readFileChunks(join(root, name)),
-    async list(prefix) {
-      const names = (await readdir(join(root, prefix)).catch(unless("ENOENT"))) ?? [];
-      return names.filter((name) => !name.endsWith(".part")).map((name) => prefix + name);
-    },
     delete: (name) => rm(join(root, name), { force: true }),
   };
 }

@@ -109,6 +109,25 @@ describe("file:", () => {
     for (const call of calls) await expect(call()).rejects.toThrow("which is not mounted");
   });
 
+  test("a long listing reports its progress, lets other calls run, and ends at an abort", async () => {
+    const root = temporaryDir();
+    mkdirSync(join(root, "a"));
+    const names = Array.from({ length: 200 }, (_, at) => `a/${at}`);
+    for (const name of names) writeFileSync(join(root, name), "");
+    const target = fileTarget(root);
+    const events: string[] = [];
+    const listed = await target.list("a/", signal, () => {
+      if (events.push("page") === 1) void target.get("b/1", signal).then(() => events.push("other call"));
+    });
+    expect(listed.toSorted()).toEqual(names.toSorted());
+    expect(events.slice(events.indexOf("other call"))).toEqual(expect.arrayContaining(["other call", "page"]));
+    expect((await target.list("a/", signal)).toSorted()).toEqual(names.toSorted());
+
+    const call = new AbortController();
+    const listing = fileTarget(root).list("a/", call.signal, () => call.abort(new StoreError("CANCELLED")));
+    await expect(listing).rejects.toMatchObject({ code: "CANCELLED" });
+  });
+
   test("short calls take turns, so that a volume that hangs blocks only one thread", async () => {
     const target = await openBackupUrl(`file:${temporaryDir()}`);
     const second = new AbortController();
