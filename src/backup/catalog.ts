@@ -10,7 +10,7 @@ import { limitsOf } from "../platform/limits.ts";
 import type { Resources, World } from "../platform/world.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { inspectSnapshot } from "../storage/snapshot-file.ts";
-import { chainTo, follows, newestObjectFirst, restorable, without } from "./chain.ts";
+import { chainTo, conflicts, follows, newestObjectFirst, restorable, without } from "./chain.ts";
 import { decodeLogObject, type LoggedEntry, type LogObject } from "./log-object.ts";
 import { isUpTo, lookUp, type Moment, type MomentLookup } from "./moment.ts";
 import {
@@ -61,6 +61,14 @@ export interface ChainContent {
   readonly file: AsyncGenerator<Uint8Array, void, undefined>;
   /** The entries after `base`, each once. */
   readonly log: AsyncGenerator<readonly LoggedEntry[], void, undefined>;
+}
+
+/** The objects that give a state. */
+export interface History {
+  /** Oldest first. Undefined if an object is missing or corrupt. */
+  readonly chain: readonly Backup[] | undefined;
+  /** Set if another log of the state's generation has uploads too, as after a copy has run with this target: its newest one. */
+  readonly other: Backup | undefined;
 }
 
 /** Each method throws `UNAVAILABLE` if the target fails, and `CANCELLED` after `abort`. */
@@ -268,17 +276,57 @@ export class Catalog {
   }
 
   /**
-   * Reads a chain that gives this state. If an object is corrupt, it tries another chain. Returns false if none is left.
+   * Reads a chain that gives this state. If an object is corrupt, it tries another chain, until none is left.
    * Also throws `FORMAT_TOO_NEW`.
    */
-  async verify(state: Position): Promise<boolean> {
+  async verify(state: Position): Promise<History> {
     for (;;) {
-      const isIntact = await this.#despiteMerges(async (objects) => {
-        const chain = chainTo(objects, state);
-        return chain && this.areIntact(chain);
+      const verified = await this.#despiteMerges(async (objects) => {
+        const history = await this.#historyIn(objects, state);
+        return history.chain === undefined || (await this.areIntact(history.chain)) ? history : undefined;
       });
-      if (isIntact !== false) return isIntact === true;
+      if (verified !== undefined) return verified;
     }
+  }
+
+  /** It does not verify the chain. */
+  historyOf(state: Position): Promise<History> {
+    return this.#despiteMerges((objects) => this.#historyIn(objects, state));
+  }
+
+  /** By their names alone, the objects of two histories may form one chain. So this compares them where they overlap. */
+  async #historyIn(objects: readonly Backup[], state: Position): Promise<History> {
+    const others: Backup[] = [];
+    for (;;) {
+      const chain = chainTo(others.length === 0 ? objects : without(objects, others), state);
+      const stray = await this.#strayIn(chain ?? []);
+      if (stray !== undefined) {
+        others.push(stray);
+        continue;
+      }
+      // A later generation has chosen between the histories of an earlier one.
+      const isCurrent = ({ generation }: Position): boolean => generation === state.generation;
+      const ends = [state, ...(chain?.slice(0, 1) ?? [])].filter(isCurrent);
+      const conflicting = objects.filter((each) => ends.some((end) => conflicts(end, each)));
+      return { chain, other: [...others, ...conflicting].filter(isCurrent).sort(newestObjectFirst)[0] };
+    }
+  }
+
+  /** The last object of the chain that ends with another entry than the next object has at that index. */
+  async #strayIn(chain: readonly Backup[]): Promise<Backup | undefined> {
+    // The caller finds a corrupt object when it reads the chain.
+    const entryOf = async (object: Backup, index: number): Promise<LoggedEntry | undefined> =>
+      (await this.readLog(object).catch(ignoreCorruption))?.entries.find((entry) => entry.index === index);
+    for (let at = chain.length - 2; at >= 0; at--) {
+      const [object, next] = [chain[at]!, chain[at + 1]!];
+      if (object.generation !== next.generation || object.index === next.log!.after) continue;
+      const entry = await entryOf(next, object.index);
+      if (entry === undefined) continue;
+      if (entry.term !== object.term || entry.revision !== object.revision) return object;
+      const own = object.log && (await entryOf(object, object.index));
+      if (own !== undefined && own.stateHash !== entry.stateHash) return object;
+    }
+    return undefined;
   }
 
   /** A live leader replaces log objects by merged ones. So if `read` fails, and an object is gone, this calls it again. */
@@ -319,10 +367,16 @@ export class Catalog {
    * Passes the chain that gives this state to `use`. If that throws `SNAPSHOT_CORRUPT`, the object that it was reading is
    * added to `corrupt`. Also throws that error if there is no chain. `signal` ends the wait for the listing.
    */
-  async readChain<T>(state: Backup, use: (content: ChainContent) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    const listing = this.#intact();
-    const objects = await (signal === undefined ? listing : unlessAborted(listing, signal, () => signal.reason));
-    const [snapshot, ...logs] = chainTo(objects, state) ?? [];
+  async readChain<T>(
+    state: Backup,
+    use: (content: ChainContent, other: History["other"]) => Promise<T>,
+    signal?: AbortSignal,
+  ): Promise<T> {
+    const finding = this.historyOf(state);
+    const { chain, other } = await (signal === undefined
+      ? finding
+      : unlessAborted(finding, signal, () => signal.reason));
+    const [snapshot, ...logs] = chain ?? [];
     if (snapshot === undefined) {
       const message = `quorate: ${nameOf(state)} cannot be used: it is missing or corrupt, or an earlier object is`;
       throw new StoreError("SNAPSHOT_CORRUPT", { message });
@@ -330,7 +384,7 @@ export class Catalog {
     const reading = { object: snapshot };
     const base = { index: logIndex(snapshot.index), term: term(snapshot.term) };
     const content = { base, file: this.read(snapshot), log: this.#entries(reading, logs, state) };
-    return use(content).catch((error) => {
+    return use(content, other).catch((error) => {
       // `readLog` blames an object that it cannot decode.
       return this.#blame(logs.find((each) => this.corrupt.has(nameOf(each))) ?? reading.object, error);
     });

@@ -26,6 +26,18 @@ export function follows({ log, generation, index }: Backup, state: Position): bo
   return log.after === 0 && state.isSealed && generation === state.generation + 1;
 }
 
+export type Committed = Pick<Position, "index" | "term">;
+
+/** Whether no log can have both entries. The terms in a log never fall (Raft thesis 3.6.1). */
+export function conflicts(a: Committed, b: Committed): boolean {
+  return (a.index <= b.index && a.term > b.term) || (a.index >= b.index && a.term < b.term);
+}
+
+/** For an operator who has not chosen between two histories. `state` is the one that would be taken. */
+export function twoHistories(state: Backup, other: Backup): string {
+  return `the backup target has two histories, as after a copy of a data directory has run with its URL. One ends with ${nameOf(state)}, and the other has ${nameOf(other)}. Going on with the first would lose the other's writes, up to its revision ${other.revision} or later (docs/operations/backup-and-restore.md#two-histories)`;
+}
+
 /** The objects that a chain reaches, newest first. Each log object follows the next one in this list. */
 export function restorable(objects: readonly Backup[]): readonly Backup[] {
   const reached: Backup[] = [];
@@ -47,7 +59,10 @@ export function chainAt(backups: readonly Backup[], at: number): readonly Backup
 export function chainTo(objects: readonly Backup[], state: Position): readonly Backup[] | undefined {
   const isLater = ({ generation, index }: Position): boolean =>
     generation > state.generation || (generation === state.generation && index > state.index);
-  const chain = chainAt(restorable(objects.filter((each) => !isLater(each))), 0);
+  // An object with a higher term and no later index is from another history.
+  const mayLeadThere = (each: Position): boolean =>
+    !isLater(each) && (each.generation < state.generation || each.term <= state.term);
+  const chain = chainAt(restorable(objects.filter(mayLeadThere)), 0);
   const last = chain.at(-1);
   if (last === undefined) return undefined;
   if (last.generation === state.generation && last.index === state.index) return chain;

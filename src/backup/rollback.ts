@@ -3,21 +3,14 @@
  * Each object's name has a committed entry, and a committed entry is never lost. So only disks that went back in time lack one.
  */
 import { type Contents, uploadsOf } from "./catalog.ts";
-import { newestObjectFirst } from "./chain.ts";
-import type { Backup, Position } from "./names.ts";
-
-export type Committed = Pick<Position, "index" | "term">;
+import { type Committed, newestObjectFirst } from "./chain.ts";
+import type { Backup } from "./names.ts";
 
 /** Newest first. An object that no chain reaches counts too. */
 export function uploadsIn(generation: number, contents: Contents): readonly Backup[] {
   return uploadsOf(contents)
     .filter((each) => each.generation === generation)
     .sort(newestObjectFirst);
-}
-
-/** Whether no log can have both entries. The terms in a log never fall (Raft thesis 3.6.1). */
-export function conflicts(a: Committed, b: Committed): boolean {
-  return (a.index <= b.index && a.term > b.term) || (a.index >= b.index && a.term < b.term);
 }
 
 /** What a member remembers of its log after the entries are compacted, like Kafka's leader epoch cache. */

@@ -96,6 +96,7 @@ export async function assemble(
     backupUrl: givenBackup?.url,
     recoverCommand: dir === undefined ? undefined : `quorate recover --data-dir ${quoted(absolutePath(dir))}`,
     recoverTargetCommand: givenBackup?.url && `quorate recover ${quoted(absoluteUrl(givenBackup.url))}`,
+    saveCommand: dir && `quorate snapshot save FILE --data-dir ${quoted(absolutePath(dir))}`,
     disk: dir === undefined ? await memoryDisk(base) : base.disk,
     checkpointRevisions: dir === undefined ? undefined : base.checkpointRevisions,
     network: reroute(new WebSocketNetwork({ tls: secured?.tls, log }), instead ?? {}),

@@ -1,5 +1,6 @@
 /** Opens a snapshot file, or the state that a backup target has for some moment, for `snapshot status` and `snapshot restore`. */
 import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import { twoHistories } from "../backup/chain.ts";
 import { type Moment, whyNotFound } from "../backup/moment.ts";
 import { type Backup, nameOf, newestFirst, positionOf } from "../backup/names.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
@@ -59,12 +60,19 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
   const open = async (): Promise<OpenSnapshot> => {
     const past = to && (await stateAt(catalog, to));
     const backup = named ?? past ?? newestIn(contentsOf(contents.marker, uploadsOf(contents), catalog.corrupt));
+    if (named === undefined && past === undefined) await requireOneHistory(catalog, backup);
     const content = await openState(catalog, backup);
     const time = backup.time === 0 ? undefined : backup.time;
     const mayLackWrites = past?.mayLackWrites === true;
     return { ...content, knownRevision, time, mayLackWrites, corrupt: [...catalog.corrupt] };
   };
   return despiteCorruption(catalog, open);
+}
+
+async function requireOneHistory(catalog: Catalog, newest: Backup): Promise<void> {
+  const { other } = await catalog.historyOf(newest);
+  if (other === undefined) return;
+  throw badConfig(`${twoHistories(newest, other)}. To choose one, add the name of its object to the URL`);
 }
 
 async function closeNothing(): Promise<void> {}

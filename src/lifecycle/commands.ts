@@ -2,8 +2,9 @@
 import { mayVote } from "../autopilot/decide.ts";
 import type { Report } from "../autopilot/report.ts";
 import { type Contents, isEmpty, newestUpload } from "../backup/catalog.ts";
+import { twoHistories } from "../backup/chain.ts";
 import { type Moment, parseMoment, whyNotFound } from "../backup/moment.ts";
-import { nameOf, type Position } from "../backup/names.ts";
+import { type Backup, nameOf } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
 import { clusterId, memberId } from "../base/ids.ts";
 import { check, text } from "../base/validate.ts";
@@ -20,7 +21,7 @@ import {
   type OwnData,
   sealedPosition,
 } from "./generation-founder.ts";
-import { type ChosenBackup, describe, type Founding, recoveryOf, undoOf } from "./generations.ts";
+import { type ChosenBackup, describe, type Founding, type RecoveryPlan, recoveryOf, undoOf } from "./generations.ts";
 import {
   HAS_QUORUM,
   isObjection,
@@ -100,13 +101,26 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
     }
     if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
     if (position !== undefined && survivor === undefined && !verified.has(nameOf(position))) {
-      await founder.verify(position);
+      const { other } = await founder.verify(position);
+      if (other !== undefined) throw refusal(whyNotChosen(position, other, plan));
       verified.add(nameOf(position));
       continue;
     }
     if (!dryRun) await replica.found({ kind: "recovery", ...plan, down });
     return { ...describe(plan), corrupt: [...founder.corrupt] };
   }
+}
+
+/** No replica can tell which history is the original's. So the operator must choose. */
+function whyNotChosen(newest: Backup, other: Backup, { rollback }: RecoveryPlan): string {
+  const sentences = [twoHistories(newest, other)];
+  if (rollback !== undefined) {
+    sentences.push(
+      `It would also lose the writes that only the data directories have, up to their revision ${rollback.to}. To keep their data, use \`quorate snapshot save\`, as the replicas' status says`,
+    );
+  }
+  sentences.push(`To go on with the first history anyway, add \`--to ${newest.revision}\``);
+  return sentences.join(". ");
 }
 
 /** `recover --to`. The leader does it if there is one. Otherwise it is a recovery from the chosen backup. */
@@ -137,7 +151,7 @@ async function foundAt(
   const mustSeal = uploadedRevision !== undefined;
   const { clock, founder } = replica;
   const [at, before] = [clock.now(), await read(founder, generation)];
-  const { position, isNewest } = await verifiedAt(founder, to);
+  const { position, isNewest, other } = await verifiedAt(founder, to);
   if (mustSeal && isNewest && position.revision < uploadedRevision) {
     throw refusal(whyNotFound({ kind: "gap", before: position, after: undefined }, to, [...founder.corrupt]));
   }
@@ -146,6 +160,7 @@ async function foundAt(
   const chosen: ChosenBackup = {
     position,
     earlierRuns,
+    other,
     mayLackWrites: isNewest && !mustSeal && mayHaveLeader(contents),
   };
   // The founding must begin without an await in between.
@@ -166,13 +181,17 @@ async function foundAt(
 }
 
 /** The state at the moment, with an intact chain. */
-async function verifiedAt(founder: Founder, to: Moment): Promise<{ position: Position; isNewest: boolean }> {
+async function verifiedAt(
+  founder: Founder,
+  to: Moment,
+): Promise<Pick<ChosenBackup, "position" | "other"> & { isNewest: boolean }> {
   for (;;) {
     const lookup = await founder.lookUp(to);
     if (lookup.kind === "gap" || lookup.kind === "contradiction")
       throw refusal(whyNotFound(lookup, to, [...founder.corrupt]));
     const known = founder.corrupt.size;
-    if (await founder.verify(lookup.state)) return { position: lookup.state, isNewest: lookup.kind === "newest" };
+    const { chain, other } = await founder.verify(lookup.state);
+    if (chain !== undefined) return { position: lookup.state, other, isNewest: lookup.kind === "newest" };
     if (founder.corrupt.size === known) throw refusal("a backup was deleted while it was read: try again");
   }
 }

@@ -40,7 +40,11 @@ export interface Config {
    * What an operator should do, in words: to bootstrap, after a quorum loss, after one with an empty target, and for sealed data
    * without its target.
    */
-  readonly advice: Readonly<Record<"bootstrap" | "recover" | "recoverHere" | "unseal", string>>;
+  readonly advice: Readonly<Record<"bootstrap" | "recover" | "recoverHere" | "unseal", string>> & {
+    /** For a new cluster from this replica's data. Undefined if there is no such command. */
+    readonly save: (clientUrl: string | undefined) => string | undefined;
+    readonly restore: string;
+  };
   readonly drawId: () => MemberId;
 }
 

@@ -2,7 +2,16 @@
  * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
  * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
  */
-import { Catalog, type ChainContent, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import {
+  Catalog,
+  type ChainContent,
+  type Contents,
+  contentsOf,
+  type History,
+  newestUpload,
+  uploadsOf,
+} from "../backup/catalog.ts";
+import { twoHistories } from "../backup/chain.ts";
 import type { Moment, MomentLookup } from "../backup/moment.ts";
 import type { Position } from "../backup/names.ts";
 import { newestGeneration } from "../backup/ownership.ts";
@@ -174,10 +183,10 @@ export class Founder {
   }
 
   /**
-   * Reads a whole chain that gives this state, and adds corrupt objects to `corrupt`. Returns false if no chain is left.
+   * Reads a whole chain that gives this state, and adds corrupt objects to `corrupt`.
    * Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`.
    */
-  verify(state: Position): Promise<boolean> {
+  verify(state: Position): Promise<History> {
     return this.#catalog!.verify(state);
   }
 
@@ -260,7 +269,7 @@ export class Founder {
 
   /** Creates the first member beside the old data. */
   async #copy(
-    { source }: Founding,
+    { kind, source }: Founding,
     own: OwnData | undefined,
     signal: AbortSignal,
     peerId: ClusterId,
@@ -278,7 +287,15 @@ export class Founder {
     }
     const restore = ({ base, file, log }: ChainContent): Promise<FounderCopy> =>
       restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) });
-    return this.#catalog!.readChain(source.position, restore, signal);
+    const restoreUnlessForked = async (content: ChainContent, other: History["other"]): Promise<FounderCopy> => {
+      // The seal may be that of a copy. Only an operator knows.
+      if (kind === "restart" && other !== undefined) {
+        const message = `quorate: ${twoHistories(source.position, other)}. To do so anyway, ${this.#options.config.advice.recover} with \`--to ${source.position.revision}\``;
+        throw new StoreError("UNAVAILABLE", { message });
+      }
+      return restore(content);
+    };
+    return this.#catalog!.readChain(source.position, restoreUnlessForked, signal);
   }
 
   /**

@@ -206,6 +206,8 @@ export interface ChosenBackup {
   readonly position: Position;
   /** The moment is after this backup, the newest one, and no leader could upload the rest. */
   readonly mayLackWrites: boolean;
+  /** See `History.other`. */
+  readonly other?: Position | undefined;
   /** The generations that have gone back to the same revision before, newest first. */
   readonly earlierRuns: readonly EarlierRun[];
 }
@@ -284,6 +286,8 @@ export function describe(plan: RecoveryPlan): Omit<Recovery, "corrupt"> {
   const losses = [];
   if (chosen !== undefined) {
     losses.push(`all writes after revision ${position.revision}`);
+    if (chosen.other !== undefined)
+      losses.push(`the other of the target's two histories, with its revision ${chosen.other.revision}`);
     if (chosen.mayLackWrites)
       losses.push("writes from before the moment may be missing, because it is after the newest backup");
   } else {
@@ -293,7 +297,9 @@ export function describe(plan: RecoveryPlan): Omit<Recovery, "corrupt"> {
   }
   if (rollback !== undefined && replica !== undefined) losses.push("the writes that only the unusable backups have");
   else if (rollback !== undefined && rollback.to > rollback.from) {
-    losses.push(`the writes on the restored volumes: their revisions ${rollback.from + 1} to ${rollback.to}`);
+    losses.push(
+      `the writes that only the data directories have, among their revisions ${rollback.from + 1} to ${rollback.to}`,
+    );
   }
   // A replica's log may have more than its revision says.
   if (replica === undefined && unreachable !== undefined && unreachable.revision > position.revision) {

@@ -637,7 +637,7 @@ function configOf(
   options: LifecycleOptions,
   known: Pick<Config, "instance" | "peerUrl" | "seeds">,
 ): Config {
-  const { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand } = world;
+  const { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand, saveCommand } = world;
   const { name, peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot, secret, backup } = options;
   const { peerUrl } = known;
   const listed = autopilot.bootstrap === undefined ? peers?.map((peer) => peer.name).sort() : undefined;
@@ -653,6 +653,11 @@ function configOf(
   // The backup URL needs neither the secret nor a way to the peer port.
   const recover = recoverTargetCommand === undefined ? recoverHere : `${runOwn(recoverTargetCommand)} ${guide}`;
   const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
+  // A platform may delete the directory of a replica that stops. So the client address comes first.
+  const save = (clientUrl: string | undefined): string | undefined =>
+    clientUrl === undefined
+      ? saveCommand && `stop this replica but keep its directory, ${runOwn(saveCommand)}`
+      : runOwn(`quorate snapshot save FILE --endpoints ${clientUrl}`);
   return {
     ...known,
     name,
@@ -678,6 +683,8 @@ function configOf(
       recover,
       recoverHere,
       unseal: recoverCommand === undefined ? recoverHere : offline,
+      save,
+      restore: runOwn("quorate snapshot restore FILE --data-dir NEW_DIR"),
     },
     drawId: () => memberId(randomId(random)),
   };

@@ -7,8 +7,9 @@ import { isEmpty } from "../backup/catalog.ts";
 import { isSealedElsewhere, MARKERS, targetTooNew } from "../backup/names.ts";
 import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
+import { isVoter } from "../raft/membership.ts";
 import { waitingForTarget } from "../server/backup/target-guard.ts";
-import { ROLLED_BACK } from "../state-machine/state-machine.ts";
+import { rolledBackAdvice } from "../state-machine/state-machine.ts";
 import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";
@@ -35,7 +36,7 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
     const text = "the cluster has started again without this replica, and none of its new members responds";
     return afterNetworkCause(facts, search, text + adviceOf(facts, search));
   }
-  if (facts.isRolledBack) return `${ROLLED_BACK}. To go on with the backups, ${recoveryAdvice(facts)}`;
+  if (facts.isRolledBack) return rolledBackReason(facts);
   if (target === undefined) return `${STOPPED} with the option backup: set it again, or ${config.advice.unseal}`;
   const waiting = `${STOPPED}: ${WAITING_FOR_FOUNDER}`;
   // The leader has sealed to go back in time, and a follower's last read of the target may be very old.
@@ -53,6 +54,12 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
     return `${STOPPED} with another backup target. Give all replicas that one, or ${recoveryAdvice(facts)}`;
   }
   return afterNetworkCause(facts, search, waiting + adviceOf(facts, search));
+}
+
+/** The target has backups, even if this replica's last read is from before the first one. */
+function rolledBackReason({ config: { advice }, id, member }: ReplicaFacts): string {
+  const votes = member !== undefined && isVoter(member.conf, id);
+  return rolledBackAdvice(advice.recover, votes ? advice.save(member.clientUrl) : undefined, advice.restore);
 }
 
 /** For a replica that needs a copy of the data. Undefined unless it has no room for one. */

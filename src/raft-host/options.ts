@@ -131,6 +131,8 @@ export interface RaftHostWorld extends World {
   readonly recoverCommand?: string | undefined;
   /** The command that recovers the cluster through its backup target, if that has a URL. */
   readonly recoverTargetCommand?: string | undefined;
+  /** The command that saves a snapshot of the data directory while no member runs. */
+  readonly saveCommand?: string | undefined;
   /** The size at which a WAL segment is full. Default 16 MiB, or less on a small volume or with little memory. */
   readonly segmentBytes?: number;
   /** @internal For the simulator, where applying must take virtual time. */

@@ -773,10 +773,24 @@ export function endOf({ isSealed, rolledBackTo }: Generation): StoreError | unde
 }
 
 export const ROLLED_BACK =
-  "the cluster has stopped, because its backups have writes that its data directories lack, as after a restore of volumes. It waits for `quorate recover` (docs/operations/backup-and-restore.md#restored-volumes)";
+  "the cluster has stopped, because its backups have writes that its data directories lack. Either its volumes were restored, or a copy of them has run with the same backup URL";
+
+/** The member cannot know which side is the original. So this names both ways out, with the steps that the caller knows. */
+export function rolledBackAdvice(
+  recover: string = "run `quorate recover URL`",
+  save: string = "run `quorate snapshot save FILE` on a voter",
+  restore: string = "run `quorate snapshot restore FILE --data-dir NEW_DIR`",
+): string {
+  return [
+    ROLLED_BACK,
+    `To go on with the backups, and lose the writes that they lack, ${recover}`,
+    `To go on with the data directories instead, as after such a copy, ${save}, and ${restore}`,
+    "Then stop all replicas, and give them a new backup URL. Start one with NEW_DIR, and the others with empty directories (docs/operations/backup-and-restore.md#restored-volumes)",
+  ].join(". ");
+}
 
 export function rolledBackError(): StoreError {
-  return new StoreError("STOPPED", { message: `quorate: ${ROLLED_BACK}` });
+  return new StoreError("STOPPED", { message: `quorate: ${rolledBackAdvice()}` });
 }
 
 function sealedError(): StoreError {

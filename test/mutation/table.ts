@@ -4698,13 +4698,61 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "ignores-index",
     "a later index in the target is no proof",
-    { in: "RollbackCheck.compare", find: "this.#isAhead(newest) ? newest : undefined", replace: "undefined" },
+    { in: "RollbackCheck.compare", find: "this.#isAhead(newest)", replace: "false" },
     "a later index",
   ),
   rollback(
+    "takes-either-history",
+    "`recover` takes one of two histories without a word",
+    { in: "recover", find: "other !== undefined", replace: "false" },
+    "names two histories",
+  ),
+  rollback(
+    "mixes-histories",
+    "a chain mixes the objects of two histories",
+    { in: "Catalog.#historyIn", find: "stray !== undefined", replace: "false" },
+    "names two histories",
+  ),
+  rollback(
+    "history-by-names",
+    "two histories with the same terms and revisions count as one",
+    { in: "Catalog.#strayIn", find: "own.stateHash !== entry.stateHash", replace: "false" },
+    "names two histories",
+  ),
+  rollback(
+    "misses-shorter-history",
+    "a history that no chain reaches goes unnoticed",
+    { in: "Catalog.#historyIn", find: "conflicts(end, each)", replace: "false" },
+    "names two histories",
+  ),
+  rollback(
+    "starts-from-copy",
+    "a start goes on from the seal of one of two histories",
+    { in: "Founder.#copy", find: "other !== undefined", replace: "false" },
+    "by itself",
+  ),
+  rollback(
+    "restores-either-history",
+    "a restore takes one of two histories without a word",
+    { in: "requireOneHistory", find: "other === undefined", replace: "true" },
+    "only by its name",
+  ),
+  {
+    id: "mount-trusts-subvolume-line",
+    what: "a sandbox hides a missing btrfs subvolume",
+    edits: [{ in: "isSubvolumeOf", find: "|| !isWholeSubvolume", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/platform/mounts.test.ts", name: "only its own mount" },
+  },
+  {
+    id: "mount-ignores-stacked-line",
+    what: "a missing file system that is stacked on its own directory goes unnoticed",
+    edits: [{ in: "bindsOntoItself", find: "isBind &&", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/platform/mounts.test.ts", name: "only its own mount" },
+  },
+  rollback(
     "ignores-term",
     "another term at the same index is no proof",
-    { in: "RollbackCheck.#conflictIn", find: "conflicts(entry, each)", replace: "false" },
+    { in: "RollbackCheck.#conflictIn", find: "conflicts(entry, backup)", replace: "false" },
     "outlives a compaction",
   ),
   rollback(
@@ -4716,7 +4764,7 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "ignores-seal",
     "a seal that the member has passed is no proof",
-    { in: "RollbackCheck.#conflictIn", find: "each.isSealed && isPast(each)", replace: "false" },
+    { in: "RollbackCheck.#conflictIn", find: "backup.isSealed && applied.index >= backup.index", replace: "false" },
     "from a seal .?behind",
   ),
   rollback(

@@ -19,10 +19,13 @@ export type Rig = ReturnType<typeof setUp>;
 export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => ReplicaOptions) {
   const world = new SimulatedWorld({ seed, syncMs: [0.5, 3] });
   const warnings: string[] = [];
+  const infos: string[] = [];
   const replicas = new SimulatedReplicas(world, options, (host) => {
-    const record = (fields: object, message: string): void =>
-      void warnings.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
-    return { ...silent, warn: record, error: record };
+    const into =
+      (lines: string[]) =>
+      (fields: object, message: string): void =>
+        void lines.push(`${host}: ${message} ${Object.values(fields).join(" ")}`);
+    return { ...silent, info: into(infos), warn: into(warnings), error: into(warnings) };
   });
   const start = (hosts: readonly string[], own?: ReplicaOptions) =>
     world.settle(Promise.all(hosts.map((host) => replicas.start(host, own))));
@@ -36,6 +39,7 @@ export function setUp(seed: number, options?: (replicas: SimulatedReplicas) => R
     world,
     replicas,
     warnings,
+    infos,
     start,
     stateOf,
     until,

@@ -3,8 +3,9 @@
  * volumes (docs/internals/decisions/0070). A member compares once after its start, and as the leader after each listing.
  */
 import type { Catalog, Contents } from "../../backup/catalog.ts";
+import { type Committed, conflicts } from "../../backup/chain.ts";
 import { type Backup, nameOf } from "../../backup/names.ts";
-import { conflicts, type TermHistory, uploadsIn, withEntries } from "../../backup/rollback.ts";
+import { type TermHistory, uploadsIn, withEntries } from "../../backup/rollback.ts";
 import { InvariantError } from "../../base/assert.ts";
 import { StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
@@ -14,7 +15,7 @@ import { majority } from "../../raft/quorum.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { stateHashOfSnapshot } from "../../raft-host/snapshot/head.ts";
-import { ROLLED_BACK, rolledBackError } from "../../state-machine/state-machine.ts";
+import { rolledBackAdvice, rolledBackError } from "../../state-machine/state-machine.ts";
 import { RetriedTask } from "./retried-task.ts";
 import { TermHistoryFile } from "./term-history-file.ts";
 
@@ -52,6 +53,17 @@ interface VoterResult {
   readonly hasPassedRollbackCheck?: boolean | undefined;
   readonly rolledBackTo?: number | undefined;
 }
+
+/** Why a member knows of a rollback. With a backup, `own` is the entry of the member's log that it has compared. */
+type Proof =
+  | {
+      readonly kind: "later index" | "other term" | "other state hash" | "passed seal";
+      readonly backup: Backup;
+      readonly own: Committed;
+    }
+  | { readonly kind: "before the restart" | "from a follower" | "from the leader" };
+
+export const INCONCLUSIVE = "the rollback check is inconclusive";
 
 interface Pending {
   readonly kind: "pending";
@@ -110,7 +122,7 @@ export class RollbackCheck implements RaftHostObserver {
     const stored = await this.#file.read();
     if (stored === undefined) return;
     this.#history = withEntries(stored, this.#history.entries);
-    if (stored.hasProof) this.#stopServing(true);
+    if (stored.hasProof) this.#stopServing({ kind: "before the restart" });
   }
 
   get hasPassed(): boolean {
@@ -171,7 +183,7 @@ export class RollbackCheck implements RaftHostObserver {
   onMembersChanged(): void {
     const { clusterId, generation } = this.#options.raftHost.machine;
     // A founder replays the log of the old generation before it has a cluster id.
-    if (generation.rolledBackTo > 0 && clusterId !== NO_CLUSTER) this.#stopServing(false);
+    if (generation.rolledBackTo > 0 && clusterId !== NO_CLUSTER) this.#stopServing({ kind: "from the leader" });
     this.#task.update();
   }
 
@@ -201,7 +213,7 @@ export class RollbackCheck implements RaftHostObserver {
     const proved = Math.max(0, ...voters.map(({ rolledBackTo = 0 }) => rolledBackTo));
     if (isLeader && proved > 0 && this.#cannotDecide) {
       this.#history = { ...this.#history, startRevision: proved };
-      this.#stopServing(true);
+      this.#stopServing({ kind: "from a follower" });
     }
     // A stray old disk in a healthy cluster. If it became the leader, it would stop that.
     const isStray = this.#history.hasProof && passed >= majority(raftHost.conf.voters.length);
@@ -223,18 +235,22 @@ export class RollbackCheck implements RaftHostObserver {
     const uploads = this.#uploadsIn(contents);
     const [newest] = uploads;
     // The leader has compared before it sealed. The members go on to different entries after that.
-    if (raftHost.machine.generation.isSealed) return this.#conclude(newest === undefined || newest.isSealed);
+    if (raftHost.machine.generation.isSealed) {
+      return this.#conclude(newest === undefined || newest.isSealed, "the target lacks the seal", newest);
+    }
     // A follower may lag, and a leader may be deposed. After the read, it has all that was committed before the listing.
     if (this.#needsRead(uploads)) await raftHost.linearizable(clock.now() + RAFT_TIMEOUT_MS);
-    const proof = this.#conflictIn(uploads) ?? (this.#isAhead(newest) ? newest : undefined);
-    if (proof !== undefined) throw this.#stopServing(true, proof);
+    const conflict = this.#conflictIn(uploads);
+    if (conflict !== undefined) throw this.#stopServing(conflict);
+    const own = raftHost.machine.applied;
+    if (this.#isAhead(newest)) throw this.#stopServing({ kind: "later index", backup: newest!, own });
     const state = this.#state;
     if (state.kind === "pending") {
       state.isBehind = false;
       const isNewTerm = newest !== undefined && newest.term > this.#history.startTerm;
       const isSame = isNewTerm ? await this.#hasSameHash(uploads, state) : true;
-      if (isSame === false) throw this.#stopServing(true, newest);
-      this.#conclude(isSame === true);
+      if (isSame === false) throw this.#stopServing({ kind: "other state hash", backup: newest!, own });
+      this.#conclude(isSame === true, "the entry is compacted, or the backup is unreadable", newest);
     }
     await this.#waitForFollowers();
     if (this.#state.kind === "rolled back") throw rolledBackError();
@@ -273,7 +289,7 @@ export class RollbackCheck implements RaftHostObserver {
       return;
     }
     const contents = (state.listing ??= await catalog.contents());
-    if (!isOwn(contents)) return this.#conclude(false);
+    if (!isOwn(contents)) return this.#conclude(false, "the target is not this generation's");
     state.isBehind = this.#needsRead(this.#uploadsIn(contents));
     if (state.isBehind && raftHost.soft.leader === undefined) return;
     await this.compare(contents).catch((error: unknown) => {
@@ -287,11 +303,15 @@ export class RollbackCheck implements RaftHostObserver {
   }
 
   /** For a member that is not sealed. It compares committed entries, so no read could change the result. */
-  #conflictIn(uploads: readonly Backup[]): Backup | undefined {
+  #conflictIn(uploads: readonly Backup[]): Proof | undefined {
     const { applied } = this.#options.raftHost.machine;
     const entries = [...this.#history.entries, applied];
-    const isPast = (seal: Backup): boolean => applied.index >= seal.index;
-    return uploads.find((each) => entries.some((entry) => conflicts(entry, each)) || (each.isSealed && isPast(each)));
+    for (const backup of uploads) {
+      const own = entries.find((entry) => conflicts(entry, backup));
+      if (own !== undefined) return { kind: "other term", backup, own };
+      if (backup.isSealed && applied.index >= backup.index) return { kind: "passed seal", backup, own: applied };
+    }
+    return undefined;
   }
 
   #isAhead(upload: Backup | undefined): boolean {
@@ -325,18 +345,25 @@ export class RollbackCheck implements RaftHostObserver {
     }
   }
 
-  #conclude(hasPassed: boolean): void {
+  #conclude(hasPassed: boolean, whyNot: string, backup?: Backup): void {
+    const { clock, log, raftHost } = this.#options;
     if (this.#state.kind !== "pending") return;
-    if (hasPassed) this.pass();
-    else this.#enter({ kind: "inconclusive", since: this.#options.clock.now() });
+    if (hasPassed) {
+      this.pass();
+      return;
+    }
+    // No warning, because a member that joins a healthy cluster may get here too.
+    log.info({ reason: whyNot, ...(backup && positionsOf(backup, raftHost.machine.applied)) }, INCONCLUSIVE);
+    this.#enter({ kind: "inconclusive", since: clock.now() });
   }
 
   /** Returns the error for the callers. */
-  #stopServing(hasProof: boolean, backup?: Backup): StoreError {
+  #stopServing(proof: Proof): StoreError {
     const { log, onStop } = this.#options;
     const error = rolledBackError();
     if (this.#state.kind === "rolled back") return error;
-    log.warn(backup === undefined ? {} : { backup: nameOf(backup) }, ROLLED_BACK);
+    log.warn({ proof: proof.kind, ...("backup" in proof && positionsOf(proof.backup, proof.own)) }, rolledBackAdvice());
+    const hasProof = proof.kind !== "from the leader";
     // The member may crash before the leader has committed the stop.
     this.#history = { ...this.#history, hasProof };
     if (hasProof) this.#file.write(this.#history);
@@ -352,4 +379,15 @@ export class RollbackCheck implements RaftHostObserver {
     this.#task.update();
     this.#options.onChange();
   }
+}
+
+/** For the log. */
+function positionsOf(backup: Backup, own: Committed): object {
+  return {
+    backup: nameOf(backup),
+    backupTerm: backup.term,
+    backupIndex: backup.index,
+    term: own.term,
+    index: own.index,
+  };
 }

@@ -6,7 +6,7 @@ import { stripVTControlCharacters } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
 import { encodeMarker, MARKERS } from "../../../src/backup/names.ts";
 import { clusterId } from "../../../src/base/ids.ts";
-import { listBackups, Node, restoreSnapshot, withLock } from "../../../src/index.ts";
+import { connect, listBackups, Node, restoreSnapshot, withLock } from "../../../src/index.ts";
 import { REQUEST } from "../../../src/lifecycle/requests.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { MAIN, quorate, start } from "../../support/cli.ts";
@@ -91,6 +91,72 @@ test("after a restore of the volume, the commands of the guide save its data, an
   expect(await node.client().getText("key")).toBe("new");
   await restoreSnapshot({ file, dir: join(root, "saved") });
   expect(await (await openNode({ dir: join(root, "saved") })).client().getText("key")).toBe("old");
+});
+
+/** Runs a copy of the directory with the same backup URL, until that has uploaded a write. Returns its fencing token. */
+async function drill(dir: string, url: string, revision: number): Promise<number> {
+  const isUploaded = (least: number) =>
+    expect.poll(async () => (await listBackups(url))[0]?.revision, { timeout: 60_000 }).toBeGreaterThanOrEqual(least);
+  await isUploaded(revision);
+  cpSync(dir, `${dir}-copy`, { recursive: true });
+  const options = { dir: `${dir}-copy`, backup: { url, intervalMs: 50 }, autopilot: { closeTimeoutMs: 0 } };
+  await using copy = await Node.open({ ...options, log: silent });
+  const token = await withLock(copy.client(), "lock", (lock) => lock.fencingToken);
+  await isUploaded((await copy.client().put("key", "copy")).header.revision);
+  return token;
+}
+
+/** Runs the one command of the status that begins with these words. */
+async function follow(status: string, words: string, root: string): Promise<void> {
+  const [, command] = new RegExp(`\`[^\`]*quorate (${words} [^\`]*)\``).exec(status) ?? expect.fail(status);
+  const args = command!.split(" ").map((arg) => (arg === "FILE" || arg === "NEW_DIR" ? join(root, arg) : arg));
+  expect(await quorate(args)).toMatchObject({ code: 0 });
+}
+
+async function expectToServe(node: Node, value: string, token: number): Promise<void> {
+  expect(await node.client().getText("key")).toBe(value);
+  expect(await withLock(node.client(), "lock", (lock) => lock.fencingToken)).toBeGreaterThan(token);
+}
+
+test("an application that a copy has stopped keeps its own data with the commands of its status", async () => {
+  const root = temporaryDir();
+  const [dir, url] = [join(root, "data"), `file:${root}/target`];
+  const node = await Node.open({ dir, name: "web", backup: { url, intervalMs: 50 }, log: silent });
+  onTestFinished(() => node.close());
+  const token = await drill(dir, url, (await node.client().put("key", "original")).header.revision);
+  await expect.poll(() => node.status.reason, { timeout: 60_000 }).toContain("or a copy of them");
+  const status = node.status.reason!;
+  await expect(node.client().get("key", { timeoutMs: 500 })).rejects.toMatchObject({ code: "UNAVAILABLE" });
+  await node.close();
+  await follow(status, "snapshot save", root);
+  await follow(status, "snapshot restore", root);
+  const backup = { url: `${url}-new` };
+  await expectToServe(await openNode({ dir: join(root, "NEW_DIR"), name: "web", backup }), "original", token);
+});
+
+test("`quorate server` that a copy has stopped prints the commands of both ways out", async () => {
+  const [root, port] = [temporaryDir(), await freeBlock(1)];
+  const [dir, url, endpoint] = [join(root, "data"), `file:${root}/target`, `ws://127.0.0.1:${port}`];
+  const flags = ["--data-dir", dir, "--backup-url", url, "--backup-interval", "50ms", "--listen-client-urls", endpoint];
+  const server = start(["server", ...flags]);
+  await server.until(({ stderr }) => stderr.includes("ready:"));
+  await using client = await connect({ endpoints: [endpoint] });
+  const token = await drill(dir, url, (await client.put("key", "original")).header.revision);
+  const printed = /^default \(voter\) the cluster has stopped.*\n/m;
+  await server.until(({ stderr }) => printed.test(stderr));
+  const [status] = printed.exec(server.stderr)!;
+  expect(status).not.toContain("node.recover");
+
+  await follow(status, "snapshot save", root);
+  await follow(status, "snapshot restore", root);
+  await expectToServe(await openNode({ dir: join(root, "NEW_DIR"), backup: { url: `${url}-new` } }), "original", token);
+
+  await follow(status, "recover", root);
+  await server.until(({ stderr }) => stderr.lastIndexOf("ready:") > stderr.indexOf(status));
+  await using recovered = await connect({ endpoints: [endpoint] });
+  const { kvs, header } = await recovered.get("key");
+  // A fencing token is a revision. A lock would wait for the lock delay.
+  expect([kvs[0]?.text(), header.revision > token]).toEqual(["copy", true]);
 });
 
 test.runIf(spawnSync("script", ["--version"]).stdout?.includes("util-linux"))(

@@ -180,7 +180,7 @@ test.each(SEEDS)("each moment restores to the state that the cluster had (seed %
     const lookup = await world.settle(catalog.lookUp(moment));
     expect(lookup.kind).not.toBe("contradiction");
     // A lost object or an outage may leave a gap.
-    if (!("state" in lookup) || !(await world.settle(catalog.verify(lookup.state)))) continue;
+    if (!("state" in lookup) || !(await world.settle(catalog.verify(lookup.state))).chain) continue;
     const position = lookup.state;
     expect(position.revision, "an older state stands in for the moment").toBeGreaterThanOrEqual(wanted.revision);
     const seen = history.seen.get(`${position.generation}/${position.index}`);

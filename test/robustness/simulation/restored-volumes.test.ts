@@ -1,14 +1,18 @@
 /** The disks of all replicas go back to an earlier moment, and the backup target does not (decision 70). */
+import { mkdirSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { expect, test } from "vitest";
 import { nameOf } from "../../../src/backup/names.ts";
-import { withLock } from "../../../src/index.ts";
+import { snapshotStatus, withLock } from "../../../src/index.ts";
 import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
 import type { RecoveryRequest } from "../../../src/lifecycle/status.ts";
 import { silent } from "../../../src/platform/log.ts";
+import { INCONCLUSIVE } from "../../../src/server/backup/rollback-check.ts";
 import { TERM_HISTORY } from "../../../src/server/backup/term-history-file.ts";
-import { ROLLED_BACK } from "../../../src/state-machine/state-machine.ts";
+import { ROLLED_BACK, rolledBackAdvice } from "../../../src/state-machine/state-machine.ts";
 import { writeTextFile } from "../../../src/storage/text-file.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { temporaryDir } from "../../support/directory.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
 const LIMIT_MS = 120_000;
@@ -26,6 +30,9 @@ const namesOf = (rig: Rig): string[] => backupsOf(rig).map(nameOf);
 const isStopped = (rig: Rig, host: string): boolean => rig.stateOf(host).reason?.includes(ROLLED_BACK) === true;
 const stops = (rig: Rig, limitMs = 10_000) =>
   rig.until(() => hostsOf(rig).every((host) => isStopped(rig, host)), limitMs);
+/** The fields of the warning with which the member has stopped. */
+const proofOf = ({ warnings }: Rig) =>
+  warnings.find((line) => line.startsWith(`a: ${ROLLED_BACK}`))?.split("#restored-volumes) ")[1];
 const serves = (rig: Rig) => rig.until(() => rig.replicas.areReady, 20_000);
 const backUp = ({ world }: Rig) => world.runFor(2 * INTERVAL_MS);
 const tokenOn = ({ world, replicas }: Rig, host: string) =>
@@ -97,7 +104,9 @@ test.for([
   await stops(rig);
   for (const host of hosts) {
     expect(rig.warnings).toContainEqual(expect.stringContaining(`${host}: ${ROLLED_BACK}`));
-    expect(rig.stateOf(host).reason).toMatch(/To go on with the backups, run `quorate recover/);
+    expect(rig.stateOf(host).reason).toMatch(
+      /restored, or a copy .* run `quorate recover.* run `quorate snapshot save/,
+    );
     expect(memberOf(rig, host).backups!.currentAt()).toBe(0);
   }
   expect(memberOf(rig, rig.replicas.leader!).backups!.failures).toBeGreaterThanOrEqual(3);
@@ -150,7 +159,7 @@ test.for(["down", "hanging"] as const)(
     for (let i = 0; i < 30; i++) await world.settle(client.put("key", "not backed up"));
     world.backupTarget.fault = undefined;
     await stops(rig, 20_000);
-    expect(ends).toEqual([`quorate: ${ROLLED_BACK}`]);
+    expect(ends).toEqual([`quorate: ${rolledBackAdvice()}`]);
   },
 );
 
@@ -181,6 +190,7 @@ test("the proof outlives a compaction of the log, and a restart during the outag
   await serves(rig);
   rig.world.backupTarget.fault = undefined;
   await stops(rig);
+  expect(rig.warnings).toContainEqual(expect.stringMatching(/\) other term backups\/g1-t2-i(\d+)-\S+ 2 \1 3 \d+$/));
 });
 
 test("one follower that reaches the target stops all replicas, also a spare", async () => {
@@ -285,7 +295,9 @@ test.for(["the backup URL", "a replica"])(
       ? rig.world.settle(rig.replicas.get("b").autopilot.recover({ lockDelayMs: 1_000 }), LIMIT_MS)
       : recoverByUrl(rig));
     expect(source).toMatchObject({ kind: "backup", revision });
-    expect(mayLose).toContain(`the writes on the restored volumes: their revisions 3 to ${lastRevision}`);
+    expect(mayLose).toContain(
+      `the writes that only the data directories have, among their revisions 3 to ${lastRevision}`,
+    );
     await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, LIMIT_MS);
     expect(await rig.get("c")).toBe("backed up");
     expect(await tokenOn(rig, "a")).toBeGreaterThan(Math.max(token, lastRevision));
@@ -372,6 +384,9 @@ test("a later index stops the cluster, also in the same term", async () => {
   const rig = await restoredWhileStopped(21);
   await rig.start(ONE);
   await stops(rig);
+  const [newest] = backupsOf(rig);
+  const { term, index } = newest!;
+  expect(proofOf(rig)).toMatch(new RegExp(`^later index ${nameOf(newest!)} ${term} ${index} ${term} \\d+$`));
 });
 
 test("a leader that closes while it compares does not seal", async () => {
@@ -408,6 +423,7 @@ test("another state hash at the same index and term stops the cluster", async ()
   const rig = await withSameTerms(14);
   rig.world.backupTarget.fault = undefined;
   await stops(rig);
+  expect(proofOf(rig)).toMatch(/^other state hash backups/);
 });
 
 test("the state hash of a snapshot counts too", async () => {
@@ -443,6 +459,7 @@ test.for(["a compacted entry", "a corrupt object", "an unreadable object"])(
     world.backupTarget.fault = undefined;
     await world.runFor(90_000);
     expect(rig.replicas.areReady).toBe(true);
+    expect(rig.infos).toContainEqual(expect.stringMatching(`${INCONCLUSIVE} .* ${nameOf(last!)}`));
     const [next] = backupsOf(rig)
       .filter(({ index }) => index > last!.index)
       .toReversed();
@@ -529,4 +546,99 @@ test("a stray disk of a stopped cluster does not stop the cluster with the right
   expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: DATA_DIR_MISMATCH/)]);
   await rig.world.runFor(10_000);
   await expect(rig.get("a")).resolves.toBe("right");
+});
+
+interface Fork {
+  /** How many writes each side makes after the copy. */
+  readonly original: number;
+  readonly copy: number;
+  /** Both sides elect a leader after the copy. */
+  readonly hasSameTerms?: boolean;
+  readonly isCopySealed?: boolean;
+}
+
+/** The replica is down afterwards, and has the original's disk. The target has the uploads of both sides. */
+async function forked({ original, copy, hasSameTerms = false, isCopySealed = false }: Fork) {
+  const rig = await started(25, ONE, withBackup());
+  const { objects } = rig.world.backupTarget;
+  const write = async (value: string, count: number): Promise<number> => {
+    const token = await tokenOn(rig, "a");
+    for (let i = 0; i < count; i++) await rig.put("a", value);
+    await backUp(rig);
+    return token;
+  };
+  await backUp(rig);
+  await write("common", 1);
+  const toCopy = snapshotVolumes(rig);
+  const common = namesOf(rig);
+  if (hasSameTerms) await rig.start(crash(rig));
+  const tokens = [await write("original", original)];
+  const toOriginal = snapshotVolumes(rig);
+  // Neither side has listed the other's uploads in time.
+  const hidden = namesOf(rig)
+    .filter((name) => !common.includes(name))
+    .map((name) => [name, objects.get(name)!] as const);
+  for (const [name] of hidden) objects.delete(name);
+  toCopy();
+  await rig.start(ONE);
+  tokens.push(await write("copy", copy));
+  if (isCopySealed) await rig.close("a");
+  toOriginal();
+  for (const [name, chunks] of hidden) objects.set(name, chunks);
+  return { rig, token: Math.max(...tokens), originalName: hidden[0]![0] };
+}
+
+const choiceIn = (text: string): string => /`--to (\d+)`/.exec(text)![1]!;
+
+test.for([
+  { original: 1, copy: 10, chosen: "copy" },
+  { original: 10, copy: 1, chosen: "original" },
+  { original: 1, copy: 10, hasSameTerms: true, chosen: "copy" },
+])("each `recover` names two histories, and goes on only with `--to`: %o", async ({ chosen, ...fork }) => {
+  const { rig, token } = await forked(fork);
+  await rig.start(ONE);
+  await stops(rig);
+  const refusals: string[] = [];
+  for (const dryRun of [true, false, false]) refusals.push(await recoverByUrl(rig, { dryRun }).then(String, String));
+  expect(new Set(refusals).size).toBe(1);
+  expect(refusals[0]).toMatch(
+    /two histories.* would lose the other's writes.* only the data directories.*snapshot save/,
+  );
+  const { corrupt, mayLose } = await recoverByUrl(rig, { to: choiceIn(refusals[0]!) });
+  expect([corrupt, mayLose]).toEqual([[], expect.stringContaining("two histories")]);
+  await serves(rig);
+  expect(await rig.get("a")).toBe(chosen);
+  expect(await tokenOn(rig, "a")).toBeGreaterThan(token);
+  expect(rig.warnings.filter((line) => line.includes("corrupt"))).toEqual([]);
+
+  await rig.close("a");
+  rig.wipe("a");
+  await rig.start(ONE);
+  await serves(rig);
+  expect(await rig.get("a"), "the choice is made once").toBe(chosen);
+});
+
+test("a replica without data does not go on from the seal of one of two histories by itself", async () => {
+  const { rig } = await forked({ original: 1, copy: 10, isCopySealed: true });
+  rig.wipe("a");
+  await rig.start(ONE);
+  await rig.until(() => rig.stateOf("a").reason?.includes("two histories") === true, 20_000);
+  await recoverByUrl(rig, { to: choiceIn(rig.stateOf("a").reason!) });
+  await serves(rig);
+  expect(await rig.get("a")).toBe("copy");
+});
+
+test("a restore takes one of two histories only by its name", async () => {
+  const { rig, originalName } = await forked({ original: 1, copy: 10 });
+  const root = temporaryDir();
+  for (const [name, chunks] of rig.world.backupTarget.objects) {
+    mkdirSync(dirname(join(root, name)), { recursive: true });
+    writeFileSync(join(root, name), Buffer.concat(chunks));
+  }
+  await expect(snapshotStatus(`file:${root}`)).rejects.toThrow("two histories");
+  const ends = backupsOf(rig).filter((each, at) => at === 0 || nameOf(each) === originalName);
+  for (const end of ends) {
+    expect(await snapshotStatus(`file:${root}/${nameOf(end)}`)).toMatchObject({ revision: end.revision });
+  }
+  expect(ends).toHaveLength(2);
 });

@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { type Committed, conflicts, type TermHistory, withEntries } from "../../../src/backup/rollback.ts";
+import { type Committed, conflicts } from "../../../src/backup/chain.ts";
+import { type TermHistory, withEntries } from "../../../src/backup/rollback.ts";
 
 /** The terms of a log, by index. */
 const logs = fc.array(fc.nat(2), { minLength: 1, maxLength: 12 }).map((rises) => {

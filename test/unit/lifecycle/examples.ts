@@ -43,7 +43,14 @@ export const CONFIG: Config = {
   closeTimeoutMs: 20_000,
   hasBackup: false,
   backupIntervalMs: 0,
-  advice: { bootstrap: "bootstrap it", recover: "recover it", recoverHere: "recover it here", unseal: "unseal it" },
+  advice: {
+    bootstrap: "bootstrap it",
+    recover: "recover it",
+    recoverHere: "recover it here",
+    unseal: "unseal it",
+    save: () => "save it",
+    restore: "restore it",
+  },
   drawId: () => memberId(99n),
 };
 

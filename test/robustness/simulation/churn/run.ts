@@ -353,7 +353,7 @@ function logInto(events: Record<string, number>, note: (message: string, detail:
     if (message === "started the cluster" || message === "recovered the cluster") founded = fields.generation;
     if (message === "going on with the data on this disk")
       count(fields.generation === founded ? "restart in place" : "join in place");
-    if (message === ROLLED_BACK) count("rollback");
+    if (message.startsWith(ROLLED_BACK)) count("rollback");
     if (message.startsWith("the cluster has started again without this member")) count("replaced disk");
   };
   return { debug() {}, info: record, warn: record, error: record };
