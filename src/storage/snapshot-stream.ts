@@ -5,6 +5,7 @@
  */
 import { get32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
+import { Slab } from "../base/slab.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseOp, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
@@ -50,6 +51,7 @@ export class SnapshotReceiver {
   readonly #firstKeys: Uint8Array[] = [];
   readonly #inventory = new Inventory();
   readonly #packer: Packer;
+  readonly #slab = new Slab();
   /** Counts and checksums of the records as the database holds them. */
   readonly #tally = new KeyspaceChecksum();
   /** The write in flight. The next batch is buffered meanwhile. */
@@ -188,8 +190,15 @@ export class SnapshotReceiver {
     if (this.#batchBytes === 0) this.#firstKeys.push(key.slice());
     this.#tally.add(key, stored);
     // The packer reuses its buffer.
-    this.#batch.push({ kind: "put", key: key.slice(), value: stored.slice() });
+    this.#batch.push({ kind: "put", key: this.#copyOf(key), value: this.#copyOf(stored) });
     this.#batchBytes += key.length + stored.length;
+  }
+
+  /** A small array of its own is slow to pass to LevelDB. */
+  #copyOf(bytes: Uint8Array): Uint8Array {
+    const copy = this.#slab.allocate(bytes.length);
+    copy.set(bytes);
+    return copy;
   }
 
   /** Starts to write the buffered records once the previous write has completed. */
