@@ -12,6 +12,8 @@ export interface RangeOptions {
   readonly gte?: Uint8Array;
   readonly lt?: Uint8Array;
   readonly reverse?: boolean;
+  /** A hint that the caller reads all records from `gte` on. Not with `lt` or `reverse`. */
+  readonly isScan?: boolean;
 }
 
 export interface DatabaseIterator {

@@ -104,8 +104,15 @@ export class StateScan {
     const unpacker = new Unpacker();
     const range = this.upTo === undefined ? {} : { gte: revisionKey(this.upTo + 1, 0) };
     let metaSeen = false;
+    const live: (readonly [main: number, sub: number, record: Uint8Array])[] = [];
+    const unpacked = (main: number, sub: number, record: Uint8Array, isDropped: boolean): void => {
+      if (isDropped) {
+        inventory.space.add(main, REVISION_KEY_BYTES + record.length);
+        inventory.deadBytes += REVISION_KEY_BYTES + record.length;
+      } else live.push([main, sub, record]);
+    };
     try {
-      for await (const pairs of readAhead(snapshot.iterate(range), 1000)) {
+      for await (const pairs of readAhead(snapshot.iterate({ ...range, isScan: true }), 1000)) {
         for (const [key, stored] of pairs) {
           const value = openRecord(key, stored, checksum);
           if (value === undefined || key.length === 0) throw corruptRecord(path, key);
@@ -115,20 +122,15 @@ export class StateScan {
             continue;
           }
           this.#found.add(key, stored);
-          const live: (readonly [main: number, sub: number, record: Uint8Array])[] = [];
-          const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
-            if (isDropped) {
-              inventory.space.add(main, REVISION_KEY_BYTES + record.length);
-              inventory.deadBytes += REVISION_KEY_BYTES + record.length;
-            } else live.push([main, sub, record]);
-          });
-          for (const [main, sub, record] of live) {
-            const whole = this.#addRevision(main, sub, record, reader);
-            visit(revisionKey(main, sub), whole.subarray(RECORD_CRC_BYTES));
-            const pause = pace?.(whole.length);
-            if (pause !== undefined) await pause;
+          if (unpacker.take(key, stored, unpacked)) {
+            for (const [main, sub, record] of live.splice(0)) {
+              const whole = this.#addRevision(main, sub, record, reader);
+              visit(revisionKey(main, sub), whole.subarray(RECORD_CRC_BYTES));
+              const pause = pace?.(whole.length);
+              if (pause !== undefined) await pause;
+            }
+            continue;
           }
-          if (isPacked) continue;
           if (key[0] === REVISION_SPACE) inventory.addRevision(mainOf(key), key.length + stored.length);
           else inventory.namedBytes += key.length + stored.length;
           visit(key, value);

@@ -124,6 +124,13 @@ const reads = (id: string, what: string, edit: Edit, name: string, file: string 
   probe: { kind: "rule", file: `test/unit/${file}.test.ts`, name },
 });
 
+const tableScan = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `scan-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/platform/leveldb-scan.test.ts", name },
+});
+
 /** Breaks a rule of `quorate mirror`. */
 const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `mirror-${id}`,
@@ -1974,6 +1981,24 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [{ in: "withHead", find: "length < 126", replace: "length <= 126" }],
     probe: { kind: "rule", file: "test/unit/transport/websocket.test.ts", name: "frames of every length" },
   },
+  tableScan(
+    "oldest-version",
+    "a scan of the tables returns a record that was overwritten",
+    { in: "compareEntries", find: "b.sequence - a.sequence", replace: "a.sequence - b.sequence" },
+    "has the newest version",
+  ),
+  tableScan(
+    "after-write",
+    "a scan reads the tables although they lack a write",
+    { in: "NodeDatabase.#iterate", find: "this.#isWritten ?", replace: "false ?" },
+    "is not used after a write",
+  ),
+  tableScan(
+    "repeats-records",
+    "after a failed scan of the tables, LevelDB's iterator begins again",
+    { in: "ScanIterator.#next", find: "this.#fallback.seekAfter(this.#lastKey);", replace: ";" },
+    "if a table is gone",
+  ),
   {
     id: "sn-lost",
     what: "a received state with a lost write becomes the live one",

@@ -25,6 +25,7 @@ import {
 import { createRequire as requireFrom } from "node:module";
 import { dirname, join, resolve } from "node:path";
 import type * as level from "level";
+import { concatBytes, EMPTY } from "../../base/bytes.ts";
 import { isError, messageOf, StoreError } from "../../base/errors.ts";
 import type {
   Database,
@@ -44,7 +45,8 @@ import { type Logger, silent } from "../log.ts";
 import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
-import { findTableCorruption, type VerifyOptions } from "./leveldb-tables.ts";
+import { TableScan } from "./leveldb-scan.ts";
+import { findTableCorruption, readTables, type VerifyOptions } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { pinLevelAddon } from "./pin-addon.ts";
 import { setImmediate } from "./real-time.ts";
@@ -98,6 +100,7 @@ type StoreSnapshot = ReturnType<LevelStore["snapshot"]>;
 type StoreBatch = ReturnType<LevelStore["batch"]>;
 interface StoreIterator {
   nextv(count: number): Promise<[Uint8Array, Uint8Array][]>;
+  seek(key: Uint8Array): void;
   close(): Promise<void>;
 }
 
@@ -302,8 +305,55 @@ class NodeIterator implements DatabaseIterator {
     }
   }
 
+  /** Continues with the first key above this one. */
+  seekAfter(key: Uint8Array): void {
+    this.#inner.seek(concatBytes([key, Uint8Array.of(0)]));
+  }
+
   async close(): Promise<void> {
     await this.#inner.close();
+  }
+}
+
+/** Reads the tables while that works, and otherwise continues with LevelDB's iterator. */
+class ScanIterator implements DatabaseIterator {
+  /** While it is open, LevelDB deletes none of the tables that it had at its creation. */
+  readonly #fallback: NodeIterator;
+  #scan: Promise<TableScan | undefined>;
+  #lastKey: Uint8Array | undefined;
+  /** The call of `next` in flight. It may still open a table. */
+  #reading: Promise<unknown> = Promise.resolve();
+
+  constructor(fallback: NodeIterator, scan: Promise<TableScan | undefined>) {
+    this.#fallback = fallback;
+    this.#scan = scan;
+  }
+
+  next(count: number): ReturnType<DatabaseIterator["next"]> {
+    const pairs = this.#next(count);
+    this.#reading = pairs.catch(() => {}); // the caller gets the error
+    return pairs;
+  }
+
+  async #next(count: number): ReturnType<DatabaseIterator["next"]> {
+    const scan = await this.#scan;
+    if (scan === undefined) return this.#fallback.next(count);
+    try {
+      const pairs = await scan.next(count, READ_AHEAD_BYTES);
+      this.#lastKey = pairs.at(-1)?.[0] ?? this.#lastKey;
+      return pairs;
+    } catch {
+      // LevelDB reads the same records, or reports why it cannot.
+      this.#scan = Promise.resolve(undefined);
+      await scan.close();
+      if (this.#lastKey !== undefined) this.#fallback.seekAfter(this.#lastKey);
+      return this.#fallback.next(count);
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#reading;
+    await Promise.all([this.#fallback.close(), (await this.#scan)?.close()]);
   }
 }
 
@@ -363,6 +413,8 @@ class NodeDatabase implements Database {
   readonly #path: string;
   readonly #directory: string;
   readonly #requireInPlace: () => void;
+  /** LevelDB turns its log into a table when it opens. So the tables have all records, until the first write. */
+  #isWritten = false;
 
   constructor(store: LevelStore, path: string, directory: string, requireInPlace: () => void) {
     this.#store = store;
@@ -372,6 +424,7 @@ class NodeDatabase implements Database {
   }
 
   async batch(ops: readonly DatabaseOp[], { sync }: { readonly sync: boolean }): Promise<void> {
+    this.#isWritten = true;
     try {
       const first = ops[0];
       if (ops.length === 1 && first?.kind === "put") {
@@ -393,6 +446,7 @@ class NodeDatabase implements Database {
 
   writer(): DatabaseWriter {
     this.#requireInPlace();
+    this.#isWritten = true;
     try {
       return new NodeWriter(this.#store.batch(), this.#path);
     } catch (error) {
@@ -410,7 +464,17 @@ class NodeDatabase implements Database {
   }
 
   iterate(range: RangeOptions): DatabaseIterator {
-    return new NodeIterator(this.#store, this.#path, range, undefined);
+    return this.#iterate(range, undefined);
+  }
+
+  #iterate(range: RangeOptions, snapshot: StoreSnapshot | undefined): DatabaseIterator {
+    const iterator = new NodeIterator(this.#store, this.#path, range, snapshot);
+    if (range.isScan !== true) return iterator;
+    const scan = readTables(this.#directory).then(
+      (tables) => (this.#isWritten ? undefined : new TableScan(this.#directory, tables, range.gte ?? EMPTY)),
+      () => undefined,
+    );
+    return new ScanIterator(iterator, scan);
   }
 
   snapshot(): DatabaseSnapshot {
@@ -421,7 +485,7 @@ class NodeDatabase implements Database {
       throw diskError(error, "reading", this.#path);
     }
     return {
-      iterate: (range) => new NodeIterator(this.#store, this.#path, range, taken),
+      iterate: (range) => this.#iterate(range, taken),
       close: () => taken.close(),
     };
   }

@@ -18,8 +18,9 @@ const MAGIC = 0xdb4775248b80fb57n;
 const MASK = 0xa282ead8;
 /** The compression and the checksum that follow each block. */
 const TRAILER_BYTES = 5;
+const UNCOMPRESSED = 0;
 /** The sequence number and the type that follow each key. */
-const KEY_SUFFIX_BYTES = 8;
+export const KEY_SUFFIX_BYTES = 8;
 /** How many bytes to read and verify at a time. That takes less than a millisecond. */
 const SLICE_BYTES = 256 << 10;
 
@@ -35,8 +36,15 @@ interface Verifying extends VerifyOptions {
   readonly buffer: Buffer;
 }
 
-/** The size of each table, by its number. */
-type Tables = ReadonlyMap<number, number>;
+export interface Table {
+  readonly name: string;
+  readonly size: number;
+  /** Its lowest key. */
+  readonly first: Uint8Array;
+}
+
+/** By their numbers. */
+type Tables = ReadonlyMap<number, Table>;
 
 /** Describes the first corruption found, if any. The database may be open. */
 export async function findTableCorruption(directory: string, options: VerifyOptions): Promise<string | undefined> {
@@ -44,14 +52,23 @@ export async function findTableCorruption(directory: string, options: VerifyOpti
   if (manifest === undefined) return undefined;
   // V8 would let dozens of megabytes of used buffers pile up, because this work allocates hardly any objects.
   const verifying = { ...options, buffer: Buffer.alloc(2 * SLICE_BYTES) };
-  for (const [number, size] of tablesOf(manifest)) {
-    const corruption = await corruptionOf(directory, number, size, verifying);
+  for (const [number, table] of tablesOf(manifest)) {
+    const corruption = await corruptionOf(directory, table, verifying);
     if (corruption === undefined) continue;
     // If the database is open, LevelDB may have deleted the table meanwhile.
     const again = await readManifest(directory);
     if (again !== undefined && tablesOf(again).has(number)) return corruption;
   }
   return undefined;
+}
+
+/** The tables that the database has now. Throws if its manifest cannot be read. */
+export async function readTables(directory: string): Promise<Table[]> {
+  const manifest = await readManifest(directory);
+  if (manifest === undefined) throw new Error("the manifest cannot be read");
+  const tables = new Map<number, Table>();
+  for (const edit of logRecords(manifest)) applyEdit(edit, tables);
+  return [...tables.values()];
 }
 
 async function readManifest(directory: string): Promise<Buffer | undefined> {
@@ -65,7 +82,7 @@ async function readManifest(directory: string): Promise<Buffer | undefined> {
 
 /** Returns the tables that the readable part of the manifest names. */
 function tablesOf(manifest: Uint8Array): Tables {
-  const tables = new Map<number, number>();
+  const tables = new Map<number, Table>();
   try {
     for (const edit of logRecords(manifest)) applyEdit(edit, tables);
   } catch {
@@ -95,7 +112,7 @@ function* logRecords(log: Uint8Array): Generator<Uint8Array> {
   }
 }
 
-function applyEdit(edit: Uint8Array, tables: Map<number, number>): void {
+function applyEdit(edit: Uint8Array, tables: Map<number, Table>): void {
   const reader = new SliceReader(edit);
   while (!reader.ended) {
     const tag = reader.number();
@@ -120,8 +137,9 @@ function applyEdit(edit: Uint8Array, tables: Map<number, number>): void {
       case 7: {
         reader.number();
         const number = reader.number();
-        tables.set(number, reader.number());
-        reader.skip(reader.number());
+        const size = reader.number();
+        const first = reader.take(reader.number()).subarray(0, -KEY_SUFFIX_BYTES);
+        tables.set(number, { name: `${String(number).padStart(6, "0")}.ldb`, size, first });
         reader.skip(reader.number());
         break;
       }
@@ -131,13 +149,7 @@ function applyEdit(edit: Uint8Array, tables: Map<number, number>): void {
   }
 }
 
-async function corruptionOf(
-  directory: string,
-  number: number,
-  size: number,
-  options: Verifying,
-): Promise<string | undefined> {
-  const name = `${String(number).padStart(6, "0")}.ldb`;
+async function corruptionOf(directory: string, { name, size }: Table, options: Verifying): Promise<string | undefined> {
   const file = await open(join(directory, name)).catch((error: NodeJS.ErrnoException) => {
     if (error.code === "ENOENT") return undefined;
     throw error;
@@ -159,38 +171,74 @@ async function firstCorruptBlock(
   size: number,
   { unverified, pace, buffer }: Verifying,
 ): Promise<number | undefined> {
-  const footer = size - FOOTER_BYTES;
-  if (footer < 0) return 0;
-  /** Reads neighbouring blocks at once. The result is valid until the next read. */
-  const read = async (from: number, to: number): Promise<TablePart> => {
-    if (from > to || to > size) throw new RangeError("outside of the table");
-    const bytes = to - from > buffer.length ? Buffer.alloc(to - from) : buffer;
-    const { bytesRead } = await file.read(bytes, 0, to - from, from);
-    return { from, bytes: bytes.subarray(0, bytesRead) };
-  };
-  const { bytes: last } = await read(footer, size);
-  if (last.readBigUInt64LE(FOOTER_BYTES - 8) !== MAGIC) return size - 8;
+  const isSkipped = (block: IndexEntry | undefined): boolean =>
+    block !== undefined &&
+    unverified !== undefined &&
+    compareBytes(block.key, unverified.gte) >= 0 &&
+    compareBytes(block.key, unverified.lt) < 0;
   try {
-    const reader = new SliceReader(last);
-    const metaIndex = reader.handle();
-    const index = reader.handle();
-    const indexes = await read(metaIndex.offset, footer);
-    if (!isIntact(indexes, index)) return index.offset;
-    if (!isIntact(indexes, metaIndex)) return metaIndex.offset;
-    const blocks = [...handlesIn(indexes, index, unverified), ...handlesIn(indexes, metaIndex, undefined)];
-    for (let first = 0, end = 1; first < blocks.length; first = end++) {
-      const { offset } = blocks[first]!;
-      while (blocks[end]?.offset === endOf(blocks[end - 1]!) && blocks[end]!.offset - offset < SLICE_BYTES) end += 1;
-      const part = await read(offset, endOf(blocks[end - 1]!));
-      const corrupt = blocks.slice(first, end).find((block) => !isIntact(part, block));
-      if (corrupt !== undefined) return corrupt.offset;
-      await pace?.(part.bytes.length);
-    }
+    const { data, meta } = await readIndex(file, size, buffer);
+    // The keys of a block are between its key in the index and the one before.
+    const blocks = data.filter((block, at) => !isSkipped(block) || !isSkipped(data[at - 1]));
+    for await (const { part } of readBlocks(file, size, [...blocks, ...meta], buffer)) await pace?.(part.bytes.length);
     return undefined;
   } catch (error) {
-    if (error instanceof RangeError) return footer;
+    if (error instanceof CorruptBlock) return error.offset;
+    if (error instanceof RangeError) return Math.max(0, size - FOOTER_BYTES);
     throw error;
   }
+}
+
+class CorruptBlock extends RangeError {
+  readonly offset: number;
+
+  constructor(offset: number) {
+    super(`the block at byte ${offset} is corrupt`);
+    this.offset = offset;
+  }
+}
+
+/** The blocks with the records of a table, and its other blocks. Throws a `RangeError` if the table is corrupt. */
+export async function readIndex(
+  file: FileHandle,
+  size: number,
+  buffer?: Buffer,
+): Promise<{ readonly data: readonly IndexEntry[]; readonly meta: readonly IndexEntry[] }> {
+  const footer = size - FOOTER_BYTES;
+  const { bytes: last } = await readPart(file, size, footer, size, buffer);
+  if (last.readBigUInt64LE(FOOTER_BYTES - 8) !== MAGIC) throw new CorruptBlock(size - 8);
+  const reader = new SliceReader(last);
+  const metaIndex = reader.handle();
+  const index = reader.handle();
+  const part = await readPart(file, size, metaIndex.offset, footer, buffer);
+  requireIntact(part, index);
+  requireIntact(part, metaIndex);
+  return { data: indexEntries(entriesOf(part, index)), meta: indexEntries(entriesOf(part, metaIndex)) };
+}
+
+/** Reads and verifies the blocks, and neighbouring ones at once. Throws a `RangeError` if one is corrupt. */
+export async function* readBlocks(
+  file: FileHandle,
+  size: number,
+  all: readonly BlockHandle[],
+  buffer?: Buffer,
+): AsyncGenerator<{ readonly part: TablePart; readonly blocks: readonly BlockHandle[] }, void, undefined> {
+  for (let first = 0, end = 1; first < all.length; first = end++) {
+    const { offset } = all[first]!;
+    while (all[end]?.offset === endOf(all[end - 1]!) && all[end]!.offset - offset < SLICE_BYTES) end += 1;
+    const part = await readPart(file, size, offset, endOf(all[end - 1]!), buffer);
+    const blocks = all.slice(first, end);
+    for (const block of blocks) requireIntact(part, block);
+    yield { part, blocks };
+  }
+}
+
+/** With `buffer`, the result is valid until the next read. */
+async function readPart(file: FileHandle, size: number, from: number, to: number, buffer?: Buffer): Promise<TablePart> {
+  if (from < 0 || from > to || to > size) throw new RangeError("outside of the table");
+  const bytes = buffer === undefined || to - from > buffer.length ? Buffer.alloc(to - from) : buffer;
+  const { bytesRead } = await file.read(bytes, 0, to - from, from);
+  return { from, bytes: bytes.subarray(0, bytesRead) };
 }
 
 /** The bytes of a table from the offset `from` on. */
@@ -204,32 +252,38 @@ interface BlockHandle {
   readonly size: number;
 }
 
-const endOf = ({ offset, size }: BlockHandle): number => offset + size + TRAILER_BYTES;
-
-function isIntact({ from, bytes }: TablePart, block: BlockHandle): boolean {
-  const end = endOf(block) - from;
-  if (block.offset < from || end > bytes.length) return false;
-  return matches(bytes.subarray(block.offset - from, end - 4), bytes.readUInt32LE(end - 4));
+interface IndexEntry extends BlockHandle {
+  /** No key of the block is above it, and all keys of the next block are at least this one. It is a view of the index. */
+  readonly key: Uint8Array;
 }
 
-/** The blocks that an index names. It has a whole key for each, which is between that block and the next one. */
-function handlesIn(
-  { from, bytes }: TablePart,
-  { offset, size }: BlockHandle,
-  skip: KeyRange | undefined,
-): BlockHandle[] {
-  const end = offset - from + size - 4;
-  const reader = new SliceReader(bytes.subarray(offset - from, end - 4 * bytes.readUInt32LE(end)));
-  const found: BlockHandle[] = [];
-  for (let beginsWithin = false; !reader.ended; ) {
+const endOf = ({ offset, size }: BlockHandle): number => offset + size + TRAILER_BYTES;
+
+function requireIntact({ from, bytes }: TablePart, block: BlockHandle): void {
+  const end = endOf(block) - from;
+  const isWithin = block.offset >= from && end <= bytes.length;
+  if (isWithin && matches(bytes.subarray(block.offset - from, end - 4), bytes.readUInt32LE(end - 4))) return;
+  throw new CorruptBlock(block.offset);
+}
+
+/** Reads the entries of an intact block. Offsets into them follow, which only a search needs. */
+export function entriesOf({ from, bytes }: TablePart, { offset, size }: BlockHandle): SliceReader {
+  const end = offset - from + size;
+  if (bytes[end] !== UNCOMPRESSED) throw new RangeError("a compressed block");
+  const length = size - 4 - 4 * bytes.readUInt32LE(end - 4);
+  // Not a Buffer, whose `slice` would share the memory.
+  return new SliceReader(new Uint8Array(bytes.buffer, bytes.byteOffset + offset - from, length));
+}
+
+/** An index shares no prefixes between its keys. */
+function indexEntries(reader: SliceReader): IndexEntry[] {
+  const found: IndexEntry[] = [];
+  while (!reader.ended) {
     reader.number();
     const keyBytes = reader.number();
     reader.number();
     const key = reader.take(keyBytes).subarray(0, -KEY_SUFFIX_BYTES);
-    const endsWithin = skip !== undefined && compareBytes(key, skip.gte) >= 0 && compareBytes(key, skip.lt) < 0;
-    const handle = reader.handle();
-    if (!beginsWithin || !endsWithin) found.push(handle);
-    beginsWithin = endsWithin;
+    found.push({ key, offset: reader.number(), size: reader.number() });
   }
   return found;
 }
@@ -241,7 +295,7 @@ function matches(bytes: Uint8Array, masked: number): boolean {
 }
 
 /** Throws `RangeError` at the end of the bytes. */
-class SliceReader {
+export class SliceReader {
   readonly #bytes: Uint8Array;
   #at = 0;
 
@@ -263,6 +317,11 @@ class SliceReader {
       if (byte < 0x80) return value;
     }
     throw new RangeError("not a number");
+  }
+
+  byte(): number {
+    this.skip(1);
+    return this.#bytes[this.#at - 1]!;
   }
 
   handle(): BlockHandle {

@@ -1,0 +1,147 @@
+/**
+ * Reads the records of a LevelDB database from its table files, for the scan at a start. The binding's iterator
+ * allocates two buffers for each record, which was half of a start with many leases (docs/internals/decisions/0079).
+ * The format is in LevelDB's doc/table_format.md.
+ */
+import { open } from "node:fs/promises";
+import { join } from "node:path";
+import { compareBytes, copyBytes, equalBytes } from "../../base/bytes.ts";
+import { entriesOf, KEY_SUFFIX_BYTES, readBlocks, readIndex, type SliceReader, type Table } from "./leveldb-tables.ts";
+
+/** The type of an entry that is no deletion. */
+const PUT = 1;
+
+type Pair = readonly [key: Uint8Array, value: Uint8Array];
+
+/** One version of a record. */
+interface Entry {
+  readonly key: Uint8Array;
+  /** Undefined for a deletion. */
+  readonly value: Uint8Array | undefined;
+  /** The version with the highest number is the current one. */
+  readonly sequence: number;
+}
+
+/** Merges the tables, as LevelDB's iterator does. One call at a time. */
+export class TableScan {
+  readonly #directory: string;
+  readonly #gte: Uint8Array;
+  /** The tables that the scan has not reached, the next one last. So only tables that overlap are open at once. */
+  readonly #waiting: Table[];
+  /** Each is at an entry. */
+  readonly #cursors: Cursor[] = [];
+  #previousKey: Uint8Array | undefined;
+
+  constructor(directory: string, tables: readonly Table[], gte: Uint8Array) {
+    this.#directory = directory;
+    this.#gte = gte;
+    this.#waiting = [...tables].sort((a, b) => compareBytes(b.first, a.first));
+  }
+
+  /** The next `count` pairs, or about `bytes` of them. None at the end. Throws if a table is corrupt or missing. */
+  async next(count: number, bytes: number): Promise<Pair[]> {
+    const pairs: Pair[] = [];
+    while (pairs.length < count && bytes > 0) {
+      const cursor = this.#lowest();
+      const table = this.#waiting.at(-1);
+      if (table !== undefined && (cursor === undefined || compareBytes(table.first, cursor.entry.key) <= 0)) {
+        const opened = new Cursor(blocksOf(this.#directory, this.#waiting.pop()!, this.#gte));
+        this.#cursors.push(opened);
+        await this.#load(opened);
+        continue;
+      }
+      if (cursor === undefined) break;
+      const { key, value } = cursor.entry;
+      const isCurrent = this.#previousKey === undefined || !equalBytes(key, this.#previousKey);
+      this.#previousKey = key;
+      if (isCurrent && value !== undefined && compareBytes(key, this.#gte) >= 0) {
+        pairs.push([key, value]);
+        bytes -= key.length + value.length;
+      }
+      if (!cursor.step()) await this.#load(cursor);
+    }
+    return pairs;
+  }
+
+  async close(): Promise<void> {
+    for (const cursor of this.#cursors.splice(0)) await cursor.close();
+  }
+
+  /** The cursor at the newest version of the lowest key. */
+  #lowest(): Cursor | undefined {
+    let lowest: Cursor | undefined;
+    for (const cursor of this.#cursors) {
+      if (lowest === undefined || compareEntries(cursor.entry, lowest.entry) < 0) lowest = cursor;
+    }
+    return lowest;
+  }
+
+  async #load(cursor: Cursor): Promise<void> {
+    if (!(await cursor.load())) this.#cursors.splice(this.#cursors.indexOf(cursor), 1);
+  }
+}
+
+function compareEntries(a: Entry, b: Entry): number {
+  return compareBytes(a.key, b.key) || b.sequence - a.sequence;
+}
+
+/** The verified blocks of a table that may have keys from `gte` on. */
+async function* blocksOf(directory: string, { name, size }: Table, gte: Uint8Array): AsyncGenerator<SliceReader> {
+  const file = await open(join(directory, name));
+  try {
+    const wanted = (await readIndex(file, size)).data.filter(({ key }) => compareBytes(key, gte) >= 0);
+    for await (const { part, blocks } of readBlocks(file, size, wanted)) {
+      for (const block of blocks) yield entriesOf(part, block);
+    }
+  } finally {
+    await file.close();
+  }
+}
+
+/** A position in one table. */
+class Cursor {
+  entry!: Entry;
+  readonly #blocks: AsyncGenerator<SliceReader>;
+  #block!: SliceReader;
+  /** The last key with its suffix. An entry stores only the bytes in which its key differs. */
+  #key = new Uint8Array(0);
+
+  constructor(blocks: AsyncGenerator<SliceReader>) {
+    this.#blocks = blocks;
+  }
+
+  /** Moves to the first entry of the next block. Returns false at the end of the table, which closes it. */
+  async load(): Promise<boolean> {
+    const { done, value } = await this.#blocks.next();
+    if (done === true) return false;
+    this.#block = value;
+    return this.step() || this.load();
+  }
+
+  /** Moves to the next entry. Returns false at the end of the block. */
+  step(): boolean {
+    const block = this.#block;
+    if (block.ended) return false;
+    const shared = block.number();
+    const length = shared + block.number();
+    const valueBytes = block.number();
+    if (length > this.#key.length) {
+      const longer = new Uint8Array(length);
+      longer.set(this.#key);
+      this.#key = longer;
+    }
+    const key = this.#key;
+    for (let at = shared; at < length; at++) key[at] = block.byte();
+    const value = block.take(valueBytes);
+    // The suffix is the type, and then the sequence number, little-endian.
+    const suffix = length - KEY_SUFFIX_BYTES;
+    let sequence = 0;
+    for (let at = length - 1; at > suffix; at--) sequence = 256 * sequence + key[at]!;
+    this.entry = { key: copyBytes(key, 0, suffix), value: key[suffix] === PUT ? value : undefined, sequence };
+    return true;
+  }
+
+  async close(): Promise<void> {
+    await this.#blocks.return(undefined);
+  }
+}
