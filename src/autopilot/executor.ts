@@ -3,7 +3,6 @@ import { messageOf } from "../base/errors.ts";
 import type { MemberId, Term } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
-import { SYSTEM_USER } from "../protocol/identity.ts";
 import type { AutopilotStep } from "../protocol/responses.ts";
 import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
@@ -330,7 +329,7 @@ export class Executor {
     const fields = describe(step, members);
     const { command, steps } = commandOf(step, members);
     try {
-      await raftHost.changeMembers(command, steps, clock.now() + STEP_TIMEOUT_MS, SYSTEM_USER, term);
+      await raftHost.changeMembers(command, steps, clock.now() + STEP_TIMEOUT_MS, undefined, term);
     } catch (error) {
       log.info({ ...fields, error: messageOf(error) }, "an autopilot step has failed");
       throw error;

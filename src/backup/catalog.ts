@@ -25,7 +25,7 @@ import {
   newestFirst,
   type Position,
   positionOf,
-  targetTooNew,
+  targetFormatError,
 } from "./names.ts";
 
 const CALL_TIMEOUT_MS = 8_000;
@@ -49,8 +49,8 @@ export interface Contents {
   readonly backups: readonly Backup[];
   /** The others, newest first: they are corrupt, or come after a gap. They still show how far the cluster has got. */
   readonly unusable?: readonly Backup[] | undefined;
-  /** The version of the target's format, if a later release has written it. The newest backups may then be invisible. */
-  readonly newerFormat?: number | undefined;
+  /** The version of the target's format, if this release does not read it. The newest backups may then be invisible. */
+  readonly unknownFormat?: number | undefined;
 }
 
 /** What a chain holds. Read `file` to its end first. */
@@ -90,14 +90,14 @@ export class Catalog {
     this.#target = target;
   }
 
-  /** Set if the last reads have shown a format of a later release. The newest backups may then be invisible to this one. */
-  get newerFormat(): number | undefined {
-    return this.#announced ?? this.#newest?.newerFormat;
+  /** Set if the last reads have shown a format that this release does not read. The newest backups may then be invisible. */
+  get unknownFormat(): number | undefined {
+    return this.#announced ?? this.#newest?.unknownFormat;
   }
 
   /** Call this after a read, and before each use or change of the backups. Throws `FORMAT_TOO_NEW`. */
   requireKnownFormat(): void {
-    if (this.newerFormat !== undefined) throw targetTooNew(this.newerFormat);
+    if (this.unknownFormat !== undefined) throw targetFormatError(this.unknownFormat);
   }
 
   /** Ends the calls in flight. Later calls work again. */
@@ -119,7 +119,7 @@ export class Catalog {
       const numbers = names.map((name) => Number(name.slice(MARKERS.length))).filter(Number.isSafeInteger);
       marker = await this.#newestMarkerFrom(numbers.reduce((a, b) => Math.max(a, b), 0));
     }
-    return { ...contentsOf(marker, backups), newerFormat: this.newerFormat };
+    return { ...contentsOf(marker, backups), unknownFormat: this.unknownFormat };
   }
 
   /** Like `contents`, but one request: it looks only for the successor of the last known marker, and has no backups. */

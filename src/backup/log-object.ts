@@ -12,11 +12,11 @@ import { get32, put32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type Term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { tooNew } from "../storage/corruption.ts";
+import { otherFormat } from "../storage/corruption.ts";
 import { type Backup, nameOf } from "./names.ts";
 
 const MAGIC = [0x51, 0x4c, 0x4f, 0x47, 0x0d, 0x0a, 0x1a];
-const VERSION = 1;
+const VERSION = 2;
 const CRC_BYTES = 4;
 /** A later version may change everything but the preamble. Its checksum tells such a version from a flipped byte. */
 const PREAMBLE_BYTES = MAGIC.length + 1 + CRC_BYTES;
@@ -73,7 +73,7 @@ export function decodeLogObject(backup: Backup, bytes: Uint8Array, checksum: Che
   if (!MAGIC.every((byte, at) => bytes[at] === byte)) throw corrupt("it is not a log object");
   if (!endsWithChecksum(bytes.subarray(0, PREAMBLE_BYTES))) throw corrupt("the checksum of its version does not match");
   const version = bytes[MAGIC.length]!;
-  if (version > VERSION) throw tooNew(nameOf(backup), version, VERSION);
+  if (version !== VERSION) throw otherFormat(nameOf(backup), version, VERSION);
   if (bytes.length !== backup.log?.bytes) throw corrupt("it has the wrong length");
   if (!endsWithChecksum(bytes)) throw corrupt("its checksum does not match");
   try {

@@ -1,6 +1,7 @@
 /** What a backup target holds. It is pure (docs/internals/decisions/0053 and 0057). */
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
+import { otherFormat } from "../storage/corruption.ts";
 
 /** How far a copy of the data has got. */
 export interface Position {
@@ -39,8 +40,8 @@ export interface Marker {
   readonly revision: number;
   /** Unix time in milliseconds. */
   readonly time: number;
-  /** Set if a later release has written it, with this version of the target's format. The other fields keep their meaning. */
-  readonly newerFormat?: number | undefined;
+  /** Set if it has this other version of the target's format. The other fields keep their meaning. */
+  readonly unknownFormat?: number | undefined;
   /** Set if `recover --to` has begun the generation: the revision to which it went back. */
   readonly wentBackTo?: number | undefined;
 }
@@ -48,7 +49,7 @@ export interface Marker {
 export const BACKUPS = "backups/";
 export const MARKERS = "generations/";
 /** The version of the target's format: the names of its objects, and what they hold. */
-const FORMAT = 1;
+const FORMAT = 2;
 /** A rolling deploy writes no marker. So a later release creates such an object before it first writes its format. */
 const ANNOUNCEMENT = /^backups\/format-([1-9]\d{0,8})$/;
 
@@ -79,9 +80,9 @@ export function newerFormatIn(names: readonly string[]): number | undefined {
   return highest > FORMAT ? highest : undefined;
 }
 
-export function targetTooNew(version: number): StoreError {
-  const message = `quorate: a newer version has written to the backup target: it has format ${version}, this version supports up to ${FORMAT}. Start the newer version again`;
-  return new StoreError("FORMAT_TOO_NEW", { message, details: { version, known: FORMAT } });
+/** `FORMAT_TOO_NEW` or `FORMAT_TOO_OLD`. */
+export function targetFormatError(version: number): StoreError {
+  return otherFormat("the backup target", version, FORMAT);
 }
 
 export function encodeMarker(marker: Marker): string {
@@ -90,15 +91,15 @@ export function encodeMarker(marker: Marker): string {
 
 /** Throws `SNAPSHOT_CORRUPT`. Also throws `FORMAT_TOO_NEW`, but only if a later release has changed the known fields. */
 export function decodeMarker(text: string, generation: number): Marker {
-  let newerFormat: number | undefined;
+  let unknownFormat: number | undefined;
   try {
     const { version, id, peerId, clusterToken, revision, time, wentBackTo } = JSON.parse(text);
-    if (Number.isSafeInteger(version) && version > FORMAT) newerFormat = version;
+    if (Number.isSafeInteger(version) && version !== FORMAT) unknownFormat = version;
     if (
       parseId(id) &&
       parseId(peerId) &&
       typeof clusterToken === "string" &&
-      [revision, time].every(Number.isSafeInteger)
+      [version, revision, time].every(Number.isSafeInteger)
     ) {
       return {
         id: clusterId(parseId(id)!),
@@ -107,14 +108,14 @@ export function decodeMarker(text: string, generation: number): Marker {
         generation,
         revision,
         time,
-        newerFormat,
+        unknownFormat,
         ...(Number.isSafeInteger(wentBackTo) && { wentBackTo }),
       };
     }
   } catch {
     // Falls through.
   }
-  if (newerFormat !== undefined) throw targetTooNew(newerFormat);
+  if (unknownFormat !== undefined) throw targetFormatError(unknownFormat);
   const message = `quorate: the object ${MARKERS}${generation} in the backup target is corrupt`;
   throw new StoreError("SNAPSHOT_CORRUPT", { message });
 }

@@ -175,6 +175,7 @@ export const ERRORS = {
   TOO_MANY_KEYS: { status: "FAILED_PRECONDITION", message: "quorate: the transaction visits too many keys" },
   TOO_MANY_CONFLICTS: { status: "ABORTED", message: "quorate: the STM transaction could not commit" },
   BACKUP_INCOMPLETE: { status: "UNAVAILABLE", message: "quorate: the last writes are in no backup" },
+  FORMAT_TOO_OLD: { status: "FAILED_PRECONDITION", message: "quorate: the data was written by an older version" },
 } as const;
 
 /**

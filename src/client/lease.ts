@@ -53,7 +53,7 @@ const KEEP_ALIVE_OPTIONS: Schema<KeepAliveOptions> = object({
 
 /** The response of `client.lease.timeToLive()`. */
 export interface LeaseTimeToLiveResponse extends LeaseGrantResponse {
-  /** The remaining TTL in whole seconds. 0 or less if the lease is overdue, and -1 if it does not exist. */
+  /** The remaining TTL in whole seconds. 0 if the lease is overdue, as a keep-alive may still renew it, and -1 if it does not exist. */
   readonly ttl: number;
   /** The granted TTL in seconds. 0 if the lease does not exist. */
   readonly grantedTtl: number;

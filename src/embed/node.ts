@@ -131,7 +131,7 @@ export class Node implements AsyncDisposable {
    * the directory is free. `backup` needs the autopilot, and a single member without a peer address then has it by default.
    * In that case, it returns when the member serves, or when it must wait: for the target, or for `recover()`.
    *
-   * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
+   * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`, and `CANCELLED` if `signal` aborts.
    */
   static async open(options: NodeOptions = {}): Promise<Node> {

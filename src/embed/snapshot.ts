@@ -105,7 +105,7 @@ export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
 
 /**
  * Reads a whole snapshot file, verifies it, and returns a summary of its contents. `file` may also be a URL from
- * `listBackups`, or a `backup.url` for its newest backup. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DISK_FAILED`, and
+ * `listBackups`, or a `backup.url` for its newest backup. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, `DISK_FAILED`, and
  * the errors of `listBackups`.
  */
 export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
@@ -167,7 +167,7 @@ export interface RestoredMember {
  * for each member with the same file and options. Then open the members as usual. If the process crashes midway, the
  * directory is either empty or complete.
  *
- * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE`, `BAD_CONFIG`, `DISK_FAILED`.
+ * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE`, `BAD_CONFIG`, `DISK_FAILED`.
  * After an error, nothing has changed.
  *
  * @example

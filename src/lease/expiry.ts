@@ -3,18 +3,19 @@
  * are in milliseconds of a monotonic clock.
  *
  * The guarantee: no lease expires before its TTL has passed since its last acknowledged renewal, even if the leader
- * changes. So the caller must follow three rules:
+ * changes. So the caller must follow four rules:
  * - Create an `Expiry` only after applying an entry of the leader's own term. By then, all committed checkpoints are known.
  * - Acknowledge a renewal only after a ReadIndex round that began after the renewal arrived, because a deposed leader
  *   cannot complete such a round. Only "renewed" may be acknowledged.
  * - Put the leader's term into the proposals for `due` and `checkpointsDue`, and never forward them. Then an entry of
  *   a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
+ * - Name each lease by its `Grant` in these proposals. Then they cannot reach a later lease with the same id.
  *
  * A leader runs the lease clock on from the time that it finds in the state (decision 75). It rounds the clock down,
  * and a checkpoint up. So the next leader never finds less time between them than the lease has left.
  */
 import type { LeaseId } from "../base/ids.ts";
-import { type Lease, NO_CHECKPOINT } from "./lease.ts";
+import { type Grant, type Lease, NO_CHECKPOINT } from "./lease.ts";
 import type { Lessor } from "./lessor.ts";
 import { Timers } from "./timers.ts";
 
@@ -37,8 +38,7 @@ export type Renewal =
   /** A revoke of this lease is in flight. If it is applied, respond with TTL 0. If it fails, renew again. */
   | "revoking";
 
-interface Checkpoint {
-  readonly id: LeaseId;
+export interface Checkpoint extends Grant {
   /** Seconds. */
   readonly remainingTtl: number;
 }
@@ -51,7 +51,7 @@ export interface Checkpoints {
 }
 
 export interface TimeToLive {
-  /** Whole seconds left: 0 or less when overdue, -1 if there is no such lease. */
+  /** Whole seconds left. 0 for an overdue lease, because a keep-alive may still renew it. -1 if there is no such lease. */
   readonly ttl: number;
   readonly grantedTtl: number;
 }
@@ -173,10 +173,9 @@ export class Expiry {
    * Call this if the revoke was rejected, so that it is not in the log. Do not call this after a timeout: the revoke
    * may still be committed, and would remove a lease that was renewed meanwhile.
    */
-  revokeRejected(lease: Lease, now: number): void {
+  revokeRejected(lease: Lease): void {
     if (!lease.exists) return;
-    // Behind the other expired leases, because a client can have this one rejected again and again.
-    this.#deadlines.set(lease.slot, Math.max(this.deadlineOf(lease), this.#tick(now)));
+    this.#deadlines.set(lease.slot, this.deadlineOf(lease));
     this.#revoking.delete(lease.slot);
   }
 
@@ -195,7 +194,7 @@ export class Expiry {
       this.#checkpointTimes.set(lease.slot, Infinity);
       if (!this.#isFarAway(deadline, at)) continue;
       const expiresAt = this.#promotedClock + Math.ceil(this.#secondsUntil(deadline));
-      checkpoints.push({ id: lease.id, remainingTtl: expiresAt - clock });
+      checkpoints.push({ id: lease.id, serial: lease.serial, remainingTtl: expiresAt - clock });
     }
     if (checkpoints.length === 0 && !this.#isClockDue(at)) return undefined;
     this.#checkpointing = new Set(checkpoints.map(({ id }) => id));
@@ -203,18 +202,15 @@ export class Expiry {
     return { clock, checkpoints };
   }
 
-  /**
-   * Call this once the entry in flight is applied, or is certainly not in the log. A rejected entry is due again at once.
-   * The lease that was the `cause` of the rejection waits for an interval, so that it cannot hold up the others.
-   */
-  checkpointsSettled(outcome: "applied" | "rejected", cause?: LeaseId): void {
+  /** Call this once the entry in flight is applied, or is certainly not in the log. A rejected entry is due again at once. */
+  checkpointsSettled(outcome: "applied" | "rejected"): void {
     if (outcome === "rejected") this.#scheduleClock(this.#now);
     for (const id of this.#checkpointing ?? []) {
       const lease = this.#lessor.lookup(id);
       // A lease that was renewed meanwhile has its next time already.
       if (lease?.expiresAt !== NO_CHECKPOINT || this.#checkpointTimes.get(lease.slot) < Infinity) continue;
       // An applied entry leaves no checkpoint if the remaining TTL was rounded up to the full TTL.
-      if (outcome === "rejected" && id !== cause) this.#checkpointTimes.set(lease.slot, this.#now);
+      if (outcome === "rejected") this.#checkpointTimes.set(lease.slot, this.#now);
       else this.#scheduleCheckpoint(lease.slot, this.deadlineOf(lease));
     }
     this.#checkpointing = undefined;
@@ -223,7 +219,7 @@ export class Expiry {
   timeToLive(lease: Lease | undefined, now: number): TimeToLive {
     const at = this.#tick(now);
     if (lease === undefined) return { ttl: -1, grantedTtl: 0 };
-    return { ttl: Math.trunc((this.deadlineOf(lease) - at) / 1000) + 0, grantedTtl: lease.grantedTtl };
+    return { ttl: Math.max(0, Math.floor((this.deadlineOf(lease) - at) / 1000)), grantedTtl: lease.grantedTtl };
   }
 
   /** Returns the highest time seen so far, so that time never goes backwards. */

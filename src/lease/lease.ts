@@ -1,14 +1,22 @@
 /** The replicated fields of all leases, in columns by slot, and the handle of one lease (decision 74). */
 import { fail } from "../base/assert.ts";
-import { BitColumn, WideColumn } from "../base/column.ts";
+import { BitColumn, Column, WideColumn } from "../base/column.ts";
 import { formatId, type LeaseId } from "../base/ids.ts";
 import { Attachments } from "./attachments.ts";
 import { NO_SLOT, Slots } from "./slots.ts";
 
 export const NO_CHECKPOINT = 0;
+/** No lease has this serial number. */
+export const NO_SERIAL = 0;
 
-export interface LeaseRecord {
+/** Names one lease. Its id alone does not, because a client may revoke a lease and grant the id again (decision 77). */
+export interface Grant {
   readonly id: LeaseId;
+  /** From the lessor's counter, which wraps after 2^32 - 1 grants. So compare serial numbers only for equality. */
+  readonly serial: number;
+}
+
+export interface LeaseRecord extends Grant {
   /** Seconds, at least 1. */
   readonly grantedTtl: number;
   /** The time of the lease clock (`Lessor.clock`) at which the lease's checkpoint expires, or `NO_CHECKPOINT`. */
@@ -23,6 +31,8 @@ export interface LeaseRecord {
 export class LeaseTable {
   readonly slots: Slots;
   readonly attachments: Attachments = new Attachments();
+  /** `NO_SERIAL` in a free slot. */
+  readonly serials: Column = new Column();
   readonly grantedTtls: WideColumn = new WideColumn();
   readonly expiryTimes: WideColumn = new WideColumn();
   readonly owners: WideColumn = new WideColumn();
@@ -41,40 +51,46 @@ export class LeaseTable {
 
   /** Undefined if the slot is free. */
   at(slot: number): Lease | undefined {
-    return this.slots.isFree(slot) ? undefined : new Lease(this, slot, this.slots.idOf(slot));
+    return this.serials.get(slot) === NO_SERIAL ? undefined : new Lease(this, slot, this.slots.idOf(slot));
   }
 
   /** The id must be new. */
-  add({ id, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): Lease {
+  add({ id, serial, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): Lease {
     const slot = this.slots.add(id);
+    this.serials.set(slot, serial);
     this.grantedTtls.set(slot, grantedTtl);
     this.expiryTimes.set(slot, expiresAt);
     this.owners.set(slot, owner);
     this.areLost.set(slot, !isRenewable);
     return new Lease(this, slot, id);
   }
+
+  remove(slot: number): void {
+    this.serials.set(slot, NO_SERIAL);
+    this.slots.remove(slot);
+  }
 }
 
 /**
  * A handle of a lease. Each lookup returns a new one, so do not compare handles. After a revoke, another lease may get
- * the slot, the id, or both. So check `exists` after an `await` or a `yield`: without the lease, only `id` can be read.
+ * the slot, the id, or both. So check `exists` after an `await` or a `yield`: without the lease, only its `Grant` can be read.
  */
 export class Lease implements LeaseRecord {
   readonly id: LeaseId;
+  readonly serial: number;
   readonly #table: LeaseTable;
   readonly #slot: number;
-  readonly #generation: number;
 
   constructor(table: LeaseTable, slot: number, id: LeaseId) {
     this.id = id;
+    this.serial = table.serials.get(slot);
     this.#table = table;
     this.#slot = slot;
-    this.#generation = table.slots.generationOf(slot);
   }
 
   /** False for ever once the lease is revoked. */
   get exists(): boolean {
-    return this.#table.slots.generationOf(this.#slot) === this.#generation;
+    return this.#table.serials.get(this.#slot) === this.serial;
   }
 
   /** Slots differ between members, so the effect of a log entry must not depend on them. */
@@ -110,10 +126,11 @@ export class Lease implements LeaseRecord {
 
   /** A copy, which does not change with the lease. */
   toRecord(): LeaseRecord {
-    const { id, slot } = this;
+    const { id, serial, slot } = this;
     const { grantedTtls, expiryTimes, owners, areLost } = this.#table;
     return {
       id,
+      serial,
       grantedTtl: grantedTtls.get(slot),
       expiresAt: expiryTimes.get(slot),
       owner: owners.get(slot),

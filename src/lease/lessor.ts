@@ -8,7 +8,7 @@ import { fail } from "../base/assert.ts";
 import { StoreError } from "../base/errors.ts";
 import { formatId, type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
-import { type Lease, type LeaseRecord, LeaseTable, NO_CHECKPOINT } from "./lease.ts";
+import { type Grant, type Lease, type LeaseRecord, LeaseTable, NO_CHECKPOINT, NO_SERIAL } from "./lease.ts";
 import { NO_SLOT } from "./slots.ts";
 
 export interface LeaseRecords {
@@ -18,6 +18,17 @@ export interface LeaseRecords {
   delete(record: LeaseRecord): void;
   clockAdvanced(clock: number): void;
 }
+
+/** The lessor's state besides its leases. */
+export interface LessorCounters {
+  /** See `Lessor.clock`. */
+  readonly leaseClock: number;
+  /** The serial number of the newest grant, or `NO_SERIAL`. */
+  readonly lastSerial: number;
+}
+
+export const FIRST_COUNTERS: LessorCounters = { leaseClock: 0, lastSerial: NO_SERIAL };
+const SERIAL_MAX = 0xffff_ffff;
 
 /** Called while a log entry is applied. An observer must not change the lessor. */
 export interface LeaseObserver {
@@ -51,13 +62,19 @@ export class Lessor {
   readonly #records: LeaseRecords;
   readonly #table: LeaseTable;
   #clock: number;
+  #lastSerial: number;
   /** The slot and the key of each `EmptiedLease`. One command may empty all leases, so these are no objects. */
   #emptied: number[] | undefined;
 
-  constructor(records: LeaseRecords, table: LeaseTable, clock: number = 0) {
+  constructor(records: LeaseRecords, table: LeaseTable, counters: LessorCounters = FIRST_COUNTERS) {
     this.#records = records;
     this.#table = table;
-    this.#clock = clock;
+    this.#clock = counters.leaseClock;
+    this.#lastSerial = counters.lastSerial;
+  }
+
+  get counters(): LessorCounters {
+    return { leaseClock: this.#clock, lastSerial: this.#lastSerial };
   }
 
   /**
@@ -89,6 +106,12 @@ export class Lessor {
 
   lookup(id: LeaseId): Lease | undefined {
     return this.#table.lookup(id);
+  }
+
+  /** Undefined if that lease was revoked, even if another one has its id now. */
+  lookupGrant({ id, serial }: Grant): Lease | undefined {
+    const lease = this.lookup(id);
+    return lease?.serial === serial ? lease : undefined;
   }
 
   /** Undefined if the slot is free. */
@@ -135,7 +158,9 @@ export class Lessor {
     if (id === NO_LEASE) throw notFound(id);
     if (ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
     if (this.lookup(id) !== undefined) throw new StoreError("LEASE_EXISTS", { details: { leaseId: id } });
-    const record = { id, grantedTtl: Math.max(1, ttl), expiresAt: NO_CHECKPOINT, owner, isRenewable: true };
+    const serial = (this.#lastSerial % SERIAL_MAX) + 1;
+    this.#lastSerial = serial;
+    const record = { id, serial, grantedTtl: Math.max(1, ttl), expiresAt: NO_CHECKPOINT, owner, isRenewable: true };
     const lease = this.#table.add(record);
     this.#records.write(record, undefined);
     this.observer?.granted(lease);
@@ -148,7 +173,7 @@ export class Lessor {
     if (lease.keyCount > 0) for (const key of lease.keys) this.#table.attachments.delete(key);
     this.#records.delete(lease.toRecord());
     this.observer?.revoked(lease);
-    this.#table.slots.remove(lease.slot);
+    this.#table.remove(lease.slot);
   }
 
   /** Detaches `key` from its previous lease, and attaches it to this one. The lease must exist. */
@@ -196,8 +221,8 @@ export class Lessor {
    * Records how many seconds the lease has left at the current time of the lease clock. The full TTL, 0 or less removes
    * the checkpoint. Returns false if the lease was revoked after the checkpoint was proposed.
    */
-  checkpoint(id: LeaseId, remainingTtl: number): boolean {
-    const lease = this.lookup(id);
+  checkpoint(grant: Grant, remainingTtl: number): boolean {
+    const lease = this.lookupGrant(grant);
     if (lease === undefined) return false;
     const isFull = remainingTtl <= 0 || remainingTtl >= lease.grantedTtl;
     const expiresAt = isFull ? NO_CHECKPOINT : this.#clock + remainingTtl;
@@ -238,7 +263,8 @@ export class LessorLoader {
 
   /** Throws `STATE_CORRUPT` for values that no lessor writes. */
   lease(record: LeaseRecord): void {
-    const { id, grantedTtl } = record;
+    const { id, serial, grantedTtl } = record;
+    if (serial === NO_SERIAL) throw corrupt(`lease ${formatId(id)} has no serial number`);
     if (id === NO_LEASE || grantedTtl < 1 || grantedTtl > TTL_MAX) {
       throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s`);
     }
@@ -256,10 +282,10 @@ export class LessorLoader {
   }
 
   /** Throws `STATE_CORRUPT` if a key is attached to a lease that does not exist. */
-  finish(records: LeaseRecords): Lessor {
+  finish(records: LeaseRecords, counters?: LessorCounters): Lessor {
     for (const work = this.finishInSlices(); ; ) {
       const { done, value } = work.next();
-      if (done === true) return new Lessor(records, value);
+      if (done === true) return new Lessor(records, value, counters);
     }
   }
 

@@ -22,8 +22,6 @@ export class Slots {
   readonly #hash: HalfSipHash;
   /** Two rows for each slot: the halves of its id. A free slot has `NO_LEASE`. */
   readonly #ids = new Column();
-  /** How often each slot was freed. */
-  readonly #generations = new Column();
   /** The first slot of each bucket. There is a bucket for every two slots. */
   readonly #first = new Column();
   /** The next slot in the same bucket, or the next free slot. */
@@ -43,14 +41,6 @@ export class Slots {
   idOf(slot: number): LeaseId {
     this.#load(slot);
     return ID[0] as LeaseId;
-  }
-
-  isFree(slot: number): boolean {
-    return this.#ids.get(2 * slot) === 0 && this.#ids.get(2 * slot + 1) === 0;
-  }
-
-  generationOf(slot: number): number {
-    return this.#generations.get(slot);
   }
 
   /** `NO_SLOT` if no slot has the id. */
@@ -88,7 +78,6 @@ export class Slots {
       this.#next.set(before, next);
     }
     this.#store(slot, NO_LEASE);
-    this.#generations.set(slot, this.#generations.get(slot) + 1);
     this.#next.set(slot, this.#free);
     this.#free = slot;
     this.size -= 1;

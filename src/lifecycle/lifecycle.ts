@@ -237,9 +237,10 @@ export class Lifecycle implements Stage {
         () => new StoreError("STOPPED", { outcome }),
       );
     } catch (error) {
-      // A close cancels the founding, and the calls of the target.
-      if (this.#exit?.kind !== "close" || !StoreError.is(error, "CANCELLED")) throw error;
-      throw new StoreError("STOPPED", { outcome: error.outcome, cause: error });
+      // A close or a failure cancels the founding, and the calls of the target.
+      const failure = this.#state?.kind === "stopping" ? this.#state.error : undefined;
+      if (!StoreError.is(error, "CANCELLED") || (this.#exit?.kind !== "close" && failure === undefined)) throw error;
+      throw new StoreError("STOPPED", { outcome: error.outcome, cause: failure ?? error });
     } finally {
       unsubscribe();
       call.abort();
@@ -444,8 +445,8 @@ export class Lifecycle implements Stage {
       const command = this.#command;
       this.#command = undefined;
       command?.reject(error);
-      // The target is unsafe, or a later release has written it. So a retry cannot help.
-      const isFinal = StoreError.is(error, "BAD_CONFIG") || StoreError.is(error, "FORMAT_TOO_NEW");
+      // The target is unsafe, or has another format. So a retry cannot help.
+      const isFinal = StoreError.is(error) && ["BAD_CONFIG", "FORMAT_TOO_NEW", "FORMAT_TOO_OLD"].includes(error.code);
       if (command === undefined && isFinal) throw error;
       return from;
     }

@@ -4,7 +4,7 @@
  */
 import { isSameCluster } from "../autopilot/report.ts";
 import { isEmpty } from "../backup/catalog.ts";
-import { isSealedElsewhere, MARKERS, targetTooNew } from "../backup/names.ts";
+import { isSealedElsewhere, MARKERS, targetFormatError } from "../backup/names.ts";
 import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
 import { isVoter } from "../raft/membership.ts";
@@ -149,7 +149,7 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   if (target === undefined) return undefined;
   const { value, failure } = target;
   if (failure !== undefined || value === undefined) return waitingForTarget(failure);
-  if (value.newerFormat !== undefined) return tooNewReason(value.newerFormat);
+  if (value.unknownFormat !== undefined) return formatReason(value.unknownFormat);
   if (isEmpty(value)) return undefined;
   if (hasOtherToken(config.clusterToken, value)) return `the backup target ${OTHER_TOKEN}: ${OWN_TARGET}`;
   if (isAlive(facts)) {
@@ -169,8 +169,8 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
 }
 
 function adviceOf(facts: ReplicaFacts, search: Search): string {
-  const newerFormat = facts.target?.value?.newerFormat;
-  if (newerFormat !== undefined) return `, and ${tooNewReason(newerFormat)}`;
+  const unknownFormat = facts.target?.value?.unknownFormat;
+  if (unknownFormat !== undefined) return `, and ${formatReason(unknownFormat)}`;
   if (isAlive(facts)) return ". The cluster still uploads backups, so look for a network partition";
   const advises = periodsSearched(search, facts) > 0 && !seesFounder(facts);
   return advises ? `. If their data is lost, ${recoveryAdvice(facts)}` : "";
@@ -181,8 +181,8 @@ function recoveryAdvice({ config, target }: ReplicaFacts): string {
   return target?.value !== undefined && isEmpty(target.value) ? config.advice.recoverHere : config.advice.recover;
 }
 
-function tooNewReason(format: number): string {
-  return targetTooNew(format).message.replace(/^quorate: /, "");
+function formatReason(format: number): string {
+  return targetFormatError(format).message.replace(/^quorate: /, "");
 }
 
 /** With a large store, a founder takes long. `recover` would refuse meanwhile. */

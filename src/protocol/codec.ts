@@ -38,7 +38,7 @@ import type { Response, Result } from "./responses.ts";
 import type { WatchRequest, WireEvent, WireWatchResponse } from "./watch.ts";
 
 /** Client and server must have the same version. */
-export const PROTOCOL_VERSION = 1;
+export const PROTOCOL_VERSION = 2;
 
 export const OUTCOME: Numbers<Outcome> = { rejected: 0, unknown: 1, applied: 2 };
 export const MESSAGE_FLAG = { created: 1, canceled: 2, fragment: 4 } as const;

@@ -275,7 +275,7 @@ const KINDS: Kinds = {
     requires: "login",
   },
   leaseRevoke: {
-    wire: [15, { ...id, ifEmpty: flag, createRevision: optional(count) }],
+    wire: [15, { ...id, createRevision: optional(count) }],
     ...write,
     adds: 0,
     requires: usesLease,

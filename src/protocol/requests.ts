@@ -78,8 +78,6 @@ export interface Requests extends QueueRequests, AuthRequests {
   };
   leaseRevoke: {
     id: LeaseId;
-    /** Revoke the lease only if no keys are attached to it. etcd does not support this. */
-    ifEmpty?: boolean | undefined;
     /** Report how many of the deleted keys have this create revision. etcd does not support this. */
     createRevision?: number | undefined;
   };

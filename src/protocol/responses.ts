@@ -63,7 +63,7 @@ interface Results {
   };
   leaseTimeToLive: {
     id: LeaseId;
-    /** The remaining TTL in whole seconds; 0 or less when overdue, -1 if the lease does not exist. */
+    /** The remaining TTL in whole seconds; 0 when overdue, -1 if the lease does not exist. */
     ttl: number;
     /** The granted TTL in seconds. 0 if the lease does not exist. */
     grantedTtl: number;
@@ -210,7 +210,7 @@ export interface ChildEntry {
 /** A lease in the response of `client.lease.details()`. */
 export interface LeaseDetails {
   readonly id: LeaseId;
-  /** The remaining TTL in whole seconds; 0 or less when overdue. */
+  /** The remaining TTL in whole seconds; 0 when overdue. */
   readonly ttl: number;
   /** The granted TTL in seconds. */
   readonly grantedTtl: number;

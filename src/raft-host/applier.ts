@@ -10,7 +10,7 @@ import { decodeConfChange } from "../raft/codec.ts";
 import type { Entry } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { Envelope } from "../state-machine/command.ts";
-import { requestsIn } from "../state-machine/entry-codec.ts";
+import { expiriesIn, requestsIn } from "../state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
 
 export interface ApplierPacing {
@@ -55,6 +55,8 @@ export class Applier {
   #head = 0;
   /** The number of committed requests in entries that the state machine has not started. */
   backlog: number = 0;
+  /** How many of them revoke an expired lease. */
+  expiryBacklog: number = 0;
   /** For each `push` whose entries are not all applied: its last entry, and its time. Oldest first. */
   #pendingPushes: { readonly index: LogIndex; readonly since: number }[] = [];
   #current: Entry | undefined;
@@ -76,6 +78,7 @@ export class Applier {
     for (const entry of entries) {
       this.#queue.push(entry);
       this.backlog += requestsIn(entry);
+      this.expiryBacklog += expiriesIn(entry);
     }
     if (!this.#scheduled) this.#run();
     if (entries.length === 0 || (this.#current === undefined && this.backlog === 0)) return;
@@ -125,6 +128,7 @@ export class Applier {
     this.#queue = [];
     this.#head = 0;
     this.backlog = 0;
+    this.expiryBacklog = 0;
     this.#pendingPushes = [];
   }
 
@@ -167,6 +171,7 @@ export class Applier {
         if (isFull) break;
         this.#head += 1;
         this.backlog -= requestsIn(entry);
+        if (this.expiryBacklog > 0) this.expiryBacklog -= expiriesIn(entry);
         this.#begin(entry);
       }
       const machine = this.machine;

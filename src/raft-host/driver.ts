@@ -26,7 +26,6 @@ import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId, MemberId, Term } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
-import type { Lease } from "../lease/lease.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { decodeMessage, writeMessage } from "../raft/codec.ts";
@@ -35,7 +34,7 @@ import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { Message, Outgoing } from "../raft/message.ts";
 import type { PeerStatus, Raft } from "../raft/raft.ts";
 import type { Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
-import { canBatch, encodeEntry, GROUP_REQUESTS_MAX, revokedLeases } from "../state-machine/entry-codec.ts";
+import { canBatch, encodeEntry, GROUP_REQUESTS_MAX } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import { BatchDelay, CommitUpdateDelay } from "./adaptive-delay.ts";
@@ -326,9 +325,6 @@ export class Driver {
     const entries: { readonly ref: number; readonly data: Uint8Array }[] = [];
     let group: Proposal[] = [];
     let bytes = 0;
-    let revoked: ReadonlySet<LeaseId> | undefined;
-    const mayBeGone = (lease: Lease): boolean =>
-      !lease.exists || (revoked ??= this.#unappliedRevokes(outbox)).has(lease.id);
     const close = (): void => {
       if (group.length === 0) return;
       const { ref } = proposals.proposeBatch(group, forwardedIn);
@@ -343,15 +339,9 @@ export class Driver {
     for (const proposal of outbox) {
       // The deadline of this command has passed. Its caller got the outcome "rejected", so do not propose it.
       if (!proposals.isPending(proposal.envelope)) continue;
-      const { change, data, envelope, onlyInTerm, leases } = proposal;
+      const { change, data, envelope, onlyInTerm } = proposal;
       if (onlyInTerm !== undefined && (own?.role !== "leader" || own.term !== onlyInTerm)) {
         proposals.rejectWrongTerm(proposal);
-        continue;
-      }
-      // Only now is it known which commands come before this one.
-      const gone = leases?.find(mayBeGone);
-      if (gone !== undefined) {
-        proposals.rejectRevokedLease(proposal, gone.id);
         continue;
       }
       if (change !== undefined) {
@@ -367,18 +357,6 @@ export class Driver {
     }
     close();
     if (entries.length > 0) raft.propose(entries);
-  }
-
-  /** The ids that the log revokes after the applied entry, and that clients revoke in this batch. */
-  #unappliedRevokes(batch: readonly Proposal[]): ReadonlySet<LeaseId> {
-    const { raft, applier } = this.#options;
-    // The log is compacted only up to an applied entry.
-    const entries = raft.entriesAfter(applier.machine.applied.index)!;
-    const ids = new Set(entries.flatMap(({ kind, data }) => (kind === "normal" ? revokedLeases(data) : [])));
-    for (const { envelope, leases } of batch) {
-      if (envelope.command.kind === "leaseRevoke" && leases === undefined) ids.add(envelope.command.id);
-    }
-    return ids;
   }
 
   #handleReady(ready: Ready): void {

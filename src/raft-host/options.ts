@@ -72,7 +72,7 @@ export interface RaftHostOptions {
    * browsers need no origin.
    */
   readonly allowedOrigins?: readonly string[] | undefined;
-  /** The maximum size of a write in bytes. A larger one is rejected with `REQUEST_TOO_LARGE`. Default 1.5 MiB. */
+  /** The maximum size of a client's write in bytes. A larger one is rejected with `REQUEST_TOO_LARGE`. Default 1.5 MiB. */
   readonly maxRequestBytes?: number | undefined;
   /**
    * @internal Milliseconds between flushes to the state database. Until then, changes are durable in the write-ahead
@@ -88,7 +88,7 @@ export interface RaftHostOptions {
   readonly trailingEntries?: number | undefined;
   /** @internal The maximum bytes of applied writes that the log retains for such followers. Default 16 MiB. */
   readonly trailingBytes?: number | undefined;
-  /** @internal How many writes may wait to be committed. Further ones get `TOO_MANY_REQUESTS`. Default 50,000. */
+  /** @internal How many writes of clients may wait to be committed. Further ones get `TOO_MANY_REQUESTS`. Default 50,000. */
   readonly maxPendingProposals?: number | undefined;
   /** @internal How many bytes of writes may wait to be committed. Default 128 MiB, or less in a small pod. */
   readonly maxPendingBytes?: number | undefined;

@@ -15,9 +15,8 @@
  */
 import type { Waiter } from "../base/deferred.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
-import type { LeaseId, LogIndex, Term } from "../base/ids.ts";
+import type { LogIndex, Term } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
-import type { Lease } from "../lease/lease.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { DropReason } from "../raft/message.ts";
@@ -37,8 +36,8 @@ export interface Proposal {
   readonly deadline: number;
   /** Only the leader of this term may propose the command. The command is never forwarded. */
   readonly onlyInTerm: Term | undefined;
-  /** The leases that must still exist when the command is applied. */
-  readonly leases: readonly Lease[] | undefined;
+  /** The member proposes the command by itself, and not for a client. */
+  readonly isOwn: boolean;
   readonly caller: Waiter<Applied>;
   /** The result or the error, once the proposal is settled. */
   settlement: Applied | StoreError | undefined;
@@ -72,6 +71,8 @@ export class Proposals {
   /** Proposals that are settled, but whose callers are not notified yet. */
   #settled: Proposal[] = [];
   bytes: number = 0;
+  /** The share of the member's own proposals in `count` and `bytes`. */
+  readonly own: { count: number; bytes: number } = { count: 0, bytes: 0 };
   nextRef: number;
   #nextGroup: number;
   failed = 0;
@@ -89,7 +90,7 @@ export class Proposals {
     { data, envelope }: PreparedEnvelope,
     deadline: number,
     caller: Waiter<Applied>,
-    more: Partial<Pick<Proposal, "change" | "onlyInTerm" | "leases">> = {},
+    more: Partial<Pick<Proposal, "change" | "onlyInTerm" | "isOwn">> = {},
   ): Proposal {
     const { ref } = envelope;
     const proposal: Proposal = {
@@ -99,13 +100,17 @@ export class Proposals {
       change: more.change,
       deadline,
       onlyInTerm: more.onlyInTerm,
-      leases: more.leases,
+      isOwn: more.isOwn === true,
       caller,
       settlement: undefined,
       group: undefined,
     };
     this.#byRef.set(ref, proposal);
     this.bytes += data.length;
+    if (proposal.isOwn) {
+      this.own.count += 1;
+      this.own.bytes += data.length;
+    }
     return proposal;
   }
 
@@ -238,11 +243,6 @@ export class Proposals {
     if (this.#byRef.get(proposal.ref) !== undefined) this.#reject(proposal, new StoreError("NOT_LEADER"));
   }
 
-  /** One of the command's leases is revoked, or may be before the command is applied. */
-  rejectRevokedLease(proposal: Proposal, leaseId: LeaseId): void {
-    this.#reject(proposal, new StoreError("LEASE_NOT_FOUND", { details: { leaseId } }));
-  }
-
   expire(now: number): void {
     // First pick the few proposals that are due, then sort them. Sorting all would take longer than the rest of the
     // tick.
@@ -286,6 +286,10 @@ export class Proposals {
   #settle(proposal: Proposal, settlement: Applied | StoreError): void {
     this.#byRef.delete(proposal.ref);
     this.bytes -= proposal.data.length;
+    if (proposal.isOwn) {
+      this.own.count -= 1;
+      this.own.bytes -= proposal.data.length;
+    }
     const { group } = proposal;
     // If the leader accepts a forwarded group, the Raft core reports nothing about it. So forget the group here.
     if (group !== undefined && --group.waiting === 0) this.#groups.delete(group.ref);

@@ -17,7 +17,6 @@ import {
   type Term,
 } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
-import type { Lease } from "../lease/lease.ts";
 import type { Clock } from "../platform/clock.ts";
 import { limitsOf } from "../platform/limits.ts";
 import type { OperationId } from "../protocol/channel.ts";
@@ -38,10 +37,13 @@ import { bestTransferee } from "./driver.ts";
 import { checkPeerUrls } from "./membership/membership.ts";
 import type { RaftHostMetrics, RaftHostObserver, Timings } from "./observer.ts";
 import { type CheckedRaftHostOptions, Parts, type Serve } from "./parts.ts";
+import { ProposalFailures } from "./proposal-failures.ts";
 import type { PinnedSpace } from "./state/pinned-space.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
+/** The most pending proposals of the member itself. Only keep-alives that remove checkpoints can make so many. */
+const OWN_PROPOSALS_MAX = 50_000;
 /** Latency is sampled for one in this many commands, because reading the clock costs time. */
 const LATENCY_SAMPLE_INTERVAL = 4;
 
@@ -50,19 +52,17 @@ export interface ProposeOptions {
   readonly change?: ((data: Uint8Array) => ConfChange) | undefined;
   /** Propose only if this member is the leader of this term. Otherwise reject with `NOT_LEADER`. */
   readonly onlyInTerm?: Term | undefined;
-  /**
-   * The leases that the command names by their ids. Rejects with `LEASE_NOT_FOUND` for the first one that may be revoked
-   * before the command is applied, because another lease could have its id by then. Requires `onlyInTerm`.
-   */
-  readonly leases?: readonly Lease[] | undefined;
   readonly operation?: OperationId | undefined;
   /** The command as bytes, if a client has sent it in this form. */
   readonly encoded?: Uint8Array | undefined;
 }
 
 export interface SubmitOptions extends ProposeOptions {
-  /** The user whose permissions apply: a user's number, `ANONYMOUS` or `SYSTEM_USER`. */
-  readonly user: number;
+  /**
+   * The user whose permissions apply: a user's number, `ANONYMOUS` or `SYSTEM_USER`. Undefined if the member proposes the
+   * command by itself. The limits for clients do not apply to such a command, and it takes nothing from them.
+   */
+  readonly user: number | undefined;
 }
 
 export class RaftHost {
@@ -85,6 +85,7 @@ export class RaftHost {
   readonly #parts: Parts;
   /** Memory for commands that are proposed and not applied yet. */
   readonly #slab = new Slab();
+  readonly #ownFailures: ProposalFailures;
   #lastAppliedTerm: Term;
   #observers: readonly RaftHostObserver[] = [];
   /** The few that have `onApplied`. Looking it up on a dozen classes for each write is slow. */
@@ -119,6 +120,7 @@ export class RaftHost {
     const pendingBytes = Math.max(limitsOf(world).pendingWritesBytes, options.maxRequestBytes);
     this.#maxPendingBytes = Math.min(options.maxPendingBytes, pendingBytes);
     this.#timings = timings;
+    this.#ownFailures = new ProposalFailures(world, () => this.soft.leader !== undefined);
     this.#lastAppliedTerm = opened.machine.applied.term;
     this.#parts = new Parts(world, options, timings, opened, this, {
       observers: () => this.#observers,
@@ -250,13 +252,17 @@ export class RaftHost {
   }
 
   /**
-   * Proposes a command, as the system user unless `user` is given. Resolves when this member has applied it, even if
+   * Proposes a command, as the member's own unless `user` is given. Resolves when this member has applied it, even if
    * the state machine rejected it. Rejects at the deadline, or when the command is lost: `outcome` says whether it may
    * still be applied.
    */
   propose(command: Command, deadline: number, options: ProposeOptions & Partial<SubmitOptions> = {}): Promise<Applied> {
-    const own = { user: SYSTEM_USER, ...options };
-    return new Promise((resolve, reject) => this.submit(command, deadline, { resolve, reject }, own));
+    const { user } = options;
+    const applied = new Promise<Applied>((resolve, reject) =>
+      this.submit(command, deadline, { resolve, reject }, { ...options, user }),
+    );
+    if (user === undefined) this.#ownFailures.observe(command.kind, applied);
+    return applied;
   }
 
   /** Like `propose`, for a caller that needs no promise. Throws if the command is rejected at once. */
@@ -264,37 +270,45 @@ export class RaftHost {
     command: Command,
     deadline: number,
     caller: Waiter<Applied>,
-    { operation, change, onlyInTerm, leases, encoded, user }: SubmitOptions,
+    { operation, change, onlyInTerm, encoded, user }: SubmitOptions,
   ): void {
-    const { maxRequestBytes, maxPendingProposals } = this.#options;
+    const { applier, proposals, driver } = this.#parts;
+    const isOwn = user === undefined;
     // The member may run for days, and the retries of its background tasks must not fill the log.
     if (this.machine.generation.rolledBackTo > 0) throw rolledBackError();
     // etcd's order: check the backlog before the size.
-    if (this.#parts.applier.backlog > APPLY_BACKLOG_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    if (!isOwn && applier.backlog - applier.expiryBacklog > APPLY_BACKLOG_MAX)
+      throw new StoreError("TOO_MANY_REQUESTS");
     const envelope: Envelope = {
       proposer: this.id,
       incarnation: this.incarnation,
-      ref: this.#parts.proposals.nextRef++,
+      ref: proposals.nextRef++,
       clientId: operation === undefined ? 0 : operation.clientId,
       sequence: operation === undefined ? 0 : operation.sequence,
       lowestUnacknowledged: operation === undefined ? 0 : operation.lowestUnacknowledged,
-      user,
+      user: user ?? SYSTEM_USER,
       command,
     };
     const prepared = prepareEnvelope(envelope, this.#slab, encoded);
     const { data } = prepared;
-    if (data.length > maxRequestBytes) throw tooLarge(data.length, maxRequestBytes);
+    if (!isOwn) this.#checkClientLimits(data.length);
+    else if (proposals.own.count >= OWN_PROPOSALS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
+    const isMeasured = envelope.ref % LATENCY_SAMPLE_INTERVAL === 0;
+    const waiter = isMeasured ? new TimedWaiter(caller, this.#world.clock, this.#timings) : caller;
+    driver.propose(proposals.add(prepared, deadline, waiter, { change: change?.(data), onlyInTerm, isOwn }));
+  }
+
+  /** Throws `REQUEST_TOO_LARGE` or `TOO_MANY_REQUESTS`. */
+  #checkClientLimits(bytes: number): void {
+    const { maxRequestBytes, maxPendingProposals } = this.#options;
+    const { proposals } = this.#parts;
+    if (bytes > maxRequestBytes) throw tooLarge(bytes, maxRequestBytes);
     if (
-      this.#parts.proposals.count >= maxPendingProposals ||
-      this.#parts.proposals.bytes + data.length > this.#maxPendingBytes
+      proposals.count - proposals.own.count >= maxPendingProposals ||
+      proposals.bytes - proposals.own.bytes + bytes > this.#maxPendingBytes
     ) {
       throw new StoreError("TOO_MANY_REQUESTS");
     }
-    const isMeasured = envelope.ref % LATENCY_SAMPLE_INTERVAL === 0;
-    const waiter = isMeasured ? new TimedWaiter(caller, this.#world.clock, this.#timings) : caller;
-    this.#parts.driver.propose(
-      this.#parts.proposals.add(prepared, deadline, waiter, { change: change?.(data), onlyInTerm, leases }),
-    );
   }
 
   /** Proposes a membership change. Unlike `propose`, this also rejects if the state machine rejects the change. */
@@ -302,7 +316,7 @@ export class RaftHost {
     command: MembershipCommand,
     steps: ConfChange["steps"],
     deadline: number,
-    user: number,
+    user: SubmitOptions["user"],
     onlyInTerm?: Term,
   ): Promise<MembersResult> {
     // No request has an empty list. Only a member that gives up its old address proposes one.

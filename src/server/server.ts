@@ -136,7 +136,7 @@ export class Server implements Service {
    * Resolves once the member takes part in consensus. There may be no leader yet. A new member of a static cluster
    * first waits for all other members; `aborted` cancels that wait. A failure leaves nothing open.
    *
-   * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `WAL_CORRUPT`,
+   * Throws `BAD_CONFIG`, `ADDRESS_IN_USE`, `DATA_DIR_IN_USE`, `DATA_DIR_MISMATCH`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, `WAL_CORRUPT`,
    * `STATE_CORRUPT`, `MEMBER_DATA_LOST`.
    */
   static async open(

@@ -23,6 +23,7 @@ import type {
   Envelope,
   FoundCommand,
   LeaseCheckpointCommand,
+  LeaseExpireCommand,
   LeaseRevokeCommand,
   TxnCommand,
 } from "./command.ts";
@@ -97,6 +98,7 @@ export function startCommand(
       return { result: { kind: "leaseGrant", revision: store.revision, id, ttl: grantedTtl } };
     }
     case "leaseRevoke":
+    case "leaseExpire":
       return { slices: applyLeaseRevoke(context, command, term, budget) };
     case "leaseCheckpoint":
       return { result: applyLeaseCheckpoint(context, command, term) };
@@ -191,22 +193,22 @@ function* applyTxn(
  */
 function* applyLeaseRevoke(
   context: ApplyContext,
-  command: LeaseRevokeCommand,
+  command: LeaseRevokeCommand | LeaseExpireCommand,
   term: Term,
   budget: Budget,
 ): Slices<Result> {
   const { store, lessor, counts } = context;
   const { id } = command;
-  const lease = lessor.lookup(id);
+  const expired = command.kind === "leaseExpire";
+  const lease = expired ? lessor.lookupGrant(command) : lessor.lookup(id);
   if (lease === undefined) throw new StoreError("LEASE_NOT_FOUND", { details: { leaseId: id } });
-  if (command.term !== undefined && command.term !== term) throw new StoreError("LEADER_CHANGED");
-  if (command.ifEmpty === true && lease.keyCount > 0) return { kind: "leaseRevoke", revision: store.revision };
-  const expired = command.term !== undefined;
+  if (expired && command.term !== term) throw new StoreError("LEADER_CHANGED");
+  const createRevision = expired ? undefined : command.createRevision;
   const keys = yield* sortInSlices([...lease.keys], (a, b) => store.keys.compare(a, b), budget);
   let matched = 0;
   store.beginWrite();
   for (const key of keys) {
-    if (store.keys.createOf(key, store.keys.countOf(key) - 1) === command.createRevision) matched += 1;
+    if (store.keys.createOf(key, store.keys.countOf(key) - 1) === createRevision) matched += 1;
     store.delete(key, expired);
     counts.deletes += 1;
     budget.left -= 1;
@@ -217,7 +219,7 @@ function* applyLeaseRevoke(
   counts.leasesRevoked += 1;
   if (expired) counts.leasesExpired += 1;
   store.endWrite();
-  if (command.createRevision === undefined) return { kind: "leaseRevoke", revision: store.revision };
+  if (createRevision === undefined) return { kind: "leaseRevoke", revision: store.revision };
   return { kind: "leaseRevoke", revision: store.revision, matched };
 }
 
@@ -257,8 +259,8 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
 /** Returns the leases that still exist. */
 function applyLeaseCheckpoint({ lessor }: ApplyContext, command: LeaseCheckpointCommand, term: Term): LeaseListResult {
   if (command.term !== term) throw new StoreError("LEADER_CHANGED");
-  lessor.advanceClock(command.clock ?? 0);
-  const found = command.checkpoints.filter(({ id, remainingTtl }) => lessor.checkpoint(id, remainingTtl));
+  lessor.advanceClock(command.clock);
+  const found = command.checkpoints.filter((checkpoint) => lessor.checkpoint(checkpoint, checkpoint.remainingTtl));
   return { kind: "leaseList", leases: found.map(({ id }) => id) };
 }
 

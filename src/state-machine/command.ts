@@ -1,6 +1,7 @@
 /** The commands in the Raft log: the write requests of clients, and commands that members propose on their own. */
 
 import type { ClusterId, LeaseId, MemberId, Term } from "../base/ids.ts";
+import type { Checkpoint } from "../lease/expiry.ts";
 import { alarmAction, alarmType, cluster, memberInfo } from "../protocol/common-messages.ts";
 import { readPut } from "../protocol/fast-path.ts";
 import {
@@ -10,7 +11,6 @@ import {
   count,
   type Field,
   type FieldsOf,
-  flag,
   integer,
   lease,
   listOf,
@@ -63,23 +63,21 @@ interface Commands extends MembershipCommands, UsersCommands {
   leaseGrant: { id: LeaseId; ttl: number };
   leaseRevoke: {
     id: LeaseId;
-    /** The leader of this term found the lease expired. In an entry of another term, the command is a no-op (B49). */
-    term?: Term | undefined;
-    /** Do nothing if keys are attached to the lease. */
-    ifEmpty?: boolean | undefined;
-    /** Count the deleted keys with this create revision. Members read this field since peer version 4. */
+    /** Count the deleted keys with this create revision. */
     createRevision?: number | undefined;
   };
+  /**
+   * Revokes a lease that the leader of this term has found expired. In an entry of another term, the command is a no-op
+   * (B49). So it is if the lease with this id has another serial number.
+   */
+  leaseExpire: { term: Term; id: LeaseId; serial: number };
   /** The remaining TTLs of leases. In an entry of another term, the command is a no-op. */
   leaseCheckpoint: {
     term: Term;
-    /** `remainingTtl` is in seconds. The full TTL undoes an earlier checkpoint. */
-    checkpoints: readonly { readonly id: LeaseId; readonly remainingTtl: number }[];
-    /**
-     * Advances the lease clock to this time first, which shortens all earlier checkpoints (decision 75). Members read
-     * this field since peer version 5.
-     */
-    clock?: number | undefined;
+    /** Advances the lease clock to this time first, which shortens all earlier checkpoints (decision 75). It never goes back. */
+    clock: number;
+    /** A remaining TTL of 0 removes the checkpoint. Leases that were revoked meanwhile are skipped. */
+    checkpoints: readonly Checkpoint[];
   };
   /** A member raises and clears its own alarms. An operator may do that for any member. */
   alarm: { action: "activate" | "deactivate"; member: MemberId; alarm: AlarmType };
@@ -157,6 +155,7 @@ export type UsersCommand = OfKind<UsersCommands> | Extract<PassthroughRequest, A
 export type PublishCommand = OfKind<Commands, "memberPublish">;
 export type LeaseGrantCommand = OfKind<Commands, "leaseGrant">;
 export type LeaseRevokeCommand = OfKind<Commands, "leaseRevoke">;
+export type LeaseExpireCommand = OfKind<Commands, "leaseExpire">;
 export type LeaseCheckpointCommand = OfKind<Commands, "leaseCheckpoint">;
 export type AlarmCommand = OfKind<Commands, "alarm">;
 export type FoundCommand = OfKind<Commands, "clusterFound">;
@@ -197,14 +196,10 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   memberPromote: [103, { id: member }],
   memberPublish: [104, { id: member, name: text, clientUrls: listOf(text) }],
   leaseGrant: [105, { id: lease, ttl: integer }],
-  leaseRevoke: [106, { id: lease, term: optional(term), ifEmpty: flag, createRevision: optional(count) }],
+  leaseRevoke: [106, { id: lease, createRevision: optional(count) }],
   leaseCheckpoint: [
     107,
-    {
-      term,
-      checkpoints: listOf(tuple<{ id: LeaseId; remainingTtl: number }>({ id: lease, remainingTtl: integer })),
-      clock: optional(count),
-    },
+    { term, clock: count, checkpoints: listOf(tuple<Checkpoint>({ id: lease, serial: count, remainingTtl: integer })) },
   ],
   clientRegister: [108, { id: optional(count) }],
   clientExpire: [
@@ -216,6 +211,7 @@ export const COMMANDS: Messages<Command> = new Messages<Command>("command", read
   userAdd: [112, password],
   userChangePassword: [113, password],
   clusterBootstrap: [114, { id: cluster, members: optional(listOf(memberInfo)) }],
+  leaseExpire: [115, { term, id: lease, serial: count }],
   memberReconfigure: [120, { voters: listOf(member), promote: listOf(member), remove: listOf(member) }],
   clusterSeal: [121, { markerTime: count }],
   clusterFound: [122, FOUND_FIELDS],

@@ -27,7 +27,7 @@ import type { RequestOp } from "../protocol/requests.ts";
 import type { Command, Envelope } from "./command.ts";
 import { COMMANDS } from "./command.ts";
 
-const ONE = 1;
+const ONE = 3;
 const GROUP = 2;
 const GROUP_HEADER_BYTES = 5;
 
@@ -64,6 +64,7 @@ export function canBatch(
     case "leaseGrant":
       return true;
     case "leaseRevoke":
+    case "leaseExpire":
       return isQuickRevoke?.(command.id) === true;
     case "deleteRange":
       return command.rangeEnd === undefined;
@@ -138,7 +139,8 @@ function readCommand(data: Uint8Array): Command {
 export function decodeEnvelope(bytes: Uint8Array): Envelope {
   const reader = new ByteReader(bytes);
   const version = reader.u8();
-  if (version !== ONE) throw tooNew(`version ${version}`);
+  if (version < ONE) throw new RangeError(`an envelope of version ${version}`);
+  if (version > ONE) throw tooNew(`version ${version}`);
   const flags = reader.u8();
   if (flags > (HAS_CLIENT | BY_MEMBER)) throw new RangeError(`unknown flags: ${flags}`);
   const hasClient = (flags & HAS_CLIENT) !== 0;
@@ -164,28 +166,39 @@ function tooNew(what: string): StoreError {
   });
 }
 
-/** Whether the envelope at `start` has a command of this kind. False for a group. Decodes nothing. */
+/** Whether the envelope at `start` has a command of this kind, whose number must be below 128. False for a group. */
 export function isCommand(data: Uint8Array, kind: Command["kind"], start: number = 0): boolean {
   // The command is an array: its length comes first, then the number of its kind.
   return data[start] === ONE && data[start + headerBytes(data[start + 1]!) + 1] === COMMANDS.numbers[kind];
 }
 
-/** The leases that an entry revokes. Does not decode its other commands. Throws the errors of `decodeEntry`. */
-export function revokedLeases(data: Uint8Array): readonly LeaseId[] {
-  const revoked: LeaseId[] = [];
-  const search = (start: number, end: number): void => {
-    if (!isCommand(data, "leaseRevoke", start)) return;
-    const { command } = decodeEnvelope(data.subarray(start, end));
-    if (command.kind === "leaseRevoke") revoked.push(command.id);
-  };
-  if (data[0] !== GROUP) search(0, data.length);
+/** Calls back with the start and the end of each envelope of an entry. Decodes nothing. */
+function forEachEnvelope(data: Uint8Array, visit: (start: number, end: number) => void): void {
+  if (data[0] !== GROUP) visit(0, data.length);
   else {
     for (let at = GROUP_HEADER_BYTES, end = at; at < data.length; at = end) {
       end = at + 4 + get32(data, at);
-      search(at + 4, end);
+      visit(at + 4, end);
     }
   }
+}
+
+/** The leases that an entry may revoke. Does not decode its other commands. Throws the errors of `decodeEntry`. */
+export function revokedLeases(data: Uint8Array): readonly LeaseId[] {
+  const revoked: LeaseId[] = [];
+  forEachEnvelope(data, (start, end) => {
+    if (!isCommand(data, "leaseRevoke", start) && !isCommand(data, "leaseExpire", start)) return;
+    const { command } = decodeEnvelope(data.subarray(start, end));
+    if (command.kind === "leaseRevoke" || command.kind === "leaseExpire") revoked.push(command.id);
+  });
   return revoked;
+}
+
+/** How many of an entry's requests are `leaseExpire`. Decodes nothing. */
+export function expiriesIn({ kind, data }: { readonly kind: string; readonly data: Uint8Array }): number {
+  let count = 0;
+  if (kind === "normal") forEachEnvelope(data, (start) => (count += Number(isCommand(data, "leaseExpire", start))));
+  return count;
 }
 
 /** Use `slab` only for log entries. The log frees them in FIFO order, and so frees whole slabs. */

@@ -59,7 +59,7 @@ export class CommandLeases implements PutLeases {
   }
 
   /**
-   * With the revision, a key's new lease gets another id than the earlier ones, whose expiry may still be in flight.
+   * With the revision, a key's new lease gets another id than the earlier ones, which a client may still renew or revoke.
    * With the client's random id, other users cannot guess it.
    */
   #freeId(prefix: bigint): LeaseId {

@@ -10,8 +10,8 @@ import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { Slab } from "../base/slab.ts";
 import type { Change } from "../kv/history.ts";
 import { type RecordStore, tombstoneOf } from "../kv/store.ts";
-import { type LeaseRecord, NO_CHECKPOINT } from "../lease/lease.ts";
-import type { LeaseRecords, Lessor } from "../lease/lessor.ts";
+import type { LeaseRecord } from "../lease/lease.ts";
+import { FIRST_COUNTERS, type LeaseRecords, type Lessor, type LessorCounters } from "../lease/lessor.ts";
 import type { MsgpackWriter, PackedKeyValue } from "../protocol/fast-path.ts";
 import type { KeyValue, Member } from "../protocol/key-value.ts";
 import type { AlarmType } from "../protocol/requests.ts";
@@ -29,14 +29,15 @@ const EXPIRED = 0x04;
 const PUT_HEADER_BYTES = 21;
 
 const MEMBER_FORMAT = 1;
-const LEASE_FORMAT = 1;
-const LATE_LEASE_FORMAT = 2;
-const LEASE_BYTES = 25;
+const LEASE_FORMAT = 3;
+const LEASE_BYTES = 30;
 const ALARM_FORMAT = 1;
 /** The number of an alarm on disk is its position, from 1: only append to this list. */
 const ALARM_TYPES: readonly AlarmType[] = ["nospace", "corrupt"];
-const META_FORMAT = 1;
-const CLOCK_META_FORMAT = 2;
+const META_FORMAT = 3;
+const COMPACTED_FORMAT = 1;
+const CLUSTER_FORMAT = 1;
+const GENERATION_FORMAT = 2;
 const CLIENT_FORMAT = 1;
 
 /** Written before each flush. */
@@ -83,7 +84,7 @@ export const FIRST_GENERATION: Generation = {
   rolledBackTo: 0,
 };
 
-export interface StateMachineMeta {
+export interface StateMachineMeta extends LessorCounters {
   /**
    * The store's revision. The records do not always show it, because a compaction may have removed the newest one
    * (B52).
@@ -92,9 +93,10 @@ export interface StateMachineMeta {
   readonly compactRevision: number;
   readonly hashA: number;
   readonly hashB: number;
-  /** `Lessor.clock`. Default: 0. */
-  readonly leaseClock?: number;
 }
+
+/** Revision 1, never compacted, nothing hashed. */
+export const EMPTY_META: StateMachineMeta = { revision: 1, compactRevision: -1, hashA: 0, hashB: 0, ...FIRST_COUNTERS };
 
 /** The part of a record that the key index holds. */
 export interface RecordHead {
@@ -347,37 +349,35 @@ export function leaseKey(id: LeaseId): Uint8Array {
 }
 
 /**
- * version: 1 byte | granted TTL in seconds: 8 bytes | expiry on the lease clock, in seconds: 8 bytes | owner: 8 bytes
- *
- * If the lease cannot be renewed, one more byte follows, which is 0.
- *
- * In version 1, an expiry that equals the granted TTL means "no checkpoint". So a checkpoint that expires then or later
- * needs version 2. Each lease has only one encoding, and `StateLeases.delete` relies on that.
+ *    version: 1 byte | granted TTL in seconds: 8 bytes | expiry on the lease clock, in seconds, or 0: 8 bytes
+ *    | owner: 8 bytes | serial number: 4 bytes | renewable: 1 byte
  */
-export function encodeLease({ grantedTtl, expiresAt, owner, isRenewable }: Omit<LeaseRecord, "id">): Uint8Array {
-  const bytes = new Uint8Array(isRenewable ? LEASE_BYTES : LEASE_BYTES + 1);
-  bytes[0] = expiresAt < grantedTtl ? LEASE_FORMAT : LATE_LEASE_FORMAT;
+export function encodeLease({
+  serial,
+  grantedTtl,
+  expiresAt,
+  owner,
+  isRenewable,
+}: Omit<LeaseRecord, "id">): Uint8Array {
+  const bytes = new Uint8Array(LEASE_BYTES);
+  bytes[0] = LEASE_FORMAT;
   writeCounter(bytes, 1, grantedTtl);
-  writeCounter(bytes, 9, expiresAt === NO_CHECKPOINT ? grantedTtl : expiresAt);
+  writeCounter(bytes, 9, expiresAt);
   writeCounter(bytes, 17, owner);
+  put32(bytes, 25, serial);
+  bytes[29] = Number(isRenewable);
   return bytes;
 }
 
 export function decodeLease(key: Uint8Array, bytes: Uint8Array): LeaseRecord {
-  const isLate = bytes[0] === LATE_LEASE_FORMAT;
-  return decode("lease", isLate ? LATE_LEASE_FORMAT : LEASE_FORMAT, bytes, (reader) => {
-    const [grantedTtl, expiry] = [reader.counter(), reader.counter()];
-    if (expiry === 0 || (isLate ? expiry < grantedTtl : expiry > grantedTtl)) {
-      throw malformed(`a lease of ${grantedTtl} s that expires at ${expiry} s`);
-    }
-    return {
-      id: idOf(key, (one) => one.lease()),
-      grantedTtl,
-      expiresAt: isLate || expiry < grantedTtl ? expiry : NO_CHECKPOINT,
-      owner: reader.counter(),
-      isRenewable: bytes.length === LEASE_BYTES || reader.choice([false], "flag of a lease"),
-    };
-  });
+  return decode("lease", LEASE_FORMAT, bytes, (reader) => ({
+    id: idOf(key, (one) => one.lease()),
+    grantedTtl: reader.counter(),
+    expiresAt: reader.counter(),
+    owner: reader.counter(),
+    serial: reader.u32(),
+    isRenewable: reader.choice([false, true], "flag of a lease"),
+  }));
 }
 
 /** Each write and each delete updates the state hash. */
@@ -545,86 +545,81 @@ function readOperation(reader: ByteReader): OperationRecord {
 }
 
 /**
- * version: 1 byte | revision: 8 bytes | compact revision + 1: 8 bytes | hash A: 4 bytes | hash B: 4 bytes
- *
- * Once the lease clock has advanced, the version is 2, and the clock follows: 8 bytes. So a release that does not know
- * the clock rejects the state, and writes no checkpoint that would count from 0.
+ *    version: 1 byte | revision: 8 bytes | compact revision + 1: 8 bytes | hash A: 4 bytes | hash B: 4 bytes
+ *    | lease clock: 8 bytes | last serial number of a lease: 4 bytes
  */
 export function encodeMeta(meta: StateMachineMeta): Uint8Array {
-  const { leaseClock = 0 } = meta;
-  const writer = new ByteWriter(new Uint8Array(leaseClock > 0 ? 33 : 25));
-  writer.u8(leaseClock > 0 ? CLOCK_META_FORMAT : META_FORMAT);
+  const writer = new ByteWriter(new Uint8Array(37));
+  writer.u8(META_FORMAT);
   writer.counter(meta.revision);
   writer.counter(meta.compactRevision + 1);
   writer.u32(meta.hashA);
   writer.u32(meta.hashB);
-  if (leaseClock > 0) writer.counter(leaseClock);
+  writer.counter(meta.leaseClock);
+  writer.u32(meta.lastSerial);
   return writer.finish();
 }
 
 export function decodeMeta(bytes: Uint8Array): StateMachineMeta {
-  const hasClock = bytes[0] === CLOCK_META_FORMAT;
-  return decode("machine", hasClock ? CLOCK_META_FORMAT : META_FORMAT, bytes, (reader) => ({
+  return decode("machine", META_FORMAT, bytes, (reader) => ({
     revision: reader.counter(),
     compactRevision: reader.counter() - 1,
     hashA: reader.u32(),
     hashB: reader.u32(),
-    leaseClock: hasClock ? reader.counter() : 0,
+    leaseClock: reader.counter(),
+    lastSerial: reader.u32(),
   }));
 }
 
 /** version: 1 byte | compacted revision + 1: 8 bytes */
 export function encodeCompacted(compacted: number): Uint8Array {
   const writer = new ByteWriter(new Uint8Array(9));
-  writer.u8(META_FORMAT);
+  writer.u8(COMPACTED_FORMAT);
   writer.counter(compacted + 1);
   return writer.finish();
 }
 
 export function decodeCompacted(bytes: Uint8Array): number {
-  return decode("compaction", META_FORMAT, bytes, (reader) => reader.counter() - 1);
+  return decode("compaction", COMPACTED_FORMAT, bytes, (reader) => reader.counter() - 1);
 }
 
 /** version: 1 byte | id: 8 bytes */
 export function encodeCluster(id: ClusterId): Uint8Array {
   const writer = new ByteWriter(new Uint8Array(9));
-  writer.u8(META_FORMAT);
+  writer.u8(CLUSTER_FORMAT);
   writer.u64(id);
   return writer.finish();
 }
 
 export function decodeCluster(bytes: Uint8Array): ClusterId {
-  return decode("cluster", META_FORMAT, bytes, (reader) => clusterId(reader.u64()));
+  return decode("cluster", CLUSTER_FORMAT, bytes, (reader) => clusterId(reader.u64()));
 }
-
-/** The size of a generation's record without `rolledBackTo`. */
-const GENERATION_BYTES = 34;
 
 /**
  *    version: 1 byte | number: 8 bytes | recovery revision: 8 bytes | sealed: 1 byte | marker time: 8 bytes | target: 8 bytes
- *    | [rolled back to: 8 bytes]
+ *    | rolled back to: 8 bytes
  */
 export function encodeGeneration(generation: Generation): Uint8Array {
   const { number, recoveryRevision, isSealed, markerTime, targetId, rolledBackTo } = generation;
-  const writer = new ByteWriter(new Uint8Array(GENERATION_BYTES + (rolledBackTo > 0 ? 8 : 0)));
-  writer.u8(META_FORMAT);
+  const writer = new ByteWriter(new Uint8Array(42));
+  writer.u8(GENERATION_FORMAT);
   writer.counter(number);
   writer.counter(recoveryRevision);
   writer.u8(Number(isSealed));
   writer.counter(markerTime);
   writer.counter(targetId);
-  if (rolledBackTo > 0) writer.counter(rolledBackTo);
+  writer.counter(rolledBackTo);
   return writer.finish();
 }
 
 export function decodeGeneration(bytes: Uint8Array): Generation {
-  return decode("generation", META_FORMAT, bytes, (reader) => ({
+  return decode("generation", GENERATION_FORMAT, bytes, (reader) => ({
     number: reader.counter(),
     recoveryRevision: reader.counter(),
     isSealed: reader.u8() !== 0,
     markerTime: reader.counter(),
     targetId: reader.counter(),
-    rolledBackTo: bytes.length > GENERATION_BYTES ? reader.counter() : 0,
+    rolledBackTo: reader.counter(),
   }));
 }
 
@@ -686,7 +681,9 @@ export function decode<T>(what: string, format: number, bytes: Uint8Array, read:
   try {
     const reader = new ByteReader(bytes);
     const found = reader.u8();
-    if (found !== format) throw tooNew(what, found);
+    if (found > format) throw tooNew(what, found);
+    // The version of a directory or a snapshot covers its records, and was checked before.
+    if (found < format) throw new RangeError(`format ${found}`);
     const value = read(reader);
     reader.end();
     return value;

@@ -65,6 +65,7 @@ import {
   decodeLease,
   decodeMember,
   decodeMeta,
+  EMPTY_META,
   encodeCluster,
   encodeCompacted,
   encodeGeneration,
@@ -88,8 +89,6 @@ const TXN_RESULT_BYTES = 32 << 20;
 
 /** Far more entries than are applied while members exchange their state hashes. */
 const HASH_CHECKPOINT_INTERVAL = 4_096;
-/** Revision 1, never compacted, nothing hashed. */
-const EMPTY_META: StateMachineMeta = { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
 
 export interface StateMachineOptions {
   readonly store: StateStore;
@@ -377,7 +376,7 @@ export class StateMachine {
     for (const record of loaded.members) this.#members.load(record);
     this.alarms = new AlarmStore(options.store, this.#hash);
     for (const alarm of loaded.alarms) this.alarms.load(alarm);
-    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), indexes.leases, meta.leaseClock);
+    this.lessor = new Lessor(new StateLeases(options.store, this.#hash), indexes.leases, meta);
     this.clientSessions = new ClientSessions(
       options.store,
       this.#hash,
@@ -688,7 +687,7 @@ export class StateMachine {
     if (this.#current !== undefined) fail("machine-order", `saved inside entry ${this.#current.index}`);
     this.clientSessions.save();
     const { revision, compactRevision } = this.store;
-    const meta = { revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB, leaseClock: this.lessor.clock };
+    const meta = { revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB, ...this.lessor.counters };
     this.#backend.write(META_KEY, encodeMeta(meta));
   }
 

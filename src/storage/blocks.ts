@@ -16,7 +16,7 @@
 import type { ByteReader, ByteWriter } from "../base/binary.ts";
 import { EMPTY, get32, put32, toByteString } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { tooNew } from "./corruption.ts";
+import { otherFormat } from "./corruption.ts";
 import { BLOCK_KEY_BYTES, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { putRevisionKey, revisionKey } from "./revision-list.ts";
 import { RECORD_CRC_BYTES, withHeadroom, writeRecordCrc } from "./state-record.ts";
@@ -240,7 +240,7 @@ export class Unpacker {
     const kind = key[REVISION_KEY_BYTES]!;
     const hasPointers = kind > HAS_POINTERS;
     const step = hasPointers ? kind - HAS_POINTERS : kind;
-    if (step !== BY_MAIN && step !== BY_SUB) throw tooNew("a block of revisions", kind, BY_SUB + HAS_POINTERS);
+    if (step !== BY_MAIN && step !== BY_SUB) throw otherFormat("a block of revisions", kind, BY_SUB + HAS_POINTERS);
     let count = 0;
     forEachSlot(stored, () => {
       count += 1;

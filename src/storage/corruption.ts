@@ -1,5 +1,5 @@
 /** Corruption errors: what is corrupt, and where. raft-host/bootstrap/initial-state.ts adds the recovery instructions. */
-import { type ErrorDetails, StoreError } from "../base/errors.ts";
+import { ERRORS, type ErrorDetails, StoreError } from "../base/errors.ts";
 
 export function walCorrupt(what: string, details: ErrorDetails = {}, cause?: unknown): StoreError {
   return new StoreError("WAL_CORRUPT", {
@@ -17,9 +17,11 @@ export function stateCorrupt(what: string, details: ErrorDetails = {}, cause?: u
   });
 }
 
-export function tooNew(what: string, version: number, known: number): StoreError {
-  return new StoreError("FORMAT_TOO_NEW", {
-    message: `quorate: the data was written by a newer version: ${what} has format ${version}, this version supports up to ${known}. Start the newer version again`,
+/** `FORMAT_TOO_NEW` or `FORMAT_TOO_OLD`, for a `version` that differs from the `known` one. */
+export function otherFormat(what: string, version: number, known: number): StoreError {
+  const [code, age] = version > known ? (["FORMAT_TOO_NEW", "newer"] as const) : (["FORMAT_TOO_OLD", "older"] as const);
+  return new StoreError(code, {
+    message: `${ERRORS[code].message}: ${what} has format ${version}, this version reads format ${known}. Start the ${age} version again`,
     details: { version, known },
   });
 }

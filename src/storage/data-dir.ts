@@ -162,7 +162,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
 
 /**
  * Opens and verifies the data directory of a member, and persists its new incarnation. Throws `WAL_CORRUPT`,
- * `STATE_CORRUPT`, `DATA_DIR_IN_USE` or `FORMAT_TOO_NEW`, and then leaves the member's data unchanged. The records of
+ * `STATE_CORRUPT`, `DATA_DIR_IN_USE`, `FORMAT_TOO_NEW` or `FORMAT_TOO_OLD`, and then leaves the member's data unchanged. The records of
  * the state are verified later, by the `scan` that every start runs, or by a `scrub`.
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {

@@ -31,7 +31,7 @@ import {
 } from "../base/ids.ts";
 import { createSha256 } from "../base/sha256.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { tooNew } from "./corruption.ts";
+import { otherFormat } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
 import type { StateRecord } from "./state-backend.ts";
@@ -41,7 +41,7 @@ export const SNAPSHOT_PAGE_BYTES = 512;
 
 /** The magic number. A transfer that treats the file as text changes these bytes, so the corruption shows at once. */
 const MAGIC: Uint8Array = Uint8Array.of(0x51, 0x53, 0x4e, 0x41, 0x50, 0x0d, 0x0a, 0x1a);
-const VERSION = 1;
+const VERSION = 2;
 const HEADER_BYTES = 49;
 const DIGEST_BYTES = 32;
 /** Each chunk carries the number of its stream. In a file it is always 0. */
@@ -157,7 +157,7 @@ function corrupt(what: string, cause?: unknown): StoreError {
 
 /**
  * Yields the records of a file in key order, and returns its summary. The digest is verified last, so do not rely on
- * any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, and the errors of `source`. Without
+ * any record before the end. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, and the errors of `source`. Without
  * `yieldsRecords`, it only verifies them: lists of records survive minor GCs, and make the heap grow.
  */
 export async function* readSnapshotFile(
@@ -181,8 +181,8 @@ export async function* readSnapshotFile(
   let bytes = 0;
   let hasMagic = false;
   let head: SnapshotHead | undefined;
-  /** Set if the head names a later version. Only the digest tells that from a flipped byte, so it reads on to the end. */
-  let newerVersion: number | undefined;
+  /** Set if the head names another version. Only the digest tells that from a flipped byte, so it reads on to the end. */
+  let otherVersion: number | undefined;
   /** Takes the next `length` bytes off the buffer. Undefined if it has fewer. */
   const take = (length: number): Uint8Array | undefined => {
     if (buffered.length < length) return undefined;
@@ -214,24 +214,24 @@ export async function* readSnapshotFile(
       digest.update(magic);
       hasMagic = true;
     }
-    while (!reader.ended && newerVersion === undefined) {
+    while (!reader.ended && otherVersion === undefined) {
       const next = frame();
       if (next === undefined) break;
       if (head !== undefined) asCorrupt(() => reader.chunk(next));
-      else if ((next[0] ?? 0) > VERSION) newerVersion = next[0];
+      else if (next.length > 0 && next[0] !== VERSION) otherVersion = next[0];
       else head = decodeHead(next);
       // One list for each chunk. The list of a whole piece would survive minor GCs.
       if (records.length === 0) continue;
       yield records;
       records = [];
     }
-    if (newerVersion !== undefined) digest.update(take(Math.max(0, buffered.length - DIGEST_BYTES))!);
+    if (otherVersion !== undefined) digest.update(take(Math.max(0, buffered.length - DIGEST_BYTES))!);
     if (reader.ended && buffered.length >= SNAPSHOT_PAGE_BYTES + DIGEST_BYTES)
       throw corrupt("there are bytes after its end");
   }
-  if (newerVersion !== undefined) {
+  if (otherVersion !== undefined) {
     if (!equalBytes(buffered, digest.digest())) throw corrupt("its digest does not match");
-    throw tooNew("the snapshot", newerVersion, VERSION);
+    throw otherFormat("the snapshot", otherVersion, VERSION);
   }
   if (!reader.ended || head === undefined || buffered.length < DIGEST_BYTES) {
     throw corrupt(`it is truncated, after ${bytes} bytes`);

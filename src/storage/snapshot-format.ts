@@ -9,7 +9,7 @@ import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { isInValueLog, Unpacker } from "./blocks.ts";
-import { asCorruption, stateCorrupt, tooNew } from "./corruption.ts";
+import { asCorruption, otherFormat, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum } from "./keyspace-checksum.ts";
 import { readAhead, type StoredPairs } from "./read-ahead.ts";
 import { revisionKey } from "./revision-list.ts";
@@ -49,7 +49,7 @@ export function decodeChunk(bytes: Uint8Array, checksum: Checksum): Chunk {
   if (bytes.length < HEADER_BYTES || checksum(bytes.subarray(4)) !== view.getUint32(0)) {
     throw badStream("a chunk's checksum does not match");
   }
-  if (bytes[4]! > CHUNK_VERSION) throw tooNew("the snapshot", bytes[4]!, CHUNK_VERSION);
+  if (bytes[4]! > CHUNK_VERSION) throw otherFormat("the snapshot", bytes[4]!, CHUNK_VERSION);
   try {
     const session = readCounter(view, 8);
     const offset = readCounter(view, 16);

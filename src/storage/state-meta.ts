@@ -3,7 +3,7 @@ import { readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { type LogIndex, logIndex, type Term, term } from "../base/ids.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import { stateCorrupt, tooNew } from "./corruption.ts";
+import { otherFormat, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum } from "./keyspace-checksum.ts";
 import { openRecord, withRecordCrc } from "./state-record.ts";
 
@@ -30,7 +30,7 @@ export function decodeMeta(stored: Uint8Array, path: string, checksum: Checksum)
   const payload = openRecord(META_KEY, stored, checksum);
   if (payload === undefined) throw corruptRecord(path, META_KEY);
   const version = payload[0] ?? 0;
-  if (version > META_VERSION) throw tooNew(path, version, META_VERSION);
+  if (version > META_VERSION) throw otherFormat(path, version, META_VERSION);
   try {
     const view = viewOf(payload);
     return {

@@ -21,7 +21,7 @@ import type { Entry, EntryId, EntryKind } from "../raft/entry.ts";
 import type { ConfState, SnapshotMeta } from "../raft/membership-types.ts";
 import type { HardState } from "../raft/ready.ts";
 
-export const RECORD_VERSION = 1;
+export const RECORD_VERSION = 2;
 
 /** The member that a data directory belongs to. `incarnation` is incremented at each start. */
 export interface MemberIdentity {

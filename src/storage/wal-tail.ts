@@ -7,11 +7,15 @@
 import { readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Disk, DiskFile } from "../platform/disk.ts";
-import { asCorruption, tooNew, walCorrupt } from "./corruption.ts";
+import { asCorruption, otherFormat, walCorrupt } from "./corruption.ts";
 
 const PAGE_BYTES = 4096;
 const SLOT_BYTES = 20;
-const SLOT_VERSION = 2;
+/**
+ * A start reads `tail` before it opens a LevelDB, which rewrites files. So this version stands for the whole directory:
+ * raise it with that of any record in the WAL or the state.
+ */
+const SLOT_VERSION = 3;
 
 /** The newest WAL record that the file names. */
 export interface TailMark {
@@ -126,7 +130,6 @@ function decodeSlot(file: Uint8Array, slot: 0 | 1, checksum: Checksum): TailMark
   const view = viewOf(bytes);
   if (checksum(bytes.subarray(4)) !== view.getUint32(0)) return undefined;
   const version = bytes[4]!;
-  if (version > SLOT_VERSION) throw tooNew("tail", version, SLOT_VERSION);
-  // No slot was ever written with a lower version.
-  return version < SLOT_VERSION ? undefined : { number: readCounter(view, 8), crc: view.getUint32(16) };
+  if (version !== SLOT_VERSION) throw otherFormat("the data directory", version, SLOT_VERSION);
+  return { number: readCounter(view, 8), crc: view.getUint32(16) };
 }

@@ -23,7 +23,7 @@ import type { Database } from "../platform/disk.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
 import type { SnapshotMeta } from "../raft/membership-types.ts";
 import type { HardState, PersistBatch } from "../raft/ready.ts";
-import { asCorruption, tooNew, walCorrupt } from "./corruption.ts";
+import { asCorruption, otherFormat, walCorrupt } from "./corruption.ts";
 import { firstPair } from "./read-ahead.ts";
 import type { ValueLog } from "./value-log.ts";
 import {
@@ -460,7 +460,7 @@ function decodeOrThrow(key: Uint8Array, value: Uint8Array, checksum: Checksum): 
     case "record":
       return { number, record: found.record, crc: found.crc, previousCrc: found.previousCrc };
     case "newer":
-      throw tooNew(`record ${number} of wal`, found.version, RECORD_VERSION);
+      throw otherFormat(`record ${number} of wal`, found.version, RECORD_VERSION);
     case "corrupt":
       throw walCorrupt(`record ${number}: ${found.why}`, { record: number });
   }

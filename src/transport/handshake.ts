@@ -49,7 +49,7 @@ import type { Random } from "../platform/random.ts";
 import { isLoopbackUrl, normalizeAddress } from "./address.ts";
 import type { Connection } from "./network.ts";
 
-const HANDSHAKE_VERSION = 1;
+const HANDSHAKE_VERSION = 2;
 /** The largest frame of a handshake. */
 export const HANDSHAKE_BYTES_MAX: number = 64 << 10;
 /** What a dialled address may send until it has given its proof: the response to the upgrade, the challenge and the welcome. */

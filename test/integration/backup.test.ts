@@ -55,7 +55,7 @@ test("a single member backs up by itself, and a URL restores the newest backup o
 
   for (const folder of ["backups", "generations"]) writeFileSync(join(root, "target", folder, ".DS_Store"), "");
   expect(await snapshotStatus(url)).toMatchObject({ revision: second });
-  writeFileSync(join(root, "target/backups/format-2"), "");
+  writeFileSync(join(root, "target/backups/format-3"), "");
   for (const read of [listBackups, snapshotStatus]) {
     await expect(read(url)).rejects.toMatchObject({ code: "FORMAT_TOO_NEW" });
   }

@@ -169,6 +169,35 @@ let isStuck = false;
 let later: Client;
 let alone: Server;
 
+const otherFormat = (age: string, version: number): AdviceCase<Stage> => ({
+  advice: `Start the ${age} version again`,
+  provoke: async (at) => {
+    await (await at.open("alone")).handle(put(), { timeoutMs: 5_000 });
+    const host = at.world.host("alone");
+    host.kill("process");
+    const file = await host.disk.openFile("tail", { create: false });
+    const bytes = (await file.read()).slice();
+    // Both slots as that version writes them.
+    for (const slot of [bytes.slice(0, 20), bytes.slice(4096, 4116)].entries()) {
+      slot[1][4] = version;
+      viewOf(slot[1]).setUint32(0, crc32(slot[1].subarray(4)));
+      await file.write(4096 * slot[0], slot[1]);
+    }
+    await file.sync();
+    await file.close();
+    return at.open("alone").finally(async () => {
+      // Simulate that version by restoring the file. Everything else must be untouched.
+      const again = await host.disk.openFile("tail", { create: false });
+      await again.write(0, bytes);
+      await again.close();
+    });
+  },
+  follow: async (at) => {
+    const { result } = await (await at.open("alone")).handle({ kind: "range", key: KEY }, { timeoutMs: 5_000 });
+    expect(result).toMatchObject({ count: 1 });
+  },
+});
+
 export const SIMULATED: Partial<Record<ErrorCode, AdviceCase<Stage>>> = {
   UNHEALTHY: {
     advice: "Start the members that are down",
@@ -403,34 +432,8 @@ export const SIMULATED: Partial<Record<ErrorCode, AdviceCase<Stage>>> = {
       await at.reached(() => at.cluster.converged);
     },
   },
-  FORMAT_TOO_NEW: {
-    advice: "Start the newer version again",
-    provoke: async (at) => {
-      await (await at.open("alone")).handle(put(), { timeoutMs: 5_000 });
-      const host = at.world.host("alone");
-      host.kill("process");
-      const file = await host.disk.openFile("tail", { create: false });
-      const bytes = (await file.read()).slice();
-      // Both slots as a later version writes them.
-      for (const slot of [bytes.slice(0, 20), bytes.slice(4096, 4116)].entries()) {
-        slot[1][4] = 9;
-        viewOf(slot[1]).setUint32(0, crc32(slot[1].subarray(4)));
-        await file.write(4096 * slot[0], slot[1]);
-      }
-      await file.sync();
-      await file.close();
-      return at.open("alone").finally(async () => {
-        // Simulate the newer version by restoring the file. Everything else must be untouched.
-        const again = await host.disk.openFile("tail", { create: false });
-        await again.write(0, bytes);
-        await again.close();
-      });
-    },
-    follow: async (at) => {
-      const { result } = await (await at.open("alone")).handle({ kind: "range", key: KEY }, { timeoutMs: 5_000 });
-      expect(result).toMatchObject({ count: 1 });
-    },
-  },
+  FORMAT_TOO_NEW: otherFormat("newer", 9),
+  FORMAT_TOO_OLD: otherFormat("older", 2),
   DISK_FAILED: {
     advice: "The member exits. Check its disk, then start it again",
     provoke: async (at) => {

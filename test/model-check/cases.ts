@@ -176,6 +176,20 @@ export const CASES: readonly Case[] = [
     long: true,
   },
   {
+    name: "leases/grant-again",
+    what: "a client revokes the lease or deletes its key, and grants the id again, while the lease is renewed or expires",
+    model: leases({ seconds: 7, grant: 1, renew: 1, late: 1 }),
+    worlds: 49_306,
+    long: true,
+  },
+  {
+    name: "leases/grant-again-election",
+    what: "the same while the lease gets a checkpoint, from which a new leader counts",
+    model: leases({ seconds: 6, grant: 1, elect: 1, restart: 1 }, { ttl: 5, checkpointInterval: 1 }),
+    worlds: 60_898,
+    long: true,
+  },
+  {
     name: "leases/all",
     what: "a lease of 3 s, two renewals, two new leaders, and clocks that miss seconds",
     model: leases({ seconds: 7, renew: 2, elect: 2, restart: 1, late: 2, slow: 1 }),

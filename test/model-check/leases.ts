@@ -1,14 +1,17 @@
 /**
  * Model checking of leases: a lease lives for its full TTL after each renewal, and expires without one. Two members run
  * the real `LeaseExpirer` and `PrimaryLessorService` on the real state machine. The log, the leader, time and the holder of one lease are
- * modelled. A second lease, which nobody renews, may keep the lease clock running.
+ * modelled. A second lease, which nobody renews, may keep the lease clock running. A client may
+ * end the first lease, and grant its id again.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { StoreError } from "../../src/base/errors.ts";
 import { type LeaseId, type LogIndex, leaseId, logIndex, memberId, type Term, term } from "../../src/base/ids.ts";
+import { NO_SERIAL } from "../../src/lease/lease.ts";
 import { type Clock, fixedRateTimer, type Timer } from "../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../src/protocol/identity.ts";
 import type { LeaseKeepAliveResult } from "../../src/protocol/responses.ts";
+import { dedicatedLease, dedicatedPrefix } from "../../src/protocol/ttl-puts.ts";
 import type { Entry as RaftEntry } from "../../src/raft/entry.ts";
 import type { SoftState } from "../../src/raft/ready.ts";
 import { PendingRevokes } from "../../src/raft-host/pending-revokes.ts";
@@ -16,10 +19,10 @@ import { Proposals } from "../../src/raft-host/proposals.ts";
 import { Reads } from "../../src/raft-host/reads.ts";
 import { LeaseExpirer, type LeaseExpirerOptions } from "../../src/server/background/lease-expiry.ts";
 import { PrimaryLessorService, type PrimaryLessorServiceOptions } from "../../src/server/services/primary-lessor.ts";
-import type { Command, Envelope } from "../../src/state-machine/command.ts";
+import type { Command } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
-import { envelopeOf, MemoryState, openMachine, put } from "../support/state.ts";
+import { bytes, envelopeOf, MemoryState, openMachine, put } from "../support/state.ts";
 import { type Entry, Logs } from "./log.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";
 import type { Model, World } from "./search.ts";
@@ -28,7 +31,8 @@ import type { Model, World } from "./search.ts";
 const STEP_MS = 1_000;
 /** The clocks of members begin here, so that no other number looks like a time. */
 const EPOCH = 1_000_000_000;
-const LEASE = leaseId(7n);
+/** The id of a key with a `ttl`, so a delete of the key ends the lease too. */
+const LEASE = dedicatedLease(dedicatedPrefix(bytes("key")), 7);
 const OTHER = leaseId(8n);
 
 /** In seconds. */
@@ -44,6 +48,12 @@ const firstEntries = ({ ttl, otherTtl }: Times): readonly Uint8Array[] => [
   encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: LEASE, ttl })),
   encodeEnvelope(envelopeOf(put("key", "", { lease: LEASE }))),
   ...(otherTtl === undefined ? [] : [encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: OTHER, ttl: otherTtl }))]),
+];
+
+/** The ways in which a client ends the first lease. */
+const ENDS: readonly Command[] = [
+  { kind: "leaseRevoke", id: LEASE },
+  { kind: "deleteRange", key: bytes("key") },
 ];
 
 // -- a member ----------------------------------------------------------------------------------------------------------
@@ -78,7 +88,8 @@ interface Output {
 
 interface View {
   readonly applied: number;
-  readonly lives: boolean;
+  /** Of the first lease, or `NO_SERIAL` while no lease has its id. */
+  readonly serial: number;
   readonly otherLives: boolean;
   readonly hasKey: boolean;
   /** A renewal is in flight. */
@@ -226,7 +237,7 @@ class Member implements Live<Input & Moment, Output> {
       renewals: this.#renewals.sort((a, b) => a.number - b.number),
       view: {
         applied: applied.index,
-        lives: lessor.lookup(LEASE) !== undefined,
+        serial: lessor.lookup(LEASE)?.serial ?? NO_SERIAL,
         otherLives: lessor.lookup(OTHER) !== undefined,
         hasKey: this.#machine.metrics.keys > 0,
         isAwaited: this.#holders.size > 0,
@@ -406,18 +417,20 @@ export interface Budget {
   readonly elect?: number;
   /** In this many elections, the new leader has just restarted. */
   readonly restart?: number;
+  /** A client ends the lease in one of the `ENDS`, and grants its id again. */
+  readonly grant?: number;
 }
 
-const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart"] as const;
+const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart", "grant"] as const;
 type Kind = (typeof KINDS)[number];
-const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART] = [0, 1, 2, 3, 4, 5] as const;
+const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART, GRANT] = [0, 1, 2, 3, 4, 5, 6] as const;
 /** The events without a budget. */
-const [TURN, COMMIT, APPLY, LEARN, CONFIRM_READS, HEAR, END] = [6, 7, 8, 9, 10, 11, 12] as const;
+const [TURN, COMMIT, APPLY, LEARN, CONFIRM_READS, HEAR, END] = [7, 8, 9, 10, 11, 12, 13] as const;
 const MEMBERS = [1, 2] as const;
 
-// The layout of a world. Times are in seconds. `ENDED` is 0 while the lease lives. The lease has not been renewed since
-// `BEGUN`.
-const [USED, LOG, NOW, PROMISED, ENDED, BEGUN, OF_MEMBERS] = [0, 1, 2, 3, 4, 5, 6];
+// The layout of a world. Times are in seconds. `ENDED` is 0 until the lease expires. The lease has not been renewed since
+// `BEGUN`. These times are those of the newest grant, which has the number `SERIAL`.
+const [USED, LOG, NOW, PROMISED, ENDED, BEGUN, SERIAL, OF_MEMBERS] = [0, 1, 2, 3, 4, 5, 6, 7];
 /** Each member has a state, the time when its timers last ran, the seconds that its clock has missed, and its clock's last time. */
 const [STATE, TURNED, MISSED, CLOCK] = [0, 1, 2, 3];
 /** When each renewal arrived. */
@@ -439,7 +452,7 @@ export class LeasesModel implements Model {
     const otherLives = times.otherTtl !== undefined;
     const view = {
       applied: first.length,
-      lives: true,
+      serial: 1,
       otherLives,
       hasKey: true,
       isAwaited: false,
@@ -450,6 +463,7 @@ export class LeasesModel implements Model {
     const start = new Array<number>(RENEWALS + (budget.renew ?? 0)).fill(0);
     start[LOG] = this.#logs.start;
     start[PROMISED] = times.ttl;
+    start[SERIAL] = view.serial;
     this.start = start;
   }
 
@@ -484,6 +498,8 @@ export class LeasesModel implements Model {
       if (isUnchanged && this.#has(world, "slow")) for (const leader of leaders) add(SLOW, leader);
     } else if (isUnchanged) add(END);
     if (this.#has(world, "renew")) for (const leader of leaders) add(RENEW, leader);
+    if (this.#has(world, "grant"))
+      for (const leader of leaders) for (const i of ENDS.keys()) add(GRANT, leader + 4 * i);
     if (this.#has(world, "elect"))
       for (const member of MEMBERS) if (!logs.isBehind(log, member)) this.#elections(world, member, add);
     return events;
@@ -514,6 +530,11 @@ export class LeasesModel implements Model {
         break;
       case RENEW:
         this.#renew(world, argument);
+        break;
+      case GRANT:
+        for (const command of [ENDS[argument >>> 2]!, put("key", "", { lease: LEASE, ttl: this.#times.ttl })]) {
+          world[LOG] = this.#logs.append(world[LOG]!, argument % 4, encodeEnvelope(envelopeOf(command)));
+        }
         break;
       case RESTART:
         world[USED]! += 1 << (4 * ELECT);
@@ -562,6 +583,8 @@ export class LeasesModel implements Model {
         return `a second passes, which the clock of member ${argument} misses`;
       case RENEW:
         return `the holder asks member ${argument} to renew the lease`;
+      case GRANT:
+        return `a client sends ${ENDS[argument >>> 2]!.kind} to member ${argument % 4}, and grants the id again`;
       case ELECT:
       case RESTART: {
         const { member, kept, count } = electionOf(argument);
@@ -574,9 +597,8 @@ export class LeasesModel implements Model {
         return "all entries are committed";
       case APPLY: {
         const { applied } = this.#view(world, argument);
-        const { data } = this.#logs.entry(this.#logs.toApply(world[LOG]!, argument, applied)!);
-        const [envelope] = data.length === 0 ? [] : (decodeEntry(data) as [Envelope]);
-        return `member ${argument} applies ${envelope?.command.kind ?? "the first entry of a leader"}`;
+        const entry = this.#logs.entry(this.#logs.toApply(world[LOG]!, argument, applied)!);
+        return `member ${argument} applies ${kindOf(entry) ?? "the first entry of a leader"}`;
       }
       case LEARN:
         return `member ${argument} learns that another member leads`;
@@ -670,18 +692,25 @@ export class LeasesModel implements Model {
 
   #apply(world: number[], member: number): void {
     const log = world[LOG]!;
-    const { applied, lives: lived } = this.#view(world, member);
+    const { applied, serial: before } = this.#view(world, member);
     const number = this.#logs.toApply(log, member, applied)!;
     const entry = this.#logs.entry(number);
     const isNewTerm = entry.term > this.#logs.termAt(log, applied);
     this.#take(world, member, `apply ${number} ${isNewTerm}`, () => ({ kind: "apply", entry, isNewTerm }));
-    const { lives, otherLives, hasKey } = this.#view(world, member);
+    const { serial, otherLives, hasKey } = this.#view(world, member);
+    const lives = serial !== NO_SERIAL;
     if (!otherLives && world[NOW]! < (this.#times.otherTtl ?? 0))
       throw new Error(`lease-early: the second lease expired after ${world[NOW]} s`);
     if (lives !== hasKey)
       throw new Error(`lease-keys: the lease ${lives ? "is alive" : "has expired"}, its key does not agree`);
-    if (lived && !lives && world[ENDED] === 0) world[ENDED] = world[NOW]! + 1;
-    if (isNewTerm) world[BEGUN] = world[NOW]!;
+    const hasExpired = before === world[SERIAL] && !lives && kindOf(entry) === "leaseExpire";
+    if (hasExpired && world[ENDED] === 0) world[ENDED] = world[NOW]! + 1;
+    if (serial > world[SERIAL]!) {
+      world[SERIAL] = serial;
+      world[ENDED] = 0;
+      world[PROMISED] = world[NOW]! + this.#times.ttl;
+    }
+    if (isNewTerm || serial > before) world[BEGUN] = world[NOW]!;
     this.#judge(world);
   }
 
@@ -717,7 +746,7 @@ export class LeasesModel implements Model {
   #end(world: World): void {
     const leader = this.#logs.leader(world[LOG]!);
     const seconds = world[NOW]! - world[BEGUN]! - world[at(leader, MISSED)]!;
-    if (seconds > this.#times.ttl && this.#view(world, leader).lives)
+    if (seconds > this.#times.ttl && this.#view(world, leader).serial !== NO_SERIAL)
       throw new Error(`lease-stays: the lease is still alive ${seconds} s after its last renewal`);
     // In its last two intervals, a lease may get all of them again.
     const { otherTtl = 0, checkpointInterval } = this.#times;
@@ -733,6 +762,7 @@ export class LeasesModel implements Model {
   }
 }
 
+const kindOf = ({ data }: Entry) => (data.length === 0 ? undefined : decodeEntry(data)[0]!.command.kind);
 const at = (member: number, what: number): number => OF_MEMBERS + 4 * (member - 1) + what;
 /** How many entries the member has, and has applied. */
 const electionOf = (argument: number): { readonly member: number; readonly kept: number; readonly count: number } => ({

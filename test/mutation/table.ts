@@ -1120,7 +1120,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "ttl-group-revokes",
     what: "a keep-alive overtakes a revoke in a group",
-    edits: [{ in: "revokedLeases", find: "search(at + 4, end);", replace: "" }],
+    edits: [{ in: "forEachEnvelope", find: "visit(at + 4, end);", replace: "" }],
     probe: {
       kind: "rule",
       file: "test/unit/raft-host/pending-revokes.test.ts",
@@ -1190,7 +1190,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "what a deposed leader still wants to revoke is forwarded, and applied",
     edits: [
       { in: "applyLeaseRevoke", find: "command.term !== term", replace: "false" },
-      { in: "LeaseExpirer.#revoke", find: "onlyInTerm: term, leases: [lease]", replace: "" },
+      { in: "LeaseExpirer.#revoke", find: "onlyInTerm: term", replace: "" },
       { in: "LeaseExpirer.#round", find: "!late", replace: "true" },
     ],
     probe: sim(20, { seconds: 30, workload: "leases", faults: ["pause", "partition", "one-way partition"] }),
@@ -1233,7 +1233,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-stale-handle",
     what: "the handle of a revoked lease shows the next lease in its slot",
-    edits: [{ in: "Slots.remove", find: "this.#generations.get(slot) + 1", replace: "0" }],
+    edits: [{ in: "Lease.exists", find: "=== this.serial", replace: "!== NO_SERIAL" }],
     probe: { kind: "rule", file: "test/unit/lease/lessor.test.ts", name: "notices the revoke of its lease" },
   },
   {
@@ -1554,7 +1554,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "q-revoke-any-key",
     what: "the revoke counts a key that was deleted and written again",
-    edits: [{ in: "applyLeaseRevoke", find: "=== command.createRevision) matched", replace: "> 0) matched" }],
+    edits: [{ in: "applyLeaseRevoke", find: "=== createRevision) matched", replace: "> 0) matched" }],
     probe: handover("this release.*the release reports a key that was deleted"),
   },
   {
@@ -1772,8 +1772,8 @@ export const MUTANTS: readonly Mutant[] = [
     id: "l-clock-charges-checkpoint",
     what: "a lease is charged for the time between the last entry and its checkpoint",
     edits: [
-      { in: "applyLeaseCheckpoint", find: "lessor.advanceClock(command.clock ?? 0);", replace: "" },
-      { in: "applyLeaseCheckpoint", find: "return {", replace: "lessor.advanceClock(command.clock ?? 0); return {" },
+      { in: "applyLeaseCheckpoint", find: "lessor.advanceClock(command.clock);", replace: "" },
+      { in: "applyLeaseCheckpoint", find: "return {", replace: "lessor.advanceClock(command.clock); return {" },
     ],
     probe: { kind: "small", cases: ["leases/clock-pause"] },
   },
@@ -1785,55 +1785,101 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-inherits-checkpoint",
-    what: "a lease keeps the checkpoint of an earlier lease with its id",
-    edits: [{ in: "LeaseExpirer.#checkpointDue", find: "onlyInTerm: term, leases", replace: "onlyInTerm: term" }],
-    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "never has the earlier" },
+    what: "a lease gets the checkpoint of an earlier lease with its id",
+    edits: [{ in: "Lessor.checkpoint", find: "this.lookupGrant(grant)", replace: "this.lookup(grant.id)" }],
+    probe: { kind: "small", cases: ["leases/grant-again-election"] },
   },
   {
     id: "l-inherits-revoke",
     what: "a lease expires with an earlier lease that had its id",
-    edits: [{ in: "LeaseExpirer.#revoke", find: "leases: [lease]", replace: "" }],
-    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "does not expire with" },
+    edits: [{ in: "applyLeaseRevoke", find: "lessor.lookupGrant(command)", replace: "lessor.lookup(id)" }],
+    probe: { kind: "small", cases: ["leases/grant-again"] },
   },
   {
-    id: "l-overlooks-applied-revoke",
-    what: "the leader's revoke follows a client's revoke that is applied",
-    edits: [{ in: "Driver.#proposeBatch", find: "!lease.exists ||", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "revoke is applied" },
+    id: "l-serial-not-saved",
+    what: "a restart forgets the last serial number",
+    edits: [
+      { in: "StateMachine.save", find: "...this.lessor.counters", replace: "...this.lessor.counters, lastSerial: 0" },
+    ],
+    probe: { kind: "rule", file: "test/unit/state-machine/leases.test.ts", name: "by expiry skips a later lease" },
   },
   {
-    id: "l-overlooks-logged-revoke",
-    what: "the leader's revoke follows a client's revoke that is in the log",
-    edits: [{ in: "Driver.#unappliedRevokes", find: "revokedLeases(data)", replace: "[]" }],
-    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "revoke is in the log" },
+    id: "l-serial-not-restored",
+    what: "a restore forgets the last serial number",
+    edits: [{ in: "recordsOf", find: "leaseClock: 0", replace: "leaseClock: 0, lastSerial: 0" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/restore.test.ts", name: "a restored state has bumped" },
   },
   {
-    id: "l-overlooks-batched-revoke",
-    what: "the leader's revoke follows a client's revoke in the same batch",
-    edits: [{ in: "Driver.#unappliedRevokes", find: "leases === undefined", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "revoke is in its batch" },
+    id: "l-serial-wraps-to-none",
+    what: "a lease gets the serial number of a free slot",
+    edits: [
+      { in: "Lessor.grant", find: "(this.#lastSerial % SERIAL_MAX) + 1", replace: "(this.#lastSerial + 1) >>> 0" },
+    ],
+    probe: { kind: "rule", file: "test/unit/lease/lessor.test.ts", name: "serial numbers wrap" },
+  },
+  {
+    id: "l-overtakes-expiry",
+    what: "a keep-alive overtakes the committed expiry of its lease",
+    edits: [{ in: "revokedLeases", find: ' || command.kind === "leaseExpire"', replace: "" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/raft-host/pending-revokes.test.ts",
+      name: "the revokes in a group are found",
+    },
+  },
+  {
+    id: "l-negative-ttl",
+    what: "a lease that a keep-alive still renews reports a negative TTL",
+    edits: [{ in: "Expiry.timeToLive", find: "Math.max(0,", replace: "Math.max(-Infinity," }],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "an overdue lease has a TTL of 0" },
   },
   {
     id: "l-rejected-checkpoint-waits",
-    what: "one revoke delays the checkpoints of all other leases in an entry",
-    edits: [{ in: "LeaseExpirer.#checkpointDue", find: 'settled("rejected",', replace: 'settled("applied",' }],
-    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "never has the earlier" },
+    what: "rejected checkpoints wait for a whole interval",
+    edits: [{ in: "LeaseExpirer.#checkpointDue", find: 'settled("rejected")', replace: 'settled("applied")' }],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "retries a rejected entry" },
   },
   {
-    id: "l-rejected-revokes-first",
-    what: "leases whose revokes are always rejected keep all others from expiring",
-    edits: [{ in: "Expiry.revokeRejected", find: ", this.#tick(now)", replace: "" }],
-    probe: { kind: "rule", file: "test/robustness/simulation/reused-lease-ids.test.ts", name: "from expiring" },
+    id: "own-has-client-limits",
+    what: "the limits for clients reject the leader's checkpoints",
+    edits: [{ in: "RaftHost.submit", find: "if (!isOwn) this", replace: "if (true) this" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/own-proposals.test.ts", name: "a low maxRequestBytes" },
   },
   {
-    id: "l-rejected-checkpoint-first",
-    what: "a lease whose checkpoint is always rejected keeps all others from theirs",
-    edits: [{ in: "Expiry.checkpointsSettled", find: "&& id !== cause", replace: "" }],
-    probe: {
-      kind: "rule",
-      file: "test/robustness/simulation/reused-lease-ids.test.ts",
-      name: "from their checkpoints",
-    },
+    id: "own-counts-for-clients",
+    what: "expiries in flight get a client's write rejected",
+    edits: [{ in: "RaftHost.#checkClientLimits", find: " - proposals.own.count", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/own-proposals.test.ts", name: "maxPendingProposals" },
+  },
+  {
+    id: "own-bytes-count-for-clients",
+    what: "the bytes of expiries in flight get a client's write rejected",
+    edits: [{ in: "RaftHost.#checkClientLimits", find: " - proposals.own.bytes", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/own-proposals.test.ts", name: "maxPendingBytes" },
+  },
+  {
+    id: "own-backlog-counts-for-clients",
+    what: "unapplied expiries get a client's write rejected",
+    edits: [{ in: "RaftHost.submit", find: " - applier.expiryBacklog", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/own-proposals.test.ts", name: "applies slowly" },
+  },
+  {
+    id: "format-older-directory",
+    what: "a start opens the databases of an older format",
+    edits: [{ in: "decodeSlot", find: "version !== SLOT_VERSION", replace: "version > SLOT_VERSION" }],
+    probe: { kind: "rule", file: "test/e2e/upgrade/older-formats.test.ts", name: "a killed member" },
+  },
+  {
+    id: "format-older-snapshot",
+    what: "a snapshot file of an older format is read",
+    edits: [{ in: "readSnapshotFile", find: "next[0] !== VERSION", replace: "next[0]! > VERSION" }],
+    probe: { kind: "rule", file: "test/e2e/upgrade/older-formats.test.ts", name: "a snapshot file" },
+  },
+  {
+    id: "format-older-target",
+    what: "a target of an older format is used",
+    edits: [{ in: "decodeMarker", find: "version !== FORMAT", replace: "version > FORMAT" }],
+    probe: { kind: "rule", file: "test/unit/backup/names.test.ts", name: "golden bytes of a marker" },
   },
   {
     id: "l-clock-adds-up",
@@ -1884,7 +1930,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "l-clock-not-saved",
     what: "a restart forgets the lease clock",
-    edits: [{ in: "StateMachine.save", find: "this.lessor.clock", replace: "0" }],
+    edits: [
+      { in: "StateMachine.save", find: "...this.lessor.counters", replace: "...this.lessor.counters, leaseClock: 0" },
+    ],
     probe: {
       kind: "rule",
       file: "test/unit/state-machine/leases.test.ts",

@@ -142,7 +142,9 @@ export const anyRequest: fc.Arbitrary<Request> = plain(
       .map(([past, own]) => ({ kind: "stats" as const, ...past, ...own })),
     optional("revision", int).map((more) => ({ kind: "hashKv" as const, ...more })),
     fc.tuple(int, optional("id", lease)).map(([ttl, more]) => ({ kind: "leaseGrant" as const, ttl, ...more })),
-    fc.tuple(lease, optional("ifEmpty", flag)).map(([id, more]) => ({ kind: "leaseRevoke" as const, id, ...more })),
+    fc
+      .tuple(lease, optional("createRevision", fc.nat()))
+      .map(([id, more]) => ({ kind: "leaseRevoke" as const, id, ...more })),
     lease.map((id) => ({ kind: "leaseKeepAlive" as const, id })),
     fc.tuple(lease, optional("keys", flag)).map(([id, more]) => ({ kind: "leaseTimeToLive" as const, id, ...more })),
     fc.constant({ kind: "leaseList" as const }),

@@ -12,7 +12,7 @@ import { nodeWorld } from "../../src/platform/node/world.ts";
 import { encodeConfState } from "../../src/raft/codec.ts";
 import { initialStateOf } from "../../src/raft-host/bootstrap/initial-state.ts";
 import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../../src/raft-host/options.ts";
-import { encodeMeta, encodePut, META_KEY } from "../../src/state-machine/records.ts";
+import { EMPTY_META, encodeMeta, encodePut, META_KEY } from "../../src/state-machine/records.ts";
 import { memberRecords } from "../../src/state-machine/state-machine.ts";
 import { KEY_SPACE } from "../../src/state-machine/state-store.ts";
 import { createDataDir } from "../../src/storage/data-dir.ts";
@@ -33,7 +33,7 @@ function* records(): Generator<StateRecord, void, undefined> {
     const kv = { key, createRevision: AT, modRevision: AT, version: 1, value: EMPTY, lease: NO_LEASE };
     yield [revisionKey(AT, i), encodePut(kv)];
   }
-  yield [META_KEY, encodeMeta({ revision: AT, compactRevision: -1, hashA: 0, hashB: 0 })];
+  yield [META_KEY, encodeMeta({ ...EMPTY_META, revision: AT })];
 }
 
 /** Makes the data directories as a restore does. Puts would take minutes on three members. */

@@ -88,6 +88,7 @@ const PERMANENT_ERRORS: ReadonlySet<string> = new Set<ErrorCode>([
   "MEMBER_REMOVED",
   "DATA_DIR_MISMATCH",
   "FORMAT_TOO_NEW",
+  "FORMAT_TOO_OLD",
   "BAD_CONFIG",
 ]);
 

@@ -202,8 +202,7 @@ class EtcdChannel implements ClientChannel {
           message: "quorate: this client cannot take a snapshot of an etcd: use `etcdctl snapshot save`",
         });
       case "leaseRevoke":
-        if (request.ifEmpty === true || request.createRevision !== undefined)
-          throw new StoreError("NOT_SUPPORTED_BY_ETCD");
+        if (request.createRevision !== undefined) throw new StoreError("NOT_SUPPORTED_BY_ETCD");
         return this.#callByKind(request, options);
       case "put":
       case "txn":

@@ -52,7 +52,7 @@ export function mayServeUnconfirmed(members: readonly Member[]): boolean {
  * The peer protocol version. A member accepts a higher one, so that a later release can raise it and still connect.
  * That release then knows what this member reads.
  */
-const VERSION = 5;
+const VERSION = 6;
 const SNAPSHOT_HEADER_VERSION = 2;
 const HELLO_HEADER_BYTES = 14;
 

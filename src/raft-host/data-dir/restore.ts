@@ -13,6 +13,7 @@ import {
   CLUSTER_KEY,
   decodeLease,
   decodeMeta,
+  EMPTY_META,
   encodeLease,
   encodeMeta,
   GENERATION_KEY,
@@ -84,7 +85,7 @@ export interface RestoreResult {
  * Creates the data directory on `disk`, which must be empty. Verifies all of `source` before it writes anything. A
  * crash leaves the directory empty or complete.
  *
- * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE` or `BAD_CONFIG`, and then has
+ * Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, `DATA_DIR_NOT_EMPTY`, `DATA_DIR_IN_USE` or `BAD_CONFIG`, and then has
  * changed nothing.
  */
 export async function restoreDataDir(
@@ -198,7 +199,7 @@ async function* recordsOf(
   } finally {
     await reading.return(expected);
   }
-  const found = meta ?? { revision: 1, compactRevision: -1, hashA: 0, hashB: 0 };
+  const found = meta ?? EMPTY_META;
   if (found.revision !== expected.revision) {
     throw new StoreError("SNAPSHOT_CORRUPT", {
       message: `quorate: the snapshot cannot be used: its header says revision ${expected.revision}, but its state is at revision ${found.revision}`,
@@ -212,7 +213,8 @@ async function* recordsOf(
   hash.number(revision);
   hash.number(compactRevision);
   // No lease has a checkpoint any more, so the lease clock starts again too.
-  yield [[MACHINE_KEY, encodeMeta({ revision, compactRevision, hashA: hash.a, hashB: hash.b })]];
+  const restored = { ...found, revision, compactRevision, hashA: hash.a, hashB: hash.b, leaseClock: 0 };
+  yield [[MACHINE_KEY, encodeMeta(restored)]];
 }
 
 function snapshotChanged(): StoreError {

@@ -3,11 +3,10 @@
  * they are due. lease/expiry.ts holds the deadlines, and services/primary-lessor.ts renews them.
  *
  * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
- * the new leader has renewed (B49). Revokes and checkpoints are proposed with the handles of their leases. Otherwise they
- * could reach a later lease with the same id.
+ * the new leader has renewed (B49).
  */
 import { StoreError } from "../../base/errors.ts";
-import type { LeaseId, Term } from "../../base/ids.ts";
+import type { Term } from "../../base/ids.ts";
 import { Expiry } from "../../lease/expiry.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
@@ -20,8 +19,8 @@ import type { StateMachine } from "../../state-machine/state-machine.ts";
 const ROUND_MS = 250;
 /** The read that confirms the leadership may wait for many entries that are not applied yet. */
 const CONFIRM_TIMEOUT_MS = 10_000;
-/** The maximum number of revokes in flight. This bounds memory. */
-const REVOKES_MAX = 256;
+/** The maximum number of revokes in flight, and so of leases that expire in one round trip. This bounds memory. */
+const REVOKES_MAX = 2_048;
 /** The maximum number of leases in one checkpoint entry, as in etcd. */
 const CHECKPOINTS_MAX = 1_000;
 /** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
@@ -127,13 +126,12 @@ export class LeaseExpirer implements RaftHostObserver {
   }
 
   /** Proposes to remove the lease's checkpoint. Concurrent callers share one proposal. */
-  clearCheckpoint({ term, clearing }: Primary, { id, slot }: Lease): Promise<void> {
+  clearCheckpoint({ term, clearing }: Primary, { id, serial, slot }: Lease): Promise<void> {
     const pending = clearing.get(slot);
     if (pending !== undefined) return pending;
-    // Not the full TTL, which would be a checkpoint for a longer lease that gets this id meanwhile.
-    const checkpoints = [{ id, remainingTtl: 0 }];
+    const checkpoints = [{ id, serial, remainingTtl: 0 }];
     const done = this.#options.raftHost
-      .propose({ kind: "leaseCheckpoint", term, checkpoints }, Infinity, { onlyInTerm: term })
+      .propose({ kind: "leaseCheckpoint", term, clock: 0, checkpoints }, Infinity, { onlyInTerm: term })
       .then(({ outcome }) => {
         if (!outcome.ok) throw outcome.error;
       })
@@ -197,16 +195,15 @@ export class LeaseExpirer implements RaftHostObserver {
 
   async #revoke(primary: Primary, lease: Lease): Promise<void> {
     const { term } = primary;
-    const conditions = { onlyInTerm: term, leases: [lease] };
+    const command = { kind: "leaseExpire", term, id: lease.id, serial: lease.serial } as const;
     try {
       // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
-      await this.#options.raftHost.propose({ kind: "leaseRevoke", id: lease.id, term }, Infinity, conditions);
+      await this.#options.raftHost.propose(command, Infinity, { onlyInTerm: term });
     } catch (error) {
       if (!this.isCurrent(primary) || !isRejected(error)) return;
-      const now = this.#options.clock.now();
-      primary.expiry.revokeRejected(lease, now);
+      primary.expiry.revokeRejected(lease);
       // A retry at once would be rejected again.
-      this.#lastRoundAt = now;
+      this.#lastRoundAt = this.#options.clock.now();
       this.#scheduleRound();
       if (lease.exists) wakeRevokeWaiters(primary, lease.slot);
       return;
@@ -219,18 +216,17 @@ export class LeaseExpirer implements RaftHostObserver {
     const { clock, raftHost } = this.#options;
     const due = expiry.checkpointsDue(clock.now(), CHECKPOINTS_MAX);
     if (due === undefined) return;
-    const leases = due.checkpoints.map(({ id }) => raftHost.machine.lessor.lookup(id)!);
-    const settled = (outcome: "applied" | "rejected", cause?: LeaseId): void => {
+    const settled = (outcome: "applied" | "rejected"): void => {
       if (!this.isCurrent(primary)) return;
-      expiry.checkpointsSettled(outcome, cause);
+      expiry.checkpointsSettled(outcome);
       this.#scheduleRound();
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
     // renewed, the keep-alive undoes it (`clearCheckpoint`). Only the end of the term makes its outcome unknown.
-    raftHost.propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term, leases }).then(
+    raftHost.propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term }).then(
       () => settled("applied"),
       (error) => {
-        if (isRejected(error)) settled("rejected", error.details.leaseId as LeaseId | undefined);
+        if (isRejected(error)) settled("rejected");
       },
     );
   }
@@ -259,4 +255,4 @@ function wakeRevokeWaiters({ revokeWaiters }: Primary, slot: number): void {
 }
 
 /** Whether the proposal is certainly not in the log. */
-const isRejected = (error: unknown): error is StoreError => StoreError.is(error) && error.outcome === "rejected";
+const isRejected = (error: unknown): boolean => StoreError.is(error) && error.outcome === "rejected";

@@ -3,7 +3,6 @@ import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
-import { SYSTEM_USER } from "../../protocol/identity.ts";
 import { recordOwnUrl } from "../../raft-host/membership/own-address.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { Bootstrap, RaftHostWorld } from "../../raft-host/options.ts";
@@ -81,7 +80,7 @@ export class Publisher implements RaftHostObserver {
         { kind: "memberUpdate", id, peerUrls },
         [{ action: "updateNode", id }],
         deadline,
-        SYSTEM_USER,
+        undefined,
       );
     const update = async (url: string): Promise<unknown> => {
       if (!machine.members().some((member) => member.id !== id && member.peerUrls.includes(url))) return record([url]);

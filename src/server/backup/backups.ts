@@ -167,7 +167,7 @@ export class Backups implements RaftHostObserver {
   /** False if the target never takes a backup of this cluster. A target that is down may come back. */
   get hasTarget(): boolean {
     const kind = this.#options.guard.ownership?.kind;
-    return kind !== "foreign" && kind !== "superseded" && this.#catalog.newerFormat === undefined;
+    return kind !== "foreign" && kind !== "superseded" && this.#catalog.unknownFormat === undefined;
   }
 
   /** Why applied writes are in no verified chain. Undefined if there are none. */

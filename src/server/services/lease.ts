@@ -43,7 +43,7 @@ export function leaseHandlers(
   const { raftHost, responder, leases } = options;
   return {
     leaseGrant: async (request, call) => responder.write(grantCommand(request, raftHost.machine.lessor, options), call),
-    leaseRevoke: ({ id, ifEmpty, createRevision }) => ({ kind: "leaseRevoke", id, ifEmpty, createRevision }),
+    leaseRevoke: ({ id, createRevision }) => ({ kind: "leaseRevoke", id, createRevision }),
     leaseKeepAlive: async (request, { deadline, user }) => {
       if (raftHost.machine.users.isEnabled && raftHost.soft.role !== "leader") {
         // The leader does not know the caller, so this member checks the permissions. After this read, it knows all

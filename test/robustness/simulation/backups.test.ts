@@ -515,14 +515,14 @@ test("a cluster writes nothing to the target of another one", async () => {
 /** The marker of generation 1, as a later release writes it. */
 function newerMarker({ world }: Rig): Uint8Array[] {
   const marker = JSON.parse(decodeUtf8(concatBytes([...world.backupTarget.objects.get(`${MARKERS}1`)!])));
-  return [encodeUtf8(JSON.stringify({ ...marker, version: 2 }))];
+  return [encodeUtf8(JSON.stringify({ ...marker, version: 3 }))];
 }
 
 describe.each(["its marker", "an announcement"])("if a later release has written %s,", (how) => {
   const upgrade = (rig: Rig) =>
     how === "its marker"
       ? rig.world.backupTarget.objects.set(`${MARKERS}1`, newerMarker(rig))
-      : rig.world.backupTarget.objects.set(`${BACKUPS}format-2`, []);
+      : rig.world.backupTarget.objects.set(`${BACKUPS}format-3`, []);
 
   test("a running cluster serves on, warns, and leaves the target alone, also at a stop", async () => {
     const rig = await started(18, ["a"], withBackup(NO_HISTORY));
@@ -558,7 +558,9 @@ describe.each(["its marker", "an announcement"])("if a later release has written
     const before = new Map(upgrade(rig));
     await rig.start(["x"]);
     await rig.world.runFor(15_000);
-    expect(rig.stateOf("x").reason).toMatch(/^a newer version .* Start the newer version again$/);
+    expect(rig.stateOf("x").reason).toMatch(
+      /^the data was written by a newer version: the backup target .* Start the newer version again$/,
+    );
     for (const options of [{}, { dryRun: true }, { to: "2" }]) {
       const recovery = rig.world.settle(rig.replicas.get("x").autopilot.recover(options), 60_000);
       await expect(recovery).rejects.toMatchObject({ code: "FORMAT_TOO_NEW" });

@@ -1,9 +1,10 @@
 /** A client revokes a lease and grants its id again, while the leader proposes an entry for the earlier lease. */
-import { describe, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
+import type { Lessor } from "../../../src/lease/lessor.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
@@ -31,9 +32,13 @@ class Story extends ScriptedCluster {
     return Promise.all([revoked, this.send({ kind: "leaseGrant", id, ttl: 3_600 }, name)]);
   }
 
+  get lessor(): Lessor {
+    return this.cluster.server(this.cluster.leader!)!.raftHost.machine.lessor;
+  }
+
   /** Undefined if there is no such lease. */
   checkpointOf(id: LeaseId): number | undefined {
-    return this.cluster.server(this.cluster.leader!)!.raftHost.machine.lessor.lookup(id)?.expiresAt;
+    return this.lessor.lookup(id)?.expiresAt;
   }
 }
 
@@ -72,34 +77,32 @@ test.each(MEMBERS)("the new lease never has the earlier one's checkpoint (via th
   }
 });
 
-describe("a client that always has revokes without effect in flight", () => {
-  const other = leaseId(1_000);
-
-  /** Grants `count` leases with a key each, and then the other lease. Sends the revokes until `ms` after that. */
-  async function obstruct(story: Story, count: number, ttl: number, ms: number): Promise<void> {
-    const ids = Array.from({ length: count }, (_, i) => leaseId(1 + i));
-    const forEach = (request: (id: LeaseId) => Request) => Promise.all(ids.map((id) => story.send(request(id))));
-    await story.settle(forEach((id) => ({ kind: "leaseGrant", id, ttl })));
-    await story.settle(story.send({ kind: "leaseGrant", id: other, ttl }));
-    await story.settle(forEach((lease) => ({ kind: "put", key: encodeUtf8(`${lease}`), value: EMPTY, lease })));
-    // More often than a round trip, so that they overlap.
-    for (const end = story.now + ms; story.now < end; await story.world.runFor(DELAY_MS)) {
-      forEach((id) => ({ kind: "leaseRevoke", id, ifEmpty: true })).catch(() => {});
-    }
+test("a lease with the id of a deleted key's lease does not expire with that one", async () => {
+  const story = await Story.open();
+  const key = encodeUtf8("session");
+  for (const offsetMs of OFFSETS_MS) {
+    await story.settle(story.send({ kind: "put", key, value: EMPTY, ttl: 3 }));
+    const id = story.lessor.list()[0]!;
+    await story.world.runFor(3_000 + offsetMs);
+    const again = [story.send({ kind: "deleteRange", key }), story.send({ kind: "leaseGrant", id, ttl: 3_600 })];
+    await story.settle(Promise.all(again));
+    await story.world.runFor(1_000);
+    expect(story.checkpointOf(id), `granted again ${offsetMs} ms after the deadline`).toBeDefined();
+    await story.settle(story.send({ kind: "leaseRevoke", id }));
   }
+});
 
-  test("does not keep other leases from expiring", async () => {
-    const story = await Story.open();
-    // As many as the leader revokes at a time.
-    await obstruct(story, 256, 2, 3_000);
-    expect(story.checkpointOf(leaseId(1))).toBeDefined();
-    expect(story.checkpointOf(other)).toBeUndefined();
-  });
-
-  test("does not keep other leases from their checkpoints", async () => {
-    const story = await Story.open();
-    await obstruct(story, 1, 60, CHECKPOINT_MS + 1_000);
-    expect(story.checkpointOf(leaseId(1))).toBe(NO_CHECKPOINT);
-    expect(story.checkpointOf(other)).toBeGreaterThan(NO_CHECKPOINT);
-  });
+test("a stream of revokes does not delay the checkpoints of other leases", async () => {
+  const story = await Story.open();
+  const [other, ...ids] = Array.from({ length: 100 }, (_, i) => leaseId(1 + i));
+  await story.settle(Promise.all([other!, ...ids].map((id) => story.send({ kind: "leaseGrant", id, ttl: 60 }))));
+  await story.world.runFor(CHECKPOINT_MS - 500);
+  const revokes: Promise<unknown>[] = [];
+  // More often than a round trip, so that one is always in flight.
+  for (const id of ids.slice(0, 50)) {
+    revokes.push(story.send({ kind: "leaseRevoke", id }));
+    await story.world.runFor(DELAY_MS / 2);
+  }
+  expect(story.checkpointOf(other!)).toBeGreaterThan(NO_CHECKPOINT);
+  await story.settle(Promise.all(revokes));
 });

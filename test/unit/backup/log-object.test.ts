@@ -29,7 +29,7 @@ const codeOf = (bytes: Uint8Array, backup = BACKUP): unknown => {
 };
 
 test("golden bytes of a log object", () => {
-  const preamble = ["514c4f470d0a1a", "01", "530f989a"];
+  const preamble = ["514c4f470d0a1a", "02", "ca06c920"];
   const header = [...preamble, "0000000000000001", "0000000000000007", "0000000173", "0000000176", "00000002"];
   const fields = ["0000000000000002", "0000000000000003", "0000000000000004", "00112233445566ff", "00000001"];
   expect(toHex(BYTES.subarray(0, -4)), FROZEN).toBe([...header, ...fields, "06", ...fields, "07"].join(""));
@@ -45,10 +45,13 @@ test("each changed byte, each shorter object and each other name is corrupt", ()
   for (const other of others) expect(codeOf(BYTES, { ...BACKUP, ...other })).toBe("SNAPSHOT_CORRUPT");
 });
 
-test("a later version is too new, and not corrupt, whatever follows its preamble", () => {
-  const bytes = BYTES.slice(0, 20).with(7, 2);
+test.each([
+  [3, "FORMAT_TOO_NEW"],
+  [1, "FORMAT_TOO_OLD"],
+])("version %i is %s, and not corrupt, whatever follows its preamble", (version, code) => {
+  const bytes = BYTES.slice(0, 20).with(7, version);
   put32(bytes, 8, nodeChecksum(bytes.subarray(0, 8)));
-  expect(codeOf(bytes)).toBe("FORMAT_TOO_NEW");
+  expect(codeOf(bytes)).toBe(code);
 });
 
 test.each([

@@ -28,19 +28,20 @@ test("a name gives its position back, and other objects have none", () => {
 
 test("golden bytes of a marker, which a later release may extend", () => {
   const marker = { id: clusterId(10), peerId: clusterId(11), clusterToken: "t", generation: 2, revision: 3, time: 4 };
-  const text = '{"version":1,"id":"a","peerId":"b","clusterToken":"t","generation":2,"revision":3,"time":4}\n';
+  const text = '{"version":2,"id":"a","peerId":"b","clusterToken":"t","generation":2,"revision":3,"time":4}\n';
   expect(encodeMarker(marker), FROZEN).toBe(text);
   expect(decodeMarker(text.replace("{", '{"more":0,'), 2)).toEqual(marker);
-  expect(decodeMarker(text.replace(":1,", ":2,"), 2)).toEqual({ ...marker, newerFormat: 2 });
-  expect(() => decodeMarker('{"version":2}', 2)).toThrow(expect.objectContaining({ code: "FORMAT_TOO_NEW" }));
-  expect(() => decodeMarker('{"version":1}', 2)).toThrow(expect.objectContaining({ code: "SNAPSHOT_CORRUPT" }));
+  for (const other of [1, 3])
+    expect(decodeMarker(text.replace(":2,", `:${other},`), 2)).toEqual({ ...marker, unknownFormat: other });
+  expect(() => decodeMarker('{"version":3}', 2)).toThrow(expect.objectContaining({ code: "FORMAT_TOO_NEW" }));
+  expect(() => decodeMarker('{"version":2}', 2)).toThrow(expect.objectContaining({ code: "SNAPSHOT_CORRUPT" }));
 });
 
 test("only its exact name announces a later format", () => {
-  const stray = [".DS_Store", "format-1", "format-2.part", "._format-2", "format-2 (copy)", "format-x"];
+  const stray = [".DS_Store", "format-2", "format-3.part", "._format-3", "format-3 (copy)", "format-x"];
   const names = stray.map((name) => `backups/${name}`);
   expect(newerFormatIn(names)).toBeUndefined();
-  expect(newerFormatIn([...names, "backups/format-10", "backups/format-2"]), FROZEN).toBe(10);
+  expect(newerFormatIn([...names, "backups/format-10", "backups/format-3"]), FROZEN).toBe(10);
 });
 
 test("a moment is a revision, or a time with its zone", () => {

@@ -121,9 +121,9 @@ describe("a proposed revoke", () => {
     const { expiry, grant } = leader();
     const [first, second] = [grant(1, 10, 0), grant(2, 10, 0)];
     expiry.due(10_000, 10);
-    expiry.revokeRejected(first, 10_000);
-    expiry.revokeRejected(second, 10_000);
-    expiry.revokeRejected(second, 10_000);
+    expiry.revokeRejected(first);
+    expiry.revokeRejected(second);
+    expiry.revokeRejected(second);
     expect(expiry.pendingRevokes).toBe(0);
     expect(expiry.renew(second, 10_100)).toBe("renewed");
     expect(idsOf(expiry.due(10_200, 10))).toEqual([1]);
@@ -138,7 +138,7 @@ describe("a proposed revoke", () => {
     const next = grant(1, 5, 10_000);
     expect(expiry.due(14_999, 10)).toEqual([]);
     expect(idsOf(expiry.due(15_000, 10))).toEqual([1]);
-    expiry.revokeRejected(old, 15_000);
+    expiry.revokeRejected(old);
     expect(expiry.renew(next, 15_001)).toBe("revoking");
   });
 });
@@ -152,7 +152,7 @@ describe("a change of leader", () => {
     ["a TTL below five minutes gets only that", 10, 4, 0, 10],
   ])("a lease with %s", (_name, ttl, remainingTtl, clock, expected) => {
     const { lessor, grant } = leader();
-    lessor.checkpoint(grant(1, ttl, 0).id, remainingTtl);
+    lessor.checkpoint(grant(1, ttl, 0), remainingTtl);
     lessor.advanceClock(clock);
     const expiry = promote(lessor, 100_000);
     expect(expiry.due(100_000 + 1_000 * expected - 1, 10)).toEqual([]);
@@ -162,7 +162,7 @@ describe("a change of leader", () => {
   test("a timer that starts after the lease clock has advanced is not charged twice", () => {
     const { lessor, grant } = leader();
     const lease = grant(1, 2_000, 0);
-    lessor.checkpoint(lease.id, 1_700);
+    lessor.checkpoint(lease, 1_700);
     const expiry = elect(lessor, 0);
     lessor.advanceClock(300);
     expect(expiry.timeToLive(lease, 300_000).ttl).toBe(1_400);
@@ -206,8 +206,8 @@ describe("timeToLive", () => {
     ["in the last second", 9_001, 0],
     ["at the deadline", 10_000, 0],
     ["just overdue", 10_500, 0],
-    ["a second overdue", 11_000, -1],
-    ["long overdue", 15_700, -5],
+    ["a second overdue", 11_000, 0],
+    ["long overdue", 15_700, 0],
   ])("%s", (_name, now, ttl) => {
     const { expiry, grant } = leader();
     const lease = grant(1, 10, 0);
@@ -223,12 +223,12 @@ describe("checkpoints", () => {
   const INTERVAL = CHECKPOINT_INTERVAL_MS;
   const entry = (clock: number, ...checkpoints: (readonly [id: number, remainingTtl: number])[]): Checkpoints => ({
     clock,
-    checkpoints: checkpoints.map(([id, remainingTtl]) => ({ id: leaseId(id), remainingTtl })),
+    checkpoints: checkpoints.map(([id, remainingTtl]) => ({ id: leaseId(id), serial: id, remainingTtl })),
   });
 
   function apply(lessor: Lessor, { clock, checkpoints }: Checkpoints): void {
     lessor.advanceClock(clock);
-    for (const { id, remainingTtl } of checkpoints) lessor.checkpoint(id, remainingTtl);
+    for (const checkpoint of checkpoints) lessor.checkpoint(checkpoint, checkpoint.remainingTtl);
   }
 
   /** Applies the entry that is due, if there is one. */
@@ -316,7 +316,7 @@ describe("checkpoints", () => {
     const lease = one.grant(1, 86_400, 0);
     take(one, INTERVAL);
     one.expiry.renew(lease, INTERVAL + 1_000);
-    one.lessor.checkpoint(lease.id, 0);
+    one.lessor.checkpoint(lease, 0);
     expect(take(one, 2 * INTERVAL)).toBeUndefined();
     one.lessor.revoke(lease.id);
     expect(one.expiry.nextDueAt).toBe(Infinity);
@@ -325,7 +325,7 @@ describe("checkpoints", () => {
   test("search a large store in several calls for a lease that needs the lease clock", () => {
     const lessor = emptyLessor();
     for (let id = 1; id <= 50_001; id++) lessor.grant(leaseId(id), 86_400);
-    lessor.checkpoint(leaseId(50_001), 5_000);
+    lessor.checkpoint(lessor.lookup(leaseId(50_001))!, 5_000);
     const one = { lessor, expiry: elect(lessor, 0) };
     one.expiry.deadlineOf(lessor.lookup(leaseId(50_001))!);
     expect([take(one, INTERVAL), take(one, INTERVAL)]).toEqual([undefined, entry(300)]);
@@ -350,7 +350,7 @@ describe("checkpoints", () => {
     apply(lessor, due);
     expiry.checkpointsSettled("applied");
     expect(expiry.renew(lease, INTERVAL + 2)).toBe("checkpointed");
-    lessor.checkpoint(lease.id, 900);
+    lessor.checkpoint(lease, 900);
     expect(expiry.renew(lease, INTERVAL + 3)).toBe("renewed");
   });
 
@@ -360,7 +360,7 @@ describe("checkpoints", () => {
     take(one, INTERVAL);
     expect(one.expiry.renew(lease, INTERVAL)).toBe("checkpointed");
     expect(one.expiry.checkpointsDue(2 * INTERVAL, 10)).toEqual(entry(600, [1, 1_700]));
-    one.lessor.checkpoint(lease.id, 2_000);
+    one.lessor.checkpoint(lease, 2_000);
     expect(one.expiry.renew(lease, 2 * INTERVAL + 2)).toBe("checkpointed");
   });
 
@@ -375,10 +375,10 @@ describe("checkpoints", () => {
   test("from an earlier leader must be cleared before a keep-alive", () => {
     const { lessor, grant } = leader();
     const lease = grant(1, 900, 0);
-    lessor.checkpoint(lease.id, 600);
+    lessor.checkpoint(lease, 600);
     const expiry = promote(lessor, 1_000);
     expect(expiry.renew(lease, 2_000)).toBe("checkpointed");
-    lessor.checkpoint(lease.id, 900);
+    lessor.checkpoint(lease, 900);
     expect(expiry.renew(lease, 2_001)).toBe("renewed");
   });
 
@@ -453,8 +453,7 @@ describe("Expiry", () => {
               break;
             case "lost":
               if (lease === undefined || known === undefined) break;
-              expiry.revokeRejected(lease, now);
-              known.deadline = Math.max(known.deadline, now);
+              expiry.revokeRejected(lease);
               known.revoking = false;
               break;
             case "due": {
@@ -481,7 +480,7 @@ describe("Expiry", () => {
           const waiting = [...model.values()].filter((one) => !one.revoking);
           expect(expiry.nextDueAt).toBe(Math.min(...waiting.map(({ deadline }) => deadline)));
           for (const [one, { deadline, ttl }] of model) {
-            const expected = { ttl: Math.trunc((deadline - now) / 1_000) + 0, grantedTtl: ttl };
+            const expected = { ttl: Math.max(0, Math.floor((deadline - now) / 1_000)), grantedTtl: ttl };
             expect(expiry.timeToLive(lessor.lookup(leaseId(one)), now)).toEqual(expected);
           }
         }

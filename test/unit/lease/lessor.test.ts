@@ -2,8 +2,8 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../../src/base/assert.ts";
 import { compareIds, type LeaseId, leaseId, NO_LEASE } from "../../../src/base/ids.ts";
-import { type LeaseRecord, NO_CHECKPOINT } from "../../../src/lease/lease.ts";
-import { type Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
+import { type LeaseRecord, LeaseTable, NO_CHECKPOINT, NO_SERIAL } from "../../../src/lease/lease.ts";
+import { Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
 import { effectiveTtl, minimumTtl } from "../../../src/lease/ttl.ts";
 import { TTL_MAX } from "../../../src/protocol/requests.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -55,10 +55,17 @@ describe("Lessor.grant", () => {
       revoked: ({ id }) => notifications.push(`revoked ${id}`),
     };
     const lease = lessor.grant(A, 10);
-    expect(lease).toMatchObject({ id: A, grantedTtl: 10, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true });
+    expect(lease).toMatchObject({
+      id: A,
+      serial: 1,
+      grantedTtl: 10,
+      expiresAt: NO_CHECKPOINT,
+      owner: 0,
+      isRenewable: true,
+    });
     expect(lessor.lookup(A)?.slot).toBe(lease.slot);
     expect([...records.byId.values()]).toEqual([
-      { id: A, grantedTtl: 10, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
+      { id: A, serial: 1, grantedTtl: 10, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
     ]);
     lessor.revoke(A);
     expect(notifications).toEqual([`granted ${A}`, `revoked ${A}`]);
@@ -115,7 +122,7 @@ describe("a handle", () => {
     lessor.grant(A, TTL_MAX, 2 ** 40);
     lessor.attach(K, A);
     lessor.endRenewals(A);
-    lessor.checkpoint(A, 3);
+    lessor.checkpoint(lessor.lookup(A)!, 3);
     expect(lessor.lookup(A)).toMatchObject({ grantedTtl: TTL_MAX, owner: 2 ** 40, isRenewable: false, keyCount: 1 });
     lessor.revoke(A);
     expect(lessor.grant(B, 5)).toMatchObject({
@@ -258,34 +265,48 @@ describe("Lessor.checkpoint", () => {
     ["a negative one never shortens", -1, NO_CHECKPOINT],
   ])("%s", (_name, remaining, expected) => {
     const { lessor, records } = lessorOf([A, 10]);
-    lessor.checkpoint(A, 3);
-    expect(lessor.checkpoint(A, remaining)).toBe(true);
+    lessor.checkpoint(lessor.lookup(A)!, 3);
+    expect(lessor.checkpoint(lessor.lookup(A)!, remaining)).toBe(true);
     expect(lessor.lookup(A)?.expiresAt).toBe(expected);
-    expect(records.byId.get(A)).toEqual({ id: A, grantedTtl: 10, expiresAt: expected, owner: 0, isRenewable: true });
+    expect(records.byId.get(A)).toEqual({
+      id: A,
+      serial: 1,
+      grantedTtl: 10,
+      expiresAt: expected,
+      owner: 0,
+      isRenewable: true,
+    });
   });
 
   test("counts from the lease clock, which never goes back", () => {
     const { lessor } = lessorOf([A, 10]);
     for (const clock of [100, 99]) lessor.advanceClock(clock);
-    lessor.checkpoint(A, 7);
+    lessor.checkpoint(lessor.lookup(A)!, 7);
     expect([lessor.clock, lessor.lookup(A)?.expiresAt]).toEqual([100, 107]);
   });
 
   test("of a lease that no longer exists changes nothing", () => {
     const { lessor, records } = lessorOf([A, 10]);
-    expect(lessor.checkpoint(B, 5)).toBe(false);
+    expect(lessor.checkpoint({ id: B, serial: 1 }, 5)).toBe(false);
+    expect(lessor.checkpoint({ id: A, serial: 2 }, 5)).toBe(false);
     expect(records.writes).toBe(1);
   });
 
   test("with an unchanged value writes nothing", () => {
     const { lessor, records } = lessorOf([A, 10]);
-    lessor.checkpoint(A, 10);
+    lessor.checkpoint(lessor.lookup(A)!, 10);
     expect(records.writes).toBe(1);
   });
 });
 
+test("serial numbers wrap, and never mark a slot as free", () => {
+  const lessor = new Lessor(new MapRecords(), new LeaseTable(SEED), { leaseClock: 0, lastSerial: 2 ** 32 - 2 });
+  expect([A, B].map((id) => lessor.grant(id, 5).serial)).toEqual([2 ** 32 - 1, 1]);
+  expect(lessor.list()).toHaveLength(2);
+});
+
 describe("LessorLoader", () => {
-  const lease = { id: A, grantedTtl: 10, expiresAt: 4, owner: 0, isRenewable: true };
+  const lease = { id: A, serial: 1, grantedTtl: 10, expiresAt: 4, owner: 0, isRenewable: true };
 
   test("gives the same result in any order of leases and keys (B50)", () => {
     const orders: ((loader: LessorLoader) => void)[] = [
@@ -319,7 +340,8 @@ describe("LessorLoader", () => {
 
   test("the newest record of a key decides", () => {
     const loader = new LessorLoader(SEED);
-    for (const id of [A, B]) loader.lease({ id, grantedTtl: 5, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true });
+    for (const id of [A, B])
+      loader.lease({ id, serial: 1, grantedTtl: 5, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true });
     loader.key(K, A);
     loader.key(K, B);
     loader.key(L, A);
@@ -336,11 +358,15 @@ describe("LessorLoader", () => {
   });
 
   test.each<[string, LeaseRecord]>([
-    ["a TTL of 0", { id: A, grantedTtl: 0, expiresAt: 0, owner: 0, isRenewable: true }],
-    ["the id of none", { id: NO_LEASE, grantedTtl: 5, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true }],
+    ["a TTL of 0", { id: A, serial: 1, grantedTtl: 0, expiresAt: 0, owner: 0, isRenewable: true }],
+    ["no serial number", { ...lease, serial: NO_SERIAL }],
+    [
+      "the id of none",
+      { id: NO_LEASE, serial: 1, grantedTtl: 5, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
+    ],
     [
       "a TTL above the limit",
-      { id: A, grantedTtl: TTL_MAX + 1, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
+      { id: A, serial: 1, grantedTtl: TTL_MAX + 1, expiresAt: NO_CHECKPOINT, owner: 0, isRenewable: true },
     ],
   ])("%s is corruption", (_name, record) => {
     expect(() => new LessorLoader(SEED).lease(record)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
@@ -380,7 +406,8 @@ const aStep: fc.Arbitrary<Step> = fc.oneof(
 
 /** Every lease and every key in plain lists. */
 class Model {
-  leases: { id: LeaseId; grantedTtl: number; expiresAt: number; owner: 0; isRenewable: true }[] = [];
+  grants = 0;
+  leases: { id: LeaseId; serial: number; grantedTtl: number; expiresAt: number; owner: 0; isRenewable: true }[] = [];
   keys: { key: number; id: LeaseId }[] = [];
 
   has = (id: LeaseId): boolean => this.leases.some((lease) => lease.id === id);
@@ -407,6 +434,7 @@ describe("Lessor", () => {
                 lessor.grant(step.id, step.ttl);
                 model.leases.push({
                   id: step.id,
+                  serial: ++model.grants,
                   grantedTtl: step.ttl,
                   expiresAt: NO_CHECKPOINT,
                   owner: 0,
@@ -433,7 +461,9 @@ describe("Lessor", () => {
               break;
             case "checkpoint": {
               const lease = model.leases.find(({ id }) => id === step.id);
-              expect(lessor.checkpoint(step.id, step.remaining)).toBe(lease !== undefined);
+              expect(lessor.checkpoint(lessor.lookup(step.id) ?? { id: step.id, serial: 1 }, step.remaining)).toBe(
+                lease !== undefined,
+              );
               if (lease !== undefined) {
                 lease.expiresAt =
                   step.remaining >= 1 && step.remaining < lease.grantedTtl ? step.remaining : NO_CHECKPOINT;
@@ -449,7 +479,7 @@ describe("Lessor", () => {
               const next = new MapRecords();
               for (const record of stored) next.byId.set(record.id, record);
               records = next;
-              lessor = loader.finish(records);
+              lessor = loader.finish(records, lessor.counters);
             }
           }
           const byId = (a: { id: LeaseId }, b: { id: LeaseId }) => (a.id < b.id ? -1 : 1);

@@ -29,7 +29,7 @@ function fill(lessor: Lessor, keys: number, keysPerLease: number): Lessor {
     const id = idOf(Math.floor(key / keysPerLease));
     if (key % keysPerLease === 0) lessor.grant(id, TTL);
     lessor.attach(key + 1, id);
-    lessor.checkpoint(id, TTL / 2);
+    lessor.checkpoint(lessor.lookup(id)!, TTL / 2);
   }
   return lessor;
 }
@@ -49,7 +49,7 @@ describe("Lessor.leaseBytes", () => {
         const id = idOf(key % 1_000 === 0 ? key - 1 : key);
         if (key % 1_000 !== 0) lessor.grant(id, TTL, 2);
         lessor.attach(key, id);
-        lessor.checkpoint(id, TTL / 2);
+        lessor.checkpoint(lessor.lookup(id)!, TTL / 2);
         lessor.endRenewals(id);
       }
       return lessor;
@@ -82,7 +82,7 @@ describe("LessorLoader", () => {
       const loader = new LessorLoader(SEED);
       for (let key = 1; key <= 4 * KEYS; key++) {
         loader.key(key, idOf(key));
-        loader.lease({ id: idOf(key), grantedTtl: TTL, expiresAt: TTL, owner: 0, isRenewable: true });
+        loader.lease({ id: idOf(key), serial: key, grantedTtl: TTL, expiresAt: TTL, owner: 0, isRenewable: true });
       }
       return { loader, lessor: loader.finish(NO_RECORDS) };
     });

@@ -186,12 +186,12 @@ class Cluster {
       case "checkpoint":
         lessor.advanceClock(entry.clock);
         if (entry.checkpoints.length === 0) this.seen.clockOnly += 1;
-        for (const { id, remainingTtl } of entry.checkpoints) lessor.checkpoint(id, remainingTtl);
+        for (const checkpoint of entry.checkpoints) lessor.checkpoint(checkpoint, checkpoint.remainingTtl);
         this.seen.checkpoints += entry.checkpoints.length;
         expiry?.checkpointsSettled("applied");
         break;
       case "clear":
-        lessor.checkpoint(entry.id, 0);
+        if (lessor.lookup(entry.id) !== undefined) lessor.checkpoint(lessor.lookup(entry.id)!, 0);
         member.clears.delete(entry.id);
     }
   }

@@ -12,9 +12,9 @@ export class MapRecords implements LeaseRecords {
   readonly byId = new Map<LeaseId, LeaseRecord>();
   writes = 0;
 
-  write({ id, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): void {
+  write({ id, serial, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): void {
     this.writes += 1;
-    this.byId.set(id, { id, grantedTtl, expiresAt, owner, isRenewable });
+    this.byId.set(id, { id, serial, grantedTtl, expiresAt, owner, isRenewable });
   }
 
   clockAdvanced(): void {}

@@ -123,7 +123,6 @@ const REQUESTS: Readonly<Record<string, Request>> = {
   leaseGrant: { kind: "leaseGrant", ttl: 60 },
   "leaseGrant of a chosen id": { kind: "leaseGrant", ttl: -1, id: leaseId(-2n) },
   leaseRevoke: { kind: "leaseRevoke", id: leaseId(0x694dn) },
-  "leaseRevoke of an empty lease only": { kind: "leaseRevoke", id: leaseId(0x694dn), ifEmpty: true },
   leaseKeepAlive: { kind: "leaseKeepAlive", id: leaseId(2n ** 63n - 1n) },
   leaseTimeToLive: { kind: "leaseTimeToLive", id: leaseId(5n) },
   "leaseTimeToLive with keys": { kind: "leaseTimeToLive", id: leaseId(5n), keys: true },
@@ -629,18 +628,18 @@ describe("the handshake", () => {
   });
 
   test("reports a different server version, whatever follows it", () => {
-    const other = Uint8Array.from(pack(["quorate", 2, "all", "else"]));
+    const other = Uint8Array.from(pack(["quorate", 3, "all", "else"]));
     expect(thrown(() => decodeServerHello(other))).toMatchObject({
       code: "PROTOCOL_VERSION",
       outcome: "rejected",
-      message: "quorate: the server uses protocol version 2, this client version 1",
-      details: { server: 2, client: 1 },
+      message: "quorate: the server uses protocol version 3, this client version 2",
+      details: { server: 3, client: 2 },
     });
   });
 
   test("later versions may add fields", () => {
     expect(decodeClientHello(Uint8Array.from(pack(["quorate", 2, { compression: true }].slice(0, 2))))).toBe(2);
-    expect(decodeServerHello(Uint8Array.from(pack(["quorate", 1, 1n, 2n, 3, 4, 5, 6, "more"])))).toMatchObject({
+    expect(decodeServerHello(Uint8Array.from(pack(["quorate", 2, 1n, 2n, 3, 4, 5, 6, "more"])))).toMatchObject({
       maxCalls: 4,
     });
   });

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { leaseId, logIndex, memberId, term } from "../../../src/base/ids.ts";
+import { logIndex, memberId, term } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import type { Append, Message } from "../../../src/raft/message.ts";
@@ -376,45 +376,5 @@ describe("a driver that sleeps", () => {
     const read = member.reads.wait(deadline).catch(() => clock.now());
     member.driver.wake();
     expect(await member.world.settle(read)).toBeLessThanOrEqual(deadline + 100);
-  });
-});
-
-describe("the leader's revoke of a lease", () => {
-  const [id, other] = [leaseId(7), leaseId(8)];
-
-  async function leader() {
-    const member = await RaftHostFixture.open(1);
-    await member.lead();
-    for (const each of [id, other]) {
-      await member.world.settle(member.propose({ kind: "leaseGrant", id: each, ttl: 5 }).applied);
-    }
-    const { lessor } = member.applier.machine;
-    const { term: onlyInTerm } = member.driver.soft;
-    const leases = [lessor.lookup(id)!];
-    const expire = () =>
-      member.propose({ kind: "leaseRevoke", id, term: onlyInTerm }, Infinity, { onlyInTerm, leases }).applied;
-    return { member, lessor, expire };
-  }
-
-  test.each(["applied", "in the log", "in its batch"])("is rejected if a client's revoke is %s", async (where) => {
-    const { member, lessor, expire } = await leader();
-    member.disk.stall(where === "in the log");
-    member.propose({ kind: "leaseRevoke", id });
-    member.propose({ kind: "leaseGrant", id, ttl: 60 });
-    if (where !== "in its batch") await member.world.runFor(100);
-    const ended = expire().catch((error: unknown) => error);
-    await member.world.runFor(100);
-    member.disk.stall(false);
-    expect(await member.world.settle(ended)).toMatchObject({ code: "LEASE_NOT_FOUND", outcome: "rejected" });
-    await member.done("later");
-    expect(lessor.lookup(id)?.grantedTtl).toBe(60);
-  });
-
-  test("is not held up by revokes of other leases, or by grants of its id that will fail", async () => {
-    const { member, lessor, expire } = await leader();
-    member.propose({ kind: "leaseRevoke", id: other });
-    member.propose({ kind: "leaseGrant", id, ttl: 60 });
-    await member.world.settle(expire());
-    expect(lessor.size).toBe(0);
   });
 });

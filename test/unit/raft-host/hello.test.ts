@@ -30,7 +30,7 @@ describe("the hello between members", () => {
   test("golden bytes", () => {
     expectGoldenLines("hello", {
       ...Object.fromEntries(
-        Object.entries(HELLOS).map(([title, hello]) => [`${title}, version 5`, encodeHello(hello)]),
+        Object.entries(HELLOS).map(([title, hello]) => [`${title}, version 6`, encodeHello(hello)]),
       ),
       "head of a snapshot": encodeSnapshotHeader(header),
     });
@@ -40,7 +40,7 @@ describe("the hello between members", () => {
     for (const hello of Object.values(HELLOS)) {
       const bytes = encodeHello(hello);
       expect(decodeHello(bytes)).toEqual(hello);
-      expect(() => decodeHello(bytes.with(0, 4))).toThrow(expect.objectContaining({ code: "PROTOCOL_VERSION" }));
+      expect(() => decodeHello(bytes.with(0, 5))).toThrow(expect.objectContaining({ code: "PROTOCOL_VERSION" }));
       const newer = Uint8Array.from([...bytes, 1, 2, 3]);
       newer[0]! += 1;
       expect(decodeHello(newer)).toEqual(hello);

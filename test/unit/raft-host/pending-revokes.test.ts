@@ -40,7 +40,7 @@ test("an entry that is not known to be committed may be a revoke", () => {
 });
 
 test("the revokes in a group are found, wherever they are in it", () => {
-  const third: Command = { kind: "leaseRevoke", id: leaseId(3n), term: term(1) };
+  const third: Command = { kind: "leaseExpire", id: leaseId(3n), serial: 1, term: term(1) };
   const mayRevoke = revokesOf([[put, put], [revoke, put, third], put]);
   expect([1n, 2n, 3n].map((lease) => mayRevoke(lease, 0, 1))).toEqual([false, false, false]);
   expect([1n, 2n, 3n].map((lease) => mayRevoke(lease, 0, 3))).toEqual([true, false, true]);

@@ -187,7 +187,7 @@ export class RaftHostFixture {
   propose(
     command: Command,
     deadline = this.world.clock.now() + 60_000,
-    conditions: Partial<Pick<Proposal, "onlyInTerm" | "leases">> = {},
+    conditions: Partial<Pick<Proposal, "onlyInTerm">> = {},
   ): Proposed {
     const prepared = prepareEnvelope({ ...envelopeOf(command), ref: this.proposals.nextRef++ }, this.#slab);
     const caller = deferred<Applied>();

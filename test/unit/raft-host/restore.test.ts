@@ -33,7 +33,7 @@ function fill(member: Member): void {
   member.apply({
     kind: "leaseCheckpoint",
     term: term(1),
-    checkpoints: [{ id: leaseId(77), remainingTtl: 5 }],
+    checkpoints: [{ id: leaseId(77), serial: 1, remainingTtl: 5 }],
     clock: 1_000,
   });
   member.ask({ kind: "put", key: bytes("leased"), value: bytes("1"), lease: leaseId(77) });
@@ -104,7 +104,8 @@ test("a restored state has bumped and compacted revisions, full lease TTLs and t
   expect(count).toBe(10);
   expect(kvs.map(({ modRevision }) => modRevision).every((at) => at <= 15)).toBe(true);
   expect(machine.lessor.lookup(leaseId(77))?.toRecord()).toMatchObject({ grantedTtl: 600, expiresAt: NO_CHECKPOINT });
-  expect(machine.lessor.clock).toBe(0);
+  expect(machine.lessor.lookup(leaseId(77))?.serial).toBe(1);
+  expect(machine.lessor.counters).toEqual({ leaseClock: 0, lastSerial: 1 });
   expect(machine.leaseKeys(leaseId(77)).map(decodeUtf8)).toEqual(["leased"]);
   expect(
     machine

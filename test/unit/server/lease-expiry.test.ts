@@ -117,7 +117,7 @@ describe("expiry", () => {
     expect(rig.proposed).toEqual([]);
     await rig.run(400);
     expect(rig.proposed.map(({ command }) => command)).toEqual([
-      { kind: "leaseRevoke", id: leaseId(100n), term: term(1) },
+      { kind: "leaseExpire", id: leaseId(100n), serial: 1, term: term(1) },
     ]);
   });
 
@@ -139,14 +139,14 @@ describe("expiry", () => {
   test("bounds the revokes in flight, and continues as they complete", async () => {
     const rig = new Rig();
     rig.expirer.onRoleChange();
-    rig.grant(600);
+    rig.grant(2_500);
     await rig.run(7_000);
-    expect(rig.proposed.length).toBe(256);
+    expect(rig.proposed.length).toBe(2_048);
     for (let i = 0; i < rig.proposed.length; i++) {
       rig.apply(rig.proposed[i]!);
       await rig.run(0);
     }
-    expect(rig.proposed.length).toBe(600);
+    expect(rig.proposed.length).toBe(2_500);
     expect(rig.member.machine.lessor.size).toBe(0);
   });
 
@@ -194,7 +194,21 @@ describe("expiry", () => {
     await rig.run(1_000);
     rig.member.apply({ kind: "leaseGrant", id: ID, ttl: 2 });
     await rig.run(2_001);
-    expect(rig.proposed.map(({ command }) => command)).toEqual([{ kind: "leaseRevoke", id: ID, term: term(1) }]);
+    expect(rig.proposed.map(({ command }) => command)).toEqual([
+      { kind: "leaseExpire", id: ID, serial: 2, term: term(1) },
+    ]);
+  });
+
+  test("an overdue lease has a TTL of 0 for as long as a keep-alive may renew it", async () => {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    rig.grant(1, 5);
+    rig.stalledMs = 60_000;
+    const id = leaseId(100n);
+    const ask = (kind: "leaseTimeToLive" | "leaseKeepAlive") =>
+      rig.world.settle(rig.service.serve({ kind, id }, 100_000));
+    expect(await ask("leaseTimeToLive")).toMatchObject({ ttl: 0, grantedTtl: 5 });
+    expect(await ask("leaseKeepAlive")).toMatchObject({ ttl: 5 });
   });
 
   test("proposes nothing after losing leadership", async () => {
@@ -225,6 +239,16 @@ test("a lease that gets the id of a revoked one gets no checkpoint from that one
   rig.grant(1, 86_400);
   rig.apply(rig.proposed.shift()!);
   expect(rig.member.machine.lessor.lookup(id)!.expiresAt).toBe(NO_CHECKPOINT);
+});
+
+test("retries a rejected entry with checkpoints in the next round", async () => {
+  const rig = new Rig();
+  rig.expirer.onRoleChange();
+  rig.grant(1, 3_600);
+  await rig.run(301_000);
+  rig.proposed.shift()!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
+  await rig.run(1_000);
+  expect(rig.proposed).toMatchObject([{ command: { checkpoints: [{ id: leaseId(100n) }] } }]);
 });
 
 describe("keep-alive", () => {

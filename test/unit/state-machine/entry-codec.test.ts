@@ -64,8 +64,16 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     arbitrary: fc.record({
       kind: fc.constant("leaseRevoke" as const),
       id: lease,
-      term: fc.option(counter.map(term), { nil: undefined }),
-      ifEmpty: fc.constantFrom(undefined, true as const),
+      createRevision: fc.option(counter, { nil: undefined }),
+    }),
+  },
+  {
+    weight: 1,
+    arbitrary: fc.record({
+      kind: fc.constant("leaseExpire" as const),
+      term: counter.map(term),
+      id: lease,
+      serial: counter,
     }),
   },
   {
@@ -73,7 +81,10 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     arbitrary: fc.record({
       kind: fc.constant("leaseCheckpoint" as const),
       term: counter.map(term),
-      checkpoints: fc.array(fc.record({ id: lease, remainingTtl: fc.maxSafeInteger() }), { maxLength: 3 }),
+      clock: counter,
+      checkpoints: fc.array(fc.record({ id: lease, serial: counter, remainingTtl: fc.maxSafeInteger() }), {
+        maxLength: 3,
+      }),
     }),
   },
   {
@@ -173,10 +184,14 @@ test("golden bytes of the commands", () => {
     put: { kind: "put", key: bytes("k"), value: bytes("v") },
     leaseGrant: { kind: "leaseGrant", id: leaseId(-2), ttl: 60 },
     leaseRevoke: { kind: "leaseRevoke", id: leaseId(5) },
-    "leaseRevoke of an expiry": { kind: "leaseRevoke", id: leaseId(5), term: term(9) },
-    "leaseRevoke of an empty lease only": { kind: "leaseRevoke", id: leaseId(5), ifEmpty: true },
-
-    leaseCheckpoint: { kind: "leaseCheckpoint", term: term(9), checkpoints: [{ id: leaseId(5), remainingTtl: 7 }] },
+    "leaseRevoke that counts keys": { kind: "leaseRevoke", id: leaseId(5), createRevision: 7 },
+    leaseExpire: { kind: "leaseExpire", term: term(9), id: leaseId(5), serial: 6 },
+    leaseCheckpoint: {
+      kind: "leaseCheckpoint",
+      term: term(9),
+      clock: 0,
+      checkpoints: [{ id: leaseId(5), serial: 6, remainingTtl: 7 }],
+    },
     "leaseCheckpoint of the lease clock": { kind: "leaseCheckpoint", term: term(9), checkpoints: [], clock: 300 },
     clientRegister: { kind: "clientRegister" },
     clientExpire: { kind: "clientExpire", term: term(9), clients: [{ id: 17, lastSequence: 5 }] },

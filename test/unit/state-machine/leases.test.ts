@@ -19,11 +19,8 @@ const put = (key: string, lease?: LeaseId, more: Partial<PutRequest> = {}): PutR
   ...more,
 });
 const grant = (id: LeaseId, ttl = 60): Command => ({ kind: "leaseGrant", id, ttl });
-const revoke = (id: LeaseId, at?: number): Command => ({
-  kind: "leaseRevoke",
-  id,
-  term: at === undefined ? undefined : term(at),
-});
+const revoke = (id: LeaseId): Command => ({ kind: "leaseRevoke", id });
+const expire = (id: LeaseId, at: number, serial = 1): Command => ({ kind: "leaseExpire", term: term(at), id, serial });
 const txn = (...success: RequestOp[]): Command => ({ kind: "txn", compare: [], success, failure: [] });
 
 function resultOf(member: Member, command: Command, slice = 1_000): object {
@@ -129,21 +126,22 @@ describe("revoke", () => {
     expect(resultOf(member, revoke(ONE))).toEqual({ error: "LEASE_NOT_FOUND", details: { leaseId: ONE } });
   });
 
-  test("with ifEmpty changes nothing while the lease has keys", () => {
-    const member = full();
-    const ifEmpty: Command = { kind: "leaseRevoke", id: ONE, ifEmpty: true };
-    const { revision } = member.machine;
-    expect(resultOf(member, ifEmpty)).toEqual({ kind: "leaseRevoke", revision });
-    everywhere(member, () => expect(keysOf(member, ONE)).toHaveLength(5));
-    for (const key of keysOf(member, ONE)) resultOf(member, { kind: "deleteRange", key: Buffer.from(key, "latin1") });
-    expect(resultOf(member, ifEmpty)).toEqual({ kind: "leaseRevoke", revision: revision + 5 });
-    everywhere(member, () => expect([live(member), member.machine.lessor.list()]).toEqual([["stays"], []]));
+  test("by expiry skips a later lease with the same id, also after a restart", () => {
+    const member = new Member();
+    resultOf(member, grant(ONE));
+    resultOf(member, revoke(ONE));
+    // No record has the last serial number now.
+    member.reload();
+    resultOf(member, grant(ONE));
+    everywhere(member, () => expect(resultOf(member, expire(ONE, 1, 1))).toMatchObject({ error: "LEASE_NOT_FOUND" }));
+    expect(resultOf(member, expire(ONE, 1, 2))).toMatchObject({ kind: "leaseRevoke" });
+    expect(member.machine.lessor.size).toBe(0);
   });
 
   test("by expiry is marked in the history and in the stored records", () => {
     const member = full();
     const at = member.machine.revision + 1;
-    expect(resultOf(member, revoke(ONE, 1))).toMatchObject({ revision: at });
+    expect(resultOf(member, expire(ONE, 1))).toMatchObject({ revision: at });
     const changes = [...member.machine.history.changesAt(at)!];
     expect(changes.map(({ expired, lease }) => [expired, lease])).toEqual(Array(5).fill([true, 0n]));
     resultOf(member, { kind: "deleteRange", key: bytes("stays") });
@@ -154,7 +152,7 @@ describe("revoke", () => {
     const member = full();
     const { revision } = member.machine;
     const index = logIndex(member.machine.applied.index + 1);
-    const data = encodeEnvelope(envelopeOf(revoke(ONE, 2), 1));
+    const data = encodeEnvelope(envelopeOf(expire(ONE, 2), 1));
     member.machine.begin({ index, term: term(3), data, isAwaited: () => true });
     const applied = member.machine.step(1_000);
     expect(applied?.outcome).toMatchObject({ ok: false, error: { code: "LEADER_CHANGED", outcome: "rejected" } });
@@ -176,7 +174,19 @@ describe("checkpoint", () => {
   const checkpoint = (at: number, remainingTtl: number, ...ids: LeaseId[]): LeaseCheckpointCommand => ({
     kind: "leaseCheckpoint",
     term: term(at),
-    checkpoints: ids.map((id) => ({ id, remainingTtl })),
+    clock: 0,
+    checkpoints: ids.map((id) => ({ id, serial: 1, remainingTtl })),
+  });
+
+  test("skips a later lease with the same id, and keeps the others of its entry", () => {
+    const member = new Member();
+    for (const command of [grant(OTHER), grant(ONE), revoke(ONE), grant(ONE)]) resultOf(member, command);
+    const checkpoints = [
+      { id: ONE, serial: 2, remainingTtl: 20 },
+      { id: OTHER, serial: 1, remainingTtl: 20 },
+    ];
+    resultOf(member, { ...checkpoint(1, 0), checkpoints });
+    expect([ONE, OTHER].map((id) => member.machine.lessor.lookup(id)!.expiresAt)).toEqual([NO_CHECKPOINT, 20]);
   });
 
   test("survives a restart, skips missing leases, and is cleared by the full TTL", () => {
@@ -217,11 +227,11 @@ test("the state hash distinguishes leases, their remaining TTLs, and how they en
     for (const command of commands) resultOf(member, command);
     return member.machine.stateHash;
   };
-  const left = (remainingTtl: number, clock?: number): Command => ({
+  const left = (remainingTtl: number, clock = 0): Command => ({
     clock,
     kind: "leaseCheckpoint",
     term: term(1),
-    checkpoints: [{ id: ONE, remainingTtl }],
+    checkpoints: [{ id: ONE, serial: 1, remainingTtl }],
   });
   const hashes = [
     hashOf(grant(ONE), put("a")),
@@ -232,9 +242,9 @@ test("the state hash distinguishes leases, their remaining TTLs, and how they en
     hashOf(grant(ONE), left(60, 1)),
     hashOf(grant(ONE), put("a", ONE)),
     hashOf(grant(ONE), revoke(ONE)),
-    hashOf(grant(ONE), revoke(ONE, 1)),
+    hashOf(grant(ONE), expire(ONE, 1)),
     hashOf(grant(ONE), put("a", ONE), revoke(ONE)),
-    hashOf(grant(ONE), put("a", ONE), revoke(ONE, 1)),
+    hashOf(grant(ONE), put("a", ONE), expire(ONE, 1)),
   ];
   // Revoking an empty lease gives the same hash with or without expiry, because the mark is on the keys.
   expect(hashes[7]).toBe(hashes[8]);

@@ -21,6 +21,7 @@ import {
   decodeMember,
   decodeMeta,
   decodeRevision,
+  EMPTY_META,
   encodeAlarm,
   encodeClient,
   encodeCluster,
@@ -55,7 +56,7 @@ const kv: KeyValue = {
   lease: NO_LEASE,
 };
 const cluster = clusterId(0xc1n);
-const lease = { grantedTtl: 60, expiresAt: 0, owner: 0, isRenewable: true };
+const lease = { serial: 9, grantedTtl: 60, expiresAt: 0, owner: 0, isRenewable: true };
 const client: ClientRecord = {
   id: 17,
   user: 3,
@@ -85,21 +86,17 @@ describe("golden bytes", () => {
   });
   test("generations", () => {
     const generation = { number: 2, recoveryRevision: 3, isSealed: false, markerTime: 4, targetId: 5, rolledBackTo: 0 };
-    const hex = "01" + "0000000000000002" + "0000000000000003" + "00" + "0000000000000004" + "0000000000000005";
-    expect(toHex(encodeGeneration(generation)), FROZEN).toBe(hex);
+    const hex = "02" + "0000000000000002" + "0000000000000003" + "00" + "0000000000000004" + "0000000000000005";
+    expect(toHex(encodeGeneration(generation)), FROZEN).toBe(`${hex}0000000000000000`);
     expect(toHex(encodeGeneration({ ...generation, rolledBackTo: 6 })), FROZEN).toBe(`${hex}0000000000000006`);
   });
   test("leases", () => {
-    expect(toHex(encodeLease(lease)), FROZEN).toBe("01" + "000000000000003c" + "000000000000003c" + "0000000000000000");
-    expect(toHex(encodeLease({ ...lease, expiresAt: 60 })), FROZEN).toBe(
-      "02" + "000000000000003c" + "000000000000003c" + "0000000000000000",
-    );
     expect(toHex(leaseKey(leaseId(-2))), FROZEN).toBe("02" + "fffffffffffffffe");
-    expect(toHex(encodeLease({ grantedTtl: 60, expiresAt: 7, owner: 5, isRenewable: true })), FROZEN).toBe(
-      "01" + "000000000000003c" + "0000000000000007" + "0000000000000005",
+    expect(toHex(encodeLease(lease)), FROZEN).toBe(
+      "03" + "000000000000003c" + "0000000000000000" + "0000000000000000" + "00000009" + "01",
     );
-    expect(toHex(encodeLease({ grantedTtl: 60, expiresAt: 7, owner: 5, isRenewable: false })), FROZEN).toBe(
-      "01" + "000000000000003c" + "0000000000000007" + "0000000000000005" + "00",
+    expect(toHex(encodeLease({ ...lease, expiresAt: 7, owner: 5, isRenewable: false })), FROZEN).toBe(
+      "03" + "000000000000003c" + "0000000000000007" + "0000000000000005" + "00000009" + "00",
     );
   });
   test("alarms", () => {
@@ -140,14 +137,12 @@ describe("golden bytes", () => {
     );
   });
   test("state machine metadata", () => {
-    expect(toHex(encodeMeta({ revision: 2 ** 40, compactRevision: -1, hashA: 0xfedcba98, hashB: 1 })), FROZEN).toBe(
-      "01" + "0000010000000000" + "0000000000000000" + "fedcba98" + "00000001",
+    expect(toHex(encodeMeta({ ...EMPTY_META, revision: 2 ** 40, hashA: 0xfedcba98, hashB: 1 })), FROZEN).toBe(
+      "03" + "0000010000000000" + "0000000000000000" + "fedcba98" + "00000001" + "0000000000000000" + "00000000",
     );
-    expect(toHex(encodeMeta({ revision: 9, compactRevision: 2 ** 33, hashA: 0, hashB: 0 })), FROZEN).toBe(
-      "01" + "0000000000000009" + "0000000200000001" + "00000000" + "00000000",
-    );
-    expect(toHex(encodeMeta({ revision: 9, compactRevision: -1, hashA: 1, hashB: 2, leaseClock: 300 })), FROZEN).toBe(
-      "02" + "0000000000000009" + "0000000000000000" + "00000001" + "00000002" + "000000000000012c",
+    const meta = { ...EMPTY_META, revision: 9, compactRevision: 2 ** 33, leaseClock: 300, lastSerial: 7 };
+    expect(toHex(encodeMeta(meta)), FROZEN).toBe(
+      "03" + "0000000000000009" + "0000000200000001" + "00000000" + "00000000" + "000000000000012c" + "00000007",
     );
     expect(toHex(encodeCompacted(-1)), FROZEN).toBe("01" + "0000000000000000");
     expect(toHex(encodeCompacted(2 ** 33)), FROZEN).toBe("01" + "0000000200000001");
@@ -275,6 +270,7 @@ describe("round trip", () => {
     const id = fc.bigInt({ min: -(1n << 63n), max: (1n << 63n) - 1n }).map(leaseId);
     const any = fc.record({
       id,
+      serial: fc.nat(2 ** 31 - 1).map((half) => 2 * half + 1),
       grantedTtl: counter.filter((ttl) => ttl > 0),
       expiresAt: counter,
       owner: counter,
@@ -309,7 +305,14 @@ describe("round trip", () => {
     const compactRevision = fc.integer({ min: -1, max: 2 ** 50 });
     fc.assert(
       fc.property(
-        fc.record({ revision: counter, compactRevision, hashA: word, hashB: word, leaseClock: counter }),
+        fc.record({
+          revision: counter,
+          compactRevision,
+          hashA: word,
+          hashB: word,
+          leaseClock: counter,
+          lastSerial: word,
+        }),
         (meta) => {
           expect(decodeMeta(encodeMeta(meta))).toEqual(meta);
           expect(decodeCompacted(encodeCompacted(meta.compactRevision))).toBe(meta.compactRevision);
@@ -353,16 +356,9 @@ describe("an invalid record is reported, never served", () => {
   const corrupt: readonly (readonly [string, () => unknown])[] = [
     ["a lease at a short key", () => decodeLease(leaseKey(leaseId(1)).subarray(1), encodeLease(lease))],
     ["a lease that ends early", () => decodeLease(leaseKey(leaseId(1)), encodeLease(lease).subarray(0, 16))],
-    ["a lease with an unknown flag", () => decodeLease(leaseKey(leaseId(1)), Uint8Array.of(...encodeLease(lease), 1))],
-    [
-      "a lease with more left than granted",
-      () => decodeLease(leaseKey(leaseId(1)), encodeLease({ ...lease, expiresAt: 61 }).with(0, 1)),
-    ],
-    ["a lease with nothing left", () => decodeLease(leaseKey(leaseId(1)), encodeLease(lease).with(16, 0))],
-    [
-      "a lease in the wrong version",
-      () => decodeLease(leaseKey(leaseId(1)), encodeLease({ ...lease, expiresAt: 59 }).with(0, 2)),
-    ],
+    ["a lease with an unknown flag", () => decodeLease(leaseKey(leaseId(1)), encodeLease(lease).with(29, 2))],
+    ["a lease with more behind it", () => decodeLease(leaseKey(leaseId(1)), Uint8Array.of(...encodeLease(lease), 1))],
+    ["a lease of an earlier version", () => decodeLease(leaseKey(leaseId(1)), encodeLease(lease).with(0, 2))],
     ["an empty lease", () => decodeLease(leaseKey(leaseId(1)), hex(""))],
     ["an alarm at a short key", () => decodeAlarm(alarmAt.subarray(1), encodeAlarm())],
     ["an empty alarm", () => decodeAlarm(alarmAt, hex(""))],
@@ -384,8 +380,8 @@ describe("an invalid record is reported, never served", () => {
     ["a head with version 0", () => decodeHead(key, encodePut({ ...kv, version: 0 }))],
     ["a head at a revision beyond 2^53", () => decodeHead(hex("01" + "ffffffffffffffff" + "00000000"), encodePut(kv))],
     ["an empty machine record", () => decodeMeta(hex(""))],
-    ["a machine record that ends early", () => decodeMeta(hex("0100"))],
-    ["a machine record with more behind it", () => decodeMeta(hex("01" + "00".repeat(25)))],
+    ["a machine record that ends early", () => decodeMeta(hex("0300"))],
+    ["a machine record with more behind it", () => decodeMeta(hex("03" + "00".repeat(37)))],
     ["an empty compaction record", () => decodeCompacted(hex(""))],
     ["a compaction record that ends early", () => decodeCompacted(hex("0100"))],
     ["a cluster record that ends early", () => decodeCluster(hex("0100"))],
@@ -416,8 +412,8 @@ describe("an invalid record is reported, never served", () => {
       () => decodeHead(key, Buffer.concat([hex("14"), encodePut(kv).subarray(1)])),
       1,
     ],
-    ["machine", () => decodeMeta(hex("03")), 3],
-    ["lease", () => decodeLease(leaseKey(leaseId(1)), hex("03")), 3],
+    ["machine", () => decodeMeta(hex("04")), 4],
+    ["lease", () => decodeLease(leaseKey(leaseId(1)), hex("04")), 4],
     ["compaction", () => decodeCompacted(hex("09")), 9],
     ["cluster", () => decodeCluster(hex("02")), 2],
     ["member", () => decodeMember(memberAt, hex("0500")), 5],

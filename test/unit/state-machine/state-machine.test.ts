@@ -13,7 +13,7 @@ import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/re
 import type { Result } from "../../../src/protocol/responses.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import { encodeEntry, encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
-import { encodeMeta, META_KEY } from "../../../src/state-machine/records.ts";
+import { EMPTY_META, encodeMeta, META_KEY } from "../../../src/state-machine/records.ts";
 import { type Applied, memberRecords } from "../../../src/state-machine/state-machine.ts";
 import { revisionKey } from "../../../src/storage/revision-list.ts";
 import { budget } from "../../support/budget.ts";
@@ -71,19 +71,23 @@ const leaseCommand: fc.Arbitrary<Command> = fc.oneof(
   { weight: 4, arbitrary: fc.record({ kind: fc.constant("leaseGrant" as const), id: lease, ttl: fc.nat(9) }) },
   {
     weight: 3,
-    arbitrary: fc.record({
-      kind: fc.constant("leaseRevoke" as const),
-      id: lease,
-      term: fc.constantFrom(undefined, term(1), term(2)),
-    }),
+    arbitrary: fc.oneof(
+      fc.record({ kind: fc.constant("leaseRevoke" as const), id: lease }),
+      fc.record({
+        kind: fc.constant("leaseExpire" as const),
+        id: lease,
+        serial: fc.nat(3),
+        term: fc.constantFrom(term(1), term(2)),
+      }),
+    ),
   },
   {
     weight: 1,
     arbitrary: fc.record({
       kind: fc.constant("leaseCheckpoint" as const),
       term: fc.constantFrom(term(1), term(2)),
-      checkpoints: fc.array(fc.record({ id: lease, remainingTtl: fc.nat(9) }), { maxLength: 2 }),
-      clock: fc.option(fc.nat(20), { nil: undefined }),
+      checkpoints: fc.array(fc.record({ id: lease, serial: fc.nat(3), remainingTtl: fc.nat(9) }), { maxLength: 2 }),
+      clock: fc.nat(20),
     }),
   },
 );
@@ -635,7 +639,7 @@ describe("fatal errors", () => {
     const member = new Member();
     member.apply(put("a"));
     member.apply(put("b"));
-    member.state.write(META_KEY, encodeMeta({ revision: 2, compactRevision: -1, hashA: 0, hashB: 0 }));
+    member.state.write(META_KEY, encodeMeta({ ...EMPTY_META, revision: 2 }));
     expect(() => openMachine(member.state, 2)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
   });
 });
@@ -671,7 +675,7 @@ describe("opening", () => {
     member.apply({ kind: "leaseGrant", id: leaseId(3), ttl: 5 });
     member.apply({ kind: "leaseGrant", id: leaseId(3), ttl: 5 });
     member.apply({ kind: "leaseRevoke", id: leaseId(1) });
-    member.apply({ kind: "leaseRevoke", id: leaseId(2), term: term(1) });
+    member.apply({ kind: "leaseExpire", id: leaseId(2), serial: 2, term: term(1) });
     const operations = { puts: 2, deletes: 1, txns: 2, ranges: 2 };
     const leases = { leases: 1, leasesGranted: 3, leasesRevoked: 2, leasesExpired: 1 };
     expect(member.machine.metrics).toMatchObject({ keys: 1, ...operations, ...leases });

@@ -34,7 +34,7 @@ describe("a snapshot file", () => {
     // magic | frame: version, cluster, member, index, term, revision, compact revision + 1, release
     const head =
       "51534e41500d0a1a" +
-      `00000036${"01"}${"00000000000000c1"}${"00000000000000a1"}` +
+      `00000036${"02"}${"00000000000000c1"}${"00000000000000a1"}` +
       `${"0000000000000001"}${"0000000000000001"}${"0000000000000001"}${"0000000000000000"}${Buffer.from("0.0.1").toString("hex")}`;
     expect(hex.slice(0, head.length), FROZEN).toBe(head);
     // The last chunk, which holds the total length of the others, and the digest.
@@ -51,7 +51,7 @@ describe("a snapshot file", () => {
   });
 
   test("of a later version is too new, but a flipped version is corrupt", async () => {
-    const file = (await snapshotFileOf(() => {})).with(12, 2);
+    const file = (await snapshotFileOf(() => {})).with(12, 3);
     const read = () => inspectSnapshot(inPieces(file, [7, 100]), checksum);
     await expect(read()).rejects.toMatchObject({ code: "SNAPSHOT_CORRUPT" });
     file.set(createHash("sha256").update(file.subarray(0, -32)).digest(), file.length - 32);

@@ -93,8 +93,8 @@ describe("a WAL record", () => {
     const { bytes } = encodeRecord(KEY, plain, 0xaabbccdd, checksum);
     expect(toHex(bytes), FROZEN).toBe(
       [
-        "315de164", // checksum
-        "01000000aabbccdd", // version, flags, reserved, previous checksum
+        "affdaac3", // checksum
+        "02000000aabbccdd", // version, flags, reserved, previous checksum
         "00000000000000a1", // member
         "00000000000000c1", // cluster
         "0000000000000000", // incarnation
@@ -112,8 +112,8 @@ describe("a WAL record", () => {
     const { bytes } = encodeRecord(KEY, full, 1, checksum);
     expect(toHex(bytes), FROZEN).toBe(
       [
-        "35470483",
-        "010f000000000001",
+        "de974b7b",
+        "020f000000000001",
         "fedcba9876543210",
         "0000000000000002",
         "0000000000000003",

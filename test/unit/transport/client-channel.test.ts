@@ -65,13 +65,13 @@ describe("connectChannel", () => {
     encodeFrame([Uint8Array.from([FROM_SERVER.hello, ...encodeServerHello(hello, version)])]);
 
   test("reports a protocol version mismatch with both versions, and closes the connection", async () => {
-    const { error, serverSaw } = await greetedWith((connection) => connection.send(greeting(2)));
+    const { error, serverSaw } = await greetedWith((connection) => connection.send(greeting(3)));
     expect(error).toMatchObject({
       code: "PROTOCOL_VERSION",
       outcome: "rejected",
-      message: "quorate: the server uses protocol version 2, this client version 1",
+      message: "quorate: the server uses protocol version 3, this client version 2",
     });
-    expect(serverSaw).toContain("protocol version 2");
+    expect(serverSaw).toContain("protocol version 3");
   });
 
   test("gives up on a silent server after timeoutMs", async () => {

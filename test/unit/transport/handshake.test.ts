@@ -168,7 +168,7 @@ describe("Handshake", () => {
     const hmac = (): Uint8Array => new Uint8Array(32).fill(0xee);
     const { sent, got } = await new HandshakePair({ hmac }, { hmac }, counting).meet();
     const hex = (frames: readonly Uint8Array[]) => frames.map((frame) => Buffer.from(frame).toString("hex"));
-    const head = (kind: number) => `51525450` + `0001` + `0${kind}`;
+    const head = (kind: number) => `51525450` + `0002` + `0${kind}`;
     expect(hex(sent), FROZEN).toEqual([
       `${head(1)}0000${"00000000000000c1"}${"000000000000000a"}${"000000000000000b"}${"0000000000000003"}${"000003e8"}${"000102030405060708090a0b0c0d0e0f"}`,
       `${head(3)}${"ee".repeat(32)}`,
@@ -188,7 +188,7 @@ describe("Handshake", () => {
     const digest = hmac("address ws://b:1");
     const proof = hmac(Buffer.concat([Buffer.from("dialling"), sent[0]!, got[0]!, digest]));
     expect(Buffer.from(sent[1]!).toString("hex"), FROZEN).toBe(
-      `51525450000103${proof.toString("hex")}${digest.toString("hex")}`,
+      `51525450000203${proof.toString("hex")}${digest.toString("hex")}`,
     );
   });
 
@@ -269,12 +269,12 @@ describe("Handshake", () => {
 
   test.each(["sent", "got"])("another protocol version is rejected with a specific error (%s)", async (which) => {
     const { a, b } = await new HandshakePair().meet(B, "messages", (frame, direction) => {
-      if (direction === which) viewOf(frame).setUint16(4, 2);
+      if (direction === which) viewOf(frame).setUint16(4, 1);
       return [frame];
     });
     const [refusing, refused] = which === "sent" ? [b, a] : [a, b];
-    expect(refusing.failures).toEqual(failed("PROTOCOL_VERSION", "this side", /uses protocol version 1, not 2/));
-    expect(refused.failures).toEqual(failed("PROTOCOL_VERSION", "the other side", /version 1, not 2/));
+    expect(refusing.failures).toEqual(failed("PROTOCOL_VERSION", "this side", /uses protocol version 2, not 1/));
+    expect(refused.failures).toEqual(failed("PROTOCOL_VERSION", "the other side", /version 2, not 1/));
   });
 
   test("the proofs detect any change to the first two frames", async () => {
