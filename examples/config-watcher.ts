@@ -13,7 +13,7 @@ const FeatureConfig = v.object({
 
 await using client = await connect();
 await using config = await ConfigWatcher.open(client, "config/feature", FeatureConfig);
-process.once("SIGTERM", () => void config.close());
+process.on("SIGTERM", () => void config.close());
 
 for await (const update of config.updates()) {
   if (update.kind === "value") {

@@ -4,7 +4,7 @@ import { connect, type LockHandle, op, StoreError, withLeadership } from "quorat
 
 const name = process.argv[2] ?? `process ${process.pid}`;
 const stop = new AbortController();
-for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort());
+for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => stop.abort());
 
 await using client = await connect();
 

@@ -118,8 +118,11 @@ void openFlags();
 void runCron();
 
 // nodemon restarts with SIGUSR2.
+let isStopping = false;
 for (const signal of ["SIGINT", "SIGTERM", "SIGUSR2"]) {
-  process.once(signal, async () => {
+  process.on(signal, async () => {
+    if (isStopping) return; // Ctrl-C can arrive twice
+    isStopping = true;
     stop.abort();
     node.handover(); // gives the vote away, while the client keeps working
     setTimeout(() => server.closeAllConnections(), 15_000); // a silent connection would block the exit

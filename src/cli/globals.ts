@@ -13,6 +13,7 @@ import { quoted } from "../platform/node/own-command.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
+import { onShutdownSignal } from "./signals.ts";
 import { type Format, formatOf } from "./output/formats.ts";
 import type { OutputDetails } from "./output/responses.ts";
 
@@ -34,9 +35,6 @@ export interface CallLimits {
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
 }
-
-/** On these signals the command first closes its sessions, which releases its locks. */
-export const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"];
 
 const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
 
@@ -213,7 +211,6 @@ export async function withClient<T>(
   endpoints: readonly string[] = globals.endpoints,
 ): Promise<T> {
   const interrupt = new AbortController();
-  const onSignal = (): void => interrupt.abort();
   let isPipeBroken = false;
   const onBrokenPipe = (): void => {
     isPipeBroken = true;
@@ -221,7 +218,7 @@ export async function withClient<T>(
   };
   // Some commands open a client for each endpoint. Node.js would warn of a leak from the eleventh listener on.
   setMaxListeners(0, process, process.stdout);
-  for (const signal of SHUTDOWN_SIGNALS) process.on(signal, onSignal);
+  const stopListening = onShutdownSignal(() => interrupt.abort());
   process.stdout.on("error", onBrokenPipe);
   try {
     const { connect } = await import("../embed/connect.ts");
@@ -242,7 +239,7 @@ export async function withClient<T>(
     if (interrupt.signal.aborted && !(error instanceof SilentExit)) fail("interrupted", "interrupted");
     throw error;
   } finally {
-    for (const signal of SHUTDOWN_SIGNALS) process.off(signal, onSignal);
+    stopListening();
     process.stdout.off("error", onBrokenPipe);
   }
 }

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { execa } from "execa";
 import { isWindows } from "../platform/node/windows.ts";
+import { oncePerInterrupt } from "./signals.ts";
 
 /** The grace period between SIGTERM and SIGKILL. */
 const GRACE_MS = 5_000;
@@ -93,7 +94,8 @@ export async function runCommand(
     SIGTERM: () => end("SIGTERM"),
     SIGHUP: () => end("SIGHUP"),
     SIGQUIT: () => end("SIGQUIT"),
-    SIGINT: () => (process.stdin.isTTY ? send("SIGINT") : end("SIGINT")),
+    // Many commands take a second SIGINT as the order to skip their shutdown.
+    SIGINT: oncePerInterrupt(() => (process.stdin.isTTY ? send("SIGINT") : end("SIGINT"))),
     SIGWINCH: () => send("SIGWINCH"),
   };
   if (hold !== undefined) {

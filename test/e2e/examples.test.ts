@@ -8,6 +8,7 @@ import { type Running, start } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
+import { SIGNALS_TWICE } from "../support/signals.ts";
 
 /** The examples that exit by themselves, with their output. */
 const OUTPUT: Readonly<Record<string, string>> = {
@@ -31,7 +32,7 @@ test("every example is tested here, and is listed in examples/README.md", () => 
 
 test("the web service runs alone, without configuration", async () => {
   const env = { HOST: "127.0.0.1", PORT: String(await freeBlock(1)) };
-  const service = start([], { cwd: temporaryDir(), env, program: [resolve("examples/web-service/server.js")] });
+  const service = start([], { cwd: temporaryDir(), env, program: [...SIGNALS_TWICE, resolve("examples/web-service/server.js")] });
   await service.until(({ stdout }) => stdout.includes("cron started"));
   const call = async (method: string, path: string, body: string | null = null): Promise<unknown> =>
     (await fetch(`http://127.0.0.1:${env.PORT}${path}`, { method, body })).json();
@@ -51,7 +52,7 @@ async function member(): Promise<{ readonly client: Client; readonly env: Readon
 }
 
 const run = (name: string, env: Readonly<Record<string, string>>, ...args: readonly string[]): Running =>
-  start(args, { env, program: [...RUN_TS, `examples/${name}`] });
+  start(args, { env, program: [...RUN_TS, ...SIGNALS_TWICE, `examples/${name}`] });
 
 /** Waits until this is the last line of an example. */
 const says = (example: Running, line: string): Promise<void> =>

@@ -7,8 +7,10 @@ import { start, temporaryDir } from "../support/cli.ts";
 import { openClient } from "../support/node.ts";
 import { withPackages } from "../support/packages.ts";
 import { freeBlock } from "../support/ports.ts";
+import { SIGNALS_TWICE } from "../support/signals.ts";
 
 const README = readFileSync("README.md", "utf8");
+const REPLICA = [...SIGNALS_TWICE, "replica.mjs"];
 
 /** A project with each code block that begins with its file name. */
 function project(): string {
@@ -19,26 +21,28 @@ function project(): string {
   return dir;
 }
 
-test("the replica is healthy, serves the web UI, and releases its locks at each signal", async () => {
+test("the replica is healthy, serves the web UI, and stops once and releases its locks at each signal", async () => {
   const cwd = project();
   const lock = `const { tryAcquireLock } = await import("quorate");
+    const handover = node.handover.bind(node);
+    node.handover = () => (console.log("stopping"), handover());
     console.log((await tryAcquireLock(node.client(), "job", { ttl: 900 })) ? "acquired" : "busy");`;
   appendFileSync(join(cwd, "replica.mjs"), lock);
   const endpoints = `127.0.0.1:${await freeBlock(1)}`;
   for (const signal of ["SIGUSR2", "SIGTERM", "SIGINT"] as const) {
-    const replica = start([], { cwd, env: { CLIENT_URL: `ws://${endpoints}` }, program: ["replica.mjs"] });
+    const replica = start([], { cwd, env: { CLIENT_URL: `ws://${endpoints}` }, program: REPLICA });
     await replica.until(({ stdout }) => /acquired|busy/.test(stdout));
     expect((await fetch(`http://${endpoints}/ui/`)).status).toBe(200);
     await using client = await openClient({ endpoints });
     expect(checkHealth((await client.stats()).members).map(({ id }) => id)).not.toContain("NoFailureTolerance");
     replica.kill(signal);
-    expect(await replica.ended).toEqual({ code: 0, stdout: "ready\nacquired\n", stderr: "" });
+    expect(await replica.ended).toEqual({ code: 0, stdout: "ready\nacquired\nstopping\n", stderr: "" });
   }
 });
 
 test("a second copy of the replica starts beside the first", async () => {
   const cwd = project();
-  const copies = [1, 2].map(() => start([], { cwd, program: ["replica.mjs"] }));
+  const copies = [1, 2].map(() => start([], { cwd, program: REPLICA }));
   for (const copy of copies) await copy.until(({ stdout }) => stdout === "ready\n");
   for (const copy of copies.toReversed()) {
     copy.kill("SIGTERM");
@@ -50,7 +54,7 @@ test("the replica's process outlives a close of the node, and ends at SIGTERM ev
   const cwd = project();
   const rest = 'setInterval(() => {}, 1000); await node.close(); setImmediate(() => console.log("alive"));';
   appendFileSync(join(cwd, "replica.mjs"), rest);
-  const replica = start([], { cwd, program: ["replica.mjs"] });
+  const replica = start([], { cwd, program: REPLICA });
   await replica.until(({ stdout }) => stdout.includes("alive"));
   replica.kill("SIGTERM");
   expect(await replica.ended).toMatchObject({ code: 0, stderr: "" });
@@ -66,7 +70,7 @@ test("the replica prints the error and exits with 1 if its last writes are in no
     await client.put("last", "write");
     process.kill(process.pid, "SIGTERM");`;
   appendFileSync(join(cwd, "replica.mjs"), rest);
-  const { code, stderr } = await start([], { cwd, program: ["replica.mjs"] }).ended;
+  const { code, stderr } = await start([], { cwd, program: REPLICA }).ended;
   expect([code, stderr]).toEqual([1, expect.stringContaining("BACKUP_INCOMPLETE")]);
 });
 

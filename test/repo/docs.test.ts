@@ -120,8 +120,13 @@ describe("documents", () => {
     // Only a service has requests and background work to end.
     const OWN_WORK = /^.*(stop\.abort|server\.close|A web server).*\n/gm;
     const shutdown = (file: string) =>
-      /^for \(const signal of.*?^\}\);$/ms.exec(read(file))![0].replaceAll(OWN_WORK, "");
+      /^let isStopping.*?^\}\);$/ms.exec(read(file))![0].replaceAll(OWN_WORK, "");
     for (const file of [...services, "docs/guide/embedding.md"]) expect(shutdown(file), file).toBe(shutdown(readme));
+  });
+
+  test("no page or example has a signal handler that a second signal would miss", () => {
+    const files = [...PAGES, ...SOURCES.filter((file) => file.startsWith("examples"))];
+    expect(files.filter((file) => /process\.once\((signal|"SIG)/.test(read(file)))).toEqual([]);
   });
 
   test("the manifest and the compose file set the variables of Going to production, whatever the image is", () => {

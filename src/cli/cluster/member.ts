@@ -12,6 +12,7 @@ import type { NodeStatus } from "../../lifecycle/status.ts";
 import { quoted } from "../../platform/node/own-command.ts";
 import { isWindows } from "../../platform/node/windows.ts";
 import { exitCodeOf, memberReasonOf, SilentExit, withRunnableCommands } from "../exit.ts";
+import { oncePerInterrupt } from "../signals.ts";
 import type { LogLevel } from "./settings.ts";
 
 export interface MemberDetails {
@@ -265,19 +266,17 @@ function listenForStop(launched: boolean, stop: (how: Stop) => void): void {
 }
 
 /**
- * Calls `stop` on the first signal, and `kill` on the second. npm forwards Ctrl-C a second time, so a signal within
- * half a second of the first does not count.
+ * Calls `stop` on the first Ctrl-C or signal, and `kill` on the second.
  *
  * `nohup` makes a process ignore SIGHUP, but Node.js undoes that. So a process without a terminal ignores SIGHUP here.
  */
 export function handleStopSignals(stop: () => void, kill: (exitCode: number) => void): void {
-  let firstAt: number | undefined;
-  const onSignal = (exitCode: number) => {
-    if (firstAt === undefined) {
-      firstAt = performance.now();
-      stop();
-    } else if (performance.now() - firstAt > 500) kill(exitCode);
-  };
+  let isStopping = false;
+  const onSignal = oncePerInterrupt((exitCode: number) => {
+    if (isStopping) return kill(exitCode);
+    isStopping = true;
+    stop();
+  });
   const hasTerminal = [0, 1, 2].some((fd) => isatty(fd));
   process.on("SIGINT", () => onSignal(130));
   process.on("SIGTERM", () => onSignal(143));

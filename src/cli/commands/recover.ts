@@ -2,7 +2,8 @@
 import { messageOf, StoreError } from "../../base/errors.ts";
 import type { Recovery, RecoveryRequest } from "../../lifecycle/status.ts";
 import { EXIT, fail } from "../exit.ts";
-import { type Globals, parseDuration, type QuorateCommand, SHUTDOWN_SIGNALS } from "../globals.ts";
+import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
+import { onShutdownSignal } from "../signals.ts";
 import { replicaAt } from "./bootstrap.ts";
 
 interface RecoverFlags {
@@ -18,8 +19,6 @@ type Recover = (request: RecoveryRequest, signal: AbortSignal) => Promise<Recove
 
 const USERS_GO_BACK = "Users, passwords and whether authentication is on go back too";
 const STOP_ETCD_CLIENTS = "Stop programs that use etcd's clients first, and start them afterwards";
-/** One Ctrl-C arrives twice if npm has started the command. */
-const SAME_INTERRUPT_MS = 1_000;
 
 export function registerRecover(program: QuorateCommand): void {
   program
@@ -85,17 +84,11 @@ async function recoverFor(
 /** Ctrl-C withdraws the request, and waits for the outcome. A second one exits at once. */
 async function untilInterrupted(recover: Recover, request: RecoveryRequest): Promise<Recovery> {
   const interrupt = new AbortController();
-  let interruptedAt: number | undefined;
-  const onSignal = (): void => {
-    if (interruptedAt !== undefined) {
-      if (performance.now() - interruptedAt > SAME_INTERRUPT_MS) process.exit(EXIT.interrupted);
-      return;
-    }
-    interruptedAt = performance.now();
+  const stopListening = onShutdownSignal(() => {
+    if (interrupt.signal.aborted) process.exit(EXIT.interrupted);
     if (request.dryRun !== true) process.stderr.write("Withdrawing the request. It may be too late for that\n");
     interrupt.abort();
-  };
-  for (const signal of SHUTDOWN_SIGNALS) process.on(signal, onSignal);
+  });
   try {
     return await recover(request, interrupt.signal);
   } catch (error) {
@@ -108,7 +101,7 @@ async function untilInterrupted(recover: Recover, request: RecoveryRequest): Pro
       `interrupted: the recovery may still happen${cause}. The replicas' logs show whether it has`,
     );
   } finally {
-    for (const signal of SHUTDOWN_SIGNALS) process.off(signal, onSignal);
+    stopListening();
   }
 }
 

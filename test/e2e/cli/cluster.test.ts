@@ -436,7 +436,7 @@ test("a second signal kills at once", async () => {
   });
   launcher.kill("SIGINT");
   await launcher.until(({ stderr }) => stderr.includes("stopping"));
-  // Signals within half a second count as one Ctrl-C, so keep sending.
+  // Signals within a second count as one Ctrl-C, so keep sending.
   const repeat = setInterval(() => launcher.kill("SIGINT"), 100);
   onTestFinished(() => clearInterval(repeat));
   expect(await launcher.ended).toMatchObject({ code: 130 });

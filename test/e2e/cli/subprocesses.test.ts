@@ -7,6 +7,7 @@ import { describe, expect, it } from "vitest";
 import type { Client } from "../../../src/index.ts";
 import { MAIN, type Running, start, temporaryDir } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
+import { SIGNALS_TWICE } from "../../support/signals.ts";
 import { gone, isRunning, working, workOf } from "../../support/work.ts";
 
 async function member() {
@@ -57,6 +58,21 @@ describe("quorate lock", () => {
       expect((await holder.ended).stderr).toBe("");
     },
   );
+
+  it("passes a Ctrl-C that arrives twice on once", async () => {
+    const { node } = await member();
+    // It exits at SIGWINCH, which the holder passes on after the interrupts.
+    const counts = `process.on("SIGINT", () => console.log("interrupted")).on("SIGWINCH", () => process.exit());
+      setInterval(() => {}, 1000);
+      console.log("started");`;
+    const args = ["lock", "x", "--endpoints", node.clientUrl!, "--", process.execPath, "--eval", counts];
+    const holder = start(args, { program: [...SIGNALS_TWICE, MAIN] });
+    await holder.until(({ stdout }) => stdout.includes("started"));
+    holder.kill("SIGINT");
+    await holder.until(({ stdout }) => stdout.includes("interrupted"));
+    holder.kill("SIGWINCH");
+    expect((await holder.ended).stdout).toBe("started\ninterrupted\n");
+  });
 
   it("releases the lock when `npx` is killed, which passes no signal on", async () => {
     const { node, client } = await member();

@@ -12,6 +12,7 @@ import { PROBE_PATHS, writeGuideFiles } from "../../support/guide.ts";
 import { openClient } from "../../support/node.ts";
 import { installPacked, ROOT, run } from "../../support/packages.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { SIGNALS_TWICE } from "../../support/signals.ts";
 
 const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
 const EXAMPLE = "examples/web-service/server.js";
@@ -45,7 +46,7 @@ async function deployment(size: number) {
       PEER_URL: `ws://${address(i, 1)}`,
       PORT: String(base + 3 * i + 2),
     };
-    const process = start([], { cwd: project, env, program: [file] });
+    const process = start([], { cwd: project, env, program: [...SIGNALS_TWICE, file] });
     return { process, url: `http://${address(i, 2)}`, endpoint: address(i, 0) };
   };
   return { startReplica, backupUrl };
@@ -56,7 +57,7 @@ const deposit = async ({ url }: Replica, id: string): Promise<string> =>
   (await fetch(`${url}/deposits/ada/${id}`, { method: "POST" })).text();
 const ready = (replica: Replica) => expect.poll(() => get(replica, "/readyz"), WAIT).toBe("ready\n");
 const quorate = (args: readonly string[]): Running =>
-  start(args, { cwd: project, program: ["node_modules/.bin/quorate"] });
+  start(args, { cwd: project, program: [...SIGNALS_TWICE, "node_modules/.bin/quorate"] });
 
 async function threeVoters(replicas: readonly Replica[]): Promise<void> {
   for (const replica of replicas) await ready(replica);
@@ -110,7 +111,8 @@ test("a replica that waits for its cluster exits with 0 at SIGTERM", async () =>
   const env = { PORT: String(await freeBlock(1)), PEER_URL: "ws://127.0.0.1:0", DATA_DIR: temporaryDir() };
   const target = join(temporaryDir(), "not-a-directory");
   writeFileSync(target, "");
-  const server = start([], { cwd: project, env: { ...env, BACKUP_URL: `file:${target}` }, program: ["server.mjs"] });
+  const program = [...SIGNALS_TWICE, "server.mjs"];
+  const server = start([], { cwd: project, env: { ...env, BACKUP_URL: `file:${target}` }, program });
   await expect.poll(async () => (await fetch(`http://127.0.0.1:${env.PORT}/readyz`)).status, WAIT).toBe(503);
   // Kubernetes must not restart it.
   expect((await fetch(`http://127.0.0.1:${env.PORT}/healthz`)).status).toBe(200);
