@@ -126,7 +126,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "no member of {cluster} responds",
     action: "Start the members. If they are running, check the network and their certificates.",
-    note: "With the autopilot, a spare or a waiting replica has no client port. So try another replica, and read `node.status.reason`, which says why a replica waits. If the disks of most of its voters are lost, `quorate recover` restores the store.",
+    note: "An embedded member has a client port only with the option `listenClientUrl`. With the autopilot, a spare or a waiting replica has none. So try another replica, and read `node.status.reason`, which says why a replica waits. If the disks of most of its voters are lost, `quorate recover` restores the store.",
     find: ({ responding }) => once(responding.length === 0, START),
   },
   NoLeader: {

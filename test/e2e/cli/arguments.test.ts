@@ -247,6 +247,19 @@ async function quorateUntracked(args: readonly string[]): ReturnType<typeof quor
   return new Running(args).ended;
 }
 
+test.for(["put a 1", "status", "doctor", "top"])("if nothing listens, %s names listenClientUrl", async (command) => {
+  const flags = [
+    "--endpoints",
+    `127.0.0.1:${await freeBlock(1)}`,
+    "--dial-timeout",
+    "200ms",
+    "--command-timeout",
+    "1s",
+  ];
+  const { stdout, stderr } = await quorate([...command.split(" "), ...flags]);
+  expect(stdout + stderr).toContain("`listenClientUrl`");
+});
+
 test("an unreachable endpoint exits with code 2 and a hint", async () => {
   const port = await freeBlock(1);
   const ran = await quorate(["get", "a", "--endpoints", `127.0.0.1:${port}`, "--dial-timeout", "500ms"], {
