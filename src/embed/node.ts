@@ -1,5 +1,5 @@
 import { onceAborted } from "../base/abort.ts";
-import { badConfig, messageOf, StoreError } from "../base/errors.ts";
+import { badConfig, forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
@@ -33,7 +33,7 @@ import {
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { fixedReplica } from "./fixed-replica.ts";
-import { copyOptions, NODE_OPTIONS, type NodeOptions, usesAutopilot } from "./options.ts";
+import { checkAddresses, copyOptions, NODE_OPTIONS, type NodeOptions, usesAutopilot } from "./options.ts";
 import { resolvedOptions } from "./resolved-options.ts";
 import { openRouter } from "./router.ts";
 
@@ -144,6 +144,7 @@ export class Node implements AsyncDisposable {
         const { replica, router } = await simulated;
         return new Node(replica, router, hasAutopilot);
       }
+      checkAddresses(options);
       const {
         log: logger = warningsOnly(options.name ?? "default"),
         signal,
@@ -173,7 +174,7 @@ export class Node implements AsyncDisposable {
       if (isImplied) await node.#opened(signal);
       return node;
     } catch (error) {
-      throw withOwnCommand(error);
+      throw forCaller(withOwnCommand(error));
     }
   }
 
@@ -262,7 +263,7 @@ export class Node implements AsyncDisposable {
    */
   async ready(options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
     check(READY_OPTIONS, options);
-    await this.#until(() => this.isReady, options.signal);
+    await this.#until(() => this.isReady, options.signal).catch(throwForCaller);
   }
 
   async #until(holds: () => boolean, signal: AbortSignal | undefined): Promise<void> {
@@ -285,7 +286,7 @@ export class Node implements AsyncDisposable {
    * replica, or one that it reaches, belongs to a cluster.
    */
   bootstrap(): Promise<void> {
-    return this.#replica.bootstrap();
+    return this.#replica.bootstrap().catch(throwForCaller);
   }
 
   /**
@@ -305,11 +306,13 @@ export class Node implements AsyncDisposable {
   async recover(options: RecoverOptions = {}): Promise<Recovery> {
     check(RECOVER_OPTIONS, options);
     const { to, dryRun, lockDelayMs } = options;
-    return this.#replica.recover({
-      to: to?.toString(),
-      dryRun,
-      lockDelayMs,
-    });
+    return this.#replica
+      .recover({
+        to: to?.toString(),
+        dryRun,
+        lockDelayMs,
+      })
+      .catch(throwForCaller);
   }
 
   /**

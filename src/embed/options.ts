@@ -1,5 +1,6 @@
 import { AUTOPILOT_OPTIONS, type AutopilotOptions } from "../autopilot/options.ts";
 import { backupNeedsAutopilot } from "../backup/options.ts";
+import { badConfig, messageOf } from "../base/errors.ts";
 import {
   flag,
   isObject,
@@ -15,6 +16,7 @@ import { ENDPOINTS } from "../client/connection.ts";
 import type { Logger } from "../platform/log.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
 import { SERVER_FIELDS, type ServerOptions } from "../server/options.ts";
+import { parseAddress } from "../transport/address.ts";
 import { MEMBER_TLS, type MemberTls } from "./tls.ts";
 
 /** Options of `Node.open()`. */
@@ -133,6 +135,24 @@ export const NODE_OPTIONS: Schema<NodeOptions> = object<Omit<NodeOptions, TestOp
   log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
   signal: signalShape,
 });
+
+/** Throws `BAD_CONFIG` with the name of the option if an address is malformed. */
+export function checkAddresses(options: NodeOptions): void {
+  for (const name of ["listenClientUrl", "listenPeerUrl", "advertiseClientUrl", "advertisePeerUrl"] as const) {
+    // To ignore it could make each replica a cluster of its own, only because an environment variable has no value.
+    if (options[name] === "") throw badConfig(`${name} is empty: pass an address such as ws://host:port, or undefined`);
+    checkAddress(name, options[name]);
+  }
+  for (const [i, { peerUrl }] of (options.peers ?? []).entries()) checkAddress(`peers[${i}].peerUrl`, peerUrl);
+}
+
+function checkAddress(name: string, url: string | undefined): void {
+  try {
+    if (url !== undefined) parseAddress(url);
+  } catch (error) {
+    throw badConfig(`${name}: ${messageOf(error).replace(/^quorate: /, "")}`);
+  }
+}
 
 /** Whether the node runs with the autopilot. Throws `BAD_CONFIG` for `backup` without it. */
 export function usesAutopilot(options: NodeOptions): boolean {

@@ -15,12 +15,6 @@ export type ResolvedOptions = MemberOptions & { readonly name: string };
 /** The application may change its working directory before a worker thread or a takeover uses the paths. Throws `BAD_CONFIG`. */
 export function resolvedOptions(asGiven: MemberOptions): ResolvedOptions {
   const given = withAbsoluteTarget(asGiven);
-  // To ignore it would make each replica a cluster of its own, only because an environment variable has no value.
-  if (given.listenPeerUrl === "") {
-    throw badConfig(
-      "listenPeerUrl is empty: pass an address such as ws://0.0.0.0:7401, or undefined for a cluster of one",
-    );
-  }
   const name = given.name ?? defaultName(given, new NodeRandom());
   return { ...given, name, dir: given.dir === undefined ? undefined : absolutePath(given.dir) };
 }

@@ -7,12 +7,14 @@ import {
   type Client,
   initializeOnce,
   Mutex,
+  Node,
   op,
   Session,
   withLeadership,
   withLock,
   withSemaphore,
 } from "../../../src/index.ts";
+import { silent } from "../../../src/platform/log.ts";
 import { openClient, openNode } from "../../support/node.ts";
 
 const NEVER = 1e9;
@@ -98,15 +100,40 @@ beforeAll(async () => {
   await remote.put("folder/1", "data");
 });
 
+async function expectCaller(call: Promise<unknown>): Promise<void> {
+  const error: Error = await call.then(
+    () => expect.unreachable("it must fail"),
+    (reason) => reason,
+  );
+  const frames = error.stack!.split("\n").filter((line) => /^\s+at /.test(line) && !line.includes("node:internal"));
+  const kept = frames.slice(0, Error.stackTraceLimit - EVENT_LOOP_FRAMES_MAX).join("\n");
+  expect(kept).toMatch(/\bcaller\b.*stack-traces\.test\.ts:\d+/);
+}
+
 describe.each(["in the process", "over a socket"])("%s", (where) => {
   it.each(Object.keys(CALLS))("the stack of a failed call names its caller: %s", async (name) => {
     const client = where === "in the process" ? node.client() : remote;
-    const error: Error = await CALLS[name]!(client).then(
-      () => expect.unreachable("it must fail"),
-      (reason) => reason,
-    );
-    const frames = error.stack!.split("\n").filter((line) => /^\s+at /.test(line) && !line.includes("node:internal"));
-    const kept = frames.slice(0, Error.stackTraceLimit - EVENT_LOOP_FRAMES_MAX).join("\n");
-    expect(kept).toMatch(/\bcaller\b.*stack-traces\.test\.ts:\d+/);
+    await expectCaller(CALLS[name]!(client));
+  });
+});
+
+describe.each([false, true])("a node (thread: %s)", (thread) => {
+  it.for([false, true])("the stack of a failed Node.open names its caller (autopilot: %s)", async (autopilot) => {
+    async function caller() {
+      await Node.open({ thread, autopilot, listenPeerUrl: node.clientUrl, log: silent });
+    }
+    await expectCaller(caller());
+  });
+
+  it("the stacks of bootstrap, recover and ready name their caller", async () => {
+    await using replica = await Node.open({ thread, autopilot: true, log: silent });
+    await replica.ready();
+    async function caller(method: "bootstrap" | "recover" | "ready") {
+      await replica[method]();
+    }
+    await expectCaller(caller("bootstrap"));
+    await expectCaller(caller("recover"));
+    await replica.close();
+    await expectCaller(caller("ready"));
   });
 });
