@@ -14,6 +14,7 @@ import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../../raft-host/options.ts";
 import { rolledBackError } from "../../state-machine/state-machine.ts";
+import { probeDataDir } from "../../storage/data-dir.ts";
 import { RollbackCheck, type RollbackCheckOptions } from "./rollback-check.ts";
 
 const RETRY_MS = 1_000;
@@ -73,7 +74,7 @@ export class TargetGuard implements RaftHostObserver {
 
   /**
    * For the leader: reads the target, and claims it if the cluster is older than the target. Throws `CLUSTER_MISMATCH` if
-   * the cluster must not write there, `FORMAT_TOO_NEW`, and the errors of `RollbackCheck.compare`. Without `needsBackups`, the
+   * the cluster must not write there, `FORMAT_TOO_NEW`, `DISK_FAILED`, and the errors of `RollbackCheck.compare`. Without `needsBackups`, the
    * result may lack the backups.
    */
   async requireOwn(needsBackups: boolean = true): Promise<Contents & { readonly marker: Marker }> {
@@ -83,6 +84,7 @@ export class TargetGuard implements RaftHostObserver {
     let contents = this.#accept(await (lists ? this.catalog.contents() : this.catalog.rereadMarker()));
     this.catalog.requireKnownFormat();
     if (this.ownership?.kind === "unclaimed") {
+      await this.#requireData();
       const { clusterId: id, revision, generation } = raftHost.machine;
       const time = Math.round(clock.wallNow());
       const own = { id, peerId: raftHost.peerClusterId, clusterToken, generation: generation.number, revision, time };
@@ -100,6 +102,13 @@ export class TargetGuard implements RaftHostObserver {
       await raftHost.propose({ kind: "clusterTarget", targetId: this.#targetId }, clock.now() + PROPOSE_TIMEOUT_MS);
     }
     return { ...contents, marker: contents.marker! };
+  }
+
+  /** Somebody may have deleted both the target and the data. A marker alone would make each later start wait for a recovery. */
+  async #requireData(): Promise<void> {
+    if ((await probeDataDir(this.#options.disk)) === "present") return;
+    const message = "quorate: the files in the data directory were deleted while its member was running";
+    throw new StoreError("DISK_FAILED", { message, details: { reason: "failed" } });
   }
 
   #requireNoRollback(): void {
