@@ -13,9 +13,9 @@ import { quoted } from "../platform/node/own-command.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
-import { onShutdownSignal } from "./signals.ts";
 import { type Format, formatOf } from "./output/formats.ts";
 import type { OutputDetails } from "./output/responses.ts";
+import { onShutdownSignal } from "./signals.ts";
 
 export interface Globals {
   readonly endpoints: readonly string[];

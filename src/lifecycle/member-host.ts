@@ -73,7 +73,15 @@ export class MemberHost {
   constructor(options: MemberHostOptions) {
     const { world, network, config, addressOf } = options;
     this.#options = options;
-    this.#world = { ...world, network, addressOf, log: withoutRemovalError(world.log), disk: withoutLock(world.disk) };
+    const hasBackupTarget = options.server.backup !== undefined;
+    this.#world = {
+      ...world,
+      network,
+      addressOf,
+      hasBackupTarget,
+      log: withoutRemovalError(world.log),
+      disk: withoutLock(world.disk),
+    };
     this.fullDisk = new FullDisk(this.#world, options.wake);
     // The directory exists, so this option bootstraps nothing. Only a listed name is tied to its directory.
     const bootstrap = { kind: "alone", hasJoined: config.policy.listed !== undefined } as const;

@@ -123,6 +123,8 @@ export interface RaftHostWorld extends World {
   readonly network: Network;
   /** The address that a member has reported to the autopilot. It may be newer than the one in the log. */
   readonly addressOf?: ((id: MemberId) => string | undefined) | undefined;
+  /** Whether the member belongs to a replica with the option `backup`. */
+  readonly hasBackupTarget?: boolean | undefined;
   /** The URL of the backup target, if it has one. */
   readonly backupUrl?: string | undefined;
   /** Set with the autopilot, for the markers in the backup target. */

@@ -539,7 +539,7 @@ export class RaftHost {
   fail(reason: unknown): void {
     if (this.isStopped) return;
     this.#phase = "ended";
-    const cause = withRecoveryHint(reason, this.#options.name, this.machine.members());
+    const cause = withRecoveryHint(reason, this.#options.name, this.machine.members(), this.#world);
     const error = toStoreError(cause);
     this.#world.log.error(
       { code: error.code, error: error.message, stack: isError(cause) ? cause.stack : undefined },

@@ -2,7 +2,7 @@
  * Automatic backups of real members, to a directory.
  * @module-tag slow
  */
-import { cpSync, readdirSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
@@ -112,6 +112,55 @@ test.each([false, true])("after a crash, it waits for recover() (thread: %s)", a
   expect(node.isReady).toBe(true);
   expect(await node.client().getText("key")).toBe("1");
 });
+
+test.each(["the directory", "its files"])(
+  "a member leaves no marker behind after a delete of %s and the target",
+  async (what) => {
+    const root = temporaryDir();
+    const [dir, target] = [join(root, "data"), join(root, "target")];
+    const options = { dir, backup: { url: `file:${target}` }, log: silent };
+    await using first = await Node.open(options);
+    await backedUp(first, options.backup.url, "1");
+    const paths = what === "its files" ? readdirSync(dir).map((name) => join(dir, name)) : [dir];
+    for (const path of [...paths, target]) rmSync(path, { recursive: true });
+    await first.close();
+    expect(existsSync(join(target, "generations"))).toBe(false);
+
+    await using second = await Node.open(options);
+    expect(second.isReady).toBe(true);
+    expect(await second.client().getText("key")).toBeUndefined();
+  },
+);
+
+test.each(["a clean stop", "a crash"])(
+  "the advice for a directory that is corrupt after %s ends with the data",
+  async (how) => {
+    const root = temporaryDir();
+    const [original, copy] = [join(root, "original"), join(root, "copy")];
+    const open = (at: string) =>
+      Node.open({ dir: join(at, "data"), backup: { url: `file:${at}/target` }, log: silent });
+    await using first = await open(original);
+    await backedUp(first, `file:${original}/target`, "1");
+    if (how === "a clean stop") await first.close();
+    cpSync(join(original, "target"), join(copy, "target"), { recursive: true });
+    await first.close();
+    cpSync(join(original, "data"), join(copy, "data"), { recursive: true });
+    truncateSync(join(copy, "data/tail"), 0);
+    await expect(open(copy)).rejects.toMatchObject({
+      code: "WAL_CORRUPT",
+      message: expect.stringMatching(/move its directory away.*start the replica again.*backup target.*recover/),
+    });
+
+    renameSync(join(copy, "data"), join(copy, "corrupt"));
+    await using second = await open(copy);
+    if (how === "a crash") {
+      expect(second.status.reason).toContain("recover");
+      await second.recover();
+    }
+    await second.ready();
+    expect(await second.client().getText("key")).toBe("1");
+  },
+);
 
 test("a process with its own target and no port goes back with recover({ to })", async () => {
   const root = temporaryDir();

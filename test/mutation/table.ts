@@ -5130,6 +5130,12 @@ export const MUTANTS: readonly Mutant[] = [
     "a new watch starts",
   ),
   {
+    id: "marker-without-data",
+    what: "a member whose data was deleted leaves a marker in the empty target",
+    edits: [{ in: "TargetGuard.requireOwn", find: "await this.#requireData();", replace: "" }],
+    probe: { kind: "rule", file: "test/integration/backup.test.ts", name: "leaves no marker behind" },
+  },
+  {
     id: "warning-hides-another-key",
     what: "a warning about one key hides those about others",
     edits: [{ in: "WarningThrottle.add", find: "!kind.subjects.includes(subject)", replace: "false" }],

@@ -21,7 +21,7 @@ import type { ConfState } from "../../raft/membership-types.ts";
 import { walCorrupt } from "../../storage/corruption.ts";
 import type { MemberIdentity } from "../../storage/data-dir.ts";
 import { isSameAddress } from "../../transport/address.ts";
-import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, type RaftHostOptions } from "../options.ts";
+import { type Bootstrap, DEFAULT_CLUSTER_TOKEN, type RaftHostOptions, type RaftHostWorld } from "../options.ts";
 
 /**
  * The log of a new cluster begins after this entry, as if a snapshot had replaced the entry. A member that joins later
@@ -288,11 +288,21 @@ function asDataLossError(error: unknown): unknown {
 }
 
 /** Adds recovery instructions to an error about lost or corrupt data. */
-export function withRecoveryHint(reason: unknown, name: string, members: readonly Member[]): unknown {
+export function withRecoveryHint(
+  reason: unknown,
+  name: string,
+  members: readonly Member[],
+  { hasBackupTarget }: Pick<RaftHostWorld, "hasBackupTarget">,
+): unknown {
   const error = asDataLossError(reason);
   if (!StoreError.is(error, "WAL_CORRUPT") && !StoreError.is(error, "STATE_CORRUPT")) return error;
   const { code, outcome, details } = error;
   const problem = `${error.message}. This member must not run without data that it has acknowledged`;
+  if (hasBackupTarget === true) {
+    // A restored snapshot would be a new cluster, which the target rejects. The directory may have the only copy of the last writes.
+    const message = `${problem}: move its directory away, keep it, and start the replica again. It then gets the data from the other replicas, or from the backup target. Without a quorum or a clean stop, it waits, and says how to recover`;
+    return new StoreError(code, { message, outcome, details, cause: error });
+  }
   // In a cluster of one member, this is the only copy of the data. If the member was started without a member list,
   // `members` is empty, and it is unknown whether the cluster has other members.
   const alone = `${problem}: restore a snapshot into another directory, and keep this one until then`;

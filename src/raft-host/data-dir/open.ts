@@ -92,7 +92,7 @@ export async function openMember(
   const { valueCacheBytes } = limits;
   const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint };
   const dir = await openDataDir(disk, opening).catch((error: unknown) => {
-    throw withRecoveryHint(error, name, listed);
+    throw withRecoveryHint(error, name, listed, world);
   });
   try {
     const { machine, checkpoint } =
@@ -108,6 +108,6 @@ export async function openMember(
     return { dir, machine, checkpoint, listed, publishedUrls: publishedUrls ?? [], origin };
   } catch (error) {
     await dir.close().catch(() => {});
-    throw withRecoveryHint(error, name, listed);
+    throw withRecoveryHint(error, name, listed, world);
   }
 }
