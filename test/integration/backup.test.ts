@@ -118,16 +118,19 @@ test.each(["the directory", "its files"])(
   async (what) => {
     const root = temporaryDir();
     const [dir, target] = [join(root, "data"), join(root, "target")];
-    const options = { dir, backup: { url: `file:${target}` }, log: silent };
+    // With this interval, no upload is in flight after the first snapshot.
+    const options = { dir, backup: { url: `file:${target}`, intervalMs: 600_000 }, log: silent };
     await using first = await Node.open(options);
-    await backedUp(first, options.backup.url, "1");
+    await first.client().put("key", "1");
+    await expect.poll(() => listBackups(options.backup.url), POLL).not.toEqual([]);
     const paths = what === "its files" ? readdirSync(dir).map((name) => join(dir, name)) : [dir];
     for (const path of [...paths, target]) rmSync(path, { recursive: true });
     await first.close();
     expect(existsSync(join(target, "generations"))).toBe(false);
+    expect(await first.closed).toMatchObject({ code: "DISK_FAILED", message: expect.stringContaining("deleted") });
 
     await using second = await Node.open(options);
-    expect(second.isReady).toBe(true);
+    await second.ready();
     expect(await second.client().getText("key")).toBeUndefined();
   },
 );
@@ -154,8 +157,8 @@ test.each(["a clean stop", "a crash"])(
     renameSync(join(copy, "data"), join(copy, "corrupt"));
     await using second = await open(copy);
     if (how === "a crash") {
-      expect(second.status.reason).toContain("recover");
-      await second.recover();
+      expect(second.status.reason).toContain("has not stopped cleanly");
+      await second.recover({ lockDelayMs: 0 });
     }
     await second.ready();
     expect(await second.client().getText("key")).toBe("1");

@@ -19,6 +19,7 @@ import { RollbackCheck, type RollbackCheckOptions } from "./rollback-check.ts";
 
 const RETRY_MS = 1_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
+const DATA_DELETED = "quorate: the files in the data directory were deleted while its member was running";
 const TARGET_WIPED =
   "the backup target has lost its marker and all backups, so new ones begin. If it is on a volume, check that this is mounted";
 
@@ -106,9 +107,14 @@ export class TargetGuard implements RaftHostObserver {
 
   /** Somebody may have deleted both the target and the data. A marker alone would make each later start wait for a recovery. */
   async #requireData(): Promise<void> {
-    if ((await probeDataDir(this.#options.disk)) === "present") return;
-    const message = "quorate: the files in the data directory were deleted while its member was running";
-    throw new StoreError("DISK_FAILED", { message, details: { reason: "failed" } });
+    const { disk, raftHost } = this.#options;
+    try {
+      if ((await probeDataDir(disk)) === "empty") throw new StoreError("DISK_FAILED", { message: DATA_DELETED });
+    } catch (error) {
+      // Otherwise a stop would retry its seal until it times out.
+      raftHost.fail(error);
+      throw error;
+    }
   }
 
   #requireNoRollback(): void {
