@@ -1,10 +1,10 @@
-# QUORATE_SECRET=$(openssl rand -hex 32) docker compose -f examples/web-service/compose.yaml up
+# Copy this file and the Dockerfile into your project. Then: QUORATE_SECRET=$(openssl rand -hex 32) docker compose up
 # Add or remove replicas with `--scale web=8`. The data outlives `down`, because it is in the volume "backups".
 # `down --volumes` deletes it.
 services:
   web:
     image: web-service
-    build: { context: ../.., dockerfile: examples/web-service/Dockerfile }
+    build: .
     deploy: { replicas: 3 }
     mem_limit: 512m
     restart: unless-stopped

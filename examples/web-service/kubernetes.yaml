@@ -1,8 +1,8 @@
 # An autoscaled Deployment. Each pod has a new name and an empty disk, and nobody types a membership command.
-# Set BACKUP_URL below to your bucket. Then:
+# Add @aws-sdk/client-s3 to your project, build its image with the Dockerfile, and set BACKUP_URL below to your bucket. Then:
 #   kubectl create secret generic web --from-literal=QUORATE_SECRET="$(openssl rand -hex 32)" \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
-#   kubectl apply -f examples/web-service/kubernetes.yaml
+#   kubectl apply -f kubernetes.yaml
 apiVersion: v1
 kind: Service
 metadata:

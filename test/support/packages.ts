@@ -50,14 +50,22 @@ export function withPackages(dir: string, ...names: readonly string[]): void {
 }
 
 /**
- * A project whose only dependency is this package. The versions of its libraries are those that are installed here, so npm finds them in its
- * cache after `npm ci`.
+ * A project that depends on this package, and on `others`, which need nothing else. The versions of the libraries are those that are
+ * installed here, so npm finds them in its cache after `npm ci`.
  */
-function dependOn(dir: string, { filename, integrity, version }: Packed): void {
+function dependOn(dir: string, { filename, integrity, version }: Packed, others: readonly string[]): void {
   const { packages } = JSON.parse(readFileSync(join(ROOT, "package-lock.json"), "utf8")) as {
-    packages: Record<string, { readonly dev?: boolean; readonly dependencies?: object; readonly bin?: object }>;
+    packages: Record<
+      string,
+      { dev?: boolean; readonly version: string; readonly dependencies?: object; readonly bin?: object }
+    >;
   };
-  const dependencies = { quorate: `file:${filename}` };
+  const dependencies: Record<string, string> = { quorate: `file:${filename}` };
+  for (const name of others) {
+    const library = packages[`node_modules/${name}`]!;
+    dependencies[name] = library.version;
+    delete library.dev;
+  }
   const { bin, dependencies: needed } = packages[""]!;
   const quorate = { version, integrity, resolved: dependencies.quorate, bin, dependencies: needed };
   // An optional peer of valibot, which npm does not install for users.
@@ -75,11 +83,11 @@ interface Packed {
   readonly files: readonly { readonly path: string }[];
 }
 
-/** Installs the tarball in an empty directory. Returns the files in it. */
-export async function installPacked(dir: string): Promise<readonly string[]> {
+/** Installs the tarball in an empty directory, beside `others`. Returns the files in the tarball. */
+export async function installPacked(dir: string, ...others: readonly string[]): Promise<readonly string[]> {
   const output = await run(ROOT, "npm", "pack", "--ignore-scripts", "--json", "--pack-destination", dir);
   const [packed] = JSON.parse(output) as [Packed];
-  dependOn(dir, packed);
+  dependOn(dir, packed, others);
   await run(dir, "npm", "ci", "--prefer-offline", "--no-audit", "--no-fund");
   return packed.files.map(({ path }) => path);
 }

@@ -12,10 +12,13 @@ import { temporaryDir } from "../../support/directory.ts";
 test("the pages of this repository have no false passage after a release", () => {
   const code = `import { publishedPages } from "./scripts/published-pages.mjs";
     const { pages, stale } = publishedPages();
-    console.log(JSON.stringify({ stale, readme: pages.get("README.md") }));`;
+    console.log(JSON.stringify({ stale, pages: Object.fromEntries(pages) }));`;
   const said = execFileSync(process.execPath, ["--input-type=module", "--eval", code], { encoding: "utf8" });
-  const { stale, readme = readFileSync("README.md", "utf8") } = JSON.parse(said) as { stale: []; readme?: string };
+  const { stale, pages } = JSON.parse(said) as { stale: []; pages: Record<string, string> };
+  const released = (file: string): string => pages[file] ?? readFileSync(file, "utf8");
   expect(stale).toEqual([]);
+  expect(released("examples/web-service/Dockerfile")).not.toMatch(/\.tgz|clone/);
+  const readme = released("README.md");
   expect(readme).toContain("```sh\nnpm install quorate\n```");
   expect(readme).toContain("```sh\nnpx quorate cluster\n```");
 });
@@ -97,8 +100,10 @@ test("a remote that is not on GitHub stops a release before its tests, and a dry
 test("a release sets its version everywhere, and its tag triggers publishing", () => {
   const { clone, git, release, write, setRemote, commit } = smallProject();
   write("README.md", "Run `npm install ../quorate`. It is not\nyet published.\n");
+  write("Dockerfile", "# Run this in your clone.\n");
   commit();
-  expect(() => release()).toThrow(/would be false.*\nREADME\.md:1: not yet published/);
+  expect(() => release()).toThrow(/would be false.*\nDockerfile:1: your clone\nREADME\.md:1: not yet published/);
+  write("Dockerfile", "");
   write("README.md", "Run `npm install ../quorate`.\n");
   commit();
 
