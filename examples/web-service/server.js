@@ -1,6 +1,7 @@
 /**
  * A web service whose replicas are their own cluster. It has feature flags, a singleton cron job and a lock for each user.
- * `node examples/web-service/server.js` runs one replica. compose.yaml and kubernetes.yaml run the same file many times.
+ * `node examples/web-service/server.js` runs one replica. To run many with the Dockerfile and compose.yaml or kubernetes.yaml, save
+ * this file as server.mjs in a project of your own.
  */
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
@@ -26,11 +27,15 @@ node.onChange(({ role, isReady, reason }) => log("status", { role, isReady, reas
 const stop = new AbortController();
 
 // Feature flags. With `serializable`, a voter that restarts without a quorum starts from the flags on its own disk.
+function parseFlag(value) {
+  if (typeof value !== "boolean") throw new Error("not a boolean");
+  return value;
+}
 let flags;
 async function openFlags() {
   const options = { prefix: true, serializable: true, signal: stop.signal };
   while (flags === undefined && !stop.signal.aborted) {
-    flags = await ConfigWatcher.open(client, "flags/", (value) => value === true, options).catch(() => sleep(200));
+    flags = await ConfigWatcher.open(client, "flags/", parseFlag, options).catch(() => sleep(200));
   }
 }
 
@@ -59,26 +64,43 @@ async function runCron() {
   }
 }
 
-// A lock for each user: one deposit at a time, whichever replica gets the request.
-function deposit(user) {
-  const work = async ({ isOwner, fencingToken }) => {
+class Conflict extends Error {}
+
+// A lock for each user: one deposit at a time, whichever replica gets the request. A caller can safely repeat a deposit that has an
+// `id`. Its receipt covers only this transaction, so a call to another system needs the `id` too.
+async function deposit({ user, id, amount }) {
+  const key = `receipts/${user}/${id}`;
+  const readReceipt = async () => {
+    const receipt = id ? await client.getJson(key) : undefined;
+    if (receipt && receipt.amount !== amount) throw new Conflict(`${id} was used for another amount`);
+    return receipt?.balance;
+  };
+  const book = async ({ isOwner, fencingToken }) => {
     log("deposit started", { user, fencingToken });
     try {
-      const balance = Number((await client.getText(`balances/${user}`)) ?? 0) + 1;
-      const write = op.put(`balances/${user}`, String(balance));
-      const { succeeded } = await client.txn().if(isOwner()).then(write).commit();
+      const balance = Number((await client.getText(`balances/${user}`)) ?? 0) + amount;
+      const writes = [op.put(`balances/${user}`, String(balance))];
+      if (id) writes.push(op.put(key, JSON.stringify({ amount, balance }), { ttl: 86_400 }));
+      const { succeeded } = await client
+        .txn()
+        .if(isOwner())
+        .then(...writes)
+        .commit();
       if (!succeeded) throw new Error("the lock was lost");
-      return { balance };
+      return balance;
     } finally {
       log("deposit stopped", { user, fencingToken });
     }
   };
-  return withLock(client, `locks/users/${user}`, work, { timeoutMs: 10_000 });
+  // The receipt is read before the lock, which a full store rejects, and under it, because the first try may still have been running.
+  const bookOnce = async (lock) => (await readReceipt()) ?? book(lock);
+  // `timeoutMs` exceeds the `ttl`, for which a crashed replica keeps its lock.
+  return (await readReceipt()) ?? withLock(client, `locks/users/${user}`, bookOnce, { ttl: 10, timeoutMs: 20_000 });
 }
 
 /** Returns the status code and the body. */
 async function respond(request) {
-  const [, resource, name] = /^\/(\w+)(?:\/([\w-]+))?$/.exec(request.url) ?? [];
+  const [, resource, name, amount = 1] = /^\/(\w+)(?:\/([\w-]+))?(?:\?amount=(\d{1,9}))?$/.exec(request.url) ?? [];
   switch (`${request.method} /${resource}${name === undefined ? "" : "/:name"}`) {
     case "GET /healthz":
       return [200, {}];
@@ -96,16 +118,23 @@ async function respond(request) {
       return [200, {}];
     case "GET /balances/:name":
       return [200, { balance: Number((await client.getText(`balances/${name}`)) ?? 0) }];
-    case "POST /balances/:name":
-      return [200, await deposit(name)];
+    case "POST /balances/:name": {
+      const id = request.headers["idempotency-key"];
+      return [200, { balance: await deposit({ user: name, id, amount: Number(amount) }) }];
+    }
     default:
       return [404, {}];
   }
 }
 
+function statusOf(error) {
+  if (error instanceof Conflict) return 409;
+  return StoreError.is(error) ? 503 : 500;
+}
+
 const server = createServer(async (request, response) => {
   const [status, body] = await respond(request).catch((error) => [
-    StoreError.is(error) ? 503 : 500,
+    statusOf(error),
     { error: error.message, outcome: error.outcome },
   ]);
   // A busy keep-alive connection would keep the server from closing.

@@ -32,7 +32,11 @@ test("every example is tested here, and is listed in examples/README.md", () => 
 
 test("the web service runs alone, without configuration", async () => {
   const env = { HOST: "127.0.0.1", PORT: String(await freeBlock(1)) };
-  const service = start([], { cwd: temporaryDir(), env, program: [...SIGNALS_TWICE, resolve("examples/web-service/server.js")] });
+  const service = start([], {
+    cwd: temporaryDir(),
+    env,
+    program: [...SIGNALS_TWICE, resolve("examples/web-service/server.js")],
+  });
   await service.until(({ stdout }) => stdout.includes("cron started"));
   const call = async (method: string, path: string, body: string | null = null): Promise<unknown> =>
     (await fetch(`http://127.0.0.1:${env.PORT}${path}`, { method, body })).json();

@@ -17,7 +17,6 @@ function guideFile(name: string): string {
 }
 
 const GUIDE = guideFile("server.test.js");
-const FENCE = ".if(isOwner()).then(write)";
 
 /** Returns what the guide's test prints for this server: the traces, or the failure. */
 function outputFor(dir: string, server: string, options: string): Promise<string> {
@@ -38,7 +37,11 @@ async function expectPass(dir: string, server: string): Promise<void> {
 }
 
 async function expectFailureWithoutFence(dir: string, server: string): Promise<void> {
-  const failed = await outputFor(dir, server.replace(FENCE, ".then(write)"), "durationMs: 40000");
+  const failed = await outputFor(
+    dir,
+    server.replace(/\.if\(isOwner\(\)\)(?=\s*\.then\((write|\.\.\.writes)\))/, ""),
+    "durationMs: 40000",
+  );
   expect(failed).toMatch(/^seed \d+: unfenced write: web\d writes balances\/ada/);
 }
 
@@ -67,7 +70,7 @@ const client = await connect();
 const deposit = (user) => withLock(client, "locks/" + user, async ({ isOwner }) => {
   const balance = Number((await client.getText("balances/" + user)) ?? 0) + 1;
   const write = op.put("balances/" + user, String(balance));
-  if (!(await client.txn()${FENCE}.commit()).succeeded) throw new Error("the lock was lost");
+  if (!(await client.txn().if(isOwner()).then(write).commit()).succeeded) throw new Error("the lock was lost");
   return { balance };
 });
 `;

@@ -4,10 +4,11 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import { connect } from "node:net";
 import { basename, join } from "node:path";
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { acquireLock, lockStatus } from "../../../src/index.ts";
 import { budget } from "../../support/budget.ts";
 import { type Running, start, temporaryDir } from "../../support/cli.ts";
+import { buildImage } from "../../support/dockerfile.ts";
 import { PROBE_PATHS, writeGuideFiles } from "../../support/guide.ts";
 import { openClient } from "../../support/node.ts";
 import { installPacked, ROOT, run } from "../../support/packages.ts";
@@ -16,12 +17,13 @@ import { SIGNALS_TWICE } from "../../support/signals.ts";
 
 const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
 const EXAMPLE = "examples/web-service/server.js";
+const OTHER_DEPENDENCY = "diff";
 const WAIT = { timeout: 90_000, interval: 100 };
 const LONG = { timeout: 300_000 };
 const project = temporaryDir(afterAll);
 
 beforeAll(async () => {
-  await installPacked(project);
+  await installPacked(project, OTHER_DEPENDENCY);
   writeGuideFiles(project);
 });
 
@@ -70,6 +72,71 @@ test("its test passes", async () => {
   expect(await run(project, process.execPath, "--test", "--test-reporter=tap")).toMatch(/# pass 1\n# fail 0\n/);
 });
 
+test("the steps of the guide's Dockerfile make an image of a project with another dependency", LONG, async () => {
+  const [, link] = /\[Dockerfile\]\((.+?)\)/.exec(PRODUCTION)!;
+  const dockerfile = readFileSync(join(project, "node_modules/quorate/docs/guide", link!), "utf8");
+  const [root, port] = [temporaryDir(), await freeBlock(3)];
+  const local = dockerfile
+    .replaceAll(/(?<=[ =])\/(?=app|data|backups)/g, `${root}/`)
+    .replace(" -o node -g node", "")
+    .replace("127.0.0.1:7400", `127.0.0.1:${port}`)
+    .replace("0.0.0.0:7401", `127.0.0.1:${port + 1}`)
+    .replace("127.0.0.1:8080", `127.0.0.1:${port + 2}`);
+  const { cwd, env, command, healthCheck } = await buildImage(local, project);
+  await run(cwd, "node", "--eval", `import("${OTHER_DEPENDENCY}")`);
+
+  const [executable, ...program] = command;
+  const variables = { ...env, PORT: String(port + 2), BACKUP_URL: `file:${root}/backups` };
+  const container = start([], { cwd, env: variables, executable: executable!, program });
+  await expect.poll(() => run(cwd, healthCheck[0]!, ...healthCheck.slice(1)), { ...WAIT, interval: 1_000 }).toBe("");
+  expect(await (await fetch(`http://127.0.0.1:${port + 2}/deposits/ada/a`, { method: "POST" })).text()).toBe("1\n");
+  expect(await run(cwd, "npx", "quorate", "get", "balances/ada", "--endpoints", env.CLIENT_URL!)).toBe(
+    "balances/ada\n1\n",
+  );
+  container.kill("SIGTERM");
+  expect(await container.ended).toMatchObject({ code: 0 });
+});
+
+describe.each([
+  { source: "server.mjs", path: (id: string) => `/deposits/ada/${id}` },
+  { source: EXAMPLE, path: () => "/balances/ada" },
+])("the receipts of $source", ({ source, path }) => {
+  async function bank() {
+    const file = source === EXAMPLE ? join(ROOT, source) : source;
+    const replica = (await deployment(1)).startReplica(0, { file });
+    await expect.poll(async () => (await fetch(`${replica.url}/readyz`)).status, WAIT).toBe(200);
+    const client = await openClient({ endpoints: replica.endpoint });
+    /** Returns the status, and the balance if there is one. */
+    const post = async (id: string, amount: number): Promise<string> => {
+      const headers = { "idempotency-key": id };
+      const response = await fetch(`${replica.url}${path(id)}?amount=${amount}`, { method: "POST", headers });
+      return response.ok ? `200 ${/\d+/.exec(await response.text())}` : String(response.status);
+    };
+    return { client, post };
+  }
+
+  test("count two tries that wait for the lock once, reject another request, and need no lock", async () => {
+    const { client, post } = await bank();
+    const lock = await acquireLock(client, "locks/users/ada");
+    const tries = [post("a", 5), post("a", 5)];
+    await expect.poll(async () => (await lockStatus(client, "locks/users/ada")).waiters, WAIT).not.toEqual([]);
+    await lock[Symbol.asyncDispose]();
+    expect(await Promise.all(tries)).toEqual(["200 5", "200 5"]);
+
+    // A full store grants no lock either.
+    await using _ = await acquireLock(client, "locks/users/ada");
+    expect([await post("a", 5), await post("a", 500)]).toEqual(["200 5", "409"]);
+    expect(await client.getText("balances/ada")).toBe("5");
+  });
+
+  test("wait longer for a lock than a crashed replica keeps it", () => {
+    const code = readFileSync(source === EXAMPLE ? source : join(project, "bank.mjs"), "utf8");
+    const [, ttl, timeoutMs] = /withLock\(.*ttl: (\d+), timeoutMs: ([\d_]+)/.exec(code)!;
+    // The `ttl` begins again after an election.
+    expect(Number(timeoutMs!.replaceAll("_", ""))).toBeGreaterThanOrEqual(2_000 * Number(ttl));
+  });
+});
+
 test("three replicas answer a request that is open at SIGTERM, and survive a kill", LONG, async () => {
   const { startReplica } = await deployment(3);
   const [first, second, third] = [startReplica(0), startReplica(1), startReplica(2)];
@@ -92,6 +159,8 @@ test("three replicas answer a request that is open at SIGTERM, and survive a kil
   const restarted = startReplica(0);
   await threeVoters([restarted, second, third]);
   expect(await deposit(restarted, "b")).toBe("12\n");
+  // The bonus is no part of the request, so this repeat is no conflict.
+  expect(await deposit(restarted, "a")).toBe("1\n");
 
   const all = [restarted, second, third];
   const reports = ({ process }: Replica): number => process.stdout.split("accounts: 1\n").length - 1;
