@@ -5,7 +5,7 @@ import { request } from "node:http";
 import { connect } from "node:net";
 import { basename, join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
-import { acquireLock, lockStatus } from "../../../src/index.ts";
+import { acquireLock, listBackups, lockStatus } from "../../../src/index.ts";
 import { budget } from "../../support/budget.ts";
 import { type Running, start, temporaryDir } from "../../support/cli.ts";
 import { buildImage } from "../../support/dockerfile.ts";
@@ -232,6 +232,8 @@ test("the line for metrics and the commands for a wrong delete work as printed",
   expect(metrics.headers.get("content-type")).toBe("text/plain");
   expect(await metrics.text()).toMatch(/^etcd_server_has_leader 1$.*^# TYPE quorate_client_/ms);
 
+  // No restore reaches a revision from before the first backup.
+  await expect.poll(() => listBackups(backupUrl), WAIT).not.toEqual([]);
   const client = await openClient({ endpoints: replica.endpoint });
   const { header } = await client.put("balances/ada", "7");
   await client.delete("balances/", { prefix: true });
