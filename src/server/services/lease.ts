@@ -1,8 +1,9 @@
 /** The lease handlers. Grants and revokes go through the log. The leader's `PrimaryLessorService` renews leases. */
 import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
-import { type LeaseId, leaseId, NO_LEASE } from "../../base/ids.ts";
-import { runSlice, sortInSlices } from "../../kv/time-slicing.ts";
+import { compareIds, type LeaseId, leaseId, NO_LEASE } from "../../base/ids.ts";
+import { type Budget, runSlice, type Slices, sortInSlices } from "../../kv/time-slicing.ts";
+import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Random } from "../../platform/random.ts";
@@ -13,6 +14,9 @@ import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
 import type { Handlers, Responder } from "./handlers.ts";
 import type { PrimaryLessorService } from "./primary-lessor.ts";
+
+/** Collecting or sorting this many ids takes as long as one step of a read, which visits a key. */
+const IDS_PER_STEP = 16;
 
 export interface LeaseOptions {
   readonly raftHost: RaftHost;
@@ -72,12 +76,29 @@ export function leaseHandlers(
       // Only this member knows the caller, and only the leader knows the remaining TTLs.
       return responder.respond(await leases.handle({ ...request, user }, deadline, user === ANONYMOUS));
     },
-    leaseList: async ({ onlyReadable }, { user }) => {
-      const { access, lessor } = raftHost.machine;
-      const leases = lessor.list();
+    leaseList: async ({ onlyReadable }, call) => {
+      const { access, lessor, revision } = raftHost.machine;
       // etcd's clients get all leases, or an error.
-      const isSeen = (id: LeaseId): boolean => access.maySeeLease(user, lessor.lookup(id)!);
-      return responder.respond({ kind: "leaseList", leases: onlyReadable === true ? leases.filter(isSeen) : leases });
+      const isSeen = (lease: Lease): boolean => onlyReadable !== true || access.maySeeLease(call.user, lease);
+      const budget = { left: 0 };
+      const listing = listLeases(lessor, isSeen, budget);
+      const step = (steps: number): LeaseId[] | undefined => runSlice(listing, budget, IDS_PER_STEP * steps);
+      const leases = await responder.inSlices({ step, close() {} }, call);
+      return responder.respond({ kind: "leaseList", leases }, revision);
     },
   };
+}
+
+/** Ascending. A lease that is granted or revoked between two slices may be listed or not. */
+function* listLeases(lessor: Lessor, isSeen: (lease: Lease) => boolean, budget: Budget): Slices<LeaseId[]> {
+  const ids: LeaseId[] = [];
+  for (let slot = 1; slot <= lessor.lastSlot; slot++) {
+    const lease = lessor.at(slot);
+    if (lease !== undefined && isSeen(lease)) ids.push(lease.id);
+    budget.left -= 1 + IDS_PER_STEP * (lease?.keyCount ?? 0);
+    if (budget.left <= 0) yield;
+  }
+  const sorted = yield* sortInSlices(ids, compareIds, budget);
+  // An id may have been revoked, and granted again in a later slot.
+  return sorted.filter((id, at) => id !== sorted[at - 1]);
 }

@@ -84,6 +84,27 @@ test("the leader serves requests to any member, even with more leases than one i
   for (const name of [...cluster.servers.keys()]) cluster.kill(name);
 });
 
+test("a long list of leases lets writes in between, and has each id once", async () => {
+  const cluster = new Cluster();
+  const { world } = cluster;
+  await cluster.open({});
+  const server = cluster.servers.get("n1")!;
+  const ask = (request: Request) => server.handle(request, { timeoutMs: 60_000 });
+  const ids = Array.from({ length: 50 }, (_, i) => leaseId(50 - i));
+  await world.settle(Promise.all(ids.map((id) => ask({ kind: "leaseGrant", ttl: 5_000, id }))));
+  const put = (i: number) => ask({ kind: "put", key: encodeUtf8(`k${i}`), value: encodeUtf8(""), lease: ids[20] });
+  await world.settle(Promise.all(Array.from({ length: 1_100 }, (_, i) => put(i))));
+  const listing = ask({ kind: "leaseList", onlyReadable: true });
+  // The first slice ends at the lease with the keys. The first id moves behind it.
+  const { lessor } = server.raftHost.machine;
+  lessor.revoke(ids[0]!);
+  lessor.grant(leaseId(51), 5_000);
+  lessor.grant(ids[0]!, 5_000);
+  lessor.revoke(leaseId(1));
+  expect((await world.settle(listing)).result).toEqual({ kind: "leaseList", leases: ids.slice(0, -1).reverse() });
+  for (const name of [...cluster.servers.keys()]) cluster.kill(name);
+});
+
 test("a follower forwards the caller's real identity, whatever the request claims", async () => {
   const cluster = new Cluster();
   const { world } = cluster;
