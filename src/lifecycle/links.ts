@@ -284,7 +284,9 @@ export class Links {
     const failed = (error: unknown, hasConnected = false): void => {
       if (!isWanted()) return;
       let problem: string | undefined;
-      if (!isTransient(error)) {
+      if (StoreError.is(error, "PROTOCOL_VERSION")) {
+        problem = `${target.url} runs a version of quorate that cannot run beside this one: ${messageOf(error)}`;
+      } else if (!isTransient(error)) {
         problem = `${target.url}: ${messageOf(error)}. All replicas need the same secret, or certificates of one CA`;
       } else if (hasConnected) problem = `${url} responds, but the handshake has failed: ${messageOf(error)}`;
       else if (redirect !== undefined) {

@@ -430,6 +430,24 @@ describe("hazard 9: staging finds production", () => {
     expect(leaderState(rig).autopilot?.spares).toEqual([]);
   });
 
+  test("a replica that finds one with another protocol version says so, and does not blame the secret", async () => {
+    const rig = await started(18, THREE);
+    const listening = rig.world
+      .host("old")
+      .boot()
+      .network.listen({
+        url: peerUrlOf("old"),
+        maxFrameBytes: 1_024,
+        onConnection: (connection) => {
+          connection.onFrame = () => connection.close("PROTOCOL_VERSION: this member uses protocol version 1, not 2");
+        },
+      });
+    await rig.world.settle(listening);
+    await rig.start(["new"], { autopilot: { discovery: ["old"] } });
+    await rig.world.runFor(3_000);
+    expect(rig.stateOf("new").reason).toMatch(/runs a version of quorate .* protocol version 1, not 2$/);
+  });
+
   test("with the same secret, a replica with another cluster token does not join, and says why", async () => {
     const rig = await started(26, THREE);
     await rig.start(["staging"], { clusterToken: "staging" });
