@@ -3,10 +3,11 @@
  *
  * @module-tag slow
  */
+import fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { deferred } from "../../src/base/deferred.ts";
-import { leaseId } from "../../src/base/ids.ts";
+import { leaseId, NO_LEASE } from "../../src/base/ids.ts";
 import { CommandError } from "../../src/cli/exit.ts";
 import { compareClusters } from "../../src/cli/mirror/diff.ts";
 import { Expiries } from "../../src/cli/mirror/expiries.ts";
@@ -18,9 +19,12 @@ import type { NodeOptions } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../src/platform/node/random.ts";
+import { hasTtlPut, ttlPutsOf } from "../../src/protocol/ttl-puts.ts";
 import { connectChannel } from "../../src/transport/client-channel.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
+import { budget } from "../support/budget.ts";
 import { openNode } from "../support/node.ts";
+import { testSeed } from "../support/seed.ts";
 import { memberWithAnn } from "../support/users.ts";
 
 const HOUR = 3_600;
@@ -91,6 +95,19 @@ async function hold(client: Client, name: string, id: bigint): Promise<string> {
   return key;
 }
 
+/** Runs `change` between the mirror's read of a key and its request for the TTL of that key's lease. */
+function beforeEachLookup(source: Client, change: () => Promise<unknown>): void {
+  vi.spyOn(source.lease, "timeToLive").mockRestore();
+  const timeToLive = source.lease.timeToLive.bind(source.lease);
+  let isFirst = true;
+  vi.spyOn(source.lease, "timeToLive").mockImplementation(async (...args) => {
+    // The first request looks for the marker's lease, before any key is read.
+    if (isFirst) isFirst = false;
+    else await change();
+    return timeToLive(...args);
+  });
+}
+
 const transfer = (client: Client, id: number, size: number, value = "") =>
   client
     .txn()
@@ -114,6 +131,18 @@ describe("a key with a lease", () => {
     await from.lease.revoke(lease);
     await caughtUp();
     expect(await copyOf("after")).toBeUndefined();
+  });
+
+  test("gets the TTL of its next lease, if the source has replaced the lease before the mirror asks", async () => {
+    const { from, to, source, start } = await setUp();
+    await from.put("a", "old", { ttl: HOUR });
+    let put: Promise<unknown> | undefined;
+    beforeEachLookup(source, () => (put ??= from.put("a", "new", { ttl: 2 * HOUR })));
+    const request = vi.spyOn(to, "request");
+    await start("empty");
+    const [first] = request.mock.calls.flatMap(([sent]) => (hasTtlPut(sent) ? ttlPutsOf(sent) : []));
+    expect(first!.value).toEqual(encodeUtf8("old"));
+    expect(first!.ttl / HOUR).toBeCloseTo(2, 1);
   });
 
   test("is extended before its copy expires, again and again", async () => {
@@ -302,6 +331,82 @@ describe("a copy of some keys", () => {
       ...["deleted restored", "leased live", "locks/a/2 held", "newer live", "ttl restored", "wrong restored"],
     ]);
     expect((await ttlOf("ttl")) / HOUR).toBeCloseTo(1, 1);
+  });
+
+  test("gives each key the TTL of its value, while keys are overwritten, renewed and expire", async () => {
+    const { from, to, source, start, copyOf, ttlOf } = await setUp();
+    const keys = ["a", "b", "c", "d"];
+    const kind = fc.constantFrom("ttl", "lease", "permanent", "renew", "expire");
+    const step = fc.record({ key: fc.constantFrom(...keys), kind });
+    const steps = fc.array(step, { maxLength: 4 });
+    const property = fc.asyncProperty(steps, fc.array(steps, { minLength: 1, maxLength: 8 }), async (first, rounds) => {
+      for (const client of [from, to]) await client.delete("", { prefix: true });
+      /** The hours that each value was put with. */
+      const hoursOf = new Map<string, number>();
+      const expired = new Set<string>();
+      const run = async ({ key, kind }: (typeof first)[number]): Promise<void> => {
+        const old = (await from.get(key)).kvs[0]?.lease ?? NO_LEASE;
+        if (kind !== "renew" && kind !== "expire") {
+          const [value, hours] = [`${hoursOf.size}`, kind === "permanent" ? 0 : hoursOf.size + 1];
+          hoursOf.set(value, hours);
+          if (kind === "lease") await from.put(key, value, { lease: (await from.lease.grant(hours * HOUR)).id });
+          else await from.put(key, value, kind === "ttl" ? { ttl: hours * HOUR } : {});
+        }
+        if (old === NO_LEASE) return;
+        if (kind === "renew") return void (await from.lease.keepAliveOnce(old));
+        if (kind === "expire") expired.add(key);
+        // To the mirror, a revoke looks like an expiry. A put has revoked a dedicated lease already.
+        if ((await from.lease.timeToLive(old)).ttl >= 0) await from.lease.revoke(old);
+      };
+      for (const key of keys) await run({ key, kind: "ttl" });
+      for (const each of first) await run(each);
+      const left = [...rounds];
+      let changing = Promise.resolve();
+      beforeEachLookup(source, () => {
+        changing = changing.then(async () => {
+          for (const each of left.shift() ?? []) await run(each);
+        });
+        return changing;
+      });
+      const { counts, stop } = await start("once");
+      await stop();
+      expect(counts?.copied).toBe((await to.get("", { prefix: true })).count);
+      for (const key of keys) {
+        const copy = await copyOf(key);
+        if (copy === undefined) expect([...expired]).toContain(key);
+        else expect(copy.lease === NO_LEASE ? 0 : (await ttlOf(key)) / HOUR).toBeCloseTo(hoursOf.get(copy.text())!, 1);
+      }
+    });
+    await fc.assert(property, { seed: testSeed(), numRuns: budget(25, 500) });
+  });
+
+  test("fails if a key has a new lease at each attempt", async () => {
+    const { from, source, start, copyOf } = await setUp();
+    await from.put("hot", "", { ttl: HOUR });
+    beforeEachLookup(source, () => from.put("hot", "", { ttl: HOUR }));
+    await expect(start("once")).rejects.toThrow(/the key "hot" .* the copy is incomplete/);
+    expect(await copyOf("hot")).toBeUndefined();
+  });
+
+  test("copies a key whose lease is overdue, because a keep-alive may still renew it", async () => {
+    const { from, source, start } = await setUp();
+    await from.put("a", "1", { ttl: HOUR });
+    const timeToLive = source.lease.timeToLive.bind(source.lease);
+    vi.spyOn(source.lease, "timeToLive").mockImplementation(async (...args) => {
+      const response = await timeToLive(...args);
+      return { ...response, ttl: Math.min(response.ttl, 0) };
+    });
+    await expect(start("once")).resolves.toMatchObject({ counts: { copied: 1 } });
+  });
+
+  test("remembers no key, and reads from a source that allows few operations in a transaction", async () => {
+    const { from, to, start } = await setUp({}, { maxTxnOps: 16 });
+    await Promise.all(Array.from({ length: 150 }, (_, i) => from.put(`r/${i}`, "", { ttl: HOUR })));
+    const record = vi.spyOn(Expiries.prototype, "record");
+    onTestFinished(() => record.mockRestore());
+    await start("once");
+    expect((await to.get("r/", { prefix: true, countOnly: true })).count).toBe(150);
+    expect(record).not.toHaveBeenCalled();
   });
 
   test("gives no existing key a TTL", async () => {

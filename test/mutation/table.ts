@@ -4474,8 +4474,26 @@ export const MUTANTS: readonly Mutant[] = [
   mirror(
     "drops-ttl",
     "a copy never expires",
-    { in: "MirrorWriter.flush", find: "expiries.get(source.lease)?.ttl", replace: "undefined" },
+    { in: "MirrorWriter.flush", find: "expiries.get(source)?.ttl", replace: "undefined" },
     "is copied with its remaining TTL",
+  ),
+  mirror(
+    "once-takes-replaced-for-expired",
+    "a copy of some keys gives a key in use a few seconds",
+    { in: "Replication.#copyLatest", find: "expiry?.isGone === true", replace: "false" },
+    "gives each key the TTL of its value",
+  ),
+  mirror(
+    "takes-replaced-for-expired",
+    "the copy of a key in use expires before the watch reports its next value",
+    { in: "Expiries.of", find: "expiries.set(source, latest.expiry);", replace: "{}" },
+    "gets the TTL of its next lease",
+  ),
+  mirror(
+    "takes-overdue-for-gone",
+    "a lease without time left counts as gone",
+    { in: "Expiries.#ask", find: "ttl < 0 && grantedTtl === 0", replace: "ttl <= 0" },
+    "whose lease is overdue",
   ),
   mirror(
     "never-extends",

@@ -224,7 +224,8 @@ export async function readKeys(
     );
     return (results as readonly GetOpResult[]).map(({ kvs }) => kvs[0]);
   } catch (error) {
-    if (keys.length === 1 || !StoreError.is(error, "RESPONSE_TOO_LARGE")) throw error;
+    const isTooLarge = StoreError.is(error, "RESPONSE_TOO_LARGE") || StoreError.is(error, "TOO_MANY_OPS");
+    if (keys.length === 1 || !isTooLarge) throw error;
     const half = keys.length >>> 1;
     return [
       ...(await readKeys(client, keys.slice(0, half), call)),

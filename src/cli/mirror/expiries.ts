@@ -3,11 +3,12 @@
  * the source has last reported by a few seconds, and in that time the mirror asks again (decision 64).
  */
 import { toByteString, unshared } from "../../base/bytes.ts";
-import type { LeaseId } from "../../base/ids.ts";
+import { type LeaseId, NO_LEASE } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { KeyValue } from "../../protocol/key-value.ts";
 import { TTL_MAX } from "../../protocol/requests.ts";
+import { readKeys } from "./diff.ts";
 import { type RetryOptions, withRetry } from "./retry.ts";
 
 /** The seconds that the mirror has to extend a copy. */
@@ -25,13 +26,22 @@ export interface Expiry {
   readonly earliest: number;
   /** By then it has expired, unless it was renewed. The copy lasts `MARGIN` seconds longer. */
   readonly dueAt: number;
+  /** The lease does not exist. A lease without time left does, and a keep-alive may still renew it. */
+  readonly isGone: boolean;
+}
+
+/** A key as the source has it now. */
+interface Latest {
+  readonly kv: KeyValue;
+  /** Undefined if the key has no lease. */
+  readonly expiry: Expiry | undefined;
 }
 
 export interface ExpiringCopy extends Pick<KeyValue, "key" | "lease" | "modRevision"> {
   readonly dueAt: number;
 }
 
-/** Has one entry for each copied key that has a lease in the source. */
+/** Has one entry for each copy that the mirror may have to extend. */
 export class Expiries {
   readonly #from: Client;
   readonly #clock: Clock;
@@ -43,8 +53,34 @@ export class Expiries {
     this.#clock = from.host.clock;
   }
 
-  /** Asks the source. A lease that is gone counts as expiring now: the watch will replace or delete its keys. */
-  async ask(leases: readonly LeaseId[], options: RetryOptions): Promise<ReadonlyMap<LeaseId, Expiry>> {
+  /** Reads the keys, and right afterwards their leases. Undefined for a key that does not exist. */
+  async read(keys: readonly Uint8Array[], options: RetryOptions): Promise<readonly (Latest | undefined)[]> {
+    if (keys.length === 0) return [];
+    const found = await withRetry(this.#from, options, (call) => readKeys(this.#from, keys, call));
+    const leases = found.map((kv) => kv?.lease ?? NO_LEASE);
+    const expiries = await this.#ask(leases, options);
+    return found.map((kv) => kv && { kv, expiry: expiries.get(kv.lease) });
+  }
+
+  /**
+   * When the copy of each key expires, if it does. A later put may have replaced the key's lease. The copy must last
+   * until the watch reports that put, so it gets the expiry of the new lease.
+   */
+  async of(sources: readonly KeyValue[], options: RetryOptions): Promise<ReadonlyMap<KeyValue, Expiry | undefined>> {
+    const leases = sources.map(({ lease }) => lease);
+    const byLease = await this.#ask(leases, options);
+    const expiries = new Map(sources.map((source) => [source, byLease.get(source.lease)]));
+    const outdated = sources.filter((source) => expiries.get(source)?.isGone);
+    const keys = outdated.map(({ key }) => key);
+    for (const [at, latest] of (await this.read(keys, options)).entries()) {
+      const source = outdated[at]!;
+      if (latest?.kv.createRevision === source.createRevision) expiries.set(source, latest.expiry);
+    }
+    return expiries;
+  }
+
+  /** Asks the source. A lease that is gone counts as expiring now. */
+  async #ask(leases: readonly LeaseId[], options: RetryOptions): Promise<ReadonlyMap<LeaseId, Expiry>> {
     const expiries = new Map<LeaseId, Expiry>();
     const askOne = (lease: LeaseId): Promise<void> =>
       withRetry(this.#from, options, async (call) => {
@@ -54,9 +90,12 @@ export class Expiries {
         const left = Math.max(0, Math.min(ttl, grantedTtl));
         // The source rounds down to whole seconds.
         const dueAt = this.#clock.now() + (left + 1) * 1_000;
-        expiries.set(lease, { ttl: Math.min(left + 1 + MARGIN, TTL_MAX), earliest: askedAt + left * 1_000, dueAt });
+        const earliest = askedAt + left * 1_000;
+        // etcd also reports a negative TTL for an overdue lease, but with its granted TTL.
+        const isGone = ttl < 0 && grantedTtl === 0;
+        expiries.set(lease, { ttl: Math.min(left + 1 + MARGIN, TTL_MAX), earliest, dueAt, isGone });
       });
-    const distinct = [...new Set(leases)];
+    const distinct = [...new Set(leases)].filter((lease) => lease !== NO_LEASE);
     for (let i = 0; i < distinct.length; i += LOOKUPS_MAX) {
       await Promise.all(distinct.slice(i, i + LOOKUPS_MAX).map(askOne));
     }
@@ -96,7 +135,7 @@ export class Expiries {
   async renewed(options: RetryOptions): Promise<readonly ExpiringCopy[]> {
     const copies = [...this.#copies.values()];
     const leases = copies.map(({ lease }) => lease);
-    const expiries = await this.ask(leases, options);
+    const expiries = await this.#ask(leases, options);
     const now = this.#clock.now();
     return copies.filter(({ lease, dueAt }) => expiries.get(lease)!.earliest > dueAt || dueAt <= now);
   }

@@ -3,7 +3,7 @@
  * change. It leaves out the keys of locks and elections, because their holders know only one cluster (decision 64).
  */
 import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
-import { equalBytes } from "../../base/bytes.ts";
+import { decodeUtf8, equalBytes, unshared } from "../../base/bytes.ts";
 import { type ErrorCode, StoreError } from "../../base/errors.ts";
 import { NO_LEASE } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
@@ -16,7 +16,7 @@ import { hasData, Pairs, readKeys } from "./diff.ts";
 import { CHECK_INTERVAL_MS, Expiries, type ExpiringCopy } from "./expiries.ts";
 import { isMarker, markerKeysOf } from "./marker.ts";
 import { RETRY_DELAY_MS, withRetry } from "./retry.ts";
-import { type Change, MAX_BATCH_CHANGES, MirrorWriter, type WriterOptions } from "./writer.ts";
+import { type Change, MAX_BATCH_BYTES, MAX_BATCH_CHANGES, MirrorWriter, type WriterOptions } from "./writer.ts";
 
 export interface MirrorOptions extends Omit<WriterOptions, "skipsLeased"> {
   /**
@@ -39,8 +39,10 @@ export interface SyncCounts {
   leftOut: number;
 }
 
-/** How many copies are extended in one step. */
-const EXTEND_BATCH = 100;
+/** How many keys are read again in one step. */
+const READ_BATCH = 100;
+/** How often "once" reads a key whose lease is gone before the mirror has its TTL. */
+const READ_ATTEMPTS = 100;
 /** A new full sync gets past these errors. On etcd, the lease for a copy may expire before its put arrives. */
 const NEEDS_SYNC: readonly ErrorCode[] = ["COMPACTED", "SESSION_LOST", "LEASE_NOT_FOUND"];
 const SHORT_HISTORY =
@@ -118,6 +120,7 @@ class Replication {
   async sync(pairs: Pairs): Promise<SyncCounts> {
     const isOnce = this.#options.mode === "once";
     const counts = { copied: 0, deleted: 0, skipped: 0, leftOut: 0 };
+    let leased = { keys: [] as Uint8Array[], bytes: 0 };
     for await (const { key, from, to } of pairs) {
       if (!isOnce) await this.#extendDue();
       if (isQueueKey(from) || isQueueKey(to)) counts.leftOut += 1;
@@ -129,6 +132,13 @@ class Replication {
       } else if (isOnce && to !== undefined && (to.lease !== NO_LEASE || from.lease !== NO_LEASE)) {
         // With the source's TTL, the key would expire: a deletion, only later.
         counts.skipped += 1;
+      } else if (isOnce && from.lease !== NO_LEASE) {
+        // The key may be a view of a whole response.
+        leased.keys.push(unshared(key));
+        leased.bytes += key.length + from.value.length;
+        if (leased.keys.length < READ_BATCH && leased.bytes < MAX_BATCH_BYTES) continue;
+        counts.copied += await this.#copyLatest(leased.keys);
+        leased = { keys: [], bytes: 0 };
       } else {
         counts.copied += 1;
         // A key with a lease is always written, because the TTL of its copy is not known.
@@ -136,8 +146,34 @@ class Replication {
         if (!isSame) await this.#writer.add([{ key, source: from }]);
       }
     }
+    counts.copied += await this.#copyLatest(leased.keys);
     await this.#writer.flush();
     return counts;
+  }
+
+  /**
+   * Copies each key with a value and a TTL that belong together, because no watch corrects the copy later. Returns how
+   * many of the keys still exist.
+   */
+  async #copyLatest(keys: readonly Uint8Array[]): Promise<number> {
+    let copied = 0;
+    let pending = keys;
+    for (let attempt = 0; pending.length > 0; attempt++) {
+      if (attempt === READ_ATTEMPTS) failAtChangingKey(pending[0]!);
+      const again: Uint8Array[] = [];
+      for (const latest of await this.#expiries.read(pending, this.#options)) {
+        if (latest === undefined || isLeftOut(latest.kv)) continue;
+        const { kv, expiry } = latest;
+        // Only another read shows whether the key has expired, or a put has replaced its lease.
+        if (expiry?.isGone === true) again.push(kv.key);
+        else {
+          copied += 1;
+          await this.#writer.add([{ key: kv.key, source: kv, ttl: expiry?.ttl }]);
+        }
+      }
+      pending = again;
+    }
+    return copied;
   }
 
   /** Replicates each change from this revision on. Ends only with an error. */
@@ -190,8 +226,8 @@ class Replication {
 
   /** Writes these keys again, with the TTL that they have in the source now. */
   async extend(copies: readonly ExpiringCopy[]): Promise<void> {
-    for (let i = 0; i < copies.length; i += EXTEND_BATCH) {
-      const some = copies.slice(i, i + EXTEND_BATCH);
+    for (let i = 0; i < copies.length; i += READ_BATCH) {
+      const some = copies.slice(i, i + READ_BATCH);
       const keys = some.map(({ key }) => key);
       const found = await withRetry(this.#from, this.#options, (call) => readKeys(this.#from, keys, call));
       for (const [at, { key, modRevision }] of some.entries()) {
@@ -203,6 +239,11 @@ class Replication {
       await this.#writer.flush();
     }
   }
+}
+
+function failAtChangingKey(key: Uint8Array): never {
+  const cause = `the key ${JSON.stringify(decodeUtf8(key))} got a new lease in --from each time that the mirror read its TTL`;
+  return fail("error", `${cause}, so the copy is incomplete. Pause the writes to this key, and run the mirror again`);
 }
 
 function isQueueKey(kv: KeyValue | undefined): boolean {

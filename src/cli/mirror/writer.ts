@@ -23,7 +23,7 @@ import { RETRY_DELAY_MS, type RetryOptions, withRetry } from "./retry.ts";
  * conditions, and `skipsLeased` needs one operation for its nesting.
  */
 export const MAX_BATCH_CHANGES = 126;
-const MAX_BATCH_BYTES = 1 << 20;
+export const MAX_BATCH_BYTES: number = 1 << 20;
 /** If a mirror is killed, its marker key expires after this many seconds. */
 const TTL = 10;
 const ANOTHER_MIRROR = "another mirror is writing to --to, or did a few seconds ago";
@@ -42,6 +42,8 @@ export interface Change {
   readonly key: Uint8Array;
   /** The key as the source has it. Undefined deletes the key. */
   readonly source: KeyValue | undefined;
+  /** The TTL of a copy that is never extended. Without it, the writer asks the source, and records the copy. */
+  readonly ttl?: number | undefined;
 }
 
 /** A change, and the operation that makes it. */
@@ -173,17 +175,17 @@ export class MirrorWriter implements AsyncDisposable {
     if (transactions.length === 0) return;
     this.#batch = { transactions: [], changes: 0, bytes: 0 };
     const changes = transactions.flat();
-    const leases = changes.map(({ source }) => source?.lease ?? NO_LEASE).filter((lease) => lease !== NO_LEASE);
-    const expiries = await this.#expiries.ask(leases, this.#options);
-    const writeOf = ({ key, source }: Change): Write => {
+    const sources = changes.flatMap(({ source, ttl }) => (source === undefined || ttl !== undefined ? [] : source));
+    const expiries = await this.#expiries.of(sources, this.#options);
+    const writeOf = ({ key, source, ttl }: Change): Write => {
       if (source === undefined) return { key, op: op.delete(key), hasTtl: false, lease: NO_LEASE };
-      const put = op.put(key, source.value, { ttl: expiries.get(source.lease)?.ttl });
+      const put = op.put(key, source.value, { ttl: ttl ?? expiries.get(source)?.ttl });
       const write = this.#options.skipsLeased ? op.txn([compare.lease(key, "=", NO_LEASE)], [put]) : put;
       return { key, op: write, hasTtl: source.lease !== NO_LEASE, lease: NO_LEASE };
     };
     await this.#write(transactions.map((each) => each.map(writeOf)));
     for (const { key, source } of changes) {
-      const expiry = source && expiries.get(source.lease);
+      const expiry = source && expiries.get(source);
       if (source === undefined || expiry === undefined) this.#expiries.forget(key);
       else this.#expiries.record(source, expiry);
     }
