@@ -155,6 +155,31 @@ async function save(client: Client, key: Uint8Array, seen: number, value: Uint8A
   return succeeded ? header.revision : undefined;
 }
 
+/**
+ * A restored value keeps the lease that its key has now. If the key has none, a value that had a lease would never
+ * expire.
+ */
+function isRestorable(version: StoredKeyValue, newest: StoredKeyValue | undefined): boolean {
+  return version.lease === 0n || (newest?.lease ?? 0n) !== 0n;
+}
+
+interface RestoreProps {
+  readonly version: StoredKeyValue;
+  readonly newest: StoredKeyValue | undefined;
+  readonly restore: (value: Uint8Array) => void;
+  readonly class?: string;
+}
+
+function Restore({ version, newest, restore, class: className }: RestoreProps) {
+  if (version.modRevision === newest?.modRevision) return null;
+  if (!isRestorable(version, newest)) return <span class="muted">had a lease, cannot be restored</span>;
+  return (
+    <button type="button" class={className} onClick={() => restore(version.value)}>
+      Restore
+    </button>
+  );
+}
+
 interface KeyViewProps {
   readonly name: Uint8Array;
   readonly past: number | undefined;
@@ -274,15 +299,16 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
                 Delete
               </button>
             )}
-            {mayEdit && past !== undefined && kv !== undefined && kv.modRevision !== newest?.modRevision && (
-              <button type="button" onClick={() => write(kv.value)}>
-                Restore
-              </button>
+            {mayEdit && past !== undefined && kv !== undefined && (
+              <Restore version={kv} newest={newest} restore={write} />
             )}
           </div>
           {confirmingDelete && newest !== undefined && (
             <p class="banner" role="status">
-              Applications will no longer find this key. You can restore it until its history is compacted.{" "}
+              Applications will no longer find this key.{" "}
+              {newest.lease === 0n
+                ? "You can restore it until its history is compacted."
+                : "It has a lease, so it cannot be restored."}{" "}
               <button
                 type="button"
                 onClick={async () => {
@@ -462,10 +488,8 @@ function History({ known: { history, kv, more }, samples, reveals, restore, noti
                   .filter(Boolean)
                   .join(", ")}
               </span>
-              {restore !== undefined && type === "put" && now.modRevision !== kv?.modRevision && (
-                <button type="button" class="link" onClick={() => restore(now.value)}>
-                  Restore
-                </button>
+              {restore !== undefined && type === "put" && (
+                <Restore class="link" version={now} newest={kv} restore={restore} />
               )}
             </div>
             {!isMasked && (

@@ -220,7 +220,13 @@ export function Locks() {
                 {pluralize(response.left, "more lock or election", "more locks or elections")} not shown.
               </p>
             )}
-            {response?.queues.length === 0 && <p class="muted empty">No locks or elections.</p>}
+            {response?.more === true && (
+              <p class="muted empty">
+                There are more leases than the web UI can search, so locks may be missing here. Search Keys for a lock's
+                name.
+              </p>
+            )}
+            {response?.queues.length === 0 && !response.more && <p class="muted empty">No locks or elections.</p>}
           </div>
         </section>
         <section>
@@ -254,11 +260,10 @@ export function Locks() {
               ))}
             </tbody>
           </table>
-          {response !== undefined && (response.more || response.leases.length > MAX_LEASES) && (
+          {response !== undefined && response.leases.length > MAX_LEASES && (
             <p class="muted empty">
-              {response.more
-                ? "There are more leases than the web UI can load, so some locks may be missing."
-                : `${pluralize(response.leases.length - MAX_LEASES, "more lease")} will expire later.`}
+              {response.more ? "More leases" : pluralize(response.leases.length - MAX_LEASES, "more lease")} will expire
+              later.
             </p>
           )}
           {response?.leases.length === 0 && <p class="muted empty">No leases.</p>}

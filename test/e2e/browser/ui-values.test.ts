@@ -63,6 +63,40 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.getByText("2 more leases will expire later.").waitFor();
   });
 
+  test("the view of locks does not say that there are none, if it has not searched all leases", async () => {
+    const node = await openNode();
+    const client = node.client();
+    await Promise.all(Array.from({ length: 1_000 }, (_, i) => client.put(`codes/${i}`, "", { ttl: 3_600 })));
+    const { id: lease } = await client.lease.grant(7_200);
+    await client.put(`jobs/${BigInt.asUintN(64, lease).toString(16)}`, "", { lease });
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/locks`);
+    await page.getByText("so locks may be missing here").waitFor();
+    expect(await page.getByText("No locks or elections.").count()).toBe(0);
+  });
+
+  test("a value that had a lease is restored only while its key has one", async () => {
+    const node = await openNode();
+    const client = node.client();
+    await client.put("session", "first", { ttl: 3_600 });
+    await client.put("session", "second", { ttl: 3_600 });
+    const page = await browser.page();
+    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/session`);
+    const restore = page.getByRole("button", { name: "Restore" });
+    await restore.click();
+    await page.getByText("version 3").first().waitFor();
+    const [restored] = (await client.get("session")).kvs;
+    expect([restored!.text(), restored!.lease === 0n]).toEqual(["first", false]);
+    await page.getByRole("button", { name: "Delete" }).click();
+    await page.getByText("It has a lease, so it cannot be restored.").waitFor();
+    await page.getByRole("button", { name: "Delete this key" }).click();
+    await page.getByText("This key does not exist.").waitFor();
+    expect(await restore.count()).toBe(0);
+    await page.getByRole("button", { name: "Previous revision" }).click();
+    await page.getByRole("region", { name: "Value" }).getByText("had a lease, cannot be restored").waitFor();
+    expect(await restore.count()).toBe(0);
+  });
+
   test("only the visible history of a frequently written key is read", async () => {
     const node = await openNode();
     const client = node.client();
