@@ -2,6 +2,7 @@
  * The memory budget for the unread events of all watches of a process (decision 68). The member's history has the same
  * events. So a watch can drop them, close its stream, and resume at its first unread revision. Browsers have no budget.
  */
+import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import { type WireEvent, weightOf } from "../protocol/watch.ts";
@@ -23,6 +24,8 @@ export interface DroppableWatch {
 
 /** The unread events of one watch. Each call that adds events may drop any watch, also this one. */
 export interface UnreadAccount {
+  /** The error that must end the watch, if these events and the buffered fragments are too large for one response. */
+  rejection(events: readonly WireEvent[]): StoreError | undefined;
   /** A response was queued. */
   queued(events: readonly WireEvent[]): void;
   /** The reader has taken a queued response. */
@@ -47,21 +50,23 @@ interface Entry {
 export class UnreadEvents {
   readonly #clock: Clock;
   readonly #maxBytes: number;
+  readonly #maxRevisionBytes: number;
   #bytes = 0;
   /** The watches that have events, but no waiting reader. The one that is unread for longest comes first. */
   readonly #unread = new LinkedList<Entry>();
   /**
    * The watches whose readers wait for the other fragments of a revision, oldest first. The first one is outside the
-   * budget, so that a revision of any size arrives.
+   * budget, so that each revision up to `#maxRevisionBytes` arrives.
    */
   readonly #reassembling = new Set<Entry>();
   /** The watches that were dropped while reassembling. They resume one at a time. */
   readonly #postponed = new Set<Entry>();
   #timer: Timer | undefined;
 
-  constructor(clock: Clock, maxBytes: number) {
+  constructor(clock: Clock, maxBytes: number, maxRevisionBytes: number) {
     this.#clock = clock;
     this.#maxBytes = maxBytes;
+    this.#maxRevisionBytes = maxRevisionBytes;
   }
 
   /** The estimated memory of the unread events. */
@@ -72,6 +77,11 @@ export class UnreadEvents {
   open(watch: DroppableWatch): UnreadAccount {
     const entry: Entry = { watch, queuedBytes: 0, fragmentBytes: 0, unlink: undefined };
     return {
+      rejection: (events) => {
+        const last = events.at(-1);
+        if (last === undefined || entry.fragmentBytes + costOf(events) <= this.#maxRevisionBytes) return undefined;
+        return revisionTooLarge(last.kv.modRevision, this.#maxRevisionBytes);
+      },
       queued: (events) => {
         this.#charge(entry, costOf(events), 0);
         this.#markUnread(entry);
@@ -166,6 +176,14 @@ export class UnreadEvents {
     this.#postponed.delete(first);
     first.watch.resume();
   }
+}
+
+/** Callers handle `COMPACTED` already: they read their keys again, and watch from a later revision. */
+function revisionTooLarge(revision: number, maxBytes: number): StoreError {
+  const limit = `the ${Math.floor(maxBytes / 2 ** 20)} MiB of memory that this process allows`;
+  const cause = `the response with revision ${revision} needs more than ${limit}, so the watch treats it as compacted`;
+  const message = `quorate: ${cause}. Read the keys again, and watch from there`;
+  return new StoreError("COMPACTED", { message, details: { compactRevision: revision + 1, maxBytes } });
 }
 
 function costOf(events: readonly WireEvent[]): number {

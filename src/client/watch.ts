@@ -162,7 +162,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   /** The first revision that has not been received yet. 0 until a member has reported where the watch starts. */
   #next: number;
   /** The events received so far of a fragmented response. */
-  #fragments: WireEvent[] = [];
+  #fragments: WatchEvent[] = [];
   /** Failed attempts since a member last accepted the watch. */
   #attempts = 0;
   /** The members that have rejected the watch since it was last accepted. */
@@ -243,9 +243,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   }
 
   /**
-   * Waits for the next response. Rejects with `COMPACTED` if the next events are compacted. In that case, read the keys
-   * again and watch from that revision (`details.compactRevision` is the compaction revision). Rejects with `CANCELLED`
-   * if the signal aborted or the client was closed.
+   * Waits for the next response. Rejects with `COMPACTED` if the next events are compacted, or if one revision has too
+   * many for the memory limit. In that case, read the keys again and watch from that revision (`details.compactRevision`
+   * is the first revision that you can watch). Rejects with `CANCELLED` if the signal aborted or the client was closed.
    */
   next(): Promise<IteratorResult<WatchResponse, undefined>> {
     if (this.#reading !== undefined || this.#isYielding) {
@@ -358,15 +358,22 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     }
     if (compactRevision !== 0) return;
     this.#isCompacted = false;
+    const rejection = this.#account?.rejection(response.events);
+    if (rejection !== undefined) {
+      this.#finish(rejection, false);
+      return;
+    }
+    // Convert each fragment when it arrives. Otherwise a large revision would be in memory twice.
+    const received = response.events.map((event) => this.#event(event));
     if (response.fragment) {
-      for (const event of response.events) this.#fragments.push(event);
+      for (const event of received) this.#fragments.push(event);
       // The reader gets only complete revisions, so this fragment is buffered. Count it as consumed, or flow control
       // may stop the member from sending the next fragment.
       stream.consumed(bytes);
       this.#account?.fragment(response.events, this.#reading !== undefined);
       return;
     }
-    const events = this.#fragments.length > 0 ? this.#fragments.concat(response.events) : response.events;
+    const events = this.#fragments.length > 0 ? this.#fragments.concat(received) : received;
     this.#clearFragments();
     const last = events.at(-1);
     const at = last === undefined ? header.revision : last.kv.modRevision;
@@ -375,7 +382,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       stream.consumed(bytes);
       return;
     }
-    const batch: WatchResponse = { header, revision: revision(at), events: events.map((event) => this.#event(event)) };
+    const batch: WatchResponse = { header, revision: revision(at), events };
     const reading = this.#reading;
     if (reading === undefined) {
       this.#queue.push({ batch, bytes, isRequested: response.watchId === -1 });

@@ -12,9 +12,11 @@ let budgets: Budgets | undefined;
 
 /** The budgets that all clients of this thread share: those of nodes, and those of `connect`. */
 export function processBudgets(): Budgets {
-  budgets ??= {
-    waitingLocks: new WaitingLocks(processLimits().waitingLocksBytes),
-    unreadEvents: new UnreadEvents(new NodeClock(), processLimits().unreadEventsBytes),
+  if (budgets !== undefined) return budgets;
+  const { waitingLocksBytes, unreadEventsBytes, revisionEventsBytes } = processLimits();
+  budgets = {
+    waitingLocks: new WaitingLocks(waitingLocksBytes),
+    unreadEvents: new UnreadEvents(new NodeClock(), unreadEventsBytes, revisionEventsBytes),
   };
   return budgets;
 }

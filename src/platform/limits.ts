@@ -104,6 +104,8 @@ export interface Limits {
   readonly waitingLocksBytes: number;
   /** The unread events of all watches of a process. They are on the heap, where dropped ones stay until a full collection. */
   readonly unreadEventsBytes: number;
+  /** The events of one revision, which a watch gets whole. With their garbage, they take up to a third of the memory limit. */
+  readonly revisionEventsBytes: number;
 }
 
 export function limitsOf(resources: Resources): Limits {
@@ -152,6 +154,7 @@ export function limitsOf(resources: Resources): Limits {
     clientQueueBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     waitingLocksBytes: between(MIB, Math.min(memory / 8, heap / 4)),
     unreadEventsBytes: between(MIB, Math.min(memory, heap) / 16),
+    revisionEventsBytes: between(16 * MIB, Math.min(memory / 4, heap / 2)),
   };
 }
 

@@ -5124,6 +5124,24 @@ export const MUTANTS: readonly Mutant[] = [
     "the fragments of a revision count",
   ),
   unread(
+    "revision-unbounded",
+    "the fragments of one revision fill the memory of the process",
+    { in: "UnreadEvents.open", find: "entry.fragmentBytes + costOf(events)", replace: "costOf(events)" },
+    "too large for the process",
+  ),
+  unread(
+    "meets-revision-twice",
+    "a watch that starts at the compact revision meets the large revision again",
+    { in: "revisionTooLarge", find: "revision + 1", replace: "revision" },
+    "too large for the process",
+  ),
+  {
+    id: "e-compacted-revision-unsplit",
+    what: "the revision of the last compaction is sent in one message, however large it is",
+    edits: [{ in: "BatchReader.#readCompacted", find: "this.#maxFragmentBytes", replace: "Infinity" }],
+    probe: { kind: "rule", file: "test/unit/server/watch-hub.test.ts", name: "is sent in fragments too" },
+  },
+  unread(
     "drop-opens-twice",
     "a watch that is dropped during its backoff opens two streams",
     { in: "Watch.#drop", find: "this.#stream !== undefined", replace: "true" },

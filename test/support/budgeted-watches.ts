@@ -20,11 +20,12 @@ export async function budgetedClients(
   story: ScriptedCluster,
   maxBytes: number,
   portWindowBytes?: number,
+  maxRevisionBytes: number = Infinity,
 ): Promise<BudgetedClients> {
   const { world, cluster } = story;
   const process = world.host("app").boot();
   const { clock, random } = process;
-  const unreadEvents = new UnreadEvents(clock, maxBytes);
+  const unreadEvents = new UnreadEvents(clock, maxBytes, maxRevisionBytes);
   const options = { clock, random, unreadEvents };
   const server = cluster.server("n1")!;
   const urls = cluster.names.map((name) => SimulatedCluster.clientUrl(name));

@@ -79,9 +79,11 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
       if (call.signal.aborted) break;
       const isMissed = StoreError.is(error) && NEEDS_SYNC.includes(error.code);
       if (!isMissed && !isRetryable(error, to)) throw error;
-      // The next full sync picks up the changes that were missed.
-      const isOutlastedAgain = StoreError.is(error, "COMPACTED") && ++compactions > 1;
+      // A longer history does not help a watch that has met too large a revision.
+      const isOutlasted = StoreError.is(error, "COMPACTED") && error.details.maxBytes === undefined;
+      const isOutlastedAgain = isOutlasted && ++compactions > 1;
       onRetry(isOutlastedAgain ? SHORT_HISTORY : textOf(error));
+      // The next full sync picks up the changes that were missed.
       await delay(RETRY_DELAY_MS);
     }
   }

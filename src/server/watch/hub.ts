@@ -23,7 +23,7 @@ import type { Budget, Slices } from "../../kv/time-slicing.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { type Span, spanOf } from "../../protocol/range.ts";
-import { type WatchCreate, type WatchUpdate, type WireEvent, weightOf } from "../../protocol/watch.ts";
+import type { WatchCreate, WatchUpdate, WireEvent } from "../../protocol/watch.ts";
 import {
   type Batch,
   BatchReader,
@@ -596,7 +596,7 @@ export class WatchHub {
   }
 
   #deliver(cursor: Cursor, batch: Batch): void {
-    const { bytes, next, sub, isLive } = batch;
+    const { next, sub, isLive } = batch;
     const last = batch.events.at(-1);
     // All fragments of a revision have the same revision in their headers.
     const lastRevision = sub > 0 ? next : last?.kv.modRevision;
@@ -618,7 +618,6 @@ export class WatchHub {
       // Only the last revision of a batch can continue in a further fragment.
       const events = parts.at(-1)!;
       if (sub > 0) cursor.stream.send(cursor.id, headerRevision, { events, fragment: true });
-      else if (cursor.fragment && bytes >= this.#fragmentBytes) this.#sendFragments(cursor, headerRevision, events);
       else cursor.stream.send(cursor.id, headerRevision, { events });
     }
     // The sink may have canceled the watcher.
@@ -631,21 +630,6 @@ export class WatchHub {
     cursor.synced = true;
     cursor.catchingUp = false;
     this.#notifyProgress(cursor);
-  }
-
-  #sendFragments(cursor: Cursor, revision: number, events: readonly WireEvent[]): void {
-    let from = 0;
-    let bytes = 0;
-    for (let i = 0; i < events.length; i++) {
-      const weight = weightOf(events[i]!);
-      if (i > from && bytes + weight >= this.#fragmentBytes) {
-        cursor.stream.send(cursor.id, revision, { events: events.slice(from, i), fragment: true });
-        from = i;
-        bytes = 0;
-      }
-      bytes += weight;
-    }
-    cursor.stream.send(cursor.id, revision, { events: events.slice(from) });
   }
 
   /** Synced watchers have seen everything up to this revision. Undefined while changes are still being matched. */

@@ -103,8 +103,10 @@ export class BatchReader {
   /** A compaction may have left only the last record of each key at this revision. Later revisions are complete. */
   readonly #pinned: number;
   readonly #budget: Budget;
-  /** The size of a fragment in bytes. Undefined: revisions are not split. */
-  #fragmentBytes: number | undefined;
+  /** The largest fragment that the watcher accepts. Infinity: revisions are not split. */
+  readonly #maxFragmentBytes: number;
+  /** A batch ends within a revision at one of these limits. */
+  #fragment: { readonly events: number; readonly bytes: number } | undefined;
   /** Where an earlier batch ended within the first revision. */
   #from: number;
 
@@ -122,7 +124,10 @@ export class BatchReader {
     this.#pinned = pinned;
     this.#budget = budget;
     this.#from = from.sub;
-    this.#fragmentBytes = fragmentBytes === undefined ? undefined : Math.min(fragmentBytes, BATCH_BYTES);
+    this.#maxFragmentBytes = fragmentBytes ?? Infinity;
+    if (fragmentBytes !== undefined) {
+      this.#fragment = { events: FRAGMENT_EVENTS, bytes: Math.min(fragmentBytes, BATCH_BYTES) };
+    }
     this.#batch = { events: [], bytes: 0, next: from.next, sub: 0, isLive: from.next >= source.store.history.first };
   }
 
@@ -207,15 +212,17 @@ export class BatchReader {
 
   /** Reads the revision of the last compaction. If it changed a key twice, the first of the two records may be gone. */
   *#readCompacted(revision: number): Slices<boolean> {
-    // Do not split this revision: the search visits all keys, and would start again for each fragment.
-    this.#fragmentBytes = undefined;
+    // The search visits all keys, and starts again for each fragment. So make the fragments as large as possible.
+    this.#fragment = { events: Infinity, bytes: this.#maxFragmentBytes };
     let subs: number[] = [];
     const { store } = this.#source;
     yield* store.walk(this.#selection.span, this.#budget, (key) => {
       this.#recordsAt(key, revision, subs);
     });
     subs = yield* sortInSlices(subs, (a, b) => a - b, this.#budget);
-    for (const sub of subs) if (sub >= this.#from) yield* this.#take(store.records.read(revision, sub), sub);
+    for (const sub of subs) {
+      if (sub >= this.#from && !(yield* this.#take(store.records.read(revision, sub), sub))) return false;
+    }
     return true;
   }
 
@@ -291,8 +298,8 @@ export class BatchReader {
         ? { type: "delete", kv, prevKv: previous, expired: true }
         : { type: isDelete ? "delete" : "put", kv, prevKv: previous };
     const weight = weightOf(event);
-    if (this.#fragmentBytes !== undefined && batch.events.length > 0) {
-      if (batch.events.length >= FRAGMENT_EVENTS || batch.bytes + weight >= this.#fragmentBytes) {
+    if (this.#fragment !== undefined && batch.events.length > 0) {
+      if (batch.events.length >= this.#fragment.events || batch.bytes + weight >= this.#fragment.bytes) {
         // If the batch has no event of this revision, it ends with a whole one, and is no fragment.
         batch.sub = batch.events.at(-1)!.kv.modRevision === kv.modRevision ? sub : 0;
         return false;

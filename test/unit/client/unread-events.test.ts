@@ -19,9 +19,9 @@ import { PUT, Script } from "./scripted.ts";
 /** With its overhead, one event of this value takes about 11,000 bytes. */
 const VALUE = new Uint8Array(10_000);
 
-async function scene(maxBytes: number, channel: (typeof CHANNELS)[number] = "WebSocket") {
+async function scene(maxBytes: number, channel: (typeof CHANNELS)[number] = "WebSocket", maxRevisionBytes?: number) {
   const story = await new ScriptedCluster(testSeed(), { nodes: 1 }).ready();
-  const { unreadEvents, clients } = await budgetedClients(story, maxBytes);
+  const { unreadEvents, clients } = await budgetedClients(story, maxBytes, undefined, maxRevisionBytes);
   const writer = clients["in process"];
   const server = story.cluster.server("n1")!;
   /** Waits until the events of the write have arrived. */
@@ -109,7 +109,7 @@ test("a requested progress notification that was dropped is requested again", as
 });
 
 test("a watch that is dropped while it waits to reconnect opens only one stream", async () => {
-  const unreadEvents = new UnreadEvents(new SimulatedWorld({ seed: 1 }).clock, 15_000);
+  const unreadEvents = new UnreadEvents(new SimulatedWorld({ seed: 1 }).clock, 15_000, Infinity);
   const script = await Script.open(1, { unreadEvents });
   const receivers: WatchReceiver[] = [];
   script.member(1).watching = (receiver) => {
@@ -163,6 +163,41 @@ test("the fragments of a revision count, and one that exceeds the whole budget r
   const { header } = await put;
   expect(await at.read(watches[0]!, 3)).toEqual(Array(3).fill(header.revision));
 });
+
+test.each(CHANNELS)(
+  "a revision that is too large for the process fails its watch with COMPACTED: %s",
+  async (channel) => {
+    const at = await scene(100_000, channel, 1_000_000);
+    const { id: lease } = await at.story.settle(at.writer.lease.grant(600));
+    // Each event with such a previous value is a fragment. Three of them fit.
+    const fill = async (prefix: string, count: number, options = {}): Promise<void> => {
+      for (let i = 0; i < count; i++) await at.written(at.writer.put(prefix + i, new Uint8Array(300_000), options));
+    };
+    await fill("a/fits/", 3);
+    await fill("a/deleted/", 4);
+    await fill("a/leased/", 8, { lease });
+    const options = { prefix: true, prevKv: true };
+    let watch = await at.open("a/", options);
+    const fits = await at.written(at.writer.delete("a/fits/", { prefix: true }));
+    expect(await at.read(watch, 3)).toEqual([fits, fits, fits]);
+    for (const remove of [
+      () => at.writer.delete("a/deleted/", { prefix: true }),
+      () => at.writer.lease.revoke(lease),
+    ]) {
+      const revision = await at.written(remove());
+      await expect(at.story.settle(watch.next())).rejects.toMatchObject({
+        code: "COMPACTED",
+        message: expect.stringContaining(`the response with revision ${revision} needs more than`),
+        details: { compactRevision: revision + 1 },
+      });
+      await at.story.world.runFor(50);
+      expect({ watchers: at.watchers(), bytes: at.unreadEvents.bytes }).toEqual({ watchers: 0, bytes: 0 });
+      watch = await at.open("a/", { ...options, startRevision: revision + 1 });
+    }
+    const later = await at.put("a/later");
+    expect(await at.read(watch, 1)).toEqual([later]);
+  },
+);
 
 test("a watch that has failed keeps its events outside the budget, which must not keep it alive", async () => {
   const at = await scene(50_000, "in process");

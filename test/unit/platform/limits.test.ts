@@ -133,6 +133,8 @@ describe("the sum of the sizes", () => {
     // The member holds a small result until it is sent, and the other reads wait in the client. Here too, only the load
     // decides that no large reads come at the same time.
     "a burst of small reads": { clientReadBytes: 1, clientQueueBytes: 1, portResultsBytes: 2, unreadEventsBytes: 1 },
+    // One watch at a time reassembles a large revision. Only the load decides that no burst comes at the same time.
+    "a delete of many keys": { revisionEventsBytes: 1, unreadEventsBytes: 1 },
     // The log reaches its maximum only during a long snapshot under steady writes, and such writes do not queue.
     "a follower that catches up": { logBytes: 1, backupTailBytes: 1, unreadEventsBytes: 1, clientWriteBytes: 4 },
     // A member that needs a snapshot serves nothing, and its clients use other members.

@@ -900,6 +900,30 @@ describe("a very large revision", () => {
     expect(parts).toEqual(sizes.map((size, i) => [i < sizes.length - 1, size, stamp]));
   });
 
+  test("is sent in fragments too, each when the reader is ready, if the store is compacted at it", () => {
+    const options = { source: new MemorySource(1_000), fragmentBytes: 64_000 };
+    const { source, sink, stream, watch, write, settle } = world(options);
+    write(...many);
+    write({ put: "last" });
+    source.store.compact(2);
+    watch("k", { end: "l", fragment: true, startRevision: 2 });
+    sink.take();
+    sink.onSend = () => {
+      sink.writable = false;
+    };
+    for (let sent = 1; sent <= 3; sent++) {
+      sink.writable = true;
+      stream.resume();
+      settle();
+      expect(sink.messages).toHaveLength(sent);
+    }
+    const parts = sink.messages;
+    expect(parts.map(({ fragment }) => fragment)).toEqual([true, true, false]);
+    expect(parts.flatMap(({ events }) => events.map(({ kv }) => decodeUtf8(kv.key)))).toEqual(
+      many.map(({ put }) => put),
+    );
+  });
+
   test.each([
     ["from the history", ENOUGH],
     ["from the state", 1_000],
