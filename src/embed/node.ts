@@ -306,13 +306,7 @@ export class Node implements AsyncDisposable {
   async recover(options: RecoverOptions = {}): Promise<Recovery> {
     check(RECOVER_OPTIONS, options);
     const { to, dryRun, lockDelayMs } = options;
-    return this.#replica
-      .recover({
-        to: to?.toString(),
-        dryRun,
-        lockDelayMs,
-      })
-      .catch(throwForCaller);
+    return this.#replica.recover({ to: to?.toString(), dryRun, lockDelayMs }).catch(throwForCaller);
   }
 
   /**
