@@ -9,6 +9,13 @@ import type { Slab } from "./slab.ts";
 /** Scratch space for all 64-bit conversions. Creating a `DataView` for each would cost more than writing the number. */
 const id = new DataView(new ArrayBuffer(8));
 
+/** Avoids a `DataView` for each record. */
+export function getInt64(bytes: Uint8Array, at: number): bigint {
+  id.setUint32(0, get32(bytes, at));
+  id.setUint32(4, get32(bytes, at + 4));
+  return id.getBigInt64(0);
+}
+
 export function putInt64(bytes: Uint8Array, at: number, value: bigint): void {
   id.setBigInt64(0, value);
   put32(bytes, at, id.getInt32(0));

@@ -55,14 +55,18 @@ export class LeaseTable {
   }
 
   /** The id must be new. */
-  add({ id, serial, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): Lease {
-    const slot = this.slots.add(id);
+  add(record: LeaseRecord): Lease {
+    const slot = this.slots.add(record.id);
+    this.fill(slot, record);
+    return new Lease(this, slot, record.id);
+  }
+
+  fill(slot: number, { serial, grantedTtl, expiresAt, owner, isRenewable }: LeaseRecord): void {
     this.serials.set(slot, serial);
     this.grantedTtls.set(slot, grantedTtl);
     this.expiryTimes.set(slot, expiresAt);
     this.owners.set(slot, owner);
     this.areLost.set(slot, !isRenewable);
-    return new Lease(this, slot, id);
   }
 
   remove(slot: number): void {

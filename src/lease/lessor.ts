@@ -255,6 +255,9 @@ export class LessorLoader {
   readonly #table: LeaseTable;
   /** The lease in the newest record of each key. The history may name millions of other leases, which are gone. */
   readonly #ids: (BigInt64Array | undefined)[] = [];
+  /** Then no id can appear twice, which saves a lookup for each. The state has positive ids in this order. */
+  #isAscending = true;
+  #lastId: LeaseId = NO_LEASE;
 
   /** `seed`: 8 random bytes for the hash table of ids. */
   constructor(seed: Uint8Array) {
@@ -268,8 +271,9 @@ export class LessorLoader {
     if (id === NO_LEASE || grantedTtl < 1 || grantedTtl > TTL_MAX) {
       throw corrupt(`lease ${formatId(id)} is granted for ${grantedTtl} s`);
     }
-    if (this.#table.lookup(id) !== undefined) throw corrupt(`lease ${formatId(id)} appears twice`);
-    this.#table.add(record);
+    this.#isAscending &&= id > this.#lastId;
+    this.#lastId = id;
+    this.#table.fill(this.#table.slots.addUnlinked(id), record);
   }
 
   /**
@@ -281,7 +285,7 @@ export class LessorLoader {
     (this.#ids[blockOf(key)] ??= new BigInt64Array(KEYS_PER_SLICE))[rowOf(key)] = id;
   }
 
-  /** Throws `STATE_CORRUPT` if a key is attached to a lease that does not exist. */
+  /** Throws `STATE_CORRUPT` if a lease appears twice, or a key is attached to a lease that does not exist. */
   finish(records: LeaseRecords, counters?: LessorCounters): Lessor {
     for (const work = this.finishInSlices(); ; ) {
       const { done, value } = work.next();
@@ -289,9 +293,16 @@ export class LessorLoader {
     }
   }
 
-  /** The time-sliced form of `finish`: it yields after every `KEYS_PER_SLICE` keys. */
+  /** The time-sliced form of `finish`: it yields after every `KEYS_PER_SLICE` leases or keys. */
   *finishInSlices(): Generator<undefined, LeaseTable, undefined> {
     const { slots, attachments } = this.#table;
+    for (let slot = 1; slot <= slots.last; slot++) {
+      if (!this.#isAscending && slots.find(slots.idOf(slot)) !== NO_SLOT) {
+        throw corrupt(`lease ${formatId(slots.idOf(slot))} appears twice`);
+      }
+      slots.link(slot);
+      if (slot % KEYS_PER_SLICE === 0) yield;
+    }
     for (const [block, ids] of this.#ids.entries()) {
       if (ids === undefined) continue;
       for (let row = 0; row < KEYS_PER_SLICE; row++) {

@@ -62,9 +62,27 @@ export class Slots {
       if (slot % 2 === 0) this.#addBucket();
     }
     this.#store(slot, id);
-    this.#link(slot);
+    this.link(slot);
     this.size += 1;
     return slot;
+  }
+
+  /**
+   * Like `add`, for a new table. `link` each slot after the last call, and before any other. That is faster, because no
+   * bucket is split.
+   */
+  addUnlinked(id: LeaseId): number {
+    this.size = ++this.last;
+    this.#lastBucket = this.last >>> 1;
+    this.#store(this.last, id);
+    return this.last;
+  }
+
+  link(slot: number): void {
+    this.#load(slot);
+    const bucket = this.#bucket();
+    this.#next.set(slot, this.#first.get(bucket));
+    this.#first.set(bucket, slot);
   }
 
   remove(slot: number): void {
@@ -112,13 +130,6 @@ export class Slots {
     return hashed.hash;
   }
 
-  /** The slot's id must be in `ID`. */
-  #link(slot: number): void {
-    const bucket = this.#bucket();
-    this.#next.set(slot, this.#first.get(bucket));
-    this.#first.set(bucket, slot);
-  }
-
   /** Splits the bucket whose number lacks the highest bit of the new one. */
   #addBucket(): void {
     const bucket = ++this.#lastBucket;
@@ -127,8 +138,7 @@ export class Slots {
     this.#first.set(from, NO_SLOT);
     while (slot !== NO_SLOT) {
       const next = this.#next.get(slot);
-      this.#load(slot);
-      this.#link(slot);
+      this.link(slot);
       slot = next;
     }
   }

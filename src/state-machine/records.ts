@@ -2,7 +2,7 @@
  * The encoding of the state machine's records in the state database (docs/internals/file-format.md). Every value begins
  * with its format version. Integers are big-endian.
  */
-import { ByteReader, ByteWriter, encode, putInt64 } from "../base/binary.ts";
+import { ByteReader, ByteWriter, encode, getInt64, putInt64 } from "../base/binary.ts";
 import { copyBytes, EMPTY, get32, LARGE_VALUE, put32, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { alarmedId, type ClusterId, clusterId, type LeaseId, type MemberId, NO_LEASE, revision } from "../base/ids.ts";
@@ -183,7 +183,7 @@ function valueAtOf(bytes: Uint8Array, at: number, end: number): number {
 }
 
 function leaseAt(bytes: Uint8Array, end: number, valueAt: number): LeaseId {
-  return valueAt === end + 16 ? NO_LEASE : (viewOf(bytes).getBigInt64(end + 16) as LeaseId);
+  return valueAt === end + 16 ? NO_LEASE : (getInt64(bytes, end + 16) as LeaseId);
 }
 
 /** The record of a put. It begins after `HEADROOM` unused bytes. */
@@ -232,7 +232,7 @@ export function decodeHead(recordKey: Uint8Array, bytes: Uint8Array): RecordHead
   if (end + (hasLease ? 24 : 16) > bytes.length) throw malformed("a truncated record");
   const version = counterAt(bytes, end + 8);
   if (version === 0) throw malformed("a version of 0");
-  const lease = hasLease ? (viewOf(bytes).getBigInt64(end + 16) as LeaseId) : NO_LEASE;
+  const lease = hasLease ? (getInt64(bytes, end + 16) as LeaseId) : NO_LEASE;
   return { key, main, sub, create: counterAt(bytes, end), version, lease };
 }
 

@@ -3077,8 +3077,8 @@ export const MUTANTS: readonly Mutant[] = [
     "a lease from before a recovery can be renewed again after a restart",
     {
       in: "LessorLoader.lease",
-      find: "this.#table.add(record);",
-      replace: "this.#table.add({ ...record, isRenewable: true });",
+      find: "addUnlinked(id), record);",
+      replace: "addUnlinked(id), { ...record, isRenewable: true });",
     },
     "stays lost over a clean restart",
   ),

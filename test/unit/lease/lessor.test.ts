@@ -375,7 +375,8 @@ describe("LessorLoader", () => {
   test("a duplicate lease is corruption, and so is a key whose lease is missing", () => {
     const twice = new LessorLoader(SEED);
     twice.lease(lease);
-    expect(() => twice.lease(lease)).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
+    twice.lease(lease);
+    expect(() => twice.finish(new MapRecords())).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
     const dangling = new LessorLoader(SEED);
     dangling.lease(lease);
     dangling.key(K, B);
