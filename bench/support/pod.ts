@@ -3,6 +3,7 @@ import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import type { NodeOptions } from "../../src/index.ts";
 import { anonymousMb } from "../../test/support/process-stats.ts";
 import { type Scratch, stop } from "./scratch.ts";
 
@@ -15,6 +16,10 @@ export interface PodOptions {
   readonly dist: string;
   readonly limitMib: number;
   readonly thread: boolean;
+  /** They replace the defaults: a directory and a backup target in the scratch directory. */
+  readonly options?: NodeOptions;
+  /** For a replica with `discovery` and without a backup target. */
+  readonly bootstrap?: boolean;
 }
 
 export class Pod implements AsyncDisposable {
@@ -23,8 +28,13 @@ export class Pod implements AsyncDisposable {
   readonly #child: ChildProcess;
   readonly #exited = new AbortController();
 
-  private constructor(scratch: Scratch, { program, dist, limitMib, thread }: PodOptions) {
-    const options = { dir: join(scratch.dir, "data"), backup: { url: `file:${join(scratch.dir, "backups")}` }, thread };
+  private constructor(scratch: Scratch, { program, dist, limitMib, thread, options: own }: PodOptions) {
+    const options = {
+      dir: join(scratch.dir, "data"),
+      backup: { url: `file:${join(scratch.dir, "backups")}` },
+      thread,
+      ...own,
+    };
     // The sizes that Node.js 24 chooses under such a limit.
     const v8 = [
       `--max-old-space-size=${Math.max(256, limitMib / 2)}`,
@@ -47,6 +57,7 @@ export class Pod implements AsyncDisposable {
   static async start(scratch: Scratch, options: PodOptions): Promise<Pod> {
     const pod = new Pod(scratch, options);
     await once(pod.#child, "message", pod.#exited);
+    if (options.bootstrap === true) await pod.call("bootstrap");
     await pod.call("ready");
     return pod;
   }
@@ -58,6 +69,13 @@ export class Pod implements AsyncDisposable {
   async call(command: string, ...args: readonly unknown[]): Promise<unknown> {
     this.#child.send({ command, args });
     return (await once(this.#child, "message", this.#exited))[0].result;
+  }
+
+  /** A clean stop, however long it takes. */
+  async close(): Promise<void> {
+    this.#child.kill("SIGTERM");
+    const [code] = await once(this.#child, "exit");
+    if (code !== 0) throw this.#exited.signal.reason;
   }
 
   /** Returns the memory that the process has now. */

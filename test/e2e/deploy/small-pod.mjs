@@ -69,6 +69,7 @@ const COMMANDS = {
     const put = other.put("probe", "").then(() => "ok");
     return await put.catch(() => "failed").finally(() => other.close());
   },
+  bootstrap: () => node.bootstrap().then(() => {}),
   ready: () => node.ready(),
   role: () => node.role,
   /** Makes `count` calls, or stops at the first error and returns its code. */
