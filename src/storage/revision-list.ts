@@ -4,6 +4,7 @@
  */
 import { fail } from "../base/assert.ts";
 import { get32, put32, toByteString, writeCounter } from "../base/bytes.ts";
+import { Column } from "../base/column.ts";
 import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 
@@ -15,11 +16,12 @@ const LARGE_WRITE = 1_024;
 
 export class RevisionList {
   readonly #mains: number[] = [];
-  readonly #subs: number[] = [];
   readonly #records: (RevisionRecord | ArrayBufferLike)[] = [];
+  /** This column and those below are 0 for most revisions, and then take no memory. */
+  readonly #subs = new Column();
   /** Where a record is in its buffer. The length is 0 if `#records` has the record itself. */
-  readonly #offsets: number[] = [];
-  readonly #lengths: number[] = [];
+  readonly #offsets = new Column();
+  readonly #lengths = new Column();
 
   get length(): number {
     return this.#records.length;
@@ -32,20 +34,20 @@ export class RevisionList {
   /** Adds a revision, which must be higher than all others. */
   push(main: number, sub: number, record: RevisionRecord): void {
     const last = this.#mains.length - 1;
-    if (last >= 0 && (main < this.#mains[last]! || (main === this.#mains[last] && sub <= this.#subs[last]!))) {
-      fail("state", `revision ${main}.${sub} after ${this.#mains[last]}.${this.#subs[last]}`);
+    if (last >= 0 && (main < this.#mains[last]! || (main === this.#mains[last] && sub <= this.#subs.get(last)))) {
+      fail("state", `revision ${main}.${sub} after ${this.#mains[last]}.${this.#subs.get(last)}`);
     }
     this.#mains.push(main);
-    this.#subs.push(sub);
+    this.#subs.set(last + 1, sub);
     const isPlace = sub >= LARGE_WRITE && record instanceof Uint8Array && record.length > 0;
     this.#records.push(isPlace ? record.buffer : record);
-    this.#offsets.push(isPlace ? record.byteOffset : 0);
-    this.#lengths.push(isPlace ? record.length : 0);
+    this.#offsets.set(last + 1, isPlace ? record.byteOffset : 0);
+    this.#lengths.set(last + 1, isPlace ? record.length : 0);
   }
 
   /** Adds all revisions of `block`, which must be higher than those in this list. */
   append(block: RevisionList): void {
-    for (let i = 0; i < block.length; i++) this.push(block.#mains[i]!, block.#subs[i]!, block.recordAt(i));
+    for (let i = 0; i < block.length; i++) this.push(block.#mains[i]!, block.#subs.get(i), block.recordAt(i));
   }
 
   /** The position of a revision in this list. -1 if it is not in the list. */
@@ -55,27 +57,27 @@ export class RevisionList {
     if (high === 0 || main < mains[0]! || main > mains[high - 1]!) return -1;
     // Most main revisions have a single change, so this guess is often right.
     const guess = main - mains[0]!;
-    if (mains[guess] === main && this.#subs[guess] === sub) return guess;
+    if (mains[guess] === main && this.#subs.get(guess) === sub) return guess;
     let low = 0;
     while (low < high) {
       const middle = (low + high) >>> 1;
       const at = mains[middle]!;
-      if (at < main || (at === main && this.#subs[middle]! < sub)) low = middle + 1;
+      if (at < main || (at === main && this.#subs.get(middle) < sub)) low = middle + 1;
       else high = middle;
     }
-    return mains[low] === main && this.#subs[low] === sub ? low : -1;
+    return mains[low] === main && this.#subs.get(low) === sub ? low : -1;
   }
 
   recordAt(position: number): RevisionRecord {
     const record = this.#records[position];
-    const length = this.#lengths[position]!;
+    const length = this.#lengths.get(position);
     if (length === 0) return record as RevisionRecord;
-    return new Uint8Array(record as ArrayBufferLike, this.#offsets[position], length);
+    return new Uint8Array(record as ArrayBufferLike, this.#offsets.get(position), length);
   }
 
   replace(position: number, record: RevisionRecord): void {
     this.#records[position] = record;
-    this.#lengths[position] = 0;
+    this.#lengths.set(position, 0);
   }
 
   mainAt(position: number): number {
@@ -83,7 +85,7 @@ export class RevisionList {
   }
 
   subAt(position: number): number {
-    return this.#subs[position]!;
+    return this.#subs.get(position);
   }
 }
 

@@ -30,15 +30,15 @@ import { LARGEST_LIMITS } from "../platform/limits.ts";
 import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
-import { MANY_RECORDS } from "./named-records.ts";
 import { firstPair, readAhead } from "./read-ahead.ts";
+import { MANY_RECORDS } from "./replacement-list.ts";
 import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
 import { BufferedWrites, Flush } from "./state-flush.ts";
 import { encodeInventory, Inventory, type RecordVisitor, StateScan, totalsOf } from "./state-inventory.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY, type StateMeta } from "./state-meta.ts";
 import { StateReader } from "./state-reader.ts";
-import { openRecord, RECORD_CRC_BYTES, withHeadroom, writeRecordCrc } from "./state-record.ts";
+import { openRecord, RECORD_CRC_BYTES, recordCrc, withHeadroom, writeRecordCrc } from "./state-record.ts";
 import { ABSENT, ValueCache } from "./value-cache.ts";
 import { POINTER_BYTES, type ValueLog } from "./value-log.ts";
 import type { Pace } from "./value-upkeep.ts";
@@ -295,7 +295,7 @@ export class StateBackend {
 
   read(key: Uint8Array): Uint8Array | undefined {
     const name = toByteString(key);
-    let record = this.#buffer.named.get(name) ?? this.#flushing?.writes.named.get(name) ?? this.#cache.get(name);
+    let record = this.#buffer.get(key, name) ?? this.#flushing?.writes.get(key, name) ?? this.#cache.get(name);
     if (record === undefined) {
       record = this.#reader.stored(key) ?? ABSENT;
       this.#cache.set(name, record);
@@ -369,11 +369,13 @@ export class StateBackend {
   }
 
   write(key: Uint8Array, value: Uint8Array): void {
-    this.#put(key, withHeadroom(value));
+    if (this.#buffer.overflow.mayHave(key)) this.#overflow(key, this.read(key), value);
+    else this.#put(key, withHeadroom(value));
   }
 
   delete(key: Uint8Array): void {
-    this.#put(key, ABSENT);
+    if (this.#buffer.overflow.mayHave(key)) this.#overflow(key, this.read(key), undefined);
+    else this.#put(key, ABSENT);
   }
 
   /**
@@ -381,13 +383,15 @@ export class StateBackend {
    * and deleted between two flushes never reaches the database.
    */
   replace(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void {
+    const { named, replaced, overflow } = this.#buffer;
+    if (named.size >= MANY_RECORDS || overflow.mayHave(key)) {
+      this.#overflow(key, current, value);
+      return;
+    }
     const name = toByteString(key);
-    const { named, replaced } = this.#buffer;
     const buffered = named.get(name);
-    if (buffered === undefined) {
-      // The flush reads the other old values, which would take too much heap.
-      if (current === undefined || named.size < MANY_RECORDS) replaced.set(name, this.#shortLived(current));
-    } else if (value === undefined && replaced.get(name) === ABSENT) {
+    if (buffered === undefined) replaced.set(name, this.#shortLived(current));
+    else if (value === undefined && replaced.get(name) === ABSENT) {
       named.delete(name);
       replaced.delete(name);
       this.#newBytes -= sizeOf(name, buffered);
@@ -395,6 +399,16 @@ export class StateBackend {
       return;
     }
     this.#put(key, this.#shortLived(value), name);
+  }
+
+  #overflow(key: Uint8Array, current: Uint8Array | undefined, value: Uint8Array | undefined): void {
+    requireNamed(key);
+    const oldBytes = current === undefined ? 0 : RECORD_CRC_BYTES + current.length;
+    const oldCrc = current === undefined ? 0 : recordCrc(key, current, this.#checksum);
+    const record = this.#shortLived(value);
+    this.#buffer.overflow.push({ key, oldBytes, oldCrc, record });
+    if (record !== ABSENT) this.#newBytes += key.length + record.length;
+    this.bufferedBytes += key.length + record.length + WRITE_OVERHEAD_BYTES;
   }
 
   /** A record with headroom, which must not outlive its flush. A small array of its own is slow to pass to LevelDB. */
@@ -628,8 +642,7 @@ export class StateBackend {
   }
 
   #put(key: Uint8Array, record: Uint8Array, name: string = toByteString(key)): void {
-    if (!(key[0]! < META_KEY[0]!) || key[0] === REVISION_SPACE)
-      fail("state", `no record may have the key ${key.join(".")}`);
+    requireNamed(key);
     const { named } = this.#buffer;
     this.#newBytes += sizeOf(name, record) - sizeOf(name, named.get(name));
     named.set(name, record);
@@ -714,7 +727,7 @@ export class StateBackend {
   }
 
   async #flush({ writes, pin }: Flushing, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
-    const { revisions, named, replaced } = writes;
+    const { revisions, named, replaced, overflow } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
     const writer = this.#database.writer();
     const flush = new Flush(this.#reader, this.#inventory, meta.tally, writer);
@@ -737,7 +750,7 @@ export class StateBackend {
     // The caller of `replace` knows its records, so only those that are cached already need an update.
     const cached = new Map<string, Uint8Array>();
     // So many records would block the event loop, and the cache would not hold them anyway.
-    if (named.size > MANY_RECORDS) this.#cache.clearValues();
+    if (named.size > MANY_RECORDS || !overflow.isEmpty) this.#cache.clearValues();
     else {
       for (const [name, record] of named) {
         if (!replaced.has(name)) cached.set(name, record);
@@ -748,6 +761,11 @@ export class StateBackend {
     await pin.drop();
     await this.sweep();
   }
+}
+
+function requireNamed(key: Uint8Array): void {
+  if (!(key[0]! < META_KEY[0]!) || key[0] === REVISION_SPACE)
+    fail("state", `no record may have the key ${key.join(".")}`);
 }
 
 function bufferedRevision({ revisions }: BufferedWrites, main: number, sub: number): RevisionRecord | undefined {

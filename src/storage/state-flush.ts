@@ -7,7 +7,7 @@ import type { DatabaseWriter } from "../platform/disk.ts";
 import { type Block, Packer } from "./blocks.ts";
 import { stateCorrupt } from "./corruption.ts";
 import { type KeyspaceChecksum, REVISION_KEY_BYTES } from "./keyspace-checksum.ts";
-import { NamedRecords } from "./named-records.ts";
+import { type Replacement, ReplacementList } from "./replacement-list.ts";
 import { putRevisionKey, RevisionList } from "./revision-list.ts";
 import type { Inventory } from "./state-inventory.ts";
 import type { StateReader } from "./state-reader.ts";
@@ -27,14 +27,21 @@ export class BufferedWrites {
   /** New revisions. `ABSENT` replaces one that was dropped before this flush. */
   readonly revisions: RevisionList = new RevisionList();
   /** All other records, by the byte strings of their keys. */
-  readonly named: NamedRecords = new NamedRecords();
+  readonly named: Map<string, Uint8Array> = new Map();
   /** For some of `named`: the record that earlier flushes have left, so that this flush need not read it. Without its CRC. */
   readonly replaced: Map<string, Uint8Array> = new Map();
+  /** The changes that came after `named` had `MANY_RECORDS`. They are newer than those of their key space in `named`. */
+  readonly overflow: ReplacementList = new ReplacementList();
   /** Revisions that an earlier flush wrote, and that are removed now. `sizes` has the bytes of each, with its key. */
   readonly drops: Readonly<Record<"mains" | "subs" | "sizes", number[]>> = { mains: [], subs: [], sizes: [] };
 
   get isEmpty(): boolean {
-    return this.revisions.length + this.named.size + this.drops.mains.length === 0;
+    return this.revisions.length + this.named.size + this.drops.mains.length === 0 && this.overflow.isEmpty;
+  }
+
+  /** The newest version of a record that is no revision. `name` is the byte string of `key`. */
+  get(key: Uint8Array, name: string): Uint8Array | undefined {
+    return this.overflow.get(key) ?? this.named.get(name);
   }
 }
 
@@ -69,7 +76,7 @@ export class Flush {
   }
 
   /** Adds everything but the metadata record to the write batch. Keys are allocated in `slab`. */
-  async build({ revisions, named, replaced, drops }: BufferedWrites, slab: Slab): Promise<void> {
+  async build({ revisions, named, replaced, overflow, drops }: BufferedWrites, slab: Slab): Promise<void> {
     await this.#values.begin();
     await this.#addRevisions(revisions);
     const shrunk = await this.#dropRevisions(drops);
@@ -86,8 +93,12 @@ export class Flush {
     for (const [name, record] of named) {
       const key = slab.allocate(name.length);
       for (let i = 0; i < name.length; i++) key[i] = name.charCodeAt(i);
-      this.#replace(key, replaced.get(name), record);
+      this.#replace(this.#replacementOf(key, replaced.get(name), record));
       if (this.#endsSlice(RECORD_COST_BYTES + record.length)) await this.#writer.yieldToEventLoop();
+    }
+    for (const replacement of overflow) {
+      this.#replace(replacement);
+      if (this.#endsSlice(RECORD_COST_BYTES + replacement.record.length)) await this.#writer.yieldToEventLoop();
     }
   }
 
@@ -193,14 +204,20 @@ export class Flush {
     }
   }
 
-  /** Writes or deletes a record. `known` is the record that it replaces, if the caller knows it. */
-  #replace(key: Uint8Array, known: Uint8Array | undefined, record: Uint8Array): void {
+  /** `known` is the record that `record` replaces, if the caller knows it. */
+  #replacementOf(key: Uint8Array, known: Uint8Array | undefined, record: Uint8Array): Replacement {
     const old = known ?? this.#reader.stored(key) ?? ABSENT;
-    if (old !== ABSENT) {
-      if (old === known) writeRecordCrc(key, old, this.#reader.checksum);
-      this.#tally.subtract(key, old);
-      this.#grown.namedBytes -= key.length + old.length;
-      this.replacedBytes += key.length + old.length;
+    if (old === ABSENT) return { key, oldBytes: 0, oldCrc: 0, record };
+    if (old === known) writeRecordCrc(key, old, this.#reader.checksum);
+    return { key, oldBytes: old.length, oldCrc: get32(old, 0), record };
+  }
+
+  /** Writes or deletes a record. */
+  #replace({ key, oldBytes, oldCrc, record }: Replacement): void {
+    if (oldBytes > 0) {
+      this.#tally.subtractByCrc(key, oldCrc);
+      this.#grown.namedBytes -= key.length + oldBytes;
+      this.replacedBytes += key.length + oldBytes;
     }
     if (record === ABSENT) {
       // Delete the key even if no record was found. If LevelDB has lost the record, the key space checksums still count

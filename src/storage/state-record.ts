@@ -8,6 +8,10 @@ import type { Checksum } from "../platform/checksum.ts";
 
 export const RECORD_CRC_BYTES = 4;
 
+export function recordCrc(key: Uint8Array, payload: Uint8Array, checksum: Checksum): number {
+  return checksum(payload, checksum(key));
+}
+
 export function withRecordCrc(key: Uint8Array, payload: Uint8Array, checksum: Checksum): Uint8Array {
   const stored = withHeadroom(payload);
   writeRecordCrc(key, stored, checksum);
@@ -23,12 +27,12 @@ export function withHeadroom(payload: Uint8Array, slab?: Slab): Uint8Array {
 }
 
 export function writeRecordCrc(key: Uint8Array, record: Uint8Array, checksum: Checksum): void {
-  put32(record, 0, checksum(record.subarray(RECORD_CRC_BYTES), checksum(key)));
+  put32(record, 0, recordCrc(key, record.subarray(RECORD_CRC_BYTES), checksum));
 }
 
 /** The payload as a view of `stored`; `undefined` if the checksum does not match. */
 export function openRecord(key: Uint8Array, stored: Uint8Array, checksum: Checksum): Uint8Array | undefined {
   if (stored.length < RECORD_CRC_BYTES) return undefined;
   const payload = stored.subarray(RECORD_CRC_BYTES);
-  return checksum(payload, checksum(key)) === get32(stored, 0) ? payload : undefined;
+  return recordCrc(key, payload, checksum) === get32(stored, 0) ? payload : undefined;
 }

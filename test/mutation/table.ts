@@ -2048,6 +2048,18 @@ export const MUTANTS: readonly Mutant[] = [
     "if a table is gone",
   ),
   {
+    id: "overflow-stale-read",
+    what: "a read misses the changes after very many others",
+    edits: [{ in: "BufferedWrites.get", find: "this.overflow.get(key) ?? ", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "after very many others" },
+  },
+  {
+    id: "overflow-stale-cache",
+    what: "the cache keeps a record that was changed after very many others",
+    edits: [{ in: "StateBackend.#flush", find: " || !overflow.isEmpty", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/conformance/state.test.ts", name: "after very many others" },
+  },
+  {
     id: "sn-lost",
     what: "a received state with a lost write becomes the live one",
     edits: [

@@ -4,7 +4,7 @@ import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/crc32.ts";
 import { prng } from "../../../src/base/prng.ts";
 import type { Disk } from "../../../src/platform/disk.ts";
-import { MANY_RECORDS } from "../../../src/storage/named-records.ts";
+import { MANY_RECORDS } from "../../../src/storage/replacement-list.ts";
 import { SnapshotReceiver } from "../../../src/storage/snapshot-stream.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { META_KEY } from "../../../src/storage/state-meta.ts";
@@ -126,6 +126,32 @@ export function stateSuite(name: string, create: DiskFactory): void {
       expect(state.recordBytes).toBe(recordBytes);
       // Opening and scanning verify the checksums of the key spaces.
       expect((await reopen().then(scan)).has(toHex(keys.at(-1)!))).toBe(false);
+    });
+
+    test("the changes after very many others keep their order", async () => {
+      const [kept, gone] = [lease(1), lease(2)];
+      await state.flush(at(6, 1));
+      const before = await reopen().then(scan);
+      // The cache has this record now.
+      expect(state.read(kept)).toEqual(text("first"));
+      state.replace(gone, undefined, text("a"));
+      const filler = (i: number): Uint8Array => Uint8Array.of(...lease(9), i >>> 8, i);
+      for (let i = 1; i < MANY_RECORDS; i++) state.replace(filler(i), undefined, text(""));
+      state.replace(kept, text("first"), undefined);
+      expect(state.read(kept)).toBeUndefined();
+      state.replace(kept, undefined, text("second"));
+      state.replace(gone, text("a"), text("b"));
+      state.write(kept, text("third"));
+      state.delete(gone);
+      const expected = [text("third"), undefined];
+      const flushing = state.flush(at(7, 1));
+      expect([state.read(kept), state.read(gone)]).toEqual(expected);
+      await flushing;
+      expect([state.read(kept), state.read(gone)]).toEqual(expected);
+      const { recordBytes } = state;
+      const after = await reopen().then(scan);
+      expect([after.get(toHex(kept)), after.size]).toEqual(["third", before.size + MANY_RECORDS - 1]);
+      expect(state.recordBytes).toBe(recordBytes);
     });
 
     test("replace has the effect of write and delete, also while a flush is in flight", async () => {
