@@ -77,7 +77,8 @@ export class Catalog {
   readonly corrupt: Set<string> = new Set();
   readonly #world: CatalogWorld & Partial<Pick<World, "log">>;
   readonly #target: BackupTarget;
-  readonly #calls = new Set<AbortController>();
+  /** The calls in flight, and when each has last made progress. */
+  readonly #calls = new Map<AbortController, number>();
   /** The newest marker, as of the last read. */
   #newest: Marker | undefined;
   /** The unknown format that a later release has announced, as of the last listing. */
@@ -102,7 +103,13 @@ export class Catalog {
 
   /** Ends the calls in flight. Later calls work again. */
   abort(): void {
-    for (const call of this.#calls) call.abort(new StoreError("CANCELLED"));
+    for (const call of this.#calls.keys()) call.abort(new StoreError("CANCELLED"));
+  }
+
+  /** Ends the uploads and downloads that have made no progress for as long as a short call may take. */
+  abortStalled(): void {
+    const now = this.#world.clock.now();
+    for (const [call, at] of this.#calls) if (now - at > CALL_TIMEOUT_MS) call.abort(new StoreError("CANCELLED"));
   }
 
   /**
@@ -534,7 +541,6 @@ export class Catalog {
   async *#read(name: string, timeoutMs: number): AsyncGenerator<Uint8Array, boolean, undefined> {
     const call = new AbortController();
     let chunks: AsyncIterator<Uint8Array> | undefined;
-    this.#calls.add(call);
     try {
       const found = await this.#within(call, timeoutMs, (signal) => this.#target.get(name, signal));
       chunks = found?.[Symbol.asyncIterator]();
@@ -552,7 +558,6 @@ export class Catalog {
 
   #call<T>(timeoutMs: number, work: Work<T>): Promise<T> {
     const call = new AbortController();
-    this.#calls.add(call);
     return this.#within(call, timeoutMs, work).finally(() => this.#calls.delete(call));
   }
 
@@ -560,9 +565,12 @@ export class Catalog {
     const { signal } = call;
     const timeOut = (): void => call.abort(targetFailed(`no response within ${timeoutMs} ms`));
     let timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
+    this.#calls.set(call, this.#world.clock.now());
     const progress = (): void => {
       timer.cancel();
-      if (!signal.aborted) timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
+      if (signal.aborted || !this.#calls.has(call)) return;
+      this.#calls.set(call, this.#world.clock.now());
+      timer = pauseAwareTimeout(this.#world.clock, timeoutMs, timeOut);
     };
     try {
       signal.throwIfAborted();

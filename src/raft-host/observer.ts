@@ -19,6 +19,10 @@ export interface RaftHostObserver {
   onMembersChanged?(): void;
   /** A peer has connected or disconnected, or a membership change is persisted. */
   onPeersChanged?(): void;
+  /** A peer has connected. `isNewProcess` is false if the same process was connected before. */
+  onPeerConnected?(isNewProcess: boolean): void;
+  /** The leader has begun to send a snapshot of the applied state to a follower. */
+  onSendingSnapshot?(): void;
   /** A client has passed the handshake on the peer port. One observer must take the connection. */
   onPeerClient?(connection: Connection): void;
   /** A snapshot has replaced the whole state. */

@@ -172,6 +172,9 @@ export class Parts {
       checkpoint: () => this.checkpointer.stream(),
       applied: () => this.applier.machine.applied.index,
       isOver: () => this.#owner.isStopped,
+      onSending: () => {
+        for (const observer of this.#events.observers()) observer.onSendingSnapshot?.();
+      },
       onDiskFull: () => {
         for (const observer of this.#events.observers()) observer.onSnapshotDiskFull?.();
       },
@@ -410,9 +413,10 @@ export class Parts {
         if (message[0] === PEER_CALL) this.calls.onMessage(from, message.slice());
         else this.driver.onMessage(from, message);
       },
-      onUp: (peer) => {
+      onUp: (peer, isNewProcess) => {
         log.info({ peer: formatId(peer) }, "peer connected");
         this.flusher.peerUp(peer);
+        for (const observer of this.#events.observers()) observer.onPeerConnected?.(isNewProcess);
         this.#notifyPeersChanged();
       },
       onDown: (peer, reason) => {

@@ -52,7 +52,8 @@ export interface PeerMeshOptions {
   readonly onHello: (peer: MemberId, bytes: Uint8Array) => Promise<void>;
   /** `bytes` never change. */
   readonly onMessage: (from: MemberId, bytes: Uint8Array) => void;
-  readonly onUp: (peer: MemberId) => void;
+  /** `isNewProcess` is false if this incarnation of the peer was connected before. */
+  readonly onUp: (peer: MemberId, isNewProcess: boolean) => void;
   readonly onDown: (peer: MemberId, reason: string) => void;
   readonly onRoundTrip: (peer: MemberId, ms: number) => void;
   /**
@@ -195,6 +196,8 @@ interface KnownPeer extends PeerTraffic {
   /** The address to try next. */
   nextUrl: number;
   link: Link | undefined;
+  /** That of the last link. */
+  incarnation: number | undefined;
   dialling: boolean;
   /** Receives the stream that this member has requested the peer to open. */
   onRequestedStream: ((connection: Connection) => void) | undefined;
@@ -303,6 +306,7 @@ export class PeerMesh {
       urls: urls ?? [],
       nextUrl: 0,
       link: undefined,
+      incarnation: undefined,
       dialling: false,
       onRequestedStream: undefined,
       timer: undefined,
@@ -695,7 +699,9 @@ export class PeerMesh {
       if (peer.link === link && reason.startsWith("MEMBER_REMOVED")) this.#options.onRemoved?.(peer.id);
       this.#lost(peer, link, reason);
     };
-    this.#options.onUp(peer.id);
+    const isNewProcess = peer.incarnation !== proven.incarnation;
+    peer.incarnation = proven.incarnation;
+    this.#options.onUp(peer.id, isNewProcess);
   }
 
   #receiver(peer: KnownPeer, link: Link): (frame: Uint8Array) => void {

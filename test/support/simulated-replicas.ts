@@ -53,6 +53,8 @@ export class SimulatedReplicas {
   snapshotChunkMs = 0;
   /** How many uploads of snapshots have begun while that was above 0. */
   snapshotUploads = 0;
+  /** How many have begun at all. */
+  allSnapshotUploads = 0;
   #starts = 0;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
@@ -110,8 +112,10 @@ export class SimulatedReplicas {
       ...target,
       put: (name, source, signal) => {
         const { snapshotChunkMs } = this;
-        const backup = snapshotChunkMs === 0 ? undefined : positionOf(name);
+        const backup = positionOf(name);
         if (backup === undefined || backup.log !== undefined) return target.put(name, source, signal);
+        this.allSnapshotUploads += 1;
+        if (snapshotChunkMs === 0) return target.put(name, source, signal);
         this.snapshotUploads += 1;
         async function* slowly(): AsyncGenerator<Uint8Array, void, undefined> {
           for await (const chunk of source) {

@@ -36,6 +36,7 @@ export interface CatchUpOptions {
   readonly applied: () => LogIndex;
   readonly isRunning: () => boolean;
   readonly isOver: () => boolean;
+  readonly onSending: () => void;
   readonly onDiskFull: () => void;
   readonly onFailure: (error: unknown) => void;
 }
@@ -99,10 +100,13 @@ export class CatchUp {
   /** Starts and aborts snapshots as the Raft core requests. */
   send(send: Ready["sendSnapshots"], abort: Ready["abortSnapshots"]): void {
     for (const { to, session } of abort) this.#sender?.abort(to, session);
-    const { raft, pinned } = this.#options;
+    const { raft, pinned, onSending } = this.#options;
     for (const { to, session } of send) {
       if (this.#sender === undefined || pinned.isOverLimit) raft.snapshotSent(to, session, "failed");
-      else this.#sender.start(to, session);
+      else {
+        this.#sender.start(to, session);
+        onSending();
+      }
     }
   }
 

@@ -118,6 +118,17 @@ export class Backups implements RaftHostObserver {
     this.#shipping.dropTail();
   }
 
+  onSendingSnapshot(): void {
+    this.#shipping.wantLogSoFar("atOnce");
+    this.#shipTask.update();
+  }
+
+  onPeerConnected(isNewProcess: boolean): void {
+    // A link that flaps must not cause an upload each time.
+    this.#shipping.wantLogSoFar(isNewProcess ? "atOnce" : "inTime");
+    this.#shipTask.update();
+  }
+
   onTermApplied(): void {
     // Another leader may have uploaded more.
     if (this.#seal === "none") this.#shipping.forgetPosition();
@@ -249,12 +260,24 @@ export class Backups implements RaftHostObserver {
       if (!this.#options.raftHost.machine.generation.isSealed)
         fail("backup", "the seal is uploaded before it is applied");
       this.#seal = "owned";
-      this.#catalog.abort();
+      if (!this.#finishesSnapshot) this.#catalog.abort();
       this.#shipTask.hurry();
       this.#checkTask.hurry();
       this.#update();
     }
+    // A stop has no time for the long timeout of an upload that hangs.
+    if (this.#finishesSnapshot) this.#catalog.abortStalled();
     return this.#hasUploadedSeal;
+  }
+
+  /** Whether the seal needs the snapshot in flight. A new one would take longer than the rest of this one. */
+  get #finishesSnapshot(): boolean {
+    return this.#shipping.canFinishSnapshot && this.#sealNeedsSnapshot;
+  }
+
+  /** A stop has little time. But processes that never live long enough for a snapshot must not extend a chain for ever. */
+  get #sealNeedsSnapshot(): boolean {
+    return !this.#shipping.isWhole || this.#verification.chain.length > 2 * CHAIN_OBJECTS_MAX;
   }
 
   get isUploadingSeal(): boolean {
@@ -309,9 +332,8 @@ export class Backups implements RaftHostObserver {
   async #needsSnapshot(): Promise<boolean> {
     const { clock, raftHost } = this.#options;
     const { chain } = this.#verification;
+    if (this.#seal !== "none") return this.#sealNeedsSnapshot;
     if (!this.#shipping.isWhole) return true;
-    // A stop has little time. But processes that never live long enough for a snapshot must not extend a chain for ever.
-    if (this.#seal !== "none") return chain.length > 2 * CHAIN_OBJECTS_MAX;
     if (isTooLong(chain, raftHost.usedBytes)) return true;
     if (isOutdated(chain[0]!, raftHost.machine.revision, clock.wallNow())) return true;
     // A restore must replay the log to the same hashes. That is certain only for the version that has applied it.
@@ -346,7 +368,9 @@ export class Backups implements RaftHostObserver {
     });
     const contents = await this.#list();
     if (!this.#verification.objects.includes(snapshot)) return;
-    if (!snapshot.isSealed || this.#seal === "none") return this.#retention.thinOut(contents, snapshot);
+    if (this.#seal === "none") return this.#retention.thinOut(contents, snapshot);
+    // The stop has waited for the end of this snapshot. The next leader catches up on retention.
+    if (!snapshot.isSealed) return;
     // The seal is safe, and the stop waits. But short-lived processes have no other time for retention.
     const timer = clock.after(Math.max(SEAL_RETENTION_MS, clock.now() - startedAt), () => {
       this.#seal = "checked";

@@ -36,7 +36,11 @@ export class Shipping {
   /** `verifiedFrom` of the last log object. */
   #attested: string | undefined;
   #shipAt = 0;
+  /** The entries up to these indexes are uploaded even if they change no key: at once, and when the interval is over. */
+  readonly #wanted = { atOnce: 0, inTime: 0 };
   #currentAt = 0;
+  /** Set while a snapshot that has begun before the seal is uploaded, or read back. */
+  #hasEarlySnapshot = false;
 
   constructor(context: BackupContext, verification: Verification, retention: Retention, origin: Origin | undefined) {
     this.#context = context;
@@ -85,8 +89,22 @@ export class Shipping {
     const bytes = this.#tail.bytesAfter(after);
     if (bytes === 0 && this.#tail.reaches(after)) return Infinity;
     if (ownsSeal()) return after > 0 && this.#shipped.isSealed ? Infinity : 0;
-    if (bytes >= OBJECT_BYTES) return 0;
-    return raftHost.machine.changedAt > after ? this.#shipAt : Infinity;
+    if (bytes >= OBJECT_BYTES || this.#wanted.atOnce > after) return 0;
+    return Math.max(raftHost.machine.changedAt, this.#wanted.inTime) > after ? this.#shipAt : Infinity;
+  }
+
+  /** Whether a snapshot from before the seal is in flight, and the log can follow it. */
+  get canFinishSnapshot(): boolean {
+    return this.#hasEarlySnapshot && this.#shipped !== undefined && this.#tail.continues(this.#shipped);
+  }
+
+  /**
+   * Another member's tail may begin only here. As a leader, it could not extend a chain that ends earlier. A follower
+   * remembers this too, because it may be elected first.
+   */
+  wantLogSoFar(when: "atOnce" | "inTime"): void {
+    // The other member may have applied more than this one.
+    this.#wanted[when] = this.#context.raftHost.lastEntry.index;
   }
 
   /** Undefined if the tail no longer has this entry. */
@@ -174,8 +192,14 @@ export class Shipping {
 
   /** Uploads a snapshot, which begins a new chain. */
   async shipSnapshot(marker: Marker): Promise<Backup> {
-    const snapshot = await this.#uploadSnapshot(marker);
-    await this.#readBack(snapshot);
+    let snapshot: Backup;
+    this.#hasEarlySnapshot = !this.#context.ownsSeal();
+    try {
+      snapshot = await this.#uploadSnapshot(marker);
+      await this.#readBack(snapshot);
+    } finally {
+      this.#hasEarlySnapshot = false;
+    }
     this.#verification.addSnapshot(snapshot, VERSION);
     this.#context.guard.rollbackCheck.pass();
     this.#currentAt = Math.max(this.#currentAt, snapshot.time);
@@ -199,7 +223,7 @@ export class Shipping {
       const record = await state.read(GENERATION_KEY);
       const stored = record === undefined ? FIRST_GENERATION : decodeGeneration(record);
       requireSealedHere(stored, marker);
-      // The seal ends the calls in flight, so that a stop does not wait for this snapshot. This one was not in flight yet.
+      // A stop may not need this snapshot. The seal ends only the calls in flight, and this one was not in flight yet.
       if (ownsSeal() !== isAfterSeal) throw new StoreError("CANCELLED");
       const { term, index, revision } = head;
       const backup = { generation: marker.generation, isSealed: stored.isSealed, term, index, revision, time };

@@ -31,6 +31,16 @@ test.for<ChurnOptions>([
 });
 
 test.for<ChurnOptions>([
+  { seed: 17, bootstrap: "discovery", faults: ["rolling deploy"] },
+  { seed: 18, bootstrap: "list", faults: ["rolling restart"] },
+])("a deploy uploads no snapshot: $faults (seed $seed)", async (options) => {
+  const defaults = { nodes: 3, backup: true, severity: "graceful", workload: "kv", seconds: 3 } as const;
+  const { verdicts, rareEvents } = await simulateChurn({ ...defaults, ...options });
+  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+  expect(rareEvents["uploaded snapshots"]).toBe(1);
+});
+
+test.for<ChurnOptions>([
   { seed: 7, severity: "graceful", bootstrap: "list", workload: "watches", faults: ["restart"] },
   { seed: 8, bootstrap: "discovery", workload: "lock", faults: ["faults during a restart"] },
   { seed: 12, bootstrap: "discovery", faults: ["rival on an empty disk"] },

@@ -1,6 +1,6 @@
 /** A start after a clean stop, the owner of a backup target, and the end of a shutdown, on virtual time (decision 56). */
 import { describe, expect, test } from "vitest";
-import { BACKUPS, MARKERS, nameOf } from "../../../src/backup/names.ts";
+import { BACKUPS, MARKERS, nameOf, positionOf } from "../../../src/backup/names.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
@@ -102,29 +102,27 @@ describe("a restart with the disks", () => {
     ["three", THREE, withBackup()],
     ["five", FIVE, withBackup()],
     ["a list", THREE, asList(THREE)],
-  ])(
-    "of %s copies and uploads nothing, and downloads only the small object of the seal, ten times",
-    async (_, hosts, options) => {
-      const rig = await stopped(1, hosts, options);
-      const before = await statesOf(rig, hosts);
-      for (let restart = 0; restart < 10; restart++) {
-        const { moved, listed, options } = observed(rig);
-        const seal = backupsOf(rig)[0]!;
-        expect(seal.log?.bytes).toBeLessThan(restart === 0 ? LARGE.length + 2_000 : 2_000);
-        await rig.start(hosts, options);
-        await whole(rig, 1_000);
-        await rig.world.runFor(3 * INTERVAL_MS);
-        expect({ moved, listsMarkers: listed.includes(MARKERS) }).toEqual({
-          moved: [nameOf(seal)],
-          listsMarkers: false,
-        });
-        await expectAgreement(rig, `restart ${restart}`);
-        await closeAll(rig);
-      }
-      expect(await statesOf(rig, hosts)).toEqual(before);
-      expect(rig.warnings.filter((line) => !/not connected|rejected/.test(line))).toEqual([]);
-    },
-  );
+  ])("of %s copies nothing, and moves only small log objects, ten times", async (_, hosts, options) => {
+    const rig = await stopped(1, hosts, options);
+    const before = await statesOf(rig, hosts);
+    for (let restart = 0; restart < 10; restart++) {
+      const { moved, listed, options } = observed(rig);
+      const seal = backupsOf(rig)[0]!;
+      expect(seal.log?.bytes).toBeLessThan(restart === 0 ? LARGE.length + 2_000 : 2_000);
+      await rig.start(hosts, options);
+      await whole(rig, 1_000);
+      await rig.world.runFor(3 * INTERVAL_MS);
+      const [first, ...later] = moved;
+      expect([first, listed.includes(MARKERS)]).toEqual([nameOf(seal), false]);
+      // Each member that connects causes at most one upload, which is read back.
+      expect(later.length).toBeLessThanOrEqual(2 * (hosts.length - 1));
+      for (const name of later) expect(positionOf(name)!.log?.bytes).toBeLessThan(2_000);
+      await expectAgreement(rig, `restart ${restart}`);
+      await closeAll(rig);
+    }
+    expect(await statesOf(rig, hosts)).toEqual(before);
+    expect(rig.warnings.filter((line) => !/not connected|rejected/.test(line))).toEqual([]);
+  });
 
   test("one after the other copies nothing either, although the first has gone on alone", async () => {
     const rig = await stopped(2, THREE);
@@ -168,7 +166,9 @@ describe("a restart with the disks", () => {
     rig.world.host("a").disk.stall(2_000);
     await rig.start(["x"], options);
     await rig.ready(10_000);
-    expect([moved.filter((name) => !name.endsWith("-sealed.log")), rig.replicas.voters]).toEqual([[], ["a"]]);
+    // The new generation uploads its log when the empty replica joins.
+    const copied = moved.filter((name) => !/-sealed\.log$|\/g2-.*\.log$/.test(name));
+    expect([copied, rig.replicas.voters]).toEqual([[], ["a"]]);
   });
 
   test("a disk joins in place if an empty replica has founded the generation from the backup", async () => {
@@ -605,6 +605,9 @@ describe("a stop of all replicas", () => {
     "says so again after a start that has stayed sealed, because the target is %s",
     async (fault) => {
       const rig = await started(58, ["a"], withBackup({ intervalMs: 60_000 }));
+      // The first snapshot must not have the last write.
+      await rig.world.runFor(500);
+      await rig.put("a", "2");
       const closing = rig.replicas.close("a");
       await rig.until(() => memberOf(rig, "a").raftHost.machine.generation.isSealed, 5_000);
       rig.world.backupTarget.fault = fault;

@@ -171,6 +171,8 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     Object.assign(verdicts, await recover(fleet, applications, recovers, events));
   }
   events.generations = fleet.generation.number;
+  const { allSnapshotUploads } = fleet.replicas;
+  if (hasBackup) events["uploaded snapshots"] = allSnapshotUploads;
   const added = events["autopilot: add"] ?? 0;
   const { processes = 0 } = applications.metrics;
   const { fewestVoters } = fleet;
@@ -214,6 +216,10 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if (severity === "graceful") {
     verdicts["no call fails"] = unless(applications.failed);
     verdicts["close ends in time"] = unless(fleet.overdue);
+    // Here the target never fails, no leader crashes, and the log stays too short for a snapshot to be due.
+    verdicts["only the first backup is a snapshot"] = unless(
+      allSnapshotUploads > 1 ? [`${allSnapshotUploads} were uploaded`] : [],
+    );
   }
   const restores = options.restores ?? (options.faults === undefined ? drawRestore(world.random("restore")) : "no");
   // Last, because this fault breaks the guarantees above.
