@@ -532,7 +532,7 @@ describe.each(["its marker", "an announcement"])("if a later release has written
     await overwrite(rig, 5);
     await rig.put("a", "3");
     await rig.world.runFor(CHECK_MS);
-    expect(rig.warnings.filter((line) => line.includes("it has format 2"))).toHaveLength(1);
+    expect(rig.warnings.filter((line) => line.includes("has format 3"))).toHaveLength(1);
     await rig.close("a");
     expect(rig.replicas.failures).toEqual([expect.stringContaining("BACKUP_INCOMPLETE")]);
     await rig.start(["a"]);
