@@ -185,7 +185,8 @@ test.each(CHANNELS)(
       () => at.writer.lease.revoke(lease),
     ]) {
       const revision = await at.written(remove());
-      await expect(at.story.settle(watch.next())).rejects.toMatchObject({
+      const outcome = await at.story.settle(watch.next().catch((error: unknown) => error));
+      expect(outcome).toMatchObject({
         code: "COMPACTED",
         message: expect.stringContaining(`the response with revision ${revision} needs more than`),
         details: { compactRevision: revision + 1 },
