@@ -438,6 +438,7 @@ describe("hazard 9: staging finds production", () => {
       .network.listen({
         url: peerUrlOf("old"),
         maxFrameBytes: 1_024,
+        allowedOrigins: [],
         onConnection: (connection) => {
           connection.onFrame = () => connection.close("PROTOCOL_VERSION: this member uses protocol version 1, not 2");
         },
