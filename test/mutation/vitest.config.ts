@@ -4,7 +4,7 @@ import { SHORT_RUN } from "../../scripts/v8-flags.ts";
 /** For probes that run single tests. They need no build. */
 export default defineConfig({
   test: {
-    include: ["test/{unit/*,integration,robustness/simulation}/*.test.ts"],
+    include: ["test/{unit/*,integration,robustness/simulation,e2e/upgrade}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
     execArgv: [...SHORT_RUN],

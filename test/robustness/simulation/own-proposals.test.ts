@@ -31,7 +31,8 @@ class Story extends ScriptedCluster {
 
   /** Writes through the member, one put at a time, until it has no lease left. */
   async writeDuringExpiry(name: string): Promise<void> {
-    while (this.raftHost(name).machine.lessor.size > 0) await this.settle(this.send(PUT, name));
+    while (this.raftHost(name).machine.lessor.size > 0)
+      await expect(this.settle(this.send(PUT, name))).resolves.toBeDefined();
   }
 }
 
