@@ -9,19 +9,26 @@ import { effectiveTtl } from "../../lease/ttl.ts";
 import type { Random } from "../../platform/random.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import type { LeaseGrantRequest } from "../../protocol/requests.ts";
+import type { LeaseListResult } from "../../protocol/responses.ts";
 import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { LeaseGrantCommand } from "../../state-machine/command.ts";
+import type { SlicedRead } from "../../state-machine/state-machine.ts";
 import type { Handlers, Responder } from "./handlers.ts";
 import type { PrimaryLessorService } from "./primary-lessor.ts";
+import type { ReadBudget } from "./read-budget.ts";
+import { READ_STEPS_PER_SLICE } from "./read-scheduler.ts";
 
 /** Collecting or sorting this many ids takes as long as one step of a read, which visits a key. */
 const IDS_PER_STEP = 16;
+/** The memory of a `bigint`, and of its places in the arrays of a sort. */
+const LISTED_ID_BYTES = 48;
 
 export interface LeaseOptions {
   readonly raftHost: RaftHost;
   readonly responder: Responder;
   readonly leases: PrimaryLessorService;
+  readonly reads: ReadBudget;
   readonly random: Random;
   readonly electionTimeoutMs: number;
 }
@@ -77,20 +84,38 @@ export function leaseHandlers(
       return responder.respond(await leases.handle({ ...request, user }, deadline, user === ANONYMOUS));
     },
     leaseList: async ({ onlyReadable }, call) => {
-      const { access, lessor, revision } = raftHost.machine;
+      const { revision } = raftHost.machine;
       // etcd's clients get all leases, or an error.
-      const isSeen = (lease: Lease): boolean => onlyReadable !== true || access.maySeeLease(call.user, lease);
-      const budget = { left: 0 };
-      const listing = listLeases(lessor, isSeen, budget);
-      const step = (steps: number): LeaseId[] | undefined => runSlice(listing, budget, IDS_PER_STEP * steps);
-      const leases = await responder.inSlices({ step, close() {} }, call);
-      return responder.respond({ kind: "leaseList", leases }, revision);
+      const isSeen = (lease: Lease): boolean =>
+        onlyReadable !== true || raftHost.machine.access.maySeeLease(call.user, lease);
+      const result = await options.reads.run(
+        (heldBytesMax) => startListing(raftHost.machine.lessor, isSeen, heldBytesMax),
+        call,
+      );
+      return responder.respond(result, revision);
     },
   };
 }
 
+function startListing(
+  lessor: Lessor,
+  isSeen: (lease: Lease) => boolean,
+  heldBytesMax: number,
+): SlicedRead<LeaseListResult> {
+  const heldBytes = LISTED_ID_BYTES * lessor.size;
+  const budget = { left: 0 };
+  const listing = listLeases(lessor, isSeen, budget);
+  const step = (steps: number): LeaseListResult | undefined => {
+    if (heldBytes <= heldBytesMax) return runSlice(listing, budget, IDS_PER_STEP * steps);
+    const message =
+      "quorate: the list of leases is larger than the memory limit of this member allows. Read it in pages, with lease.details()";
+    throw new StoreError("RESPONSE_TOO_LARGE", { message });
+  };
+  return { step, heldBytes, usedSteps: READ_STEPS_PER_SLICE, close() {} };
+}
+
 /** Ascending. A lease that is granted or revoked between two slices may be listed or not. */
-function* listLeases(lessor: Lessor, isSeen: (lease: Lease) => boolean, budget: Budget): Slices<LeaseId[]> {
+function* listLeases(lessor: Lessor, isSeen: (lease: Lease) => boolean, budget: Budget): Slices<LeaseListResult> {
   const ids: LeaseId[] = [];
   for (let slot = 1; slot <= lessor.lastSlot; slot++) {
     const lease = lessor.at(slot);
@@ -100,5 +125,5 @@ function* listLeases(lessor: Lessor, isSeen: (lease: Lease) => boolean, budget: 
   }
   const sorted = yield* sortInSlices(ids, compareIds, budget);
   // An id may have been revoked, and granted again in a later slot.
-  return sorted.filter((id, at) => id !== sorted[at - 1]);
+  return { kind: "leaseList", leases: sorted.filter((id, at) => id !== sorted[at - 1]) };
 }

@@ -147,6 +147,25 @@ test("a waiter of a long queue gets its turn while large reads wait", async () =
   await world.settle(Promise.all(waiting));
 });
 
+test("a long list of leases waits while an unsent result takes the budget", async () => {
+  const world = new SimulatedWorld({ seed: testSeed() });
+  // The budget is 16 MiB.
+  const process = { ...world.host("a").boot(), memoryLimitBytes: 128 << 20 };
+  const server = await world.settle(Server.open(process, { name: "a", bootstrap: { kind: "alone" } }));
+  onTestFinished(() => world.host("a").kill("process"));
+  const ask = (request: Request) => server.handle(request, { timeoutMs: 60_000 });
+  for (let id = 1; id <= 30_000; id++) server.raftHost.machine.lessor.grant(leaseId(id), 600);
+  await world.settle(ask({ kind: "put", key: bytes(name(0)), value: new Uint8Array(1 << 20) }));
+  const large: TxnRequest = { kind: "txn", compare: [], success: Array(15).fill(first(1)), failure: [] };
+  const release = await world.settle(ask(large).then(({ result }) => server.retain(result)!));
+  let isListed = false;
+  const listing = ask({ kind: "leaseList" }).finally(() => (isListed = true));
+  await world.runFor(100);
+  expect(isListed).toBe(false);
+  release();
+  expect((await world.settle(listing)).result).toHaveProperty("leases.length", 30_000);
+});
+
 function contentOf(result: ReadResult): string {
   const ranges = result.kind === "range" ? [result] : (result.results as readonly RangeResult[]);
   return ranges.map(({ kvs }) => kvs.map(({ key, value }) => `${text(key)}=${text(value)}`).join()).join(";");
