@@ -66,10 +66,12 @@ export function fileTarget(root: string, tables?: MountTables): BackupTarget {
     const [path, startedAt] = [join(root, prefix), performance.now()];
     const turn: InTurn = (step) => inTurn(signal, step);
     let names: readonly string[] | undefined;
-    if (fastPrefixes.delete(prefix)) names = await turn(() => ifMounted(() => readdir(path).catch(unless("ENOENT"))));
+    const readAll = () => turn(() => ifMounted(() => readdir(path).catch(unless("ENOENT"))));
+    if (fastPrefixes.delete(prefix)) names = await readAll();
     else {
       const dir = await turn(() => ifMounted(() => opendir(path).catch(unless("ENOENT"))));
-      names = dir && (await readPages(dir, turn, onProgress));
+      // That `lstatSync` fails if a file is deleted meanwhile.
+      names = dir && ((await readPages(dir, turn, onProgress).catch(unless("ENOENT"))) ?? (await readAll()));
     }
     if (names !== undefined && performance.now() - startedAt < FAST_LISTING_MS) fastPrefixes.add(prefix);
     return (names ?? []).filter((name) => !name.endsWith(".part")).map((name) => prefix + name);

@@ -1,11 +1,11 @@
 /** The same tests on each implementation of `BackupTarget`. */
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, readdirSync, realpathSync, utimesSync, writeFileSync } from "node:fs";
+import { Dir, existsSync, mkdirSync, readdirSync, realpathSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { PassThrough } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { inspect } from "node:util";
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
@@ -107,6 +107,19 @@ describe("file:", () => {
     for (const call of calls) await call();
     tables.mount();
     for (const call of calls) await expect(call()).rejects.toThrow("which is not mounted");
+  });
+
+  test("a listing goes on if the volume reports that a file has vanished", async () => {
+    const root = temporaryDir();
+    mkdirSync(join(root, "a"));
+    writeFileSync(join(root, "a/1"), "");
+    // As Node.js does if the volume reports no types, and a file is deleted before its `lstat`.
+    const read = vi
+      .spyOn(Dir.prototype, "read")
+      .mockRejectedValue(Object.assign(new Error("lstat"), { code: "ENOENT" }));
+    onTestFinished(() => read.mockRestore());
+    expect(await fileTarget(root).list("a/", signal)).toEqual(["a/1"]);
+    expect(read).toHaveBeenCalled();
   });
 
   test("a long listing reports its progress, lets other calls run, and ends at an abort", async () => {
