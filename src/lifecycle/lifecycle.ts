@@ -649,6 +649,7 @@ function configOf(
   const run = (verb: string): string =>
     `run \`${ownCommand} ${verb} ${peerUrl}${secret ? " --secret-file FILE" : ""}\``;
   const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
+  const shellName = /^[\w.-]+$/.test(name) ? name : JSON.stringify(name);
   const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
   const recoverHere = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
   // The backup URL needs neither the secret nor a way to the peer port.
@@ -685,7 +686,7 @@ function configOf(
       recoverHere,
       unseal: recoverCommand === undefined ? recoverHere : offline,
       save,
-      restore: runOwn("quorate snapshot restore FILE --data-dir NEW_DIR"),
+      restore: runOwn(`quorate snapshot restore FILE --data-dir NEW_DIR --name ${shellName}`),
     },
     drawId: () => memberId(randomId(random)),
   };

@@ -778,13 +778,13 @@ export const ROLLED_BACK =
 export function rolledBackAdvice(
   recover: string = "run `quorate recover URL`",
   save: string = "run `quorate snapshot save FILE` on a voter",
-  restore: string = "run `quorate snapshot restore FILE --data-dir NEW_DIR`",
+  restore: string = "run `quorate snapshot restore FILE --data-dir NEW_DIR --name NAME`",
 ): string {
   return [
     ROLLED_BACK,
     `To go on with the backups, and lose the writes that they lack, ${recover}`,
     `To go on with the data directories instead, as after such a copy, ${save}, and ${restore}`,
-    "Then stop all replicas, and give them a new backup URL. Start one with NEW_DIR, and the others with empty directories (docs/operations/backup-and-restore.md#restored-volumes)",
+    "Then stop all replicas, and give them a new backup URL. Start only that replica, with NEW_DIR. Once it is ready, start the others with empty directories (docs/operations/backup-and-restore.md#restored-volumes)",
   ].join(". ");
 }
 

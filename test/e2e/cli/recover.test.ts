@@ -130,8 +130,10 @@ test("an application that a copy has stopped keeps its own data with the command
   await node.close();
   await follow(status, "snapshot save", root);
   await follow(status, "snapshot restore", root);
-  const backup = { url: `${url}-new` };
-  await expectToServe(await openNode({ dir: join(root, "NEW_DIR"), name: "web", backup }), "original", token);
+  // With a list of peers, the directory must have the replica's name.
+  const peers = [{ name: "web", peerUrl: `ws://127.0.0.1:${await freeBlock(1)}` }];
+  const restored = { dir: join(root, "NEW_DIR"), name: "web", peers, autopilot: true, backup: { url: `${url}-new` } };
+  await expectToServe(await openNode(restored), "original", token);
 });
 
 test("`quorate server` that a copy has stopped prints the commands of both ways out", async () => {
