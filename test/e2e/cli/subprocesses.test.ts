@@ -62,16 +62,23 @@ describe("quorate lock", () => {
   it("passes a Ctrl-C that arrives twice on once", async () => {
     const { node } = await member();
     // It exits at SIGWINCH, which the holder passes on after the interrupts.
-    const counts = `process.on("SIGINT", () => console.log("interrupted")).on("SIGWINCH", () => process.exit());
+    const command = `process.on("SIGINT", () => console.log("interrupted")).on("SIGWINCH", () => process.exit());
       setInterval(() => {}, 1000);
       console.log("started");`;
-    const args = ["lock", "x", "--endpoints", node.clientUrl!, "--", process.execPath, "--eval", counts];
-    const holder = start(args, { program: [...SIGNALS_TWICE, MAIN] });
+    const args = ["lock", "x", "--endpoints", node.clientUrl!, "--", process.execPath, "--eval", command];
+    // Two signals to the command could merge into one, so the holder prints those that it sends to the process group.
+    const spy = `const { kill } = process;
+      process.kill = (pid, signal) => {
+        if (pid < 0 && signal === "SIGINT") console.error("passed on");
+        return kill(pid, signal);
+      };`;
+    const program = [...SIGNALS_TWICE, "--import", `data:text/javascript,${encodeURIComponent(spy)}`, MAIN];
+    const holder = start(args, { program });
     await holder.until(({ stdout }) => stdout.includes("started"));
     holder.kill("SIGINT");
     await holder.until(({ stdout }) => stdout.includes("interrupted"));
     holder.kill("SIGWINCH");
-    expect((await holder.ended).stdout).toBe("started\ninterrupted\n");
+    expect(await holder.ended).toMatchObject({ stdout: "started\ninterrupted\n", stderr: "passed on\n" });
   });
 
   it("releases the lock when `npx` is killed, which passes no signal on", async () => {
