@@ -326,7 +326,15 @@ export class Catalog {
       (await this.readLog(object).catch(ignoreCorruption))?.entries.find((entry) => entry.index === index);
     for (let at = chain.length - 2; at >= 0; at--) {
       const [object, next] = [chain[at]!, chain[at + 1]!];
-      if (object.generation !== next.generation || object.index === next.log!.after) continue;
+      if (object.generation !== next.generation) continue;
+      if (object.index === next.log!.after) {
+        // These two do not overlap. They are only read if another object could precede `next` as well.
+        const own =
+          object.log && chain[at - 1]?.index === object.index ? await entryOf(object, object.index) : undefined;
+        const expected = own && (await this.readLog(next).catch(ignoreCorruption))?.previousHash;
+        if (expected && expected !== own.stateHash) return object;
+        continue;
+      }
       const entry = await entryOf(next, object.index);
       if (entry === undefined) continue;
       if (entry.term !== object.term || entry.revision !== object.revision) return object;

@@ -2,7 +2,7 @@
  * The format of a log object in a backup target (docs/internals/file-format.md). Integers are big endian.
  *
  *    object   preamble | generation: 8 bytes | last index: 8 bytes | length: 4 bytes | `verifiedFrom`
- *             | length: 4 bytes | `snapshotVersion` | number of entries: 4 bytes | entries
+ *             | length: 4 bytes | `snapshotVersion` | length: 4 bytes | `previousHash` | number of entries: 4 bytes | entries
  *             | CRC-32 of everything before it: 4 bytes
  *    preamble "QLOG\r\n\x1a" | version: 1 byte | CRC-32 of these 8 bytes: 4 bytes
  *    entry    term: 8 bytes | revision: 8 bytes | time: 8 bytes | state hash: 8 bytes | length: 4 bytes | data
@@ -39,13 +39,15 @@ export interface LogObject {
   readonly verifiedFrom: string;
   /** The version of quorate that has written that snapshot, so that a new leader need not read it. Empty if it is unknown. */
   readonly snapshotVersion: string;
+  /** The state hash before the first entry, which tells the two sides of a copy apart. Empty if it is unknown. */
+  readonly previousHash: string;
   /** Their indexes have no gap. */
   readonly entries: readonly LoggedEntry[];
 }
 
 export function encodeLogObject(
   { generation, index }: Pick<Backup, "generation" | "index">,
-  { verifiedFrom, snapshotVersion, entries }: LogObject,
+  { verifiedFrom, snapshotVersion, previousHash, entries }: LogObject,
   checksum: Checksum,
 ): Uint8Array {
   const bytes = encode((writer: ByteWriter) => {
@@ -55,6 +57,7 @@ export function encodeLogObject(
     writer.counter(index);
     writer.text(verifiedFrom);
     writer.text(snapshotVersion);
+    writer.text(previousHash);
     writer.u32(entries.length);
     for (const entry of entries) writeEntry(writer, entry);
     writer.u32(0);
@@ -85,7 +88,7 @@ export function decodeLogObject(backup: Backup, bytes: Uint8Array, checksum: Che
 
 function read(backup: Backup, reader: ByteReader): LogObject {
   const [generation, index, verifiedFrom] = [reader.counter(), reader.counter(), reader.text()];
-  const snapshotVersion = reader.text();
+  const [snapshotVersion, previousHash] = [reader.text(), reader.text()];
   const count = reader.count(ENTRY_HEADER_BYTES);
   const { after } = backup.log!;
   const hasLength = after === 0 ? count > 0 && count < index : count === index - after;
@@ -95,7 +98,7 @@ function read(backup: Backup, reader: ByteReader): LogObject {
   reader.end();
   const last = entries.at(-1) ?? backup;
   if (last.term !== backup.term || last.revision !== backup.revision) throw misnamed;
-  return { verifiedFrom, snapshotVersion, entries };
+  return { verifiedFrom, snapshotVersion, previousHash, entries };
 }
 
 /** Writes `ENTRY_HEADER_BYTES` and the data. */

@@ -4856,6 +4856,12 @@ export const MUTANTS: readonly Mutant[] = [
     "names two histories",
   ),
   rollback(
+    "history-tie",
+    "of two objects that end at the same index, the later upload counts as the predecessor of the next one",
+    { in: "Catalog.#strayIn", find: "expected !== own.stateHash", replace: "false" },
+    "not taken for the predecessor",
+  ),
+  rollback(
     "history-by-names",
     "two histories with the same terms and revisions count as one",
     { in: "Catalog.#strayIn", find: "own.stateHash !== entry.stateHash", replace: "false" },

@@ -177,7 +177,8 @@ export class Shipping {
     const time = entries.length === 0 ? from.time : uploadTime;
     const position = { generation: tail.generation, isSealed, term, index, revision, time };
     const attestation = this.isWhole ? this.#verification.attestation : { verifiedFrom: "", snapshotVersion: "" };
-    const bytes = encodeLogObject(position, { ...attestation, entries }, checksum);
+    const previousHash = this.stateHashAt(after) ?? "";
+    const bytes = encodeLogObject(position, { ...attestation, previousHash, entries }, checksum);
     const backup = { ...position, log: { after, bytes: bytes.length } };
     const isAll = tail.bytesAfter(index) === 0;
     await guard.catalog.upload(backup, [bytes]);

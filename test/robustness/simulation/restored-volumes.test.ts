@@ -555,10 +555,12 @@ interface Fork {
   /** Both sides elect a leader after the copy. */
   readonly hasSameTerms?: boolean;
   readonly isCopySealed?: boolean;
+  /** The original uploads a second object. */
+  readonly goesOn?: boolean;
 }
 
 /** The replica is down afterwards, and has the original's disk. The target has the uploads of both sides. */
-async function forked({ original, copy, hasSameTerms = false, isCopySealed = false }: Fork) {
+async function forked({ original, copy, hasSameTerms = false, isCopySealed = false, goesOn = false }: Fork) {
   const rig = await started(25, ONE, withBackup());
   const { objects } = rig.world.backupTarget;
   const write = async (value: string, count: number): Promise<number> => {
@@ -573,6 +575,7 @@ async function forked({ original, copy, hasSameTerms = false, isCopySealed = fal
   const common = namesOf(rig);
   if (hasSameTerms) await rig.start(crash(rig));
   const tokens = [await write("original", original)];
+  if (goesOn) tokens.push(await write("original", 1));
   const toOriginal = snapshotVolumes(rig);
   // Neither side has listed the other's uploads in time.
   const hidden = namesOf(rig)
@@ -616,6 +619,18 @@ test.for([
   await rig.start(ONE);
   await serves(rig);
   expect(await rig.get("a"), "the choice is made once").toBe(chosen);
+});
+
+test("an object is not taken for the predecessor of the other history's next one, although it ends at the same index", async () => {
+  const { rig } = await forked({ original: 3, copy: 3, hasSameTerms: true, goesOn: true });
+  const [, copy, original] = backupsOf(rig);
+  expect([copy!.term, copy!.index]).toEqual([original!.term, original!.index]);
+  rig.wipe("a");
+  await rig.start(ONE);
+  const refusal = await recoverByUrl(rig).then(String, String);
+  await expect(recoverByUrl(rig, { to: choiceIn(refusal) })).resolves.toMatchObject({ corrupt: [] });
+  await serves(rig);
+  expect(await rig.get("a")).toBe("original");
 });
 
 test("a replica without data does not go on from the seal of one of two histories by itself", async () => {

@@ -16,7 +16,7 @@ const entry = (index: number, data = Uint8Array.of(index)) => ({
   stateHash: "00112233445566ff",
   data,
 });
-const OBJECT = { verifiedFrom: "s", snapshotVersion: "v", entries: [entry(6), entry(7)] };
+const OBJECT = { verifiedFrom: "s", snapshotVersion: "v", previousHash: "a", entries: [entry(6), entry(7)] };
 const POSITION = { generation: 1, isSealed: false, term: 2, index: 7, revision: 3, time: 5 };
 const BYTES = encodeLogObject(POSITION, OBJECT, nodeChecksum);
 const BACKUP = { ...POSITION, log: { after: 5, bytes: BYTES.length } };
@@ -30,7 +30,15 @@ const codeOf = (bytes: Uint8Array, backup = BACKUP): unknown => {
 
 test("golden bytes of a log object", () => {
   const preamble = ["514c4f470d0a1a", "02", "ca06c920"];
-  const header = [...preamble, "0000000000000001", "0000000000000007", "0000000173", "0000000176", "00000002"];
+  const header = [
+    ...preamble,
+    "0000000000000001",
+    "0000000000000007",
+    "0000000173",
+    "0000000176",
+    "0000000161",
+    "00000002",
+  ];
   const fields = ["0000000000000002", "0000000000000003", "0000000000000004", "00112233445566ff", "00000001"];
   expect(toHex(BYTES.subarray(0, -4)), FROZEN).toBe([...header, ...fields, "06", ...fields, "07"].join(""));
   expect(decodeLogObject(BACKUP, BYTES, nodeChecksum)).toEqual(OBJECT);
