@@ -107,7 +107,7 @@ describe("documents", () => {
   test("the way from the README to production has at most 3,400 words, with its code", () => {
     const wordsOf = (page: string): number => read(page).match(/\S+/g)!.length;
     expect(wordsOf("README.md")).toBeLessThanOrEqual(1_350);
-    expect(wordsOf("docs/guide/production.md")).toBeLessThanOrEqual(950);
+    expect(wordsOf("docs/guide/production.md")).toBeLessThanOrEqual(900);
     const pages = ["README.md", "docs/guide/getting-started.md", "docs/guide/production.md"];
     expect(pages.reduce((sum, page) => sum + wordsOf(page), 0)).toBeLessThanOrEqual(3_400);
   });
