@@ -35,7 +35,9 @@ export class TableScan {
   constructor(directory: string, tables: readonly Table[], gte: Uint8Array) {
     this.#directory = directory;
     this.#gte = gte;
-    this.#waiting = [...tables].sort((a, b) => compareBytes(b.first, a.first));
+    this.#waiting = tables
+      .filter(({ last }) => compareBytes(last, gte) >= 0)
+      .sort((a, b) => compareBytes(b.first, a.first));
   }
 
   /** The next `count` pairs, or about `bytes` of them. None at the end. Throws if a table is corrupt or missing. */

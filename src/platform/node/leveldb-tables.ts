@@ -39,8 +39,9 @@ interface Verifying extends VerifyOptions {
 export interface Table {
   readonly name: string;
   readonly size: number;
-  /** Its lowest key. */
+  /** Its lowest and its highest key. */
   readonly first: Uint8Array;
+  readonly last: Uint8Array;
 }
 
 /** By their numbers. */
@@ -139,8 +140,8 @@ function applyEdit(edit: Uint8Array, tables: Map<number, Table>): void {
         const number = reader.number();
         const size = reader.number();
         const first = reader.take(reader.number()).subarray(0, -KEY_SUFFIX_BYTES);
-        tables.set(number, { name: `${String(number).padStart(6, "0")}.ldb`, size, first });
-        reader.skip(reader.number());
+        const last = reader.take(reader.number()).subarray(0, -KEY_SUFFIX_BYTES);
+        tables.set(number, { name: `${String(number).padStart(6, "0")}.ldb`, size, first, last });
         break;
       }
       default:
