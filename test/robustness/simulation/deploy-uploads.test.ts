@@ -122,12 +122,14 @@ test("a follower that has caught up by a snapshot extends the chain", async () =
   const [follower] = followersOf(rig) as [string];
   const { raftHost } = replicas.get(replicas.leader!).autopilot.member!;
   const { snapshotsSent } = raftHost.metrics();
-  // The interval begins anew.
-  await rig.put("a", "last");
   await reconnect(rig, follower, async () => {
     for (let i = 0; i < 10; i++) await commitWithoutWrite(rig);
     const { index } = raftHost.machine.applied;
     await rig.until(() => raftHost.metrics().firstIndex >= index - 5, LIMIT_MS);
+    // The interval begins anew, so the reconnection alone causes no upload in time.
+    const { header } = await rig.put(replicas.leader!, "last");
+    await rig.until(() => backupsOf(rig)[0]!.revision === header.revision, LIMIT_MS);
+    await commitWithoutWrite(rig);
   });
   await rig.until(() => raftHost.metrics().snapshotsSent > snapshotsSent, LIMIT_MS);
   await world.runFor(100);
