@@ -1,4 +1,6 @@
 /** Simulates replicas with the autopilot while a platform adds, replaces and kills them: `npm run sim -- --churn`. */
+import { CHAIN_OBJECTS_MAX, LOG_BYTES_MIN, logBytesOf } from "../../../../src/backup/chain.ts";
+import type { Backup } from "../../../../src/backup/names.ts";
 import { badConfig } from "../../../../src/base/errors.ts";
 import { formatId } from "../../../../src/base/ids.ts";
 import { randomInt } from "../../../../src/base/prng.ts";
@@ -10,6 +12,7 @@ import { checkLinearizability } from "../../../../src/testing/checkers/lineariza
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 import { History } from "../../../../src/testing/history.ts";
 import { SimulatedWorld } from "../../../../src/testing/world.ts";
+import { backupsOf } from "../../../support/backup-scenario.ts";
 import { services } from "../../../support/queue-services.ts";
 import type { RunRecord } from "../../framework/checkers/run-record.ts";
 import { checkSerializable } from "../../framework/checkers/serializable.ts";
@@ -173,6 +176,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   events.generations = fleet.generation.number;
   const { allSnapshotUploads } = fleet.replicas;
   if (hasBackup) events["uploaded snapshots"] = allSnapshotUploads;
+  const dueSnapshots = snapshotsDueFor(backupsOf(fleet));
   const added = events["autopilot: add"] ?? 0;
   const { processes = 0 } = applications.metrics;
   const { fewestVoters } = fleet;
@@ -216,9 +220,9 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   if (severity === "graceful") {
     verdicts["no call fails"] = unless(applications.failed);
     verdicts["close ends in time"] = unless(fleet.overdue);
-    // Here the target never fails, no leader crashes, and the log stays too short for a snapshot to be due.
-    verdicts["only the first backup is a snapshot"] = unless(
-      allSnapshotUploads > 1 ? [`${allSnapshotUploads} were uploaded`] : [],
+    // Here the target never fails, and no leader crashes.
+    verdicts["a deploy uploads no snapshot"] = unless(
+      allSnapshotUploads > dueSnapshots ? [`${allSnapshotUploads} were uploaded, and ${dueSnapshots} due`] : [],
     );
   }
   const restores = options.restores ?? (options.faults === undefined ? drawRestore(world.random("restore")) : "no");
@@ -250,6 +254,11 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   };
   for (const host of fleet.names) fleet.kill(host, "process");
   return report;
+}
+
+/** The first one, and one for each full chain. */
+function snapshotsDueFor(objects: readonly Backup[]): number {
+  return 1 + Math.floor(objects.length / CHAIN_OBJECTS_MAX + logBytesOf(objects) / LOG_BYTES_MIN);
 }
 
 /** All replicas are ready, and the cluster has all its voters, each with a process. */
