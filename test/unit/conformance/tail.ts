@@ -107,15 +107,15 @@ export function tailSuite(name: string, create: DiskFactory): void {
       await tail.write(mark(2));
       await tail.close();
       const slot = (await read()).slice(PAGE, PAGE + 20);
-      slot[4] = 3;
+      slot[4] = 4;
       new DataView(slot.buffer).setUint32(0, crc32(slot.subarray(4)));
       await overwrite(PAGE, slot);
-      await expect(open()).rejects.toMatchObject({ code: "FORMAT_TOO_NEW", details: { version: 3, known: 2 } });
+      await expect(open()).rejects.toMatchObject({ code: "FORMAT_TOO_NEW", details: { version: 4, known: 3 } });
     });
 
     test("golden bytes of a slot", async () => {
       const hex = Buffer.from((await read()).subarray(0, 20)).toString("hex");
-      expect(hex).toBe(`${hex.slice(0, 8)}020000000000000000000001${"00000007"}`);
+      expect(hex).toBe(`${hex.slice(0, 8)}030000000000000000000001${"00000007"}`);
       expect(Number.parseInt(hex.slice(0, 8), 16)).toBe(crc32(Buffer.from(hex.slice(8), "hex")));
     });
   });

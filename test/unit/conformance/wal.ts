@@ -392,10 +392,10 @@ export function walSuite(name: string, create: DiskFactory): void {
         const last = decodeRecord(recordKey(8), await stored(8), checksum);
         if (last.kind !== "record") throw new Error(last.kind);
         const { bytes } = encodeRecord(recordKey(9), last.record, last.crc, checksum);
-        bytes[4] = 2;
+        bytes[4] = 3;
         new DataView(bytes.buffer).setUint32(0, checksum(bytes.subarray(4), checksum(recordKey(9), last.crc)));
         await rewrite(async () => [[9, bytes]]);
-        await expectRejected("FORMAT_TOO_NEW", /format 2, this version supports up to 1/);
+        await expectRejected("FORMAT_TOO_NEW", /format 3, this version reads format 2/);
       });
 
       test("a key that is not a record key", async () => {
