@@ -1876,6 +1876,16 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/e2e/upgrade/older-formats.test.ts", name: "a snapshot file" },
   },
   {
+    id: "seal-waits-for-hung-upload",
+    what: "a log upload that hangs outlasts the snapshot that a seal has let finish, and the stop",
+    edits: [{ in: "Backups.uploadSeal", find: "if (this.#hasKeptCalls)", replace: "if (this.#finishesSnapshot)" }],
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/deploy-uploads.test.ts",
+      name: "does not outlast the stop",
+    },
+  },
+  {
     id: "format-older-target",
     what: "a target of an older format is used",
     edits: [{ in: "decodeMarker", find: "version !== FORMAT", replace: "version > FORMAT" }],

@@ -2,6 +2,7 @@
 
 import { type AutopilotSettings, jobWaitMsOf } from "../../src/autopilot/options.ts";
 import { positionOf } from "../../src/backup/names.ts";
+import { onceAborted } from "../../src/base/abort.ts";
 import { messageOf, StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Router } from "../../src/client/router.ts";
@@ -51,6 +52,8 @@ export class SimulatedReplicas {
   };
   /** How long the world's backup target takes for each chunk of a snapshot, or for each 256 KiB of a larger one. */
   snapshotChunkMs = 0;
+  /** The next upload of a log object gets no response. */
+  hangsNextLogUpload = false;
   /** How many uploads of snapshots have begun while that was above 0. */
   snapshotUploads = 0;
   /** How many have begun at all. */
@@ -113,6 +116,10 @@ export class SimulatedReplicas {
       put: (name, source, signal) => {
         const { snapshotChunkMs } = this;
         const backup = positionOf(name);
+        if (backup?.log !== undefined && this.hangsNextLogUpload) {
+          this.hangsNextLogUpload = false;
+          return new Promise((_, reject) => onceAborted(signal, () => reject(signal.reason)));
+        }
         if (backup === undefined || backup.log !== undefined) return target.put(name, source, signal);
         this.allSnapshotUploads += 1;
         if (snapshotChunkMs === 0) return target.put(name, source, signal);

@@ -69,6 +69,8 @@ export class Backups implements RaftHostObserver {
   #logged: string | undefined;
   /** A member owns the seal once it has led a sealed cluster. It then completes the upload, even without a quorum. */
   #seal: "none" | "owned" | "checked" = "none";
+  /** The seal has not ended the calls in flight, because it needs the snapshot among them. Another one may outlast that. */
+  #hasKeptCalls = false;
 
   constructor(options: BackupsOptions) {
     const { clock, origin } = options;
@@ -260,13 +262,14 @@ export class Backups implements RaftHostObserver {
       if (!this.#options.raftHost.machine.generation.isSealed)
         fail("backup", "the seal is uploaded before it is applied");
       this.#seal = "owned";
-      if (!this.#finishesSnapshot) this.#catalog.abort();
+      this.#hasKeptCalls = this.#finishesSnapshot;
+      if (!this.#hasKeptCalls) this.#catalog.abort();
       this.#shipTask.hurry();
       this.#checkTask.hurry();
       this.#update();
     }
     // A stop has no time for the long timeout of an upload that hangs.
-    if (this.#finishesSnapshot) this.#catalog.abortStalled();
+    if (this.#hasKeptCalls) this.#catalog.abortStalled();
     return this.#hasUploadedSeal;
   }
 

@@ -168,3 +168,19 @@ describe("a seal during a snapshot that the chain needs", () => {
     await expectToGoOnWithoutDisks(rig);
   });
 });
+
+test("a log upload that hangs beside the snapshot that a seal needs does not outlast the stop", async () => {
+  const rig = await started(3, ["a"], withBackup({}));
+  const { world, replicas } = rig;
+  for (let i = 0; i < 20; i++) await world.settle(replicas.get("a").client.put(`large/${i}`, "v".repeat(100_000)));
+  await world.runFor(40_000);
+  replicas.allSnapshotUploads = 0;
+  world.backupTarget.objects.clear();
+  replicas.snapshotChunkMs = 500;
+  await rig.until(() => replicas.allSnapshotUploads > 0, 2 * LIMIT_MS);
+  replicas.hangsNextLogUpload = true;
+  await rig.put("a", "last");
+  await rig.until(() => !replicas.hangsNextLogUpload, LIMIT_MS);
+  await expect(close(rig, ["a"])).resolves.toBeDefined();
+  await expectToGoOnWithoutDisks(rig);
+});
