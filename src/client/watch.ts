@@ -360,6 +360,13 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#isCompacted = false;
     const rejection = this.#account?.rejection(response.events);
     if (rejection !== undefined) {
+      // The same response may have smaller revisions before the one that is too large.
+      const last = response.events.at(-1)!.kv.modRevision;
+      const isEarlier = ({ kv }: { readonly kv: { readonly modRevision: number } }): boolean => kv.modRevision < last;
+      const earlier = this.#fragments
+        .filter(isEarlier)
+        .concat(response.events.filter(isEarlier).map((event) => this.#event(event)));
+      if (earlier.length > 0) this.#deliver(stream, response, earlier, bytes);
       this.#finish(rejection, false);
       return;
     }
@@ -373,7 +380,12 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       this.#account?.fragment(response.events, this.#reading !== undefined);
       return;
     }
-    const events = this.#fragments.length > 0 ? this.#fragments.concat(received) : received;
+    this.#deliver(stream, response, this.#fragments.length > 0 ? this.#fragments.concat(received) : received, bytes);
+  }
+
+  /** `events` are whole revisions, and include the buffered fragments. */
+  #deliver(stream: WatchStream, response: WireWatchResponse, events: readonly WatchEvent[], bytes: number): void {
+    const { header } = response;
     this.#clearFragments();
     const last = events.at(-1);
     const at = last === undefined ? header.revision : last.kv.modRevision;

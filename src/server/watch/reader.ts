@@ -219,10 +219,9 @@ export class BatchReader {
     yield* store.walk(this.#selection.span, this.#budget, (key) => {
       this.#recordsAt(key, revision, subs);
     });
+    subs = subs.filter((sub) => sub >= this.#from);
     subs = yield* sortInSlices(subs, (a, b) => a - b, this.#budget);
-    for (const sub of subs) {
-      if (sub >= this.#from && !(yield* this.#take(store.records.read(revision, sub), sub))) return false;
-    }
+    for (const sub of subs) if (!(yield* this.#take(store.records.read(revision, sub), sub))) return false;
     return true;
   }
 

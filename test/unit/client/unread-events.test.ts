@@ -197,6 +197,15 @@ test.each(CHANNELS)(
     }
     const later = await at.put("a/later");
     expect(await at.read(watch, 1)).toEqual([later]);
+
+    // A watch that catches up gets a small revision in one response with the start of the large one.
+    await watch.return?.();
+    for (let i = 0; i < 8; i++) await at.written(at.writer.put(`a/old/${i}`, new Uint8Array(150_000)));
+    const small = await at.put("a/small");
+    await at.written(at.writer.delete("a/old/", { prefix: true }));
+    watch = await at.open("a/", { ...options, startRevision: small });
+    await expect(at.story.settle(watch.next())).resolves.toMatchObject({ value: { revision: small } });
+    await expect(at.story.settle(watch.next())).rejects.toMatchObject({ code: "COMPACTED" });
   },
 );
 
