@@ -67,7 +67,7 @@ async function runCron() {
 class Conflict extends Error {}
 
 // A lock for each user: one deposit at a time, whichever replica gets the request. A caller can safely repeat a deposit that has an
-// `id`. Its receipt covers only this transaction, so a call to another system needs the `id` too.
+// `id`. Its receipt covers only this transaction, so a call to another system needs the name and the `id` too.
 async function deposit({ user, id, amount }) {
   const key = `receipts/${user}/${id}`;
   const readReceipt = async () => {

@@ -300,7 +300,7 @@ export function withRecoveryHint(
   const problem = `${error.message}. This member must not run without data that it has acknowledged`;
   if (hasBackupTarget === true) {
     // A restored snapshot would be a new cluster, which the target rejects. The directory may have the only copy of the last writes.
-    const message = `${problem}: move its directory away, keep it, and start the replica again. It then gets the data from the other replicas, or from the backup target. Without a quorum or a clean stop, it waits, and says how to recover`;
+    const message = `${problem}: move its directory away, keep it, and start the replica again, or give it a new volume. It then gets the data from the other replicas, or from the backup target. Without a quorum or a clean stop, it waits, and says how to recover`;
     return new StoreError(code, { message, outcome, details, cause: error });
   }
   // In a cluster of one member, this is the only copy of the data. If the member was started without a member list,
