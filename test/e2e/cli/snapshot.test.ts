@@ -35,7 +35,7 @@ test.each([
   const { revision } = (await client.put("key", "last")).header;
   // A later release has taken the target over, so the stop does not wait for it.
   const marker = join(cwd, "target/generations/1");
-  if (code !== 0) writeFileSync(marker, readFileSync(marker, "utf8").replace('"version":1', '"version":2'));
+  if (code !== 0) writeFileSync(marker, readFileSync(marker, "utf8").replace('"version":2', '"version":3'));
   server.kill("SIGTERM");
   const { stderr, code: actual } = await server.ended;
   expect([actual, stderr.includes("BACKUP_INCOMPLETE")]).toEqual([code, code !== 0]);

@@ -177,7 +177,7 @@ it.each([
   writeFileSync(join(dir, "program.mjs"), `import * as quorate from "${name}";\nawait quorate.${call};`);
   const { stderr } = await run(dir, "node", "program.mjs").catch((error) => error);
   expect(stderr).toContain(`StoreError: quorate: ${message}`);
-  expect(stderr).toMatch(/ at (\w+\.)?check /);
+  expect(stderr).toMatch(/ at (Node\.open|(\w+\.)?check) /);
   expect(stderr).not.toMatch(/.{300}/);
 });
 
