@@ -4836,7 +4836,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "seal-drops-snapshot",
     "a seal begins a snapshot again that the chain needs",
-    { in: "Backups.uploadSeal", find: "!this.#finishesSnapshot", replace: "true" },
+    { in: "Backups.uploadSeal", find: "!this.#hasKeptCalls", replace: "true" },
     "lets it finish",
     "deploy-uploads",
   ),
