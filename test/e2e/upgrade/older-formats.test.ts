@@ -10,6 +10,7 @@ import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { Node, type NodeOptions, restoreSnapshot, StoreError } from "../../../src/index.ts";
 import { temporaryDir } from "../../support/directory.ts";
+import { failure } from "../../support/failure.ts";
 import { REPLICA, sealedOptions } from "./contents.ts";
 
 const ARCHIVE = fileURLToPath(new URL("before-0.1.0/fc35eaa3.tgz", import.meta.url));
@@ -63,7 +64,7 @@ function unpack(): string {
 
 async function expectRejected(dir: string, way: (dir: string) => Promise<unknown>): Promise<void> {
   const before = filesOf(dir);
-  await expect(way(dir)).rejects.toMatchObject({ code: "FORMAT_TOO_OLD" });
+  expect(await failure(way(dir))).toMatchObject({ code: "FORMAT_TOO_OLD" });
   expect(filesOf(dir)).toEqual(before);
 }
 
