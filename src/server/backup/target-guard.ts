@@ -108,11 +108,13 @@ export class TargetGuard implements RaftHostObserver {
   /** Somebody may have deleted both the target and the data. A marker alone would make each later start wait for a recovery. */
   async #requireData(): Promise<void> {
     const { disk, raftHost } = this.#options;
-    if ((await probeDataDir(disk)) !== "empty") return;
-    const error = new StoreError("DISK_FAILED", { message: DATA_DELETED });
-    // Otherwise a stop would retry its seal until it times out.
-    raftHost.fail(error);
-    throw error;
+    try {
+      if ((await probeDataDir(disk)) === "empty") throw new StoreError("DISK_FAILED", { message: DATA_DELETED });
+    } catch (error) {
+      // Otherwise a stop would retry its seal until it times out.
+      raftHost.fail(error);
+      throw error;
+    }
   }
 
   #requireNoRollback(): void {
