@@ -118,11 +118,11 @@ test.each(["the directory", "its files"])(
   async (what) => {
     const root = temporaryDir();
     const [dir, target] = [join(root, "data"), join(root, "target")];
-    // With this interval, no upload is in flight after the first snapshot.
+    // With this interval, no upload follows the first snapshot and the object that says that it was verified.
     const options = { dir, backup: { url: `file:${target}`, intervalMs: 600_000 }, log: silent };
     await using first = await Node.open(options);
     await first.client().put("key", "1");
-    await expect.poll(() => listBackups(options.backup.url), POLL).not.toEqual([]);
+    await expect.poll(() => listBackups(options.backup.url), POLL).toHaveLength(2);
     const paths = what === "its files" ? readdirSync(dir).map((name) => join(dir, name)) : [dir];
     for (const path of [...paths, target]) rmSync(path, { recursive: true });
     await first.close();
