@@ -1267,13 +1267,13 @@ export const MUTANTS: readonly Mutant[] = [
     id: "c-watch-repeats",
     catalogue: ["B53"],
     what: "a watch that resumes on another member delivers the last revision again",
-    edits: [{ in: "Watch.#receive", find: "this.#next, at + 1", replace: "this.#next, at" }],
+    edits: [{ in: "Watch.#deliver", find: "this.#next, at + 1", replace: "this.#next, at" }],
     probe: WATCHES,
   },
   {
     id: "c-watch-skips",
     what: "a watch that resumes on another member skips a revision",
-    edits: [{ in: "Watch.#receive", find: "this.#next, at + 1", replace: "this.#next, at + 2" }],
+    edits: [{ in: "Watch.#deliver", find: "this.#next, at + 1", replace: "this.#next, at + 2" }],
     probe: WATCHES,
   },
   {
