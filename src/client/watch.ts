@@ -369,6 +369,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       const earlier = this.#fragments
         .filter(isEarlier)
         .concat(response.events.filter(isEarlier).map((event) => this.#event(event)));
+      // The budget must not drop these events, because this watch never fetches them again.
+      this.#account?.close();
+      this.#account = undefined;
       if (earlier.length > 0) this.#deliver(stream, response, earlier, bytes);
       this.#finish(rejection, false);
       return;

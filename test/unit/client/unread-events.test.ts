@@ -69,6 +69,17 @@ test.each(CHANNELS)("a stalled watch drops its events, and later gets each once:
   expect(await at.read(stalled, 1)).toEqual([live]);
 });
 
+test("a watch that fails at too large a revision keeps the earlier ones, even above the budget", async () => {
+  const at = await scene(5_000, "WebSocket", 30_000);
+  const small = await at.put("a/small");
+  await at.written(at.writer.put("a/large", new Uint8Array(30_000)));
+  const watch = await at.open("a/", { prefix: true, startRevision: small });
+  await at.story.world.runFor(50);
+  await expect(at.story.settle(watch.next())).resolves.toMatchObject({ value: { revision: small } });
+  await expect(at.story.settle(watch.next())).rejects.toMatchObject({ code: "COMPACTED" });
+  expect(at.unreadEvents.bytes).toBe(0);
+});
+
 test("the watch that is unread for longest drops its events, although another has more", async () => {
   const at = await scene(50_000);
   const [slow, stalled] = [await at.open("slow"), await at.open("stalled")];
