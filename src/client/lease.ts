@@ -204,7 +204,7 @@ export class Leases {
 
   /**
    * Lists all leases known to the responding member. A user sees its own leases, and those with a key that it has
-   * permission to read.
+   * permission to read. All ids come in one response, so with very many leases, read them in pages with `details`.
    */
   async list(options: RequestOptions = {}): Promise<LeaseListResponse> {
     check(CALL_OPTIONS, options);

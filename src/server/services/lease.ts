@@ -84,14 +84,15 @@ export function leaseHandlers(
       return responder.respond(await leases.handle({ ...request, user }, deadline, user === ANONYMOUS));
     },
     leaseList: async ({ onlyReadable }, call) => {
-      const { revision } = raftHost.machine;
-      // etcd's clients get all leases, or an error.
-      const isSeen = (lease: Lease): boolean =>
-        onlyReadable !== true || raftHost.machine.access.maySeeLease(call.user, lease);
-      const result = await options.reads.run(
-        (heldBytesMax) => startListing(raftHost.machine.lessor, isSeen, heldBytesMax),
-        call,
-      );
+      let { revision } = raftHost.machine;
+      const result = await options.reads.run((heldBytesMax) => {
+        // A snapshot may replace the state machine between two slices, and the keys have other numbers in the new one.
+        const { access, lessor } = raftHost.machine;
+        revision = raftHost.machine.revision;
+        // etcd's clients get all leases, or an error.
+        const isSeen = (lease: Lease): boolean => onlyReadable !== true || access.maySeeLease(call.user, lease);
+        return startListing(lessor, isSeen, heldBytesMax);
+      }, call);
       return responder.respond(result, revision);
     },
   };
@@ -123,7 +124,11 @@ function* listLeases(lessor: Lessor, isSeen: (lease: Lease) => boolean, budget: 
     budget.left -= 1 + IDS_PER_STEP * (lease?.keyCount ?? 0);
     if (budget.left <= 0) yield;
   }
-  const sorted = yield* sortInSlices(ids, compareIds, budget);
-  // An id may have been revoked, and granted again in a later slot.
-  return { kind: "leaseList", leases: sorted.filter((id, at) => id !== sorted[at - 1]) };
+  const leases: LeaseId[] = [];
+  for (const id of yield* sortInSlices(ids, compareIds, budget)) {
+    // An id may have been revoked, and granted again in a later slot.
+    if (id !== leases.at(-1)) leases.push(id);
+    if (--budget.left <= 0) yield;
+  }
+  return { kind: "leaseList", leases };
 }

@@ -161,9 +161,12 @@ test("a long list of leases waits while an unsent result takes the budget", asyn
   let isListed = false;
   const listing = ask({ kind: "leaseList" }).finally(() => (isListed = true));
   await world.runFor(100);
+  const written = await world.settle(ask({ kind: "put", key: bytes(name(1)), value: bytes("meanwhile") }));
   expect(isListed).toBe(false);
   release();
-  expect((await world.settle(listing)).result).toHaveProperty("leases.length", 30_000);
+  const { header, result } = await world.settle(listing);
+  expect(result).toHaveProperty("leases.length", 30_000);
+  expect(header.revision).toBe(written.header.revision);
 });
 
 function contentOf(result: ReadResult): string {
