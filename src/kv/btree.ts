@@ -184,10 +184,7 @@ export class BTree {
       const leaf = new Leaf(EMPTY);
       for (let key = first; key <= count && leaf.count < LOADED_NODE_SIZE; key++) {
         leaf.keys[leaf.count++] = key;
-        const newest = records.countOf(key) - 1;
-        const create = records.createOf(key, newest);
-        if (create === 0) leaf.changeLive(0, records.mainOf(key, newest));
-        else leaf.changeLive(1, create);
+        leaf.changeLive(records.isLive(key) ? 1 : 0, records.liveSinceOf(key));
       }
       leaf.ordered = leaf.count;
       const bound = records.nameOf(first);
@@ -200,7 +197,7 @@ export class BTree {
     this.#root = level[0]?.node ?? this.#root;
   }
 
-  /** The key must have its first record, whose revision is `main`. */
+  /** The key must have a record. It was last created or deleted at revision `main`. */
   insert(key: number, name: Uint8Array, main: number): void {
     const upper = this.#insert(this.#root, key, name, this.#records.isLive(key) ? 1 : 0, main);
     if (upper !== undefined) this.#root = new InnerNode([upper.bound], [this.#root, upper.node]);

@@ -23,6 +23,8 @@ export const NO_KEY = 0;
 const COUNT_PAGE = 512;
 /** `save` copies this many keys in less than a tenth of a millisecond, which a put hardly notices. */
 const SAVE_PAGE = 64;
+/** An insert into the B+ tree may compare the whole name, so a long one counts more steps. */
+const NAME_BYTES_PER_STEP = 16;
 
 /** The bytes of a key in the columns and in the B+ tree. */
 const KEY_OVERHEAD = 32;
@@ -43,6 +45,8 @@ export class KeyIndex extends KeyRecords {
   size: number = 0;
   /** The highest key number so far. Keys are numbered from 1, and buckets from 0 up to this number. */
   #numbers = 0;
+  /** The highest key number from `load`. */
+  #loaded = 0;
   #free = NO_KEY;
   /** The last key from `add`, and its name until the first `append`. Reading the name from the records would allocate. */
   #added = NO_KEY;
@@ -111,6 +115,7 @@ export class KeyIndex extends KeyRecords {
       return key;
     });
     this.size = this.#numbers;
+    this.#loaded = this.#numbers;
   }
 
   /** Builds the hash table and the B+ tree of the loaded keys. */
@@ -123,8 +128,42 @@ export class KeyIndex extends KeyRecords {
     yield* this.#tree.load(this.#numbers, budget);
   }
 
-  find(name: Uint8Array): number {
+  /**
+   * Like `find`, `add` and `append`, for the stored records that `load` has not brought. Returns the key. After the last
+   * record, run `finishRestoring` before any other call.
+   */
+  restore(
+    name: Uint8Array,
+    main: number,
+    sub: number,
+    create: number,
+    version: number,
+    bytes: number,
+    isLeased: boolean,
+  ): number {
     const hash = this.#hash.of(name);
+    let key = this.#find(name, hash);
+    if (key === NO_KEY) key = this.#add(name, hash);
+    if (key <= this.#loaded) this.append(key, main, sub, create, version, bytes, isLeased);
+    else super.append(key, main, sub, create, version, bytes, isLeased);
+    return key;
+  }
+
+  /** Inserts the restored keys into the B+ tree. In a pass of its own, the tree stays in the CPU's cache. */
+  *finishRestoring(budget: Budget): Slices<void> {
+    for (let key = this.#loaded + 1; key <= this.#numbers; key++) {
+      const name = this.viewOfName(key);
+      this.#tree.insert(key, name, this.liveSinceOf(key));
+      budget.left -= 1 + Math.ceil(name.length / NAME_BYTES_PER_STEP);
+      if (budget.left <= 0) yield;
+    }
+  }
+
+  find(name: Uint8Array): number {
+    return this.#find(name, this.#hash.of(name));
+  }
+
+  #find(name: Uint8Array, hash: number): number {
     let key = this.#first.get(this.#bucketOf(hash));
     while (key !== NO_KEY && (this.#chains.get(hashRow(key)) !== hash || this.compareTo(key, name) !== 0)) {
       key = this.#chains.get(nextRow(key));
@@ -134,18 +173,21 @@ export class KeyIndex extends KeyRecords {
 
   /** Adds a key that is not in the index. The caller must `append` its first record at once. */
   add(name: Uint8Array): number {
+    this.#added = this.#add(name, this.#hash.of(name));
+    this.#addedName = name;
+    return this.#added;
+  }
+
+  #add(name: Uint8Array, hash: number): number {
     let key = this.#free;
     if (key === NO_KEY) {
       key = this.#numbers + 1;
       this.#addBucket();
     } else this.#free = this.#chains.get(nextRow(key));
-    const hash = this.#hash.of(name);
     this.#chains.set(hashRow(key), hash);
     this.#link(key, this.#bucketOf(hash));
     this.size += 1;
     this.open(key, name);
-    this.#added = key;
-    this.#addedName = name;
     return key;
   }
 

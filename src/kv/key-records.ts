@@ -76,6 +76,14 @@ export class KeyRecords {
     return name;
   }
 
+  /** Valid until any entry changes. */
+  protected viewOfName(key: number): Uint8Array {
+    const address = this.#addresses.get(key);
+    const { words, bytes } = this.#slabs[address >>> SLAB_BITS]!;
+    const at = address & WORD;
+    return bytes.subarray(4 * (at + HEAD), 4 * (at + HEAD) + words[at + 1]!);
+  }
+
   /** Copies the bytes of the name from `start` on into `target`, as far as they fit. Returns their number. */
   readName(key: number, start: number, target: Uint8Array): number {
     const address = this.#addresses.get(key);
@@ -142,6 +150,13 @@ export class KeyRecords {
     return getWide(words, recordsAt(words, at) + RECORD * (words[at + 2]! - 1) + VERSION) !== 0;
   }
 
+  /** The revision at which the key was last created or deleted. */
+  liveSinceOf(key: number): number {
+    const newest = this.countOf(key) - 1;
+    const create = this.createOf(key, newest);
+    return create === 0 ? this.mainOf(key, newest) : create;
+  }
+
   /** The length of the stored record, so that a compaction need not read it. */
   bytesOf(key: number, record: number): number {
     return this.#word(key, record, BYTES);
@@ -190,7 +205,7 @@ export class KeyRecords {
     words[at] = key;
     words[at + 1] = name.length;
     words[at + 2] = 0;
-    for (let i = 0, to = 4 * (at + HEAD); i < name.length; i++) bytes[to + i] = name[i]!;
+    bytes.set(name, 4 * (at + HEAD));
     this.#addresses.set(key, address);
   }
 

@@ -295,26 +295,40 @@ export class LessorLoader {
 
   /** The time-sliced form of `finish`: it yields after every `KEYS_PER_SLICE` leases or keys. */
   *finishInSlices(): Generator<undefined, LeaseTable, undefined> {
-    const { slots, attachments } = this.#table;
-    for (let slot = 1; slot <= slots.last; slot++) {
+    const { last } = this.#table.slots;
+    // The inner loops are methods, because V8 optimizes a loop in a generator badly.
+    for (let first = 1; first <= last; first += KEYS_PER_SLICE) {
+      this.#link(first, Math.min(first + KEYS_PER_SLICE - 1, last));
+      yield;
+    }
+    for (const [block, ids] of this.#ids.entries()) {
+      if (ids === undefined) continue;
+      this.#attach(block, ids);
+      this.#ids[block] = undefined;
+      yield;
+    }
+    return this.#table;
+  }
+
+  #link(first: number, last: number): void {
+    const { slots } = this.#table;
+    for (let slot = first; slot <= last; slot++) {
       if (!this.#isAscending && slots.find(slots.idOf(slot)) !== NO_SLOT) {
         throw corrupt(`lease ${formatId(slots.idOf(slot))} appears twice`);
       }
       slots.link(slot);
-      if (slot % KEYS_PER_SLICE === 0) yield;
     }
-    for (const [block, ids] of this.#ids.entries()) {
-      if (ids === undefined) continue;
-      for (let row = 0; row < KEYS_PER_SLICE; row++) {
-        const id = ids[row] as LeaseId;
-        if (id === NO_LEASE) continue;
-        const slot = slots.find(id);
-        if (slot === NO_SLOT) throw corrupt(`a key has lease ${formatId(id)}, which does not exist`);
-        attachments.add(block * KEYS_PER_SLICE + row, slot);
-      }
-      yield;
+  }
+
+  #attach(block: number, ids: BigInt64Array): void {
+    const { slots, attachments } = this.#table;
+    const found = slots.findAll(ids);
+    for (let row = 0; row < KEYS_PER_SLICE; row++) {
+      const slot = found[row]!;
+      if (slot !== NO_SLOT) attachments.add(block * KEYS_PER_SLICE + row, slot);
+      else if (ids[row] !== NO_LEASE)
+        throw corrupt(`a key has lease ${formatId(ids[row] as LeaseId)}, which does not exist`);
     }
-    return this.#table;
   }
 }
 

@@ -46,7 +46,26 @@ export class Slots {
   /** `NO_SLOT` if no slot has the id. */
   find(id: LeaseId): number {
     ID[0] = id;
-    let slot = this.#first.get(this.#bucket());
+    return this.#search(this.#first.get(this.#bucket()));
+  }
+
+  /** Like `find` for each id. It takes one step for all ids at a time, so that their CPU cache misses overlap. */
+  findAll(ids: BigInt64Array): Uint32Array {
+    const found = new Uint32Array(ids.length);
+    for (let at = 0; at < ids.length; at++) {
+      ID[0] = ids[at]!;
+      found[at] = this.#bucket();
+    }
+    for (let at = 0; at < ids.length; at++) found[at] = this.#first.get(found[at]!);
+    for (let at = 0; at < ids.length; at++) {
+      ID[0] = ids[at]!;
+      found[at] = this.#search(found[at]!);
+    }
+    return found;
+  }
+
+  /** Follows a bucket from this slot on, to the id in `ID`. */
+  #search(slot: number): number {
     while (slot !== NO_SLOT && (this.#ids.get(2 * slot) !== HALVES[0] || this.#ids.get(2 * slot + 1) !== HALVES[1])) {
       slot = this.#next.get(slot);
     }

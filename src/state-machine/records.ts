@@ -30,6 +30,7 @@ const PUT_HEADER_BYTES = 21;
 
 const MEMBER_FORMAT = 1;
 const LEASE_FORMAT = 3;
+const LEASE_KEY_BYTES = 9;
 const LEASE_BYTES = 30;
 const ALARM_FORMAT = 1;
 /** The number of an alarm on disk is its position, from 1: only append to this list. */
@@ -342,7 +343,7 @@ export class StateRecords implements RecordStore {
 }
 
 export function leaseKey(id: LeaseId): Uint8Array {
-  const key = new Uint8Array(9);
+  const key = new Uint8Array(LEASE_KEY_BYTES);
   key[0] = KEY_SPACE.lease;
   putInt64(key, 1, id);
   return key;
@@ -369,15 +370,21 @@ export function encodeLease({
   return bytes;
 }
 
+/** Uses no `ByteReader`, because a start may decode as many leases as revisions. */
 export function decodeLease(key: Uint8Array, bytes: Uint8Array): LeaseRecord {
-  return decode("lease", LEASE_FORMAT, bytes, (reader) => ({
-    id: idOf(key, (one) => one.lease()),
-    grantedTtl: reader.counter(),
-    expiresAt: reader.counter(),
-    owner: reader.counter(),
-    serial: reader.u32(),
-    isRenewable: reader.choice([false, true], "flag of a lease"),
-  }));
+  const format = bytes[0] ?? 0;
+  if (format > LEASE_FORMAT) throw tooNew("lease", format);
+  if (format < LEASE_FORMAT || key.length !== LEASE_KEY_BYTES || bytes.length !== LEASE_BYTES || bytes[29]! > 1) {
+    throw malformed("a lease record");
+  }
+  return {
+    id: getInt64(key, 1) as LeaseId,
+    grantedTtl: counterAt(bytes, 1),
+    expiresAt: counterAt(bytes, 9),
+    owner: counterAt(bytes, 17),
+    serial: get32(bytes, 25),
+    isRenewable: bytes[29] === 1,
+  };
 }
 
 /** Each write and each delete updates the state hash. */

@@ -19,7 +19,7 @@ import { listChildren } from "../kv/children.ts";
 import { Compactor } from "../kv/compaction.ts";
 import { type HashCursor, hashKv, hashRevision } from "../kv/hash-kv.ts";
 import type { Change } from "../kv/history.ts";
-import { KeyIndex, NO_KEY } from "../kv/key-index.ts";
+import { KeyIndex } from "../kv/key-index.ts";
 import { readOne, readRange } from "../kv/range.ts";
 import { NO_RESULT, RESPONSE_BYTES_MAX, ResultLimit, UNBOUNDED } from "../kv/result-limit.ts";
 import { Store } from "../kv/store.ts";
@@ -204,10 +204,8 @@ export class StateMachineLoader {
     switch (key[0]) {
       case KEY_SPACE.revision: {
         const { key: name, main, sub, create, version, lease } = decodeHead(key, value);
-        const keys = this.#keys;
-        let number = keys.find(name);
-        if (number === NO_KEY) number = keys.add(name);
-        keys.append(number, main, sub, create, version, HEADROOM + value.length, lease !== NO_LEASE);
+        const bytes = HEADROOM + value.length;
+        const number = this.#keys.restore(name, main, sub, create, version, bytes, lease !== NO_LEASE);
         if (main > this.#highestRevision) this.#highestRevision = main;
         this.#leases.key(number, lease);
         break;
@@ -264,7 +262,9 @@ export class StateMachineLoader {
   }
 
   *#finishIndexes(budget: Budget): Slices<Indexes> {
+    // The leases come first, because that frees memory, and the B+ tree needs more.
     const leases = yield* this.#attachLeases(budget);
+    yield* this.#keys.finishRestoring(budget);
     const usage = new KeyUsage(this.#keys);
     yield* usage.load(this.#compacted, budget);
     return { keys: this.#keys, usage, leases };

@@ -1246,9 +1246,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "l-attachments-lost",
     catalogue: ["B50"],
     what: "a restarted member has forgotten which keys belong to which lease",
-    edits: [
-      { in: "LessorLoader.finishInSlices", find: "attachments.add(block * KEYS_PER_SLICE + row, slot);", replace: "" },
-    ],
+    edits: [{ in: "LessorLoader.finishInSlices", find: "this.#attach(block, ids);", replace: "" }],
     probe: LEASES_CRASH,
   },
   {

@@ -23,16 +23,42 @@ const step = fc.oneof(
   { weight: 3, arbitrary: fc.record({ kind: fc.constant("put" as const), run, isDescending: fc.boolean() }) },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant("delete" as const), run }) },
   fc.record({ kind: fc.constant("compact" as const) }),
+  fc.record({ kind: fc.constant("restart" as const), checkpointAge: fc.nat(12) }),
 );
 const query = fc.record({ low: position, high: fc.option(position, { nil: undefined }), age: fc.nat(6) });
 
+/** The index after a start, with a checkpoint of the revisions up to `upTo`. */
+function restarted(old: KeyIndex, upTo: number): KeyIndex {
+  const keys = new KeyIndex(old.seed);
+  for (const slab of old.save(upTo, () => {})) if (slab !== undefined) keys.load(slab.slice());
+  keys.finishLoading({ left: Infinity }).next();
+  const later = old
+    .page(EMPTY, undefined, Infinity)
+    .flatMap((key) => Array.from({ length: old.countOf(key) }, (_, at) => ({ key, at })))
+    .map(({ key, at }) => ({ key, at, main: old.mainOf(key, at), sub: old.subOf(key, at) }))
+    .filter(({ main }) => main > upTo)
+    .sort((a, b) => a.main - b.main || a.sub - b.sub);
+  for (const { key, at, main, sub } of later) {
+    keys.restore(old.nameOf(key), main, sub, old.createOf(key, at), old.versionOf(key, at), 20, false);
+  }
+  keys.finishRestoring({ left: Infinity }).next();
+  const namesOf = (index: KeyIndex): string =>
+    index
+      .page(EMPTY, undefined, Infinity)
+      .map((key) => index.nameOf(key))
+      .join(" ");
+  expect([keys.live, namesOf(keys)]).toEqual([old.live, namesOf(old)]);
+  return keys;
+}
+
 test(`counts and pages agree with a scan of all keys, at every revision (seed ${seed})`, () => {
   const property = fc.property(fc.array(fc.tuple(step, query), { minLength: 4, maxLength: 12 }), (steps) => {
-    const keys = new KeyIndex(new Uint8Array(8));
+    let keys = new KeyIndex(new Uint8Array(8));
     let [main, compacted] = [1, 1];
     for (const [change, { low, high, age }] of steps) {
       main += 1;
-      if (change.kind === "compact") {
+      if (change.kind === "restart") keys = restarted(keys, main - change.checkpointAge);
+      else if (change.kind === "compact") {
         compacted = Math.max(compacted, main - 2);
         for (const key of keys.page(EMPTY, undefined, Infinity)) {
           const first = keys.firstKept(key, compacted);
