@@ -304,15 +304,15 @@ export class Packer {
     this.#count += 1;
   }
 
-  /** Writes a block that another member has packed. It must come after all revisions so far. */
-  addBlock(block: Block, key: Uint8Array, stored: Uint8Array): void {
+  /** Adds a block that another member has packed, and that the caller writes. It must come after all revisions so far. */
+  addBlock(block: Block): void {
     this.end();
-    this.#write(key, stored);
     this.blocks.push(block);
   }
 
   /** Writes the revisions buffered so far. */
   end(): void {
+    if (this.#count === 0) return;
     const stored = this.#bytes.subarray(0, this.#length);
     const block = new Block(this.#main, this.#sub, this.#step, this.#count, this.#hasPointers);
     if (this.#count < BLOCK_REVISIONS_MIN && !this.#hasPointers) {

@@ -172,8 +172,8 @@ export async function* readSnapshotFile(
     session: SESSION,
     path: "the snapshot",
     checksum,
-    onRecord: (key, _stored, payload) => {
-      if (yieldsRecords) records.push([key, payload]);
+    onRecord: (key, stored, payload) => {
+      if (yieldsRecords) records.push([key, payload, stored]);
       count += 1;
     },
   });

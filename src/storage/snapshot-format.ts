@@ -154,12 +154,22 @@ export async function* streamOf(
         const stored = hasPointer === true ? inlineValue(found) : found;
         if (stored === undefined) throw corruptRecord(path, key);
         if (hasPointer === true) writeRecordCrc(key, stored, checksum);
+        const end = filled + RECORD_HEADER_BYTES + key.length + stored.length;
+        // Most records end within their chunk.
+        if (end < payloadBytes) {
+          put32(chunk, filled, key.length);
+          put32(chunk, filled + 4, stored.length);
+          chunk.set(key, filled + RECORD_HEADER_BYTES);
+          chunk.set(stored, end - stored.length);
+          filled = end;
+          continue;
+        }
         put32(head, 0, key.length);
         put32(head, 4, stored.length);
         for (const part of [head, key, stored]) {
           for (let at = 0; at < part.length; ) {
             const count = Math.min(part.length - at, payloadBytes - filled);
-            chunk.set(count === part.length ? part : part.subarray(at, at + count), filled);
+            chunk.set(part.subarray(at, at + count), filled);
             filled += count;
             at += count;
             if (filled < payloadBytes) continue;

@@ -3,9 +3,8 @@
  * final name only when it is complete (N13). Then it is reopened, which makes it durable. It becomes the live state
  * when a WAL record names its number.
  */
-import { get32 } from "../base/bytes.ts";
+import { copyBytes, get32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
-import { Slab } from "../base/slab.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseOp, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
@@ -51,7 +50,6 @@ export class SnapshotReceiver {
   readonly #firstKeys: Uint8Array[] = [];
   readonly #inventory = new Inventory();
   readonly #packer: Packer;
-  readonly #slab = new Slab();
   /** Counts and checksums of the records as the database holds them. */
   readonly #tally = new KeyspaceChecksum();
   /** The write in flight. The next batch is buffered meanwhile. */
@@ -65,7 +63,8 @@ export class SnapshotReceiver {
     this.#valueCacheBytes = options.valueCacheBytes;
     this.#path = path;
     this.#database = database;
-    this.#packer = new Packer(options.checksum, (key, stored) => this.#put(key, stored));
+    // The packer reuses its buffer.
+    this.#packer = new Packer(options.checksum, (key, stored) => this.#put(copyBytes(key), copyBytes(stored)));
     const unpacker = new Unpacker();
     const name = new Uint8Array(REVISION_KEY_BYTES);
     this.#reader = new SnapshotReader({
@@ -80,7 +79,8 @@ export class SnapshotReceiver {
           this.#inventory.addRevision(main, REVISION_KEY_BYTES + record.length);
         });
         if (isBlock) {
-          this.#packer.addBlock(unpacker.blocks.pop()!, key, stored);
+          this.#packer.addBlock(unpacker.blocks.pop()!);
+          this.#put(key, stored);
           return;
         }
         options.onRecord?.(key, value);
@@ -88,6 +88,8 @@ export class SnapshotReceiver {
           this.#inventory.addRevision(mainOf(key), key.length + stored.length);
           this.#packer.add(mainOf(key), get32(key, 9), stored);
         } else {
+          // In key order, the tables do not overlap, so LevelDB need not merge them.
+          this.#packer.end();
           this.#inventory.namedBytes += key.length + stored.length;
           this.#put(key, stored);
         }
@@ -189,16 +191,8 @@ export class SnapshotReceiver {
     if (this.#database === undefined) throw badStream("it was aborted");
     if (this.#batchBytes === 0) this.#firstKeys.push(key.slice());
     this.#tally.add(key, stored);
-    // The packer reuses its buffer.
-    this.#batch.push({ kind: "put", key: this.#copyOf(key), value: this.#copyOf(stored) });
+    this.#batch.push({ kind: "put", key, value: stored });
     this.#batchBytes += key.length + stored.length;
-  }
-
-  /** A small array of its own is slow to pass to LevelDB. */
-  #copyOf(bytes: Uint8Array): Uint8Array {
-    const copy = this.#slab.allocate(bytes.length);
-    copy.set(bytes);
-    return copy;
   }
 
   /** Starts to write the buffered records once the previous write has completed. */

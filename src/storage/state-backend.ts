@@ -52,8 +52,8 @@ const WRITE_OVERHEAD_BYTES = 64;
 /** The keys of all revisions. */
 const REVISIONS = { gte: Uint8Array.of(REVISION_SPACE), lt: Uint8Array.of(REVISION_SPACE + 1) } as const;
 
-/** Key and payload, without the checksum. */
-export type StateRecord = readonly [key: Uint8Array, payload: Uint8Array];
+/** Key and payload. A record from a snapshot also has `stored`: its verified checksum, and then the payload. */
+export type StateRecord = readonly [key: Uint8Array, payload: Uint8Array, stored?: Uint8Array];
 
 /** A point-in-time view of the last flushed state. Close it, because LevelDB frees no space until then. */
 export interface StateSnapshot {
@@ -89,7 +89,7 @@ export interface OpenStateOptions {
   /** The value log, for large values. Without it, they stay in the database. */
   readonly values?: ValueLog;
   /** The inventory of the records, if they were just written. Absent: `StateBackend.scan` takes it. */
-  readonly inventory?: Inventory;
+  readonly inventory?: Inventory | undefined;
   /** A checkpoint has the revisions, so LevelDB's tables are not verified there before `verifyTables`. */
   readonly hasCheckpoint?: boolean;
   /** Default: that of a large machine. */
@@ -528,10 +528,10 @@ export class StateBackend {
   }
 
   /**
-   * Instead of `scan`, for a state that this process has closed with this inventory, and that had no value log. Passes
+   * Instead of `scan`, for a state that was opened with its inventory, and that has nothing in the value log. Passes
    * only the records from `gte` on to `visit`. Throws `STATE_CORRUPT` if one is corrupt. Only a scrub detects a lost one.
    */
-  async scanFrom(gte: Uint8Array, inventory: Inventory, visit: RecordVisitor): Promise<void> {
+  async scanFrom(gte: Uint8Array, visit: RecordVisitor): Promise<void> {
     try {
       for await (const pairs of readAhead(this.#database.iterate({ gte, lt: META_KEY }), READ_AHEAD_RECORDS)) {
         for (const [key, stored] of pairs) {
@@ -543,8 +543,6 @@ export class StateBackend {
     } catch (error) {
       throw asCorruption(error, stateCorrupt, this.path);
     }
-    this.#inventory = inventory;
-    this.#hasInventory = true;
     this.#values?.resetLiveCounts();
   }
 
@@ -825,17 +823,19 @@ export async function createState(
   };
   const packer = new Packer(checksum, put);
   const slab = new Slab();
-  const add = ([key, payload]: StateRecord): void => {
+  const add = ([key, payload, stored]: StateRecord): void => {
     if (!(key[0]! < META_KEY[0]!)) fail("state", `no record may have the key ${key.join(".")}`);
-    const record = withHeadroom(payload, slab);
+    const record = stored ?? withHeadroom(payload, slab);
     if (key[0] === REVISION_SPACE) {
       const [main, sub] = [mainOf(key), get32(key, 9)];
       tally.advanceHighest(main, sub);
       inventory.addRevision(main, key.length + record.length);
       packer.add(main, sub, record);
     } else {
+      // In key order, the tables do not overlap, so LevelDB need not merge them.
+      packer.end();
       inventory.namedBytes += key.length + record.length;
-      writeRecordCrc(key, record, checksum);
+      if (stored === undefined) writeRecordCrc(key, record, checksum);
       put(key, record);
     }
   };

@@ -20,6 +20,8 @@ import type { Pace } from "./value-upkeep.ts";
 
 /** Encoding this many blocks takes a few hundred microseconds. */
 const BLOCKS_PER_PART = 512;
+/** How many records a scan reads at once. Longer lists survive minor GCs, and then cause major ones. */
+const SCAN_RECORDS = 256;
 
 export class Inventory {
   readonly blocks: Blocks = new Blocks();
@@ -112,7 +114,7 @@ export class StateScan {
       } else live.push([main, sub, record]);
     };
     try {
-      for await (const pairs of readAhead(snapshot.iterate({ ...range, isScan: true }), 1000)) {
+      for await (const pairs of readAhead(snapshot.iterate({ ...range, isScan: true }), SCAN_RECORDS)) {
         for (const [key, stored] of pairs) {
           const value = openRecord(key, stored, checksum);
           if (value === undefined || key.length === 0) throw corruptRecord(path, key);

@@ -1,5 +1,5 @@
 /**
- * Corruption detection: verifies the tables of a LevelDB database before LevelDB opens it. LevelDB writes a checksum
+ * Corruption detection: verifies the tables of a LevelDB database, at a start or in a scrub. LevelDB writes a checksum
  * for each block, but the binding cannot make it verify them. So corruption would go unnoticed.
  *
  * LevelDB verifies its logs itself. The formats are in its doc/log_format.md and doc/table_format.md.
@@ -21,8 +21,8 @@ const TRAILER_BYTES = 5;
 const UNCOMPRESSED = 0;
 /** The sequence number and the type that follow each key. */
 export const KEY_SUFFIX_BYTES = 8;
-/** How many bytes to read and verify at a time. That takes less than a millisecond. */
-const SLICE_BYTES = 256 << 10;
+/** How many bytes to read and verify at a time. In a scan, larger buffers survive minor GCs, and raise the peak memory. */
+const SLICE_BYTES = 64 << 10;
 
 export interface VerifyOptions {
   /** Skips the blocks that hold only keys of this range. */

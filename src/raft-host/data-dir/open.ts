@@ -90,7 +90,8 @@ export async function openMember(
   }
   const usesCheckpoint = world.checkpointRevisions !== undefined;
   const { valueCacheBytes } = limits;
-  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint };
+  const inventory = preloaded?.inventory;
+  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint, inventory };
   const dir = await openDataDir(disk, opening).catch((error: unknown) => {
     throw withRecoveryHint(error, name, listed, world);
   });
@@ -98,7 +99,7 @@ export async function openMember(
     const { machine, checkpoint } =
       preloaded === undefined
         ? await loadWithCheckpoint(dir, world)
-        : { machine: await loadPreloaded(dir.state, world, preloaded), checkpoint: { weight: 0 } };
+        : { machine: await loadPreloaded(dir.state, world, preloaded.indexes), checkpoint: { weight: 0 } };
     const origin = await leaveSeal(dir, machine, clock);
     const applied = machine.applied.index;
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };
