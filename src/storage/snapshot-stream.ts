@@ -6,7 +6,7 @@
 import { copyBytes, get32 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { Database, DatabaseOp, Disk } from "../platform/disk.ts";
+import type { Database, DatabaseOp, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { Packer, Unpacker } from "./blocks.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
@@ -20,8 +20,10 @@ import { RECORD_CRC_BYTES } from "./state-record.ts";
 
 /** The size of one write batch. */
 const BATCH_BYTES = 1 << 20;
-/** A batch also ends after about this many records, because they are passed to LevelDB without a pause. */
+/** A batch also ends after about this many records, because a list is passed to LevelDB without a pause. */
 const BATCH_RECORDS = 1_000;
+
+type Put = Extract<DatabaseOp, { readonly kind: "put" }>;
 
 export interface ReceiveOptions {
   readonly stateNumber: number;
@@ -44,7 +46,12 @@ export class SnapshotReceiver {
   readonly #path: string;
   readonly #reader: SnapshotReader;
   #database: Database | undefined;
-  #batch: DatabaseOp[] = [];
+  /**
+   * Revisions are most of the bytes, so they go into a list, whose copy LevelDB frees at once. The other records may
+   * be a million tiny leases, for which a writer takes half the CPU time.
+   */
+  #batch: Put[] | DatabaseWriter = [];
+  #batchRecords = 0;
   #batchBytes = 0;
   /** The first key of each write. */
   readonly #firstKeys: Uint8Array[] = [];
@@ -123,7 +130,7 @@ export class SnapshotReceiver {
    */
   async chunk(bytes: Uint8Array): Promise<void> {
     this.#reader.chunk(bytes);
-    if (this.#batchBytes >= BATCH_BYTES || this.#batch.length >= BATCH_RECORDS) await this.#write();
+    if (this.#batchBytes >= BATCH_BYTES || this.#batchRecords >= BATCH_RECORDS) await this.#write();
   }
 
   /** Verifies the whole stream, makes the new state durable, and returns it. It is not live yet. */
@@ -137,8 +144,7 @@ export class SnapshotReceiver {
     this.#tally.highestMain = tally.highestMain;
     this.#tally.highestSub = tally.highestSub;
     // Write this record last: without it, the database does not open.
-    const value = encodeMeta({ index, term, tally: this.#tally }, this.#checksum);
-    this.#batch.push({ kind: "put", key: META_KEY, value });
+    this.#writer().put(META_KEY, encodeMeta({ index, term, tally: this.#tally }, this.#checksum));
     await this.#write();
     await this.#writing;
     await this.#close();
@@ -191,18 +197,32 @@ export class SnapshotReceiver {
     if (this.#database === undefined) throw badStream("it was aborted");
     if (this.#batchBytes === 0) this.#firstKeys.push(key.slice());
     this.#tally.add(key, stored);
-    this.#batch.push({ kind: "put", key, value: stored });
+    if (key[0] === REVISION_SPACE && Array.isArray(this.#batch)) this.#batch.push({ kind: "put", key, value: stored });
+    else this.#writer().put(key, stored);
+    this.#batchRecords += 1;
     this.#batchBytes += key.length + stored.length;
+  }
+
+  /** Turns the batch into a writer. */
+  #writer(): DatabaseWriter {
+    if (!Array.isArray(this.#batch)) return this.#batch;
+    if (this.#database === undefined) throw badStream("it was aborted");
+    const writer = this.#database.writer();
+    for (const { key, value } of this.#batch) writer.put(key, value);
+    this.#batch = writer;
+    return writer;
   }
 
   /** Starts to write the buffered records once the previous write has completed. */
   async #write(): Promise<void> {
     await this.#writing;
     if (this.#database === undefined) throw badStream("it was aborted");
-    this.#writing = this.#database.batch(this.#batch, { sync: false });
+    const batch = this.#batch;
+    this.#writing = Array.isArray(batch) ? this.#database.batch(batch, { sync: false }) : batch.write({ sync: false });
     // The next call that awaits this write gets its error.
     this.#writing.catch(() => {});
     this.#batch = [];
+    this.#batchRecords = 0;
     this.#batchBytes = 0;
   }
 }

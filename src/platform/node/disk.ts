@@ -408,16 +408,6 @@ function afterLongCalls<T>(run: () => Promise<T>): Promise<T> {
   return result;
 }
 
-/** The limits of `hasManyTinyRecords`. The record of a lease has 43 bytes. */
-const MANY_RECORDS = 500;
-const TINY_RECORD_BYTES = 64;
-
-/** For such records, a chained batch takes half the CPU time, and the copy that waits for a major GC is small. */
-function hasManyTinyRecords(ops: readonly DatabaseOp[]): boolean {
-  const isTiny = (op: DatabaseOp): boolean => op.kind === "del" || op.key.length + op.value.length <= TINY_RECORD_BYTES;
-  return ops.length >= MANY_RECORDS && ops.every(isTiny);
-}
-
 class NodeDatabase implements Database {
   readonly #store: LevelStore;
   readonly #path: string;
@@ -442,14 +432,6 @@ class NodeDatabase implements Database {
         return;
       }
       this.#requireInPlace();
-      if (hasManyTinyRecords(ops)) {
-        const writer = this.writer();
-        for (const op of ops) {
-          if (op.kind === "put") writer.put(op.key, op.value);
-          else writer.del(op.key);
-        }
-        return await writer.write({ sync });
-      }
       // Unlike a chained batch, this frees LevelDB's copy of the records at once, and not at the next major GC.
       await this.#store.batch(
         ops.map((op) =>

@@ -65,10 +65,9 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await database.close();
     });
 
-    test.for([1, 1_000])("a later operation of one batch wins over %i earlier ones", async (length) => {
+    test("a later operation of one batch wins", async () => {
       const database = await disk.openDatabase("d", { create: true });
-      const earlier = Array.from({ length }, () => put(1, 1));
-      await database.batch([...earlier, put(1, 2), put(2, 1), del(2)], { sync: true });
+      await database.batch([put(1, 1), put(1, 2), put(2, 1), del(2)], { sync: true });
       expect(database.getSync(bytes(1))).toEqual(bytes(2));
       expect(database.getSync(bytes(2))).toBeUndefined();
       await database.close();
