@@ -30,6 +30,7 @@ import {
   term,
 } from "../base/ids.ts";
 import { createSha256 } from "../base/sha256.ts";
+import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import { otherFormat } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
@@ -173,7 +174,7 @@ export async function* readSnapshotFile(
     path: "the snapshot",
     checksum,
     onRecord: (key, stored, payload) => {
-      if (yieldsRecords) records.push([key, payload, stored]);
+      if (yieldsRecords) records.push(shortLivedTuple(key, payload, stored));
       count += 1;
     },
   });

@@ -6,6 +6,7 @@
  */
 import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
+import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { isInValueLog, Unpacker } from "./blocks.ts";
@@ -110,7 +111,7 @@ async function* recordsOf(
       const own = revisionKey(main, sub);
       const hasPointer = isInValueLog(record);
       if (!hasPointer) writeRecordCrc(own, record, checksum);
-      revisions.push([own, record, hasPointer]);
+      revisions.push(shortLivedTuple(own, record, hasPointer));
     });
     return isPacked ? revisions : [[key, stored]];
   }

@@ -5,6 +5,7 @@
  */
 import { ByteReader, type ByteWriter, encode } from "../base/binary.ts";
 import { bytesOf, LargeRecord } from "../base/large-record.ts";
+import { shortLivedTuple } from "../base/tuple.ts";
 import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { Block, Blocks, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
@@ -111,7 +112,7 @@ export class StateScan {
       if (isDropped) {
         inventory.space.add(main, REVISION_KEY_BYTES + record.length);
         inventory.deadBytes += REVISION_KEY_BYTES + record.length;
-      } else live.push([main, sub, record]);
+      } else live.push(shortLivedTuple(main, sub, record));
     };
     try {
       for await (const pairs of readAhead(snapshot.iterate({ ...range, isScan: true }), SCAN_RECORDS)) {

@@ -27,6 +27,7 @@ import { dirname, join, resolve } from "node:path";
 import type * as level from "level";
 import { concatBytes, EMPTY } from "../../base/bytes.ts";
 import { isError, messageOf, StoreError } from "../../base/errors.ts";
+import { shortLivedTuple } from "../../base/tuple.ts";
 import type {
   Database,
   DatabaseIterator,
@@ -299,7 +300,7 @@ class NodeIterator implements DatabaseIterator {
   async next(count: number): Promise<readonly (readonly [Uint8Array, Uint8Array])[]> {
     try {
       const pairs = await this.#inner.nextv(count);
-      return pairs.map(([key, value]) => [plain(key), plain(value)] as const);
+      return pairs.map(([key, value]) => shortLivedTuple(plain(key), plain(value)));
     } catch (error) {
       throw diskError(error, "reading", this.#path);
     }

@@ -5,22 +5,14 @@
  */
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import { compareBytes, copyBytes, equalBytes } from "../../base/bytes.ts";
+import { compareBytes, copyBytes, EMPTY, equalBytes } from "../../base/bytes.ts";
+import { shortLivedTuple } from "../../base/tuple.ts";
 import { entriesOf, KEY_SUFFIX_BYTES, readBlocks, readIndex, type SliceReader, type Table } from "./leveldb-tables.ts";
 
 /** The type of an entry that is no deletion. */
 const PUT = 1;
 
 type Pair = readonly [key: Uint8Array, value: Uint8Array];
-
-/** One version of a record. */
-interface Entry {
-  readonly key: Uint8Array;
-  /** Undefined for a deletion. */
-  readonly value: Uint8Array | undefined;
-  /** The version with the highest number is the current one. */
-  readonly sequence: number;
-}
 
 /** Merges the tables, as LevelDB's iterator does. One call at a time. */
 export class TableScan {
@@ -46,18 +38,18 @@ export class TableScan {
     while (pairs.length < count && bytes > 0) {
       const cursor = this.#lowest();
       const table = this.#waiting.at(-1);
-      if (table !== undefined && (cursor === undefined || compareBytes(table.first, cursor.entry.key) <= 0)) {
+      if (table !== undefined && (cursor === undefined || compareBytes(table.first, cursor.key) <= 0)) {
         const opened = new Cursor(blocksOf(this.#directory, this.#waiting.pop()!, this.#gte));
         this.#cursors.push(opened);
         await this.#load(opened);
         continue;
       }
       if (cursor === undefined) break;
-      const { key, value } = cursor.entry;
+      const { key, value } = cursor;
       const isCurrent = this.#previousKey === undefined || !equalBytes(key, this.#previousKey);
       this.#previousKey = key;
       if (isCurrent && value !== undefined && compareBytes(key, this.#gte) >= 0) {
-        pairs.push([key, value]);
+        pairs.push(shortLivedTuple(key, value));
         bytes -= key.length + value.length;
       }
       if (!cursor.step()) await this.#load(cursor);
@@ -73,7 +65,7 @@ export class TableScan {
   #lowest(): Cursor | undefined {
     let lowest: Cursor | undefined;
     for (const cursor of this.#cursors) {
-      if (lowest === undefined || compareEntries(cursor.entry, lowest.entry) < 0) lowest = cursor;
+      if (lowest === undefined || compareEntries(cursor, lowest) < 0) lowest = cursor;
     }
     return lowest;
   }
@@ -83,7 +75,7 @@ export class TableScan {
   }
 }
 
-function compareEntries(a: Entry, b: Entry): number {
+function compareEntries(a: Cursor, b: Cursor): number {
   return compareBytes(a.key, b.key) || b.sequence - a.sequence;
 }
 
@@ -100,13 +92,17 @@ async function* blocksOf(directory: string, { name, size }: Table, gte: Uint8Arr
   }
 }
 
-/** A position in one table. */
+/** A position in one table, at one version of a record. */
 class Cursor {
-  entry!: Entry;
+  key: Uint8Array = EMPTY;
+  /** Undefined for a deletion. */
+  value: Uint8Array | undefined;
+  /** The version with the highest number is the current one. */
+  sequence = 0;
   readonly #blocks: AsyncGenerator<SliceReader>;
   #block!: SliceReader;
   /** The last key with its suffix. An entry stores only the bytes in which its key differs. */
-  #key = new Uint8Array(0);
+  #internalKey = new Uint8Array(0);
 
   constructor(blocks: AsyncGenerator<SliceReader>) {
     this.#blocks = blocks;
@@ -127,19 +123,21 @@ class Cursor {
     const shared = block.number();
     const length = shared + block.number();
     const valueBytes = block.number();
-    if (length > this.#key.length) {
+    if (length > this.#internalKey.length) {
       const longer = new Uint8Array(length);
-      longer.set(this.#key);
-      this.#key = longer;
+      longer.set(this.#internalKey);
+      this.#internalKey = longer;
     }
-    const key = this.#key;
+    const key = this.#internalKey;
     for (let at = shared; at < length; at++) key[at] = block.byte();
     const value = block.take(valueBytes);
     // The suffix is the type, and then the sequence number, little-endian.
     const suffix = length - KEY_SUFFIX_BYTES;
     let sequence = 0;
     for (let at = length - 1; at > suffix; at--) sequence = 256 * sequence + key[at]!;
-    this.entry = { key: copyBytes(key, 0, suffix), value: key[suffix] === PUT ? value : undefined, sequence };
+    this.key = copyBytes(key, 0, suffix);
+    this.value = key[suffix] === PUT ? value : undefined;
+    this.sequence = sequence;
     return true;
   }
 
