@@ -6,8 +6,8 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { makeCertificates } from "../../src/cli/cluster/certificates.ts";
 import { engineOptions, memberEnvironment } from "../../src/cli/cluster/launcher.ts";
-import { connect } from "../../src/embed/connect.ts";
 import type { ClientTls } from "../../src/embed/tls.ts";
+import type * as Quorate from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { clientTls, memberTls } from "../../test/support/certificate-paths.ts";
 import type { Scratch } from "../support/scratch.ts";
@@ -25,6 +25,7 @@ import {
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const mainOf = (root: string): string => join(root, "dist/cli/main.js");
+const libraryOf = (root: string): string => pathToFileURL(join(root, "dist/index.mjs")).href;
 
 export const QUORATE: Contender = contenderAt("quorate", ROOT);
 
@@ -66,7 +67,7 @@ function contenderAt(name: string, root: string): Contender {
     name,
     loader: [process.execPath, ...RUN_TS, loaderOf(root)],
     command: [process.execPath, mainOf(root)],
-    library: pathToFileURL(join(root, "dist/index.mjs")).href,
+    library: libraryOf(root),
     unsupported: readFileSync(loaderOf(root), "utf8").includes("withLock")
       ? {}
       : { lock: "its load generator is older" },
@@ -89,6 +90,8 @@ async function start(
   { root = ROOT, certs, route }: StartOptions = {},
 ): Promise<Cluster> {
   const main = mainOf(root);
+  // An older build may have another version of the protocol.
+  const { connect } = (await import(libraryOf(root))) as typeof Quorate;
   // A load of a few seconds writes more data than applications keep.
   const server = [process.execPath, ...engineOptions(nodes), main, "server", quotaFlagOf(root), "-1"];
   const base = await freeBlock(2 * nodes + 2);
@@ -115,7 +118,8 @@ async function start(
     const own = `n${i + 1}`;
     return new Member(scratch, own, {
       endpoint: `127.0.0.1:${port}`,
-      isReady: () => (tls === undefined ? isHealthy(`http://127.0.0.1:${port}`) : answers(`127.0.0.1:${port}`, tls)),
+      isReady: () =>
+        tls === undefined ? isHealthy(`http://127.0.0.1:${port}`) : answers(connect, `127.0.0.1:${port}`, tls),
       logFile: logFile(scratch, `${name}-${own}`),
       env: memberEnvironment(cleanEnvironment()),
       command: [...server, "--name", own, "--config", config],
@@ -173,7 +177,7 @@ async function start(
   };
 }
 
-async function answers(endpoint: string, tls: ClientTls): Promise<boolean> {
+async function answers(connect: typeof Quorate.connect, endpoint: string, tls: ClientTls): Promise<boolean> {
   await using client = await connect({ endpoints: [endpoint], tls });
   return await client.get("ready", { timeoutMs: 2_000 }).then(
     () => true,
