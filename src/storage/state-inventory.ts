@@ -12,7 +12,7 @@ import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { readAhead } from "./read-ahead.ts";
 import { SpaceTracker } from "./reclaim.ts";
-import { revisionKey } from "./revision-list.ts";
+import { putRevisionKey, revisionKey } from "./revision-list.ts";
 import { corruptRecord, META_KEY } from "./state-meta.ts";
 import type { StateReader } from "./state-reader.ts";
 import { openRecord, RECORD_CRC_BYTES } from "./state-record.ts";
@@ -53,7 +53,7 @@ export function totalsOf(inventory: Inventory, usage: ReadonlyMap<number, Segmen
   return [revisions, revisionBytes, namedBytes, deadBytes, live, ...values].join();
 }
 
-/** Gets the key and the payload of a record, and may keep them. */
+/** Gets the key and the payload of a record. It may keep the payload, but must copy the key. */
 export type RecordVisitor = (key: Uint8Array, value: Uint8Array) => void;
 
 /** Takes an inventory: from the records of a database, or from a checkpoint and the records after it. */
@@ -107,12 +107,22 @@ export class StateScan {
     const unpacker = new Unpacker();
     const range = this.upTo === undefined ? {} : { gte: revisionKey(this.upTo + 1, 0) };
     let metaSeen = false;
+    const reusedKey = new Uint8Array(REVISION_KEY_BYTES);
+    /** Returns the bytes of the revision, with its value. */
+    const visitRevision = (main: number, sub: number, record: Uint8Array): number => {
+      const whole = this.#addRevision(main, sub, record, reader);
+      putRevisionKey(reusedKey, main, sub);
+      visit(reusedKey, whole.subarray(RECORD_CRC_BYTES));
+      return whole.length;
+    };
+    /** The revisions of one block, if the scan may have to pause between them. */
     const live: (readonly [main: number, sub: number, record: Uint8Array])[] = [];
     const unpacked = (main: number, sub: number, record: Uint8Array, isDropped: boolean): void => {
       if (isDropped) {
         inventory.space.add(main, REVISION_KEY_BYTES + record.length);
         inventory.deadBytes += REVISION_KEY_BYTES + record.length;
-      } else live.push(shortLivedTuple(main, sub, record));
+      } else if (pace === undefined) visitRevision(main, sub, record);
+      else live.push(shortLivedTuple(main, sub, record));
     };
     try {
       for await (const pairs of readAhead(snapshot.iterate({ ...range, isScan: true }), SCAN_RECORDS)) {
@@ -127,9 +137,8 @@ export class StateScan {
           this.#found.add(key, stored);
           if (unpacker.take(key, stored, unpacked)) {
             for (const [main, sub, record] of live.splice(0)) {
-              const whole = this.#addRevision(main, sub, record, reader);
-              visit(revisionKey(main, sub), whole.subarray(RECORD_CRC_BYTES));
-              const pause = pace?.(whole.length);
+              const bytes = visitRevision(main, sub, record);
+              const pause = pace?.(bytes);
               if (pause !== undefined) await pause;
             }
             continue;

@@ -1243,6 +1243,12 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "makes keep-alives wait until it is applied" },
   },
   {
+    id: "restored-keys-count-at-all-revisions",
+    what: "after a start, a count at an old revision includes keys that were created later",
+    edits: [{ in: "KeyIndex.finishRestoring", find: "this.liveSinceOf(key)", replace: "0" }],
+    probe: { kind: "rule", file: "test/unit/kv/live-counts.test.ts", name: "counts and pages agree" },
+  },
+  {
     id: "l-attachments-lost",
     catalogue: ["B50"],
     what: "a restarted member has forgotten which keys belong to which lease",

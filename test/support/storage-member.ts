@@ -85,7 +85,7 @@ export async function survey(dir: DataDir): Promise<{ readonly last: number; rea
   const records: Records = new Map();
   const keys: Uint8Array[] = [];
   await dir.state.scan((key, value) => {
-    keys.push(key);
+    keys.push(key.slice());
     records.set(toHex(key), value);
   });
   for (const key of keys) {

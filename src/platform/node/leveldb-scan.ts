@@ -2,12 +2,14 @@
  * Reads the records of a LevelDB database from its table files, for the scan at a start. The binding's iterator
  * allocates two buffers for each record, which was half of a start with many leases (docs/internals/decisions/0079).
  * The format is in LevelDB's doc/table_format.md.
+ *
+ * Like that iterator, it does not verify the blocks. The open has done so, or the scrub will (leveldb-tables.ts).
  */
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { compareBytes, copyBytes, EMPTY, equalBytes } from "../../base/bytes.ts";
 import { shortLivedTuple } from "../../base/tuple.ts";
-import { entriesOf, KEY_SUFFIX_BYTES, readBlocks, readIndex, type SliceReader, type Table } from "./leveldb-tables.ts";
+import { entriesOf, KEY_SUFFIX_BYTES, readBlocks, readIndex, SliceReader, type Table } from "./leveldb-tables.ts";
 
 /** The type of an entry that is no deletion. */
 const PUT = 1;
@@ -32,7 +34,7 @@ export class TableScan {
       .sort((a, b) => compareBytes(b.first, a.first));
   }
 
-  /** The next `count` pairs, or about `bytes` of them. None at the end. Throws if a table is corrupt or missing. */
+  /** The next `count` pairs, or about `bytes` of them. None at the end. Throws if a table is malformed or missing. */
   async next(count: number, bytes: number): Promise<Pair[]> {
     const pairs: Pair[] = [];
     while (pairs.length < count && bytes > 0) {
@@ -79,13 +81,13 @@ function compareEntries(a: Cursor, b: Cursor): number {
   return compareBytes(a.key, b.key) || b.sequence - a.sequence;
 }
 
-/** The verified blocks of a table that may have keys from `gte` on. */
-async function* blocksOf(directory: string, { name, size }: Table, gte: Uint8Array): AsyncGenerator<SliceReader> {
+/** The blocks of a table that may have keys from `gte` on. Each list has the next one last. */
+async function* blocksOf(directory: string, { name, size }: Table, gte: Uint8Array): AsyncGenerator<SliceReader[]> {
   const file = await open(join(directory, name));
   try {
     const wanted = (await readIndex(file, size)).data.filter(({ key }) => compareBytes(key, gte) >= 0);
     for await (const { part, blocks } of readBlocks(file, size, wanted)) {
-      for (const block of blocks) yield entriesOf(part, block);
+      yield blocks.map((block) => entriesOf(part, block)).reverse();
     }
   } finally {
     await file.close();
@@ -99,30 +101,37 @@ class Cursor {
   value: Uint8Array | undefined;
   /** The version with the highest number is the current one. */
   sequence = 0;
-  readonly #blocks: AsyncGenerator<SliceReader>;
-  #block!: SliceReader;
+  readonly #blocks: AsyncGenerator<SliceReader[]>;
+  #block = new SliceReader(EMPTY);
+  /** The other blocks of the last read, the next one last. */
+  #loaded: SliceReader[] = [];
   /** The last key with its suffix. An entry stores only the bytes in which its key differs. */
   #internalKey = new Uint8Array(0);
 
-  constructor(blocks: AsyncGenerator<SliceReader>) {
+  constructor(blocks: AsyncGenerator<SliceReader[]>) {
     this.#blocks = blocks;
   }
 
-  /** Moves to the first entry of the next block. Returns false at the end of the table, which closes it. */
+  /** Moves to the first entry of the next read. Returns false at the end of the table, which closes it. */
   async load(): Promise<boolean> {
     const { done, value } = await this.#blocks.next();
     if (done === true) return false;
-    this.#block = value;
+    this.#loaded = value;
     return this.step() || this.load();
   }
 
-  /** Moves to the next entry. Returns false at the end of the block. */
+  /** Moves to the next entry. Returns false at the end of the loaded blocks. */
   step(): boolean {
+    while (this.#block.ended) {
+      if (this.#loaded.length === 0) return false;
+      this.#block = this.#loaded.pop()!;
+    }
     const block = this.#block;
-    if (block.ended) return false;
     const shared = block.number();
     const length = shared + block.number();
     const valueBytes = block.number();
+    // A corrupt length must not take gigabytes.
+    if (length < KEY_SUFFIX_BYTES || length > block.length) throw new RangeError("a malformed entry");
     if (length > this.#internalKey.length) {
       const longer = new Uint8Array(length);
       longer.set(this.#internalKey);

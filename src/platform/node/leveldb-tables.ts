@@ -22,7 +22,7 @@ const UNCOMPRESSED = 0;
 /** The sequence number and the type that follow each key. */
 export const KEY_SUFFIX_BYTES = 8;
 /** How many bytes to read and verify at a time. In a scan, larger buffers survive minor GCs, and raise the peak memory. */
-const SLICE_BYTES = 64 << 10;
+const SLICE_BYTES = 128 << 10;
 
 export interface VerifyOptions {
   /** Skips the blocks that hold only keys of this range. */
@@ -181,7 +181,10 @@ async function firstCorruptBlock(
     const { data, meta } = await readIndex(file, size, buffer);
     // The keys of a block are between its key in the index and the one before.
     const blocks = data.filter((block, at) => !isSkipped(block) || !isSkipped(data[at - 1]));
-    for await (const { part } of readBlocks(file, size, [...blocks, ...meta], buffer)) await pace?.(part.bytes.length);
+    for await (const read of readBlocks(file, size, [...blocks, ...meta], buffer)) {
+      for (const block of read.blocks) requireIntact(read.part, block);
+      await pace?.(read.part.bytes.length);
+    }
     return undefined;
   } catch (error) {
     if (error instanceof CorruptBlock) return error.offset;
@@ -217,7 +220,7 @@ export async function readIndex(
   return { data: indexEntries(entriesOf(part, index)), meta: indexEntries(entriesOf(part, metaIndex)) };
 }
 
-/** Reads and verifies the blocks, and neighbouring ones at once. Throws a `RangeError` if one is corrupt. */
+/** Reads the blocks, and neighbouring ones at once. It does not verify them. */
 export async function* readBlocks(
   file: FileHandle,
   size: number,
@@ -228,9 +231,7 @@ export async function* readBlocks(
     const { offset } = all[first]!;
     while (all[end]?.offset === endOf(all[end - 1]!) && all[end]!.offset - offset < SLICE_BYTES) end += 1;
     const part = await readPart(file, size, offset, endOf(all[end - 1]!), buffer);
-    const blocks = all.slice(first, end);
-    for (const block of blocks) requireIntact(part, block);
-    yield { part, blocks };
+    yield { part, blocks: all.slice(first, end) };
   }
 }
 
@@ -267,7 +268,7 @@ function requireIntact({ from, bytes }: TablePart, block: BlockHandle): void {
   throw new CorruptBlock(block.offset);
 }
 
-/** Reads the entries of an intact block. Offsets into them follow, which only a search needs. */
+/** Reads the entries of a block. Offsets into them follow, which only a search needs. */
 export function entriesOf({ from, bytes }: TablePart, { offset, size }: BlockHandle): SliceReader {
   const end = offset - from + size;
   if (bytes[end] !== UNCOMPRESSED) throw new RangeError("a compressed block");
@@ -302,6 +303,10 @@ export class SliceReader {
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes;
+  }
+
+  get length(): number {
+    return this.#bytes.length;
   }
 
   get ended(): boolean {

@@ -1,5 +1,5 @@
 /** A scan of LevelDB's table files must give the same records as LevelDB's iterator. */
-import { rm } from "node:fs/promises";
+import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { EMPTY, encodeUtf8, toByteString } from "../../../src/base/bytes.ts";
@@ -89,6 +89,17 @@ describe("a scan of the tables", () => {
     await database.compact(EMPTY, Uint8Array.of(0xff));
     expect(await rest(before.iterate({ isScan: true }))).toEqual(["a=old"]);
     await before.close();
+  });
+
+  test("rejects a key that is longer than its block", async () => {
+    await (await afterRuns(write(put("a", "1")))).close();
+    const tables = await readTables(directory);
+    const path = join(directory, tables[0]!.name);
+    // The first byte says how much of the previous key the first key shares.
+    await writeFile(path, (await readFile(path)).fill(100, 0, 1));
+    const scan = new TableScan(directory, tables, EMPTY);
+    onTestFinished(() => scan.close());
+    await expect(scan.next(1, 1_000)).rejects.toThrow("a malformed entry");
   });
 
   test("continues with LevelDB's iterator if a table is gone", async () => {
