@@ -41,9 +41,9 @@ test("loading keys and leases in time slices gives the same state as loading at 
     expect(names(machine)).toEqual(names(member.machine));
     break;
   }
-  // Keys are indexed as their records arrive. All that remains is to look up the leases of the 3,001 keys, and to
-  // count their records for the quotas.
-  expect(slices).toBe(7 + 6);
+  // Keys are hashed as their records arrive. It remains to look up the leases of the 3,001 keys, to insert the keys into
+  // the B+ tree at two steps each, and to count their records for the quotas.
+  expect(slices).toBe(7 + 12 + 6);
 });
 
 test("client sessions are also loaded in slices, and written in parts rather than all at the flush", () => {
