@@ -22,6 +22,8 @@ import { RECORD_CRC_BYTES } from "./state-record.ts";
 const BATCH_BYTES = 1 << 20;
 /** A batch also ends after about this many records, because a list is passed to LevelDB without a pause. */
 const BATCH_RECORDS = 1_000;
+/** The record of a lease is tiny. That of a client session is longer, and may have megabytes of results. */
+const TINY_RECORD_BYTES = 40;
 
 type Put = Extract<DatabaseOp, { readonly kind: "put" }>;
 
@@ -47,8 +49,8 @@ export class SnapshotReceiver {
   readonly #reader: SnapshotReader;
   #database: Database | undefined;
   /**
-   * Revisions are most of the bytes, so they go into a list, whose copy LevelDB frees at once. The other records may
-   * be a million tiny leases, for which a writer takes half the CPU time.
+   * Usually a list, whose copy LevelDB frees at once. A writer's copy waits for a GC, but it takes half the CPU time for
+   * tiny records, and a snapshot may have a million leases.
    */
   #batch: Put[] | DatabaseWriter = [];
   #batchRecords = 0;
@@ -197,7 +199,8 @@ export class SnapshotReceiver {
     if (this.#database === undefined) throw badStream("it was aborted");
     if (this.#batchBytes === 0) this.#firstKeys.push(key.slice());
     this.#tally.add(key, stored);
-    if (key[0] === REVISION_SPACE && Array.isArray(this.#batch)) this.#batch.push({ kind: "put", key, value: stored });
+    const needsWriter = key[0] !== REVISION_SPACE && stored.length <= TINY_RECORD_BYTES;
+    if (!needsWriter && Array.isArray(this.#batch)) this.#batch.push({ kind: "put", key, value: stored });
     else this.#writer().put(key, stored);
     this.#batchRecords += 1;
     this.#batchBytes += key.length + stored.length;
