@@ -13,7 +13,6 @@ import type { ConfState } from "../raft/membership-types.ts";
 import { checkpointPath } from "./checkpoint-file.ts";
 import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
-import type { Inventory } from "./state-inventory.ts";
 import { VALUES, ValueLog } from "./value-log.ts";
 import { neededFrom, type Rebase, type Recovered, recoverWal, Wal } from "./wal.ts";
 import { encodeRecord, type MemberIdentity, recordKey } from "./wal-record.ts";
@@ -84,8 +83,6 @@ export interface OpenOptions {
   readonly valueCacheBytes?: number | undefined;
   /** Whether to look for a checkpoint. Default false. */
   readonly usesCheckpoint?: boolean;
-  /** That of the state, if this process has just written it. Then only a scrub verifies its tables. */
-  readonly inventory?: Inventory | undefined;
 }
 
 /**
@@ -169,7 +166,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
  * the state are verified later, by the `scan` that every start runs, or by a `scrub`.
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
-  const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES, valueCacheBytes, inventory } = options;
+  const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES, valueCacheBytes } = options;
   const walOptions: SegmentsOptions = { disk, path: WAL, segmentBytes, log };
   const lock = options.lock ?? (await disk.lock());
   let opened: { close(): Promise<void> }[] = [];
@@ -187,15 +184,7 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const { stateNumber } = walState;
     const hasCheckpoint =
       options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(stateNumber))));
-    const state = await StateBackend.open({
-      disk,
-      stateNumber,
-      checksum,
-      values,
-      inventory,
-      hasCheckpoint,
-      valueCacheBytes,
-    });
+    const state = await StateBackend.open({ disk, stateNumber, checksum, values, hasCheckpoint, valueCacheBytes });
     opened.push(state);
     // A crash has interrupted `rebaseDataDir`.
     if (state.appliedIndex === recovered.rebasedFrom) await state.skipTo(recovered.base);

@@ -89,7 +89,7 @@ export interface OpenStateOptions {
   /** The value log, for large values. Without it, they stay in the database. */
   readonly values?: ValueLog;
   /** The inventory of the records, if they were just written. Absent: `StateBackend.scan` takes it. */
-  readonly inventory?: Inventory | undefined;
+  readonly inventory?: Inventory;
   /** A checkpoint has the revisions, so LevelDB's tables are not verified there before `verifyTables`. */
   readonly hasCheckpoint?: boolean;
   /** Default: that of a large machine. */
@@ -528,10 +528,10 @@ export class StateBackend {
   }
 
   /**
-   * Instead of `scan`, for a state that was opened with its inventory, and that has nothing in the value log. Passes
+   * Instead of `scan`, for a state that this process has closed with this inventory, and that had no value log. Passes
    * only the records from `gte` on to `visit`. Throws `STATE_CORRUPT` if one is corrupt. Only a scrub detects a lost one.
    */
-  async scanFrom(gte: Uint8Array, visit: RecordVisitor): Promise<void> {
+  async scanFrom(gte: Uint8Array, inventory: Inventory, visit: RecordVisitor): Promise<void> {
     try {
       for await (const pairs of readAhead(this.#database.iterate({ gte, lt: META_KEY }), READ_AHEAD_RECORDS)) {
         for (const [key, stored] of pairs) {
@@ -543,6 +543,8 @@ export class StateBackend {
     } catch (error) {
       throw asCorruption(error, stateCorrupt, this.path);
     }
+    this.#inventory = inventory;
+    this.#hasInventory = true;
     this.#values?.resetLiveCounts();
   }
 

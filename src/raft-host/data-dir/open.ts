@@ -90,8 +90,7 @@ export async function openMember(
   }
   const usesCheckpoint = world.checkpointRevisions !== undefined;
   const { valueCacheBytes } = limits;
-  const inventory = preloaded?.inventory;
-  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint, inventory };
+  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint };
   const dir = await openDataDir(disk, opening).catch((error: unknown) => {
     throw withRecoveryHint(error, name, listed, world);
   });
@@ -99,7 +98,7 @@ export async function openMember(
     const { machine, checkpoint } =
       preloaded === undefined
         ? await loadWithCheckpoint(dir, world)
-        : { machine: await loadPreloaded(dir.state, world, preloaded.indexes), checkpoint: { weight: 0 } };
+        : { machine: await loadPreloaded(dir.state, world, preloaded), checkpoint: { weight: 0 } };
     const origin = await leaveSeal(dir, machine, clock);
     const applied = machine.applied.index;
     const recorded = { applied, members: machine.members(), removed: machine.removedMembers };

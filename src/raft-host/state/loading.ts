@@ -42,10 +42,10 @@ export interface Preloaded {
 export async function loadPreloaded(
   state: StateBackend,
   world: Pick<World, "clock" | "random" | "hashSeed"> & Resources,
-  indexes: Indexes,
+  { indexes, inventory }: Preloaded,
 ): Promise<StateMachine> {
   const loader = stateMachineLoader(world);
-  await state.scanFrom(Uint8Array.of(KEY_SPACE.lease + 1), (key, value) => loader.record(key, value));
+  await state.scanFrom(Uint8Array.of(KEY_SPACE.lease + 1), inventory, (key, value) => loader.record(key, value));
   return await finishStateMachine(loader, state, world, indexes);
 }
 
