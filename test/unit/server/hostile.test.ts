@@ -77,8 +77,15 @@ test("thousands of immediately cancelled calls affect at most their own connecti
   await readUntilClosed(open(GREETING, calls).end());
 });
 
+test("a flood of pings closes only that connection", async () => {
+  const pings = times(1_000, () => frameOf(TYPE.ping, 0, 0, 0, 0));
+  // The member resets its count each second, which may be in mid-flood. So each response gets more pings.
+  const socket = open(GREETING);
+  socket.on("data", () => socket.write(pings));
+  expect(await readUntilClosed(socket)).toContain("too many frames");
+});
+
 test.each<[string, () => readonly Uint8Array[], string]>([
-  ["a flood of pings", () => [GREETING, times(10_001, () => frameOf(TYPE.ping, 0, 0, 0, 0))], "too many frames"],
   [
     "a head without an end",
     () => [
