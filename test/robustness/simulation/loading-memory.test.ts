@@ -110,6 +110,15 @@ describe("a replica that starts from a sealed backup", () => {
     expect(rig.replicas.failures).toEqual([]);
   });
 
+  test("has the disk verify all tables of the state before it serves", async () => {
+    const rig = await sealed(9);
+    const openDatabase = vi.spyOn(rig.world.host("x").disk, "openDatabase");
+    await rig.start(["x"]);
+    await rig.ready(10_000);
+    const [, options] = openDatabase.mock.calls.findLast(([path]) => path === "state-1")!;
+    expect(options).toMatchObject({ create: false, isNew: false, unverified: undefined });
+  });
+
   test("stops if the disk has lost a record that the replay has written", async () => {
     const rig = await sealed(8);
     const { disk } = rig.world.host("x");
