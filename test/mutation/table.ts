@@ -4335,7 +4335,7 @@ export const MUTANTS: readonly Mutant[] = [
     "uploads-seal-again",
     "a restart uploads the data that the seal has",
     { in: "LogTail.continues", find: "this.reaches(0)", replace: "false" },
-    "of one replica copies and uploads",
+    "of one replica copies nothing",
   ),
   restart(
     "seal-covers-writes",
@@ -4347,7 +4347,7 @@ export const MUTANTS: readonly Mutant[] = [
     "lists-all-markers",
     "each start lists all markers",
     { in: "Catalog.contents", find: "backups[0]?.generation ?? 0", replace: "0" },
-    "of one replica copies and uploads",
+    "of one replica copies nothing",
   ),
   restart(
     "periods-without-search",
