@@ -61,9 +61,40 @@ const ready = (replica: Replica) => expect.poll(() => get(replica, "/readyz"), W
 const quorate = (args: readonly string[]): Running =>
   start(args, { cwd: project, program: [...SIGNALS_TWICE, "node_modules/.bin/quorate"] });
 
+const clientOf = (replicas: readonly Replica[]) => openClient({ endpoints: replicas.map(({ endpoint }) => endpoint) });
+
+/** Fails if no member runs in the replica, or if its thread hangs. */
+async function clusterAsSeenBy(replica: Replica): Promise<string> {
+  await using client = await clientOf([replica]);
+  const { members } = await client.stats();
+  const { pending, steps } = members.find(({ autopilot }) => autopilot !== undefined)?.autopilot ?? {};
+  return JSON.stringify({
+    pending,
+    steps: steps?.map(({ action, name }) => `${action} ${name}`),
+    members: members.map(({ member: { name, isLearner }, error, now }) => ({
+      name,
+      isLearner,
+      error,
+      fsyncP99Us: now?.fsyncP99Us,
+    })),
+  });
+}
+
+/** One line, because CI keeps only the first lines of a failure. The reason alone does not say what the leader waits for. */
+async function stateOf(replica: Replica): Promise<string> {
+  const reason = await get(replica, "/readyz").catch(String);
+  const cluster = await clusterAsSeenBy(replica).catch(String);
+  return `${replica.endpoint}: ${reason} ${cluster} ${replica.process.stderr.slice(-300)}`.replaceAll("\n", " ");
+}
+
 async function threeVoters(replicas: readonly Replica[]): Promise<void> {
-  for (const replica of replicas) await ready(replica);
-  await using client = await openClient({ endpoints: replicas.map(({ endpoint }) => endpoint) });
+  try {
+    for (const replica of replicas) await ready(replica);
+  } catch (cause) {
+    const states = await Promise.all(replicas.map(stateOf));
+    throw new Error(["a replica is not ready:", ...states].join("\n"), { cause });
+  }
+  await using client = await clientOf(replicas);
   const tolerance = async () => (await client.stats()).members.map(({ autopilot }) => autopilot?.failureTolerance);
   await expect.poll(tolerance, WAIT).toEqual([1, 1, 1]);
 }
