@@ -54,10 +54,13 @@ async function deployment(size: number) {
   return { startReplica, backupUrl };
 }
 
-const get = async ({ url }: Replica, path: string): Promise<string> => (await fetch(url + path)).text();
+const get = async ({ url }: Replica, path: string, init?: RequestInit): Promise<string> =>
+  (await fetch(url + path, init)).text();
+/** A paused process accepts the connection, and `fetch` alone would wait until the test times out. */
+const probe = (replica: Replica): Promise<string> => get(replica, "/readyz", { signal: AbortSignal.timeout(5_000) });
 const deposit = async ({ url }: Replica, id: string): Promise<string> =>
   (await fetch(`${url}/deposits/ada/${id}`, { method: "POST" })).text();
-const ready = (replica: Replica) => expect.poll(() => get(replica, "/readyz"), WAIT).toBe("ready\n");
+const ready = (replica: Replica) => expect.poll(() => probe(replica), WAIT).toBe("ready\n");
 const quorate = (args: readonly string[]): Running =>
   start(args, { cwd: project, program: [...SIGNALS_TWICE, "node_modules/.bin/quorate"] });
 
@@ -82,7 +85,7 @@ async function clusterAsSeenBy(replica: Replica): Promise<string> {
 
 /** One line, because CI keeps only the first lines of a failure. The reason alone does not say what the leader waits for. */
 async function stateOf(replica: Replica): Promise<string> {
-  const reason = await get(replica, "/readyz").catch(String);
+  const reason = await probe(replica).catch(String);
   const cluster = await clusterAsSeenBy(replica).catch(String);
   return `${replica.endpoint}: ${reason} ${cluster} ${replica.process.stderr.slice(-300)}`.replaceAll("\n", " ");
 }
