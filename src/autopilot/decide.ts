@@ -123,9 +123,13 @@ export const GATHER_LAST_MS = 500;
 const LEARNER_GRACE_MS = 1_500;
 /** A learner is removed after this long without progress. Its successor needs a snapshot, so there is no hurry. */
 const LEARNER_TIMEOUT_MS = 30_000;
+/** The same while it is creating its data. That takes about 60 fsyncs, and a removal would repeat them. */
+const CREATION_TIMEOUT_MS = 300_000;
 
 const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
+/** Such a learner may stay while it creates its data. But its disk may hang, so nothing waits for it. */
+const isOverdue = ({ stalledMs }: ObservedMember): boolean => stalledMs >= LEARNER_TIMEOUT_MS;
 export const namesOf = (replicas: readonly ObservedReplica[]): string => replicas.map(({ name }) => name).join(", ");
 
 export function mayVote({ listed }: Pick<Policy, "listed">, name: string): boolean {
@@ -181,7 +185,9 @@ function groupsOf(policy: Policy, observation: Observation): Groups {
   const voters = members.filter(({ isLearner }) => !isLearner);
   const closing = voters.filter(({ isAlive, shutdown }) => isAlive && shutdown !== "no");
   const failed = voters.filter((voter) => !closing.includes(voter) && whyFailed(policy, observation, voter));
-  const learners = members.filter((member) => member.isLearner && !whyUseless(policy, observation, member));
+  const learners = members.filter(
+    (member) => member.isLearner && !isOverdue(member) && !whyUseless(policy, observation, member),
+  );
   const free = spares.filter((spare) => !members.some((member) => hasAddress(member, spare)));
   return {
     voters,
@@ -286,7 +292,7 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   // The old standbys stay until the new ones have the data.
   const hasAll = wanted.every((each) => isMember(each) && each.isCaughtUp);
   for (const learner of learners) {
-    const isSurplus = !wanted.includes(learner) && (hasAll || learners.length >= LEARNERS_MAX);
+    const isSurplus = !wanted.includes(learner) && ((hasAll && !isOverdue(learner)) || learners.length >= LEARNERS_MAX);
     const reason =
       whyUseless(policy, observation, learner) ?? (isSurplus && `${learner.name} is not needed as a standby`);
     if (reason) return { kind: "change", promote: [], remove: [learner], reason };
@@ -349,6 +355,8 @@ function keepsName(member: ObservedMember, { name }: Candidate): boolean {
 }
 
 function whyNoCandidate({ members, spares }: Observation): string {
+  const overdue = members.find((member) => member.isLearner && isOverdue(member));
+  if (overdue !== undefined) return `${overdue.name} is still creating its data`;
   const namesake = members.find((member) => spares.some((spare) => keepsName(member, spare)));
   return namesake === undefined ? "there is no spare" : `a spare has the same name as ${namesake.name}`;
 }
@@ -379,7 +387,8 @@ function whyUseless(policy: Policy, observation: Observation, learner: ObservedM
   if (learner.isDiskFull) return `the disk of ${name} is full`;
   if (!isEligible(policy, voters, learner)) return `${name} may not vote`;
   if (isClaimed(observation, learner)) return lostData(learner);
-  return learner.stalledMs >= LEARNER_TIMEOUT_MS ? noProgress(learner, LEARNER_TIMEOUT_MS) : undefined;
+  const timeoutMs = learner.isAlive && !learner.isConnected ? CREATION_TIMEOUT_MS : LEARNER_TIMEOUT_MS;
+  return learner.stalledMs >= timeoutMs ? noProgress(learner, timeoutMs) : undefined;
 }
 
 function whyOutgoing(

@@ -3709,6 +3709,24 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "betterZone", find: "countIn(voters, replica) + 1", replace: "countIn(voters, replica)" },
     "no-better-standby",
   ),
+  pilot(
+    "slow-join",
+    "a learner with a slow disk is removed while it creates its data",
+    { in: "whyUseless", find: "learner.isAlive && !learner.isConnected", replace: "false" },
+    "needs a minute",
+  ),
+  pilot(
+    "slow-join-is-surplus",
+    "a learner with a slow disk is removed as surplus",
+    { in: "keepLearners", find: "!isOverdue(learner)", replace: "true" },
+    "needs a minute",
+  ),
+  pilot(
+    "waits-for-slow-join",
+    "the leader counts on a learner whose disk hangs",
+    { in: "groupsOf", find: "!isOverdue(member)", replace: "true" },
+    "after 30 seconds",
+  ),
   platform(
     "no-gathering",
     "each closing voter gets a change of its own",
@@ -3718,7 +3736,7 @@ export const MUTANTS: readonly Mutant[] = [
   platform(
     "drops-old-standby",
     "an old standby is removed before the new one has the data",
-    { in: "keepLearners", find: "hasAll || learners", replace: "true || learners" },
+    { in: "keepLearners", find: "hasAll && !isOverdue", replace: "true && !isOverdue" },
     "the old ones stay",
   ),
   platform(

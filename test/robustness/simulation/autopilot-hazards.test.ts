@@ -419,6 +419,55 @@ describe("hazard 8: a learner never catches up", () => {
     await until(() => replicas.voters.includes(other), 3 * SWAP_AFTER_MS);
     await until(() => learnerOf(rig) === undefined, 500);
   });
+
+  /** The leader has added x, whose disk stalls while it creates its data. */
+  async function stalledWhileJoining(seed: number): Promise<Rig> {
+    const rig = await started(seed, THREE, withSettings({}));
+    await rig.start(["x"]);
+    await rig.until(() => rig.stateOf("x").role === "joining", 500);
+    rig.world.host("x").disk.stall(true);
+    return rig;
+  }
+
+  test("but one that needs a minute to create its data joins at the first attempt", async () => {
+    const rig = await stalledWhileJoining(40);
+    const steps = stepsOf(rig);
+    await rig.world.runFor(60_000);
+    rig.world.host("x").disk.stall(false);
+    await rig.ready(5_000);
+    expect([rig.stateOf("x").role, stepsOf(rig)]).toEqual(["standby", steps]);
+  });
+
+  test("after 30 seconds, it does not keep a voter with an empty disk from replacing itself", async () => {
+    const rig = await stalledWhileJoining(42);
+    await rig.world.runFor(31_000);
+    const voter = followersOf(rig)[0]!;
+    rig.wipe(voter);
+    await rig.start([voter]);
+    await rig.until(() => rig.stateOf(voter).role === "voter", 2_000);
+    expect(learnerOf(rig)).toBe("x");
+  });
+
+  test.for([false, true])("after 30 seconds, a closing voter does not wait for it (leave: %s)", async (leave) => {
+    const rig = await stalledWhileJoining(43);
+    await rig.world.runFor(31_000);
+    const voter = followersOf(rig)[0]!;
+    await rig.close(voter, { leave });
+    expect(rig.replicas.voters.includes(voter)).toBe(!leave);
+    expect(statusOf(rig).pending).toContain("x is still creating its data");
+  });
+
+  test.for([
+    ["hangs", 300_000],
+    ["dies", 30_000],
+  ] as const)("if it %s while it creates its data, it is removed after %d ms", async ([fault, limitMs]) => {
+    const rig = await stalledWhileJoining(41);
+    if (fault === "dies") rig.replicas.kill("x");
+    await rig.world.runFor(limitMs - 1_000);
+    expect(learnerOf(rig)).toBe("x");
+    await rig.until(() => learnerOf(rig) === undefined, 3_000);
+    expect(statusOf(rig).steps.at(-1)?.reason).toBe(`x has made no progress for ${limitMs} ms`);
+  });
 });
 
 describe("hazard 9: staging finds production", () => {
