@@ -16,20 +16,20 @@ export class HalfSipHash {
 
   of(bytes: Uint8Array): number {
     const { length } = bytes;
-    const whole = length >>> 2;
-    let v0 = this.#k0;
-    let v1 = this.#k1;
+    const whole = length & ~3;
+    let last = length << 24;
+    for (let at = whole; at < length; at++) last |= bytes[at]! << (8 * (at - whole));
+    // Without `| 0`, the hash takes half as long again on Node.js 24.
+    let v0 = this.#k0 | 0;
+    let v1 = this.#k1 | 0;
     let v2 = v0 ^ 0x6c79_6765;
     let v3 = v1 ^ 0x7465_6462;
     // A round for each 4 bytes, one for the remaining bytes and the length, and three without input.
-    for (let i = 0; i < whole + 4; i++) {
-      const at = 4 * i;
+    for (let at = 0; at < whole + 16; at += 4) {
       let word = 0;
-      if (i < whole) word = bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
-      else if (i === whole) {
-        word = length << 24;
-        for (let rest = at; rest < length; rest++) word |= bytes[rest]! << (8 * (rest - at));
-      } else if (i === whole + 1) v2 ^= 0xff;
+      if (at < whole) word = bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
+      else if (at === whole) word = last;
+      else if (at === whole + 4) v2 ^= 0xff;
       v3 ^= word;
       v0 = (v0 + v1) | 0;
       v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0;
