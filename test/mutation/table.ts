@@ -3670,7 +3670,7 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "keeps-standbys",
     "an old standby is never removed",
-    { in: "keepLearners", find: "hasAll || learners", replace: "learners" },
+    { in: "keepLearners", find: "hasAll && !isOverdue(learner)", replace: "false" },
     "repair",
   ),
   modelled(
