@@ -8,6 +8,7 @@ import { execSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { listBackups } from "../../../src/index.ts";
 import { type Ran, type Running, temporaryDir } from "../../support/cli.ts";
 import { MANIFEST_ENV, PROBE_PATHS, writeGuideFiles } from "../../support/guide.ts";
 import { canMakeHosts, type Host, makeHosts } from "../../support/hosts.ts";
@@ -25,6 +26,7 @@ class Deployment {
   readonly #secret = execSync(/openssl [^`]+/.exec(PRODUCTION)![0], { encoding: "utf8" }).trim();
   readonly #root = temporaryDir();
   readonly #project = temporaryDir();
+  readonly backupUrl = `file:${this.#root}/backups`;
 
   async install(): Promise<void> {
     await installPacked(this.#project);
@@ -36,7 +38,7 @@ class Deployment {
     const env = {
       ...MANIFEST_ENV,
       DATA_DIR: join(this.#root, host.name, MANIFEST_ENV.DATA_DIR!),
-      BACKUP_URL: `file:${this.#root}/backups`,
+      BACKUP_URL: this.backupUrl,
       ZONE: host.name,
       QUORATE_SECRET: this.#secret,
       npm_config_update_notifier: "false",
@@ -127,8 +129,11 @@ test.skipIf(!canMakeHosts)(
     await web.expectDeposit(one, "a", 1);
     const beforeDelete = new Date().toISOString();
     expect(await web.quorate(one, "del balances/ --prefix")).toMatchObject({ code: 0, stdout: "1\n" });
-    const restore = () => web.printed(one, /snapshot restore/, beforeDelete).ended;
-    await expect.poll(restore, WAIT).toMatchObject({ code: 0 });
+    // Before the next upload, a restore would succeed without the deposit, and only warn.
+    const newestBackup = async () => (await listBackups(web.backupUrl))[0]?.time ?? 0;
+    await expect.poll(newestBackup, WAIT).toBeGreaterThan(Date.parse(beforeDelete));
+    const restored = await web.printed(one, /snapshot restore/, beforeDelete).ended;
+    expect(restored).toMatchObject({ code: 0, stderr: expect.not.stringContaining("may be missing") });
     const oldKeys = web.printed(one, /quorate server/);
     await expect.poll(() => web.fetch(one, "http://127.0.0.1:7900/readyz"), WAIT).toMatch(/^200 /);
     expect(await web.printed(one, /mirror/).ended).toMatchObject({ code: 0, stderr: "" });
