@@ -36,6 +36,8 @@ export interface ObservedMember extends ObservedReplica {
   readonly isAlive: boolean;
   /** For how long it has not been alive. Each new leader counts from 0. */
   readonly silentMs: number;
+  /** For how long it has been alive without a connection. Followers count too, so a new leader does not begin at 0. */
+  readonly openingMs: number;
   /** What it reported last, even if it has exited since. */
   readonly shutdown: Shutdown;
   /** For how long it has reported that. Each new leader counts from 0. */
@@ -129,7 +131,8 @@ const CREATION_TIMEOUT_MS = 300_000;
 const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
 /** Such a learner may stay while it creates its data. But its disk may hang, so nothing waits for it. */
-const isOverdue = ({ stalledMs }: ObservedMember): boolean => stalledMs >= LEARNER_TIMEOUT_MS;
+const isOverdue = ({ openingMs, stalledMs }: ObservedMember): boolean =>
+  Math.max(openingMs, stalledMs) >= LEARNER_TIMEOUT_MS;
 export const namesOf = (replicas: readonly ObservedReplica[]): string => replicas.map(({ name }) => name).join(", ");
 
 export function mayVote({ listed }: Pick<Policy, "listed">, name: string): boolean {
@@ -291,7 +294,8 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   const wanted = wantedLearners(policy, groups);
   // The old standbys stay until the new ones have the data.
   const hasAll = wanted.every((each) => isMember(each) && each.isCaughtUp);
-  for (const learner of learners) {
+  // At the limit of learners, the overdue ones make room first.
+  for (const learner of learners.toSorted((a, b) => Number(isOverdue(b)) - Number(isOverdue(a)))) {
     const isSurplus = !wanted.includes(learner) && ((hasAll && !isOverdue(learner)) || learners.length >= LEARNERS_MAX);
     const reason =
       whyUseless(policy, observation, learner) ?? (isSurplus && `${learner.name} is not needed as a standby`);
@@ -340,7 +344,8 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
 
 /** A learner that keeps lagging does not count, or no other replica would ever get a copy. */
 function isCopying(policy: Policy, learner: ObservedMember): boolean {
-  return !learner.isCaughtUp && learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
+  if (learner.isCaughtUp || isOverdue(learner)) return false;
+  return learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
 }
 
 /** A replica never replaces a member that is alive, or two processes with one name would replace each other for ever. */

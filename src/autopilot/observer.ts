@@ -59,6 +59,8 @@ interface Process {
 interface KnownMember {
   process: Process | undefined;
   aliveAt: number;
+  /** Set while its process reports, but has no connection. */
+  openingSince: number | undefined;
   hasConnected: boolean;
   round: CatchUpRound | undefined;
 }
@@ -97,6 +99,7 @@ export class Observer {
         // A spare may shut down while the entry that adds it is in flight.
         process: [...this.#processes.values()].find((each) => each.report.id === id),
         aliveAt: now,
+        openingSince: undefined,
         hasConnected: false,
         round: undefined,
       };
@@ -109,6 +112,8 @@ export class Observer {
       // A copy can begin only now, so the time before does not count as lag.
       if (!known.hasConnected && isConnectedTo(id)) Object.assign(known, { hasConnected: true, round: undefined });
       if (report !== undefined || isConnectedTo(id) || id === self) known.aliveAt = now;
+      const isOpening = report !== undefined && !isConnectedTo(id) && id !== self;
+      known.openingSince = isOpening ? (known.openingSince ?? now) : undefined;
     }
   }
 
@@ -154,6 +159,7 @@ export class Observer {
         shutdown,
         isAlive: aliveAt === now,
         silentMs: Math.max(0, now - Math.max(aliveAt, since)),
+        openingMs: now - (known.openingSince ?? now),
         shutdownMs: now - Math.max(process?.shutdownAt ?? since, since),
         isCaughtUp: round?.isCaughtUp ?? true,
         laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince),

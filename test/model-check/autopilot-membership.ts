@@ -132,6 +132,7 @@ function observe(o: Options, state: State): Observation {
       shutdownMs: LONG_MS,
       isConnected: isConnected(state, id),
       silentMs: isAlive ? 0 : ms,
+      openingMs: 0,
       stalledMs: isAlive && !machine.isHung ? 0 : ms,
       laggingMs: isAlive && !machine.isHung ? 0 : ms,
       shutdown: isClosing ? ("closing" as const) : ("no" as const),

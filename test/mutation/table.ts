@@ -3727,6 +3727,18 @@ export const MUTANTS: readonly Mutant[] = [
     { in: "groupsOf", find: "!isOverdue(member)", replace: "true" },
     "after 30 seconds",
   ),
+  pilot(
+    "new-leader-waits-for-slow-join",
+    "a new leader counts on a learner whose disk has hung since an earlier term",
+    { in: "Observer.observe", find: "known.openingSince ?? now", replace: "now" },
+    "after 30 seconds",
+  ),
+  pilot(
+    "slow-join-delays-copies",
+    "a new leader starts no copy beside a learner whose disk has hung since an earlier term",
+    { in: "isCopying", find: "isOverdue(learner)", replace: "false" },
+    "after 30 seconds",
+  ),
   platform(
     "no-gathering",
     "each closing voter gets a change of its own",

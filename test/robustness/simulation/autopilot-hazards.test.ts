@@ -438,23 +438,28 @@ describe("hazard 8: a learner never catches up", () => {
     expect([rig.stateOf("x").role, stepsOf(rig)]).toEqual(["standby", steps]);
   });
 
-  test("after 30 seconds, it does not keep a voter with an empty disk from replacing itself", async () => {
-    const rig = await stalledWhileJoining(42);
-    await rig.world.runFor(31_000);
-    const voter = followersOf(rig)[0]!;
-    rig.wipe(voter);
-    await rig.start([voter]);
-    await rig.until(() => rig.stateOf(voter).role === "voter", 2_000);
-    expect(learnerOf(rig)).toBe("x");
-  });
+  // Without the leader, another member decides, which has only been a follower during those 30 seconds.
+  describe.for(["follower", "leader"])("if the voter is the %s", (role) => {
+    const voterOf = (rig: Rig): string => (role === "leader" ? rig.replicas.leader! : followersOf(rig)[0]!);
 
-  test.for([false, true])("after 30 seconds, a closing voter does not wait for it (leave: %s)", async (leave) => {
-    const rig = await stalledWhileJoining(43);
-    await rig.world.runFor(31_000);
-    const voter = followersOf(rig)[0]!;
-    await rig.close(voter, { leave });
-    expect(rig.replicas.voters.includes(voter)).toBe(!leave);
-    expect(statusOf(rig).pending).toContain("x is still creating its data");
+    test("after 30 seconds, it does not keep a voter with an empty disk from replacing itself", async () => {
+      const rig = await stalledWhileJoining(42);
+      await rig.world.runFor(31_000);
+      const voter = voterOf(rig);
+      rig.wipe(voter);
+      await rig.start([voter]);
+      await rig.until(() => rig.stateOf(voter).role === "voter", 2_000);
+      expect(learnerOf(rig)).toBe("x");
+    });
+
+    test.for([false, true])("after 30 seconds, a closing voter does not wait for it (leave: %s)", async (leave) => {
+      const rig = await stalledWhileJoining(43);
+      await rig.world.runFor(31_000);
+      const voter = voterOf(rig);
+      await rig.close(voter, { leave });
+      expect(rig.replicas.voters.includes(voter)).toBe(!leave);
+      expect(statusOf(rig).pending).toContain("x is still creating its data");
+    });
   });
 
   test.for([
