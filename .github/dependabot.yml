@@ -11,10 +11,10 @@ updates:
     groups:
       # quorate parses LevelDB's files, so these updates need a review of their own.
       leveldb:
-        patterns: [level, classic-level]
+        patterns: [level, abstract-level, classic-level]
       production:
         dependency-type: production
-        exclude-patterns: [level, classic-level]
+        exclude-patterns: [level, abstract-level, classic-level]
         update-types: [minor, patch]
       development:
         dependency-type: development

@@ -2,7 +2,8 @@
  * The disk interface of a member: LevelDB-style databases, and small files. Paths are relative and use "/".
  * test/unit/conformance/disk.ts tests both the Node.js and the in-memory implementation.
  *
- * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may have reached the disk.
+ * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may have reached the disk. Do not write to
+ * that database again: LevelDB may acknowledge later writes, and lose them when it opens.
  */
 export type DatabaseOp =
   | { readonly kind: "put"; readonly key: Uint8Array; readonly value: Uint8Array }
@@ -23,7 +24,7 @@ export interface DatabaseIterator {
 }
 
 export interface DatabaseSnapshot {
-  iterate(range: RangeOptions): DatabaseIterator;
+  iterate(range: Pick<RangeOptions, "gte" | "isScan">): DatabaseIterator;
   close(): Promise<void>;
 }
 
@@ -45,7 +46,9 @@ export interface Database {
   /** For a batch that is built in slices. LevelDB frees its memory only after a garbage collection. */
   writer(): DatabaseWriter;
   getSync(key: Uint8Array): Uint8Array | undefined;
+  /** Sees no later write. Do not call it while a write is in flight: LevelDB could corrupt that write (decision 80). */
   iterate(range: RangeOptions): DatabaseIterator;
+  /** Like `iterate`, for any number of readers. It keeps its tables on the disk until it is closed. */
   snapshot(): DatabaseSnapshot;
   /** The approximate size on disk, in bytes. */
   sizeBytes(): Promise<number>;

@@ -10,15 +10,13 @@ import { revisionKey } from "./revision-list.ts";
 
 /** When a range has revisions of this many bytes, the next revision begins a new range. */
 const RANGE_BYTES = 16 << 20;
-/** About how many bytes one call of `rewrite` handles. That takes a few tenths of a second. */
+/** About how many bytes one compaction rewrites. That takes a few tenths of a second. */
 const SLICE_BYTES = 32 << 20;
 /** Nothing is rewritten while LevelDB takes at most this multiple of the records' bytes, plus `TOLERATED_BYTES`. */
 const TOLERATED_RATIO = 1.5;
 const TOLERATED_BYTES = 20 << 20;
 /** Replaces `TOLERATED_BYTES` when a single range is checked: half of a LevelDB table. */
 const RANGE_TOLERATED_BYTES = 1 << 20;
-/** How many tombstones `rewrite` writes in a slice: several for each LevelDB table in it. */
-const TOMBSTONES_PER_SLICE = 256;
 
 /** Whether a database is so much larger than its records (space amplification) that `SpaceTracker.reclaim` should scan it. */
 export function isWasteful(diskBytes: number, recordBytes: number): boolean {
@@ -84,7 +82,7 @@ export class SpaceTracker {
         if (stored <= TOLERATED_RATIO * this.#bytes[i]! + RANGE_TOLERATED_BYTES) break;
         const next = stored <= SLICE_BYTES ? to : await sliceEnd(database, from, to);
         if (!shouldContinue()) return false;
-        await rewrite(database, from, next);
+        await database.compact(revisionKey(from, 0), revisionKey(next, 0));
         from = next;
       }
     }
@@ -123,17 +121,4 @@ async function sliceEnd(database: Database, from: number, to: number): Promise<n
     else high = middle;
   }
   return low;
-}
-
-async function rewrite(database: Database, from: number, to: number): Promise<void> {
-  // If LevelDB compacted while a snapshot was open, its lowest level has both a record and its tombstone. It rewrites
-  // that level only if a level above has newer keys in the range. So first write tombstones for a few keys in the
-  // range. No record ever has these keys.
-  const step = Math.max(1, Math.floor((to - from) / TOMBSTONES_PER_SLICE));
-  const tombstones: { readonly kind: "del"; readonly key: Uint8Array }[] = [];
-  for (let main = from; main < to; main += step) {
-    tombstones.push({ kind: "del", key: Uint8Array.of(...revisionKey(main, 0), 0) });
-  }
-  await database.batch(tombstones, { sync: false });
-  await database.compact(revisionKey(from, 0), revisionKey(to, 0));
 }

@@ -159,7 +159,7 @@ export class StateBackend {
   rewrites: number = 0;
   /** Bytes of the records that were removed since the last `reclaim`. */
   droppedBytes: number = 0;
-  /** The number of open snapshots and scrubs. Each holds a `Pin`. No segment of the value log is removed under them. */
+  /** The number of open snapshots and scrubs. No segment of the value log is removed under them. */
   #readers = 0;
   /** Bytes of the records that were removed or overwritten under readers. The caller of `reclaim` lowers it. */
   pinnedRecordBytes: number = 0;
@@ -344,14 +344,16 @@ export class StateBackend {
    */
   async readAhead(main: number, sub: number): Promise<number> {
     const ahead = new Map<RecordName, RevisionRecord>();
-    if (this.#closed !== undefined) return 0;
+    if (this.#closed !== undefined || main > this.#meta.tally.highestMain) return 0;
     const gte = this.#blockOf(main, sub)?.key ?? revisionKey(main, sub);
-    const iterator = this.#database.iterate({ ...REVISIONS, gte });
+    // LevelDB must create no iterator while a write is in flight.
+    const pin = this.#flushing?.pin.take();
+    const iterator = (pin?.snapshot ?? this.#database).iterate({ gte });
     const unpacker = new Unpacker();
     try {
       for (const [at, stored] of await iterator.next(READ_AHEAD_RECORDS)) {
         // The caller handles everything found in memory as one slice, so keep that short.
-        if (ahead.size >= READ_AHEAD_RECORDS) break;
+        if (ahead.size >= READ_AHEAD_RECORDS || at[0] !== REVISION_SPACE) break;
         if (openRecord(at, stored, this.#checksum) === undefined) continue;
         const isPacked = unpacker.take(at, stored, (main, sub, record, isDropped) => {
           // A flush may have relocated the value since the iterator was created. Then skip it: the reader looks it up
@@ -363,6 +365,7 @@ export class StateBackend {
       }
     } finally {
       await iterator.close();
+      await pin?.drop();
     }
     this.#prefetched = ahead;
     return ahead.size;
@@ -558,11 +561,11 @@ export class StateBackend {
     const scan = new StateScan();
     this.#readers += 1;
     try {
-      await scan.run(pin.snapshot, pin.meta.tally, this.#reader, visit, pace);
+      await scan.run(pin.snapshot, pin.meta.tally, this.#reader, visit, pace).finally(() => pin.drop());
       await this.verifyTables(pace);
       return totalsOf(scan.inventory, scan.usage);
     } finally {
-      await pin.drop().finally(() => (this.#readers -= 1));
+      this.#readers -= 1;
     }
   }
 
@@ -778,7 +781,7 @@ function sizeOf(name: string, record: Uint8Array | undefined): number {
   return record === undefined || record === ABSENT ? 0 : name.length + record.length;
 }
 
-/** A reference-counted LevelDB snapshot. The last user releases it. */
+/** A reference-counted snapshot of the database. The last user releases it. */
 class Pin {
   readonly snapshot: DatabaseSnapshot;
   readonly meta: StateMeta;

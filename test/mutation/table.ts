@@ -2052,15 +2052,57 @@ export const MUTANTS: readonly Mutant[] = [
   tableScan(
     "after-write",
     "a scan reads the tables although they lack a write",
-    { in: "NodeDatabase.#iterate", find: "this.#isWritten ?", replace: "false ?" },
+    { in: "NodeDatabase.#withScan", find: "this.#isWritten ?", replace: "false ?" },
     "is not used after a write",
   ),
   tableScan(
     "repeats-records",
     "after a failed scan of the tables, LevelDB's iterator begins again",
-    { in: "ScanIterator.#next", find: "this.#fallback.seekAfter(this.#lastKey);", replace: ";" },
+    { in: "ScanIterator.#next", find: "this.#fallback.seek(keyAfter(this.#lastKey));", replace: ";" },
     "if a table is gone",
   ),
+  {
+    id: "leveldb-snapshot-is-held",
+    what: "LevelDB compacts under the snapshot of a reader",
+    edits: [{ in: "withBriefSnapshot", find: "void snapshot.close();", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "splits no key during a scrub" },
+  },
+  {
+    id: "leveldb-implicit-snapshot",
+    what: "an iterator gets a snapshot of its own from the binding",
+    edits: [{ in: "NodeIterator.constructor", find: "{ ...options, snapshot }", replace: "options" }],
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "during a plain iterator" },
+  },
+  {
+    id: "leveldb-iterator-during-a-write",
+    what: "a prefetch creates an iterator while a flush is in flight",
+    edits: [{ in: "StateBackend.readAhead", find: "pin?.snapshot ?? ", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "no reader creates an iterator" },
+  },
+  {
+    id: "leveldb-reader-does-not-seek",
+    what: "a reader of a snapshot continues where another reader has stopped",
+    edits: [{ in: "IteratorSnapshot.#takeTurns", find: "this.#shared.seek(position);", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "share the pin of a flush" },
+  },
+  {
+    id: "leveldb-readers-overlap",
+    what: "the readers of a snapshot do not take turns",
+    edits: [{ in: "IteratorSnapshot.#takeTurns", find: "this.#reads.then(() => read(count))", replace: "read(count)" }],
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "share the pin of a flush" },
+  },
+  {
+    id: "reclaim-writes-a-record",
+    what: "space reclamation writes to the state, although the member survives its errors",
+    edits: [
+      {
+        in: "SpaceTracker.reclaim",
+        find: "this.#mergeRanges();",
+        replace: 'await database.batch([{ kind: "del", key: revisionKey(0, 0) }], { sync: false });',
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/storage/reclaim.test.ts", name: "writes no record" },
+  },
   {
     id: "overflow-stale-read",
     what: "a read misses the changes after very many others",

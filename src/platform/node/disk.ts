@@ -25,7 +25,7 @@ import {
 import { createRequire as requireFrom } from "node:module";
 import { dirname, join, resolve } from "node:path";
 import type * as level from "level";
-import { concatBytes, EMPTY } from "../../base/bytes.ts";
+import { EMPTY } from "../../base/bytes.ts";
 import { isError, messageOf, StoreError } from "../../base/errors.ts";
 import { shortLivedTuple } from "../../base/tuple.ts";
 import type {
@@ -47,6 +47,7 @@ import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
 import { TableScan } from "./leveldb-scan.ts";
+import { IteratorSnapshot, keyAfter, type SeekableIterator, withBriefSnapshot } from "./leveldb-snapshot.ts";
 import { findTableCorruption, readTables, type VerifyOptions } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { pinLevelAddon } from "./pin-addon.ts";
@@ -97,7 +98,6 @@ async function openStore(directory: string, { writeBufferBytes, ...options }: St
   return store;
 }
 
-type StoreSnapshot = ReturnType<LevelStore["snapshot"]>;
 type StoreBatch = ReturnType<LevelStore["batch"]>;
 interface StoreIterator {
   nextv(count: number): Promise<[Uint8Array, Uint8Array][]>;
@@ -271,27 +271,22 @@ const exists = (path: string): Promise<boolean> =>
     },
   );
 
-class NodeIterator implements DatabaseIterator {
+class NodeIterator implements SeekableIterator {
   readonly #inner: StoreIterator;
   readonly #path: string;
 
-  constructor(
-    store: LevelStore,
-    path: string,
-    { gte, lt, reverse }: RangeOptions,
-    snapshot: StoreSnapshot | undefined,
-  ) {
+  constructor(store: LevelStore, path: string, { gte, lt, reverse }: RangeOptions) {
     this.#path = path;
+    const options = {
+      ...VIEW,
+      ...(gte === undefined ? {} : { gte }),
+      ...(lt === undefined ? {} : { lt }),
+      reverse: reverse === true,
+      highWaterMarkBytes: READ_AHEAD_BYTES,
+      fillCache: false,
+    };
     try {
-      this.#inner = store.iterator({
-        ...VIEW,
-        ...(gte === undefined ? {} : { gte }),
-        ...(lt === undefined ? {} : { lt }),
-        ...(snapshot === undefined ? {} : { snapshot }),
-        reverse: reverse === true,
-        highWaterMarkBytes: READ_AHEAD_BYTES,
-        fillCache: false,
-      } as object) as StoreIterator;
+      this.#inner = withBriefSnapshot(store, (snapshot) => store.iterator({ ...options, snapshot } as object));
     } catch (error) {
       throw diskError(error, "reading", path);
     }
@@ -306,9 +301,8 @@ class NodeIterator implements DatabaseIterator {
     }
   }
 
-  /** Continues with the first key above this one. */
-  seekAfter(key: Uint8Array): void {
-    this.#inner.seek(concatBytes([key, Uint8Array.of(0)]));
+  seek(gte: Uint8Array): void {
+    this.#inner.seek(gte);
   }
 
   async close(): Promise<void> {
@@ -319,13 +313,13 @@ class NodeIterator implements DatabaseIterator {
 /** Reads the tables while that works, and otherwise continues with LevelDB's iterator. */
 class ScanIterator implements DatabaseIterator {
   /** While it is open, LevelDB deletes none of the tables that it had at its creation. */
-  readonly #fallback: NodeIterator;
+  readonly #fallback: SeekableIterator;
   #scan: Promise<TableScan | undefined>;
   #lastKey: Uint8Array | undefined;
   /** The call of `next` in flight. It may still open a table. */
   #reading: Promise<unknown> = Promise.resolve();
 
-  constructor(fallback: NodeIterator, scan: Promise<TableScan | undefined>) {
+  constructor(fallback: SeekableIterator, scan: Promise<TableScan | undefined>) {
     this.#fallback = fallback;
     this.#scan = scan;
   }
@@ -347,7 +341,7 @@ class ScanIterator implements DatabaseIterator {
       // LevelDB reads the same records, or reports why it cannot.
       this.#scan = Promise.resolve(undefined);
       await scan.close();
-      if (this.#lastKey !== undefined) this.#fallback.seekAfter(this.#lastKey);
+      if (this.#lastKey !== undefined) this.#fallback.seek(keyAfter(this.#lastKey));
       return this.#fallback.next(count);
     }
   }
@@ -465,11 +459,10 @@ class NodeDatabase implements Database {
   }
 
   iterate(range: RangeOptions): DatabaseIterator {
-    return this.#iterate(range, undefined);
+    return this.#withScan(new NodeIterator(this.#store, this.#path, range), range);
   }
 
-  #iterate(range: RangeOptions, snapshot: StoreSnapshot | undefined): DatabaseIterator {
-    const iterator = new NodeIterator(this.#store, this.#path, range, snapshot);
+  #withScan(iterator: SeekableIterator, range: RangeOptions): DatabaseIterator {
     if (range.isScan !== true) return iterator;
     const scan = readTables(this.#directory).then(
       (tables) => (this.#isWritten ? undefined : new TableScan(this.#directory, tables, range.gte ?? EMPTY)),
@@ -479,14 +472,9 @@ class NodeDatabase implements Database {
   }
 
   snapshot(): DatabaseSnapshot {
-    let taken: StoreSnapshot;
-    try {
-      taken = this.#store.snapshot();
-    } catch (error) {
-      throw diskError(error, "reading", this.#path);
-    }
+    const taken = new IteratorSnapshot(() => new NodeIterator(this.#store, this.#path, {}));
     return {
-      iterate: (range) => this.#iterate(range, taken),
+      iterate: (range) => this.#withScan(taken.iterate(range.gte), range),
       close: () => taken.close(),
     };
   }

@@ -48,8 +48,8 @@ it("has the licences of what it bundles, and loads each dependency", () => {
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   const code = bundledCode();
   const isLoaded = (name: string): boolean => new RegExp(`(require|resolve)\\(\\s*["\`]${name}["\`/]`).test(code);
-  // `level` loads `classic-level`, which is a dependency only to pin its version.
-  expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["classic-level"]);
+  // `level` loads these two, which are dependencies only to pin their versions.
+  expect(Object.keys(dependencies).filter((name) => !isLoaded(name))).toEqual(["abstract-level", "classic-level"]);
   // These parse untrusted input, so users must get their fixes from npm.
   expect(Object.keys(dependencies)).toEqual(expect.arrayContaining(["fast-jwt", "protobufjs", "ws"]));
 });

@@ -98,6 +98,29 @@ export function diskSuite(name: string, create: DiskFactory): void {
       await database.close();
     });
 
+    test("any number of readers share a snapshot, at the same time and after each other", async () => {
+      const database = await disk.openDatabase("d", { create: true });
+      const all = [1, 2, 3, 4, 5, 6, 7];
+      await database.batch(
+        all.map((key) => put(key)),
+        { sync: true },
+      );
+      const snapshot = database.snapshot();
+      await database.batch([del(3), put(8)], { sync: true });
+      const ranges = [{ gte: bytes(9) }, {}, {}, { gte: bytes(3) }, {}];
+      for (let pass = 0; pass < 2; pass++) {
+        expect(await Promise.all(ranges.map((range) => keys(snapshot, range)))).toEqual([
+          [],
+          all,
+          all,
+          all.slice(2),
+          all,
+        ]);
+      }
+      await snapshot.close();
+      await database.close();
+    });
+
     test("a compaction changes nothing that a reader sees", async () => {
       const database = await disk.openDatabase("d", { create: true });
       const value = new Uint8Array(100_000).fill(7);

@@ -1,12 +1,13 @@
 /**
- * quorate parses LevelDB's logs, manifests and tables itself, and no release of the library guarantees their formats. To update `level` or
- * `classic-level`, install the new version, run `npx vitest run leveldb node-disk conformance`, and only then change `CHECKED`.
+ * quorate parses LevelDB's logs, manifests and tables itself, and no release of the library guarantees their formats. It also relies on how
+ * they use snapshots (decision 80). To update one of these packages,
+ * install the new version, run `npx vitest run leveldb node-disk conformance`, and only then change `CHECKED`.
  */
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { expect, test } from "vitest";
 
-const CHECKED = { level: "10.0.0", "classic-level": "3.0.0" };
+const CHECKED = { level: "10.0.0", "classic-level": "3.0.0", "abstract-level": "3.1.1" };
 
 const require = createRequire(import.meta.url);
 
@@ -17,6 +18,10 @@ test("package.json pins the checked versions of LevelDB's packages", () => {
 
 test("the tests of the file formats run on the checked versions", () => {
   const fromLevel = createRequire(require.resolve("level"));
-  const versionOf = (name: string): string => (fromLevel(`${name}/package.json`) as { version: string }).version;
-  expect({ level: versionOf("level"), "classic-level": versionOf("classic-level") }).toEqual(CHECKED);
+  const fromBinding = createRequire(fromLevel.resolve("classic-level"));
+  expect({
+    level: require("level/package.json").version,
+    "classic-level": fromLevel("classic-level/package.json").version,
+    "abstract-level": fromBinding("abstract-level/package.json").version,
+  }).toEqual(CHECKED);
 });

@@ -1,5 +1,6 @@
 /** Space reclamation: the space of dropped revisions on a real disk is freed. */
-import { beforeEach, expect, onTestFinished, test } from "vitest";
+import { beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import type { Database } from "../../../src/platform/disk.ts";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
 import { isWasteful, SpaceTracker } from "../../../src/storage/reclaim.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
@@ -73,7 +74,7 @@ test("reclaims the space of dropped revisions after a restart", async () => {
   expect(await again.sizeBytes()).toBeLessThan(FEW);
 });
 
-test("later reclaims revisions that a snapshot retained during a LevelDB compaction", async () => {
+test("later reclaims the tables that a snapshot kept during a LevelDB compaction", async () => {
   const database = await disk.openDatabase("state-2", { create: true });
   onTestFinished(() => database.close());
   const keys = Array.from({ length: 100 }, (_, i) => revisionKey(i + 1));
@@ -91,8 +92,18 @@ test("later reclaims revisions that a snapshot retained during a LevelDB compact
   );
   await database.compact(first, end);
   await snapshot.close();
-  await database.compact(first, end);
-  expect(await database.storedBytes(first, end)).toBeGreaterThan(50 * VALUE_BYTES);
+  expect(await database.sizeBytes()).toBeGreaterThan(50 * VALUE_BYTES);
   await new SpaceTracker().reclaim(database, 101, () => true);
-  expect(await database.storedBytes(first, end)).toBeLessThan(VALUE_BYTES);
+  expect(await database.sizeBytes()).toBeLessThan(VALUE_BYTES);
+});
+
+test("writes no record, because the member goes on after a failed run, and LevelDB could then lose the next flush", async () => {
+  const opening = vi.spyOn(disk, "openDatabase");
+  const state = await open();
+  await write(state, 1, COUNT + 1, 2);
+  await drop(state, 1, COUNT + 1, 3);
+  const database: Database = await opening.mock.results[0]!.value;
+  const writes = [vi.spyOn(database, "batch"), vi.spyOn(database, "writer")];
+  expect(await state.reclaim()).toBe(true);
+  for (const write of writes) expect(write).not.toHaveBeenCalled();
 });

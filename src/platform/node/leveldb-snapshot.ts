@@ -1,0 +1,85 @@
+/**
+ * Point-in-time reads that hold no snapshot of LevelDB (decision 80). Under a snapshot, a compaction of LevelDB 1.20
+ * can split the versions of a key between two tables, and an old version then comes back. An iterator needs no
+ * snapshot once it exists, because it keeps its own tables and memtables.
+ */
+import { concatBytes, EMPTY } from "../../base/bytes.ts";
+import type { DatabaseIterator } from "../disk.ts";
+
+export interface SeekableIterator extends DatabaseIterator {
+  /** Continues with the first key from this one on, also after the end. Not during a read. */
+  seek(gte: Uint8Array): void;
+}
+
+/** The lowest key above this one. */
+export const keyAfter = (key: Uint8Array): Uint8Array => concatBytes([key, Uint8Array.of(0)]);
+
+/**
+ * Lets `create` pass a snapshot to new iterators, and releases it before it returns. The binding would otherwise give
+ * each iterator a snapshot of its own, until the iterator is closed. Do not keep the snapshot: its memory is freed.
+ */
+export function withBriefSnapshot<T>(
+  store: { snapshot(): { close(): Promise<void> } },
+  create: (snapshot: object) => T,
+): T {
+  const snapshot = store.snapshot();
+  try {
+    // A private API: abstract-level calls these around each read, and the real `ref` throws after `close`.
+    return create(Object.assign(Object.create(snapshot), { ref() {}, unref() {} }));
+  } finally {
+    // Nothing has referenced it, so this releases it synchronously.
+    void snapshot.close();
+  }
+}
+
+/** Gives any number of readers the state that two iterators over all keys have kept. */
+export class IteratorSnapshot {
+  /**
+   * For the first reader of all keys, which then needs no seek. A seek blocks the event loop while it skips deleted
+   * records, and the compacted revisions are at the start of the state.
+   */
+  readonly #first: SeekableIterator;
+  #isFirstTaken = false;
+  /** All other readers take turns with this one. */
+  readonly #shared: SeekableIterator;
+  /** Resolves after the last read of `#shared`, and never rejects. */
+  #reads: Promise<unknown> = Promise.resolve();
+
+  constructor(open: () => SeekableIterator) {
+    this.#first = open();
+    this.#shared = open();
+  }
+
+  iterate(gte: Uint8Array | undefined): SeekableIterator {
+    if (gte !== undefined || this.#isFirstTaken) return this.#takeTurns(gte ?? EMPTY);
+    this.#isFirstTaken = true;
+    return this.#first;
+  }
+
+  /** Reads that have begun complete. Later ones reject. */
+  async close(): Promise<void> {
+    await this.#reads;
+    await Promise.all([this.#first.close(), this.#shared.close()]);
+  }
+
+  #takeTurns(position: Uint8Array): SeekableIterator {
+    const read: DatabaseIterator["next"] = async (count) => {
+      this.#shared.seek(position);
+      const pairs = await this.#shared.next(count);
+      const last = pairs.at(-1);
+      if (last !== undefined) position = keyAfter(last[0]);
+      return pairs;
+    };
+    return {
+      next: (count) => {
+        const pairs = this.#reads.then(() => read(count));
+        this.#reads = pairs.catch(() => {}); // the caller gets the error
+        return pairs;
+      },
+      seek: (gte) => {
+        position = gte;
+      },
+      close: async () => {},
+    };
+  }
+}
