@@ -106,10 +106,17 @@ export class Catalog {
     for (const call of this.#calls.keys()) call.abort(new StoreError("CANCELLED"));
   }
 
-  /** Ends the uploads and downloads that have made no progress for as long as a short call may take. */
-  abortStalled(): void {
+  /** For `abortStalled`. */
+  callsInFlight(): readonly AbortController[] {
+    return [...this.#calls.keys()];
+  }
+
+  /** Ends each of these calls that has made no progress for as long as a short call may take. */
+  abortStalled(calls: readonly AbortController[]): void {
     const now = this.#world.clock.now();
-    for (const [call, at] of this.#calls) if (now - at > CALL_TIMEOUT_MS) call.abort(new StoreError("CANCELLED"));
+    for (const [call, at] of this.#calls) {
+      if (calls.includes(call) && now - at > CALL_TIMEOUT_MS) call.abort(new StoreError("CANCELLED"));
+    }
   }
 
   /**

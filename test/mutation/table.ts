@@ -1882,7 +1882,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "seal-waits-for-hung-upload",
     what: "a log upload that hangs outlasts the snapshot that a seal has let finish, and the stop",
-    edits: [{ in: "Backups.uploadSeal", find: "if (this.#hasKeptCalls)", replace: "if (this.#finishesSnapshot)" }],
+    edits: [
+      {
+        in: "Backups.uploadSeal",
+        find: "(this.#keptCalls)",
+        replace: "(this.#finishesSnapshot ? this.#keptCalls : [])",
+      },
+    ],
     probe: {
       kind: "rule",
       file: "test/robustness/simulation/deploy-uploads.test.ts",
@@ -4912,14 +4918,21 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "seal-drops-snapshot",
     "a seal begins a snapshot again that the chain needs",
-    { in: "Backups.uploadSeal", find: "!this.#hasKeptCalls", replace: "true" },
+    { in: "Backups.uploadSeal", find: "this.#finishesSnapshot", replace: "false" },
     "lets it finish",
+    "deploy-uploads",
+  ),
+  pilot(
+    "seal-aborts-slow-retries",
+    "a seal ends each retry of a slow upload",
+    { in: "Catalog.abortStalled", find: "calls.includes(call)", replace: "true" },
+    "again only once",
     "deploy-uploads",
   ),
   pilot(
     "seal-awaits-hanging-snapshot",
     "a seal waits for a snapshot that hangs",
-    { in: "Backups.uploadSeal", find: "this.#catalog.abortStalled()", replace: "{}" },
+    { in: "Backups.uploadSeal", find: "this.#catalog.abortStalled(this.#keptCalls)", replace: "{}" },
     "again if it hangs",
     "deploy-uploads",
   ),

@@ -58,6 +58,8 @@ export class SimulatedReplicas {
   snapshotUploads = 0;
   /** How many have begun at all. */
   allSnapshotUploads = 0;
+  /** Each upload of a snapshot first makes no progress for this long, as one large request does on a slow link. */
+  snapshotDelayMs = 0;
   #starts = 0;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
@@ -122,6 +124,8 @@ export class SimulatedReplicas {
         }
         if (backup === undefined || backup.log !== undefined) return target.put(name, source, signal);
         this.allSnapshotUploads += 1;
+        if (this.snapshotDelayMs > 0)
+          return sleep(clock, this.snapshotDelayMs).then(() => target.put(name, source, signal));
         if (snapshotChunkMs === 0) return target.put(name, source, signal);
         this.snapshotUploads += 1;
         async function* slowly(): AsyncGenerator<Uint8Array, void, undefined> {

@@ -69,8 +69,8 @@ export class Backups implements RaftHostObserver {
   #logged: string | undefined;
   /** A member owns the seal once it has led a sealed cluster. It then completes the upload, even without a quorum. */
   #seal: "none" | "owned" | "checked" = "none";
-  /** The seal has not ended the calls in flight, because it needs the snapshot among them. Another one may outlast that. */
-  #hasKeptCalls = false;
+  /** The calls that the seal has not ended, because it needs the snapshot among them. Another one may outlast that. */
+  #keptCalls: readonly AbortController[] = [];
 
   constructor(options: BackupsOptions) {
     const { clock, origin } = options;
@@ -262,14 +262,15 @@ export class Backups implements RaftHostObserver {
       if (!this.#options.raftHost.machine.generation.isSealed)
         fail("backup", "the seal is uploaded before it is applied");
       this.#seal = "owned";
-      this.#hasKeptCalls = this.#finishesSnapshot;
-      if (!this.#hasKeptCalls) this.#catalog.abort();
+      if (this.#finishesSnapshot) this.#keptCalls = this.#catalog.callsInFlight();
+      else this.#catalog.abort();
       this.#shipTask.hurry();
       this.#checkTask.hurry();
       this.#update();
     }
-    // A stop has no time for the long timeout of an upload that hangs.
-    if (this.#hasKeptCalls) this.#catalog.abortStalled();
+    // A stop has no time for the long timeout of an upload that hangs. But a slow request looks the same, so later calls
+    // keep the long timeout. Otherwise no retry would ever finish.
+    this.#catalog.abortStalled(this.#keptCalls);
     return this.#hasUploadedSeal;
   }
 

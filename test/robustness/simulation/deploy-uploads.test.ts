@@ -161,6 +161,15 @@ describe("a seal during a snapshot that the chain needs", () => {
     await expectToGoOnWithoutDisks(rig);
   });
 
+  test("begins it again only once if each upload has a slow request", async () => {
+    const rig = await uploading(LIMIT_MS);
+    rig.replicas.snapshotChunkMs = 0;
+    rig.replicas.snapshotDelayMs = 9_000;
+    await close(rig, ["a"]);
+    expect(rig.replicas.allSnapshotUploads).toBe(2);
+    await expectToGoOnWithoutDisks(rig);
+  });
+
   test("begins it again if it hangs", async () => {
     const rig = await uploading(LIMIT_MS);
     rig.replicas.snapshotChunkMs = 0;
