@@ -1838,6 +1838,24 @@ export const MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "an overdue lease has a TTL of 0" },
   },
   {
+    id: "l-revokes-ignore-keys",
+    what: "a write waits for 2,048 revokes, however many keys they delete",
+    edits: [{ in: "LeaseExpirer.#revokeDue", find: "keys < REVOKED_KEYS_MAX", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "bounds the keys in flight" },
+  },
+  {
+    id: "l-large-leases-expire-slowly",
+    what: "only a few large leases expire in each round trip",
+    edits: [{ in: "LeaseExpirer.#revokeDue", find: "REVOKES_MIN", replace: "1" }],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "bounds the keys in flight" },
+  },
+  {
+    id: "l-revoked-keys-stay-in-flight",
+    what: "the keys of a revoke still count after its end",
+    edits: [{ in: "LeaseExpirer.#revoke", find: "primary.keysInFlight -= keyCount;", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "bounds the keys in flight" },
+  },
+  {
     id: "l-rejected-checkpoint-waits",
     what: "rejected checkpoints wait for a whole interval",
     edits: [{ in: "LeaseExpirer.#checkpointDue", find: 'settled("rejected")', replace: 'settled("applied")' }],

@@ -21,6 +21,10 @@ const ROUND_MS = 250;
 const CONFIRM_TIMEOUT_MS = 10_000;
 /** The maximum number of revokes in flight, and so of leases that expire in one round trip. This bounds memory. */
 const REVOKES_MAX = 2_048;
+/** Each write waits for the revokes before it. So no more are proposed once those in flight delete this many keys. */
+const REVOKED_KEYS_MAX = 8_192;
+/** This many revokes may be in flight with any number of keys, so that large leases share a round trip too. */
+const REVOKES_MIN = 256;
 /** The maximum number of leases in one checkpoint entry, as in etcd. */
 const CHECKPOINTS_MAX = 1_000;
 /** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
@@ -41,6 +45,8 @@ export interface Primary {
   readonly revokeWaiters: Map<number, Set<() => void>>;
   /** By slot, the removals of checkpoints that are in flight. */
   readonly clearing: Map<number, Promise<void>>;
+  /** How many keys the revokes in flight delete, as counted when each was proposed. */
+  keysInFlight: number;
 }
 
 export class LeaseExpirer implements RaftHostObserver {
@@ -105,7 +111,7 @@ export class LeaseExpirer implements RaftHostObserver {
     // All checkpoints of earlier leaders come before the first entry of this term.
     if (machine.applied.term !== term) return;
     const expiry = new Expiry(machine.lessor, clock.now(), leaseCheckpointIntervalMs);
-    this.#primary = { term, expiry, revokeWaiters: new Map(), clearing: new Map() };
+    this.#primary = { term, expiry, revokeWaiters: new Map(), clearing: new Map(), keysInFlight: 0 };
     this.#adopt(this.#primary);
   }
 
@@ -189,13 +195,23 @@ export class LeaseExpirer implements RaftHostObserver {
   #revokeDue(primary: Primary): void {
     const { expiry } = primary;
     const { clock } = this.#options;
-    const capacity = REVOKES_MAX - expiry.pendingRevokes;
-    for (const lease of expiry.due(clock.now(), capacity)) detach(clock, this.#revoke(primary, lease));
+    const now = clock.now();
+    const due: Lease[] = [];
+    let keys = primary.keysInFlight;
+    while (expiry.pendingRevokes < (keys < REVOKED_KEYS_MAX ? REVOKES_MAX : REVOKES_MIN)) {
+      const [lease] = expiry.due(now, 1);
+      if (lease === undefined) break;
+      due.push(lease);
+      keys += lease.keyCount;
+    }
+    for (const lease of due) detach(clock, this.#revoke(primary, lease));
   }
 
   async #revoke(primary: Primary, lease: Lease): Promise<void> {
     const { term } = primary;
     const command = { kind: "leaseExpire", term, id: lease.id, serial: lease.serial } as const;
+    const { keyCount } = lease;
+    primary.keysInFlight += keyCount;
     try {
       // No deadline: the entry is in this leader's log, and can be lost only if the leader changes.
       await this.#options.raftHost.propose(command, Infinity, { onlyInTerm: term });
@@ -207,6 +223,8 @@ export class LeaseExpirer implements RaftHostObserver {
       this.#scheduleRound();
       if (lease.exists) wakeRevokeWaiters(primary, lease.slot);
       return;
+    } finally {
+      primary.keysInFlight -= keyCount;
     }
     if (this.isCurrent(primary)) this.#revokeDue(primary);
   }

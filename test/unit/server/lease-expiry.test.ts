@@ -13,7 +13,7 @@ import type { Command } from "../../../src/state-machine/command.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { failure } from "../../support/failure.ts";
-import { Member } from "../../support/state.ts";
+import { Member, put } from "../../support/state.ts";
 
 const ELECTION_MS = 1_000;
 const SELF = memberId(1n);
@@ -148,6 +148,27 @@ describe("expiry", () => {
     }
     expect(rig.proposed.length).toBe(2_500);
     expect(rig.member.machine.lessor.size).toBe(0);
+  });
+
+  test.for([
+    { keys: 1, inFlight: 2_048 },
+    { keys: 16, inFlight: 512 },
+    { keys: 40, inFlight: 256 },
+  ])("bounds the keys in flight: $inFlight revokes with $keys each", async ({ keys, inFlight }) => {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    rig.grant(inFlight + 10);
+    for (let i = 0; i < (inFlight + 10) * keys; i++)
+      rig.member.apply(put(`key/${i}`, "", { lease: leaseId(100 + Math.floor(i / keys)) }));
+    await rig.run(7_000);
+    expect(rig.proposed.length).toBe(inFlight);
+    // An applied revoke makes room for one more, and so does a rejected one.
+    rig.apply(rig.proposed[0]!);
+    await rig.run(0);
+    expect(rig.proposed.length).toBe(inFlight + 1);
+    rig.proposed[1]!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
+    await rig.run(1_000);
+    expect(rig.proposed.length).toBe(inFlight + 2);
   });
 
   test("after a pause, first confirms leadership and handles pending keep-alives", async () => {
