@@ -3,9 +3,9 @@
  * application's developer, who need not know what a seal, a generation or a marker is.
  */
 import { isSameCluster } from "../autopilot/report.ts";
-import { isEmpty } from "../backup/catalog.ts";
+import { isEmpty, newestUpload } from "../backup/catalog.ts";
 import { isSealedElsewhere, MARKERS, targetFormatError } from "../backup/names.ts";
-import { hasOtherToken, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
+import { hasOtherToken, newestGeneration, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
 import { isVoter } from "../raft/membership.ts";
 import { waitingForTarget } from "../server/backup/target-guard.ts";
@@ -22,6 +22,9 @@ import { areArriving, mayHaveLeader } from "./uploads.ts";
 const DIAL_ERRORS_MAX = 3;
 const STOPPED = "the cluster has stopped cleanly";
 const NO_ROOM = "(docs/operations/troubleshooting.md#a-replica-has-no-room)";
+const NO_USABLE_BACKUP = "no backup is usable, because objects in the target are missing or corrupt";
+const START_EMPTY = "To start empty instead, use a new backup URL";
+const NEEDS_DATA = `Only a replica that still has its data can recover the cluster. ${START_EMPTY}`;
 export const WAITING_FOR_FOUNDER = "waiting for a replica to start the cluster";
 
 /** For a replica that is founding a generation. */
@@ -158,11 +161,16 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   const text = "the backup target belongs to a cluster";
   const starting = reports.find(({ isFounding, hasData, id }) => isFounding === true || (hasData && id === undefined));
   if (starting !== undefined) return `${text} that is starting: waiting for ${starting.name}`;
-  const remedy = `${config.advice.recover}. To start empty instead, use a new backup URL`;
-  if (!mayHaveLeader(value)) {
-    return `${text} that has stopped cleanly: ${WAITING_FOR_FOUNDER}${advises ? `. If none does, ${remedy}` : ""}`;
-  }
   const unclean = `${text} that has not stopped cleanly, or still runs`;
+  if (hasNothingToRecover(facts) && (advises || !mayHaveLeader(value))) {
+    return `${mayHaveLeader(value) ? unclean : text}, but ${NO_USABLE_BACKUP}${advises ? `. ${NEEDS_DATA}` : ""}`;
+  }
+  const remedy = `${config.advice.recover}. ${START_EMPTY}`;
+  if (!mayHaveLeader(value)) {
+    const reachesSeal = value.backups.some((each) => each.isSealed && each.generation === newestGeneration(value));
+    const which = reachesSeal ? "that has stopped cleanly" : "whose last backup is corrupt or incomplete";
+    return `${text} ${which}: ${WAITING_FOR_FOUNDER}${advises ? `. If none does, ${remedy}` : ""}`;
+  }
   if (advises) return `${unclean}. If its voters are lost, ${remedy}`;
   // On a slow machine, finding a healthy cluster takes a while. Without a peer port, there is none to find.
   return config.peerUrl === undefined ? unclean : `${text}: looking for its members`;
@@ -173,7 +181,15 @@ function adviceOf(facts: ReplicaFacts, search: Search): string {
   if (unknownFormat !== undefined) return `, and ${formatReason(unknownFormat)}`;
   if (isAlive(facts)) return ". The cluster still uploads backups, so look for a network partition";
   const advises = periodsSearched(search, facts) > 0 && !seesFounder(facts);
-  return advises ? `. If their data is lost, ${recoveryAdvice(facts)}` : "";
+  if (!advises) return "";
+  if (hasNothingToRecover(facts)) return `, and ${NO_USABLE_BACKUP}. ${NEEDS_DATA}`;
+  return `. If their data is lost, ${recoveryAdvice(facts)}`;
+}
+
+/** `recover` then refuses, because an empty start could hide a loss. */
+function hasNothingToRecover({ state, reports, target }: ReplicaFacts): boolean {
+  if (hasData(state) || reports.some((report) => report.hasData)) return false;
+  return target?.value?.backups.length === 0 && newestUpload(target.value) !== undefined;
 }
 
 /** The command with the backup URL takes an empty target for a wrong URL. */

@@ -3035,6 +3035,24 @@ export const MUTANTS: readonly Mutant[] = [
     "cannot find each other",
   ),
   generation(
+    "advises-refused-recovery",
+    "a new replica advises `recover`, although no backup is usable",
+    { in: "objectionOfTarget", find: "hasNothingToRecover(facts)", replace: "false" },
+    "advises no recovery that refuses",
+  ),
+  generation(
+    "advice-ignores-survivor",
+    "a replica advises no recovery, although another one has data",
+    { in: "hasNothingToRecover", find: "report.hasData", replace: "false" },
+    "only while a replica has data",
+  ),
+  generation(
+    "clean-stop-despite-gap",
+    "a replica reports a clean stop, although no chain reaches the seal",
+    { in: "objectionOfTarget", find: "reachesSeal ?", replace: "true ?" },
+    "reports no clean stop",
+  ),
+  generation(
     "empty-beside-backups",
     "the bootstrap command ignores the backups",
     { in: "objectionOfTarget", find: "isEmpty(value)", replace: "true" },

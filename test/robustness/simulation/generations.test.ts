@@ -113,6 +113,59 @@ describe("a bootstrap by the target", () => {
   });
 });
 
+describe("the status with a broken chain", () => {
+  const NO_RECOVERY = /^(?!.*(has stopped cleanly|quorate recover)).*no backup is usable.*new backup URL/;
+  const snapshotOf = (rig: Rig) => nameOf(backupsOf(rig).find(({ log }) => log === undefined)!);
+  async function withLog(hosts: readonly string[]): Promise<Rig> {
+    const rig = await started(4, hosts, withBackup());
+    for (const value of ["1", "2"]) await backedUp(rig, "a", value);
+    return rig;
+  }
+
+  test.for([
+    { end: "a stop", lost: "the snapshot" },
+    { end: "a stop", lost: "the snapshot and the marker" },
+    { end: "a stop", lost: "a bit of the snapshot" },
+    { end: "a crash", lost: "the snapshot" },
+  ])("advises no recovery that refuses, after $end and the loss of $lost", async ({ end, lost }) => {
+    const rig = await withLog(["a"]);
+    const { objects } = rig.world.backupTarget;
+    await (end === "a stop" ? closeAll(rig) : killAll(rig));
+    if (lost.includes("bit")) corrupt(rig, snapshotOf(rig));
+    else objects.delete(snapshotOf(rig));
+    if (lost.includes("marker")) objects.delete(markersOf(rig)[0]!);
+    await rig.start(["x"]);
+    await expectWaiting(rig, NO_RECOVERY);
+    await expect(recover(rig, "x")).rejects.toThrow("all backups are corrupt or incomplete");
+  });
+
+  test("advises a recovery only while a replica has data", async () => {
+    const rig = await withLog([...FIVE, "f"]);
+    const [survivor, ...others] = [...rig.replicas.running.keys()].filter(
+      (host) => rig.replicas.get(host).autopilot.member !== undefined,
+    );
+    for (const host of others) rig.replicas.kill(host);
+    await rig.world.runFor(3_000);
+    rig.world.backupTarget.objects.delete(snapshotOf(rig));
+    await rig.world.runFor(60_000);
+    await expectWaiting(rig, /quorate recover/);
+    rig.replicas.kill(survivor!);
+    expect(rig.replicas.running.size).toBeGreaterThan(0);
+    await expectWaiting(rig, NO_RECOVERY);
+  });
+
+  test("reports no clean stop if only older backups are usable", async () => {
+    const rig = await withLog(["a"]);
+    await closeAll(rig);
+    rig.world.backupTarget.objects.delete(nameOf(backupsOf(rig)[1]!));
+    await rig.start(["x"]);
+    await expectWaiting(rig, /last backup is corrupt or incomplete.*quorate recover/);
+    await recover(rig, "x");
+    await rig.ready();
+    expect(await rig.get("x")).toBe("1");
+  });
+});
+
 describe("the status during a healthy but slow start suspects no crash, and has no internal terms", () => {
   const running = () => started(6, THREE, withBackup());
   const stopped = async (): Promise<Rig> => {
