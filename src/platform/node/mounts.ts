@@ -33,7 +33,7 @@ const SYSTEM_TABLES: MountTables = { listed: "/etc/fstab", mounted: "/proc/self/
 export async function requireMounted(directory: string): Promise<void> {
   const why = await whyNotMounted(directory);
   if (why === undefined) return;
-  const message = `quorate: the data directory ${why}. Mount it, and start the member again`;
+  const message = `quorate: the data directory ${why}. Then start the member again`;
   throw new StoreError("DISK_FAILED", { message, details: { reason: "failed" } });
 }
 
@@ -43,6 +43,8 @@ export async function whyNotMounted(
   tables: MountTables = SYSTEM_TABLES,
 ): Promise<string | undefined> {
   const listed = (await rowsOf(tables.listed))
+    // A tmpfs that is not mounted has no data to hide.
+    .filter(([, , type]) => type !== "tmpfs")
     .map(([source = "", point = "", , options = ""]) => ({ source, point, options: options.split(",") }))
     .filter((line) => line.point.startsWith("/") && resolve(line.point) !== "/" && !bindsOntoItself(line));
   if (listed.length === 0) return undefined;
@@ -58,7 +60,7 @@ export async function whyNotMounted(
     .filter((point) => contains(point, real))
     .sort((a, b) => b.length - a.length);
   if (mounted.length === 0 || deepest === undefined || mounted.includes(deepest)) return undefined;
-  return `${directory} belongs on the volume ${deepest} (${tables.listed}), which is not mounted`;
+  return `${directory} belongs on the volume ${deepest} (${tables.listed}), which is not mounted. Mount it, or remove its line from ${tables.listed} if the volume is gone for good`;
 }
 
 /** The fields of each line. Empty if the file cannot be read. */

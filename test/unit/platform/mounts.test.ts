@@ -128,6 +128,17 @@ describe.skipIf(process.platform === "win32")("a volume that is not mounted", ()
     },
   );
 
+  test("a tmpfs line names no volume, and hides none", async () => {
+    const line = "tmpfs /nas/scratch tmpfs nosuid,nodev 0 0";
+    expect(await missing("/nas/scratch/app", line)).toBeUndefined();
+    expect(await missing("/nas/scratch/app", TABLE + line)).toBe("/nas");
+  });
+
+  test("the message says what to do about a stale line", async () => {
+    const tables = mountTables(TABLE);
+    expect(await whyNotMounted("/nas/app", tables)).toContain(`remove its line from ${tables.listed} if the volume`);
+  });
+
   test("a symbolic link into a missing volume names that volume", async () => {
     const link = `${realpathSync(temporaryDir())}/link`;
     symlinkSync("/nas/backups/app", link);
