@@ -24,7 +24,11 @@ export async function recoverStopped(dir: string, options: RecoverOptions): Prom
 export async function recoverAt(backupUrl: string, options: RecoveryRequest, signal: AbortSignal): Promise<Recovery> {
   const target = await openBackupUrl(backupUrl);
   const root = directoryOf(backupUrl);
-  if (root !== undefined) await requireOwner(absolutePath(root, MARKERS));
+  if (root !== undefined) {
+    // NFS may remember the directory as missing, which hides its owner. A read ends that. Later reads report a failure.
+    await target.get(`${MARKERS}1`, signal).catch(() => {});
+    await requireOwner(absolutePath(root, MARKERS));
+  }
   return recoverThroughTarget(nodeWorld({ dir: "." }), target, options, signal);
 }
 

@@ -130,7 +130,7 @@ describe("file:", () => {
     const target = fileTarget(root);
     const events: string[] = [];
     const listed = await target.list("a/", signal, () => {
-      if (events.push("page") === 1) void target.get("b/1", signal).then(() => events.push("other call"));
+      if (events.push("page") === 1) void target.delete("b/1", signal).then(() => events.push("other call"));
     });
     expect(listed.toSorted()).toEqual(names.toSorted());
     expect(events.slice(events.indexOf("other call"))).toEqual(expect.arrayContaining(["other call", "page"]));
